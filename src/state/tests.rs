@@ -89,7 +89,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(1), all_of([1..=6, 65..=71]));
     assert_eq!(of(2), all_of([7..=7, 72..=80, 129..=136, 193..=196]));
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
-    assert!(all_of([18..=21, 138..=139, 200..=208]).iter().all(|kind| of(4).contains(kind)));
+    assert!(all_of([18..=21, 138..=139, 200..=209]).iter().all(|kind| of(4).contains(kind)));
     assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
 }
 
@@ -108,7 +108,7 @@ fn each_version_of_a_snapshot_needs_the_level_that_brought_it() {
         (consumers, &[2], 3),
         (partition, &[4, 5, 6], 4),
         (keys, &[2], 4),
-        (consumers, &[3, 4], 4),
+        (consumers, &[3, 4, 5], 4),
     ] {
         for version in versions {
             assert_eq!(

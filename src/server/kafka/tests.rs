@@ -13,6 +13,7 @@ mod login;
 mod one_address;
 mod produce;
 mod resends;
+mod subscribers;
 mod topics;
 mod transactions;
 mod versions;

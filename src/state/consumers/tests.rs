@@ -206,10 +206,24 @@ fn a_snapshot_has_these_bytes() {
     assert_eq!(snapshot(b"topics"), golden(2, b"\x06\0\0\0topics"));
 }
 
-fn any_command(rng: &mut StdRng) -> Bytes {
+fn any_change(rng: &mut StdRng, group: Option<&Subscribers>) -> SubscriberChange {
+    let [id, other] = [(); 2].map(|()| std::sync::Arc::<str>::from(format!("m{}", rng.gen_range(0..3))));
+    let replaces = if rng.gen_bool(0.8) { id.clone() } else { other };
+    let version = group.and_then(|group| group.get(&replaces)).map_or(0, |member| member.version);
+    if rng.gen_bool(0.5) {
+        return SubscriberChange::Remove { id, version };
+    }
+    let (epoch, instance) = (rng.gen_range(1..20), "i".repeat(rng.gen_range(0..2)).into());
+    let held = Ownership { since: rng.gen_range(1..=epoch), is_revoking: rng.gen() };
+    let partitions = (0..3).filter(|_| rng.gen_bool(0.3)).map(|number| ((TopicId([0; 16]), number), held)).collect();
+    let member = Box::new(Subscriber { version, epoch, instance, partitions, ..Subscriber::default() });
+    SubscriberChange::Set { id, replaces, member }
+}
+
+fn any_command(rng: &mut StdRng, consumers: &Consumers) -> Bytes {
     let group: std::sync::Arc<str> = format!("g{}", rng.gen_range(0..4)).into();
     let member = |rng: &mut StdRng| -> std::sync::Arc<str> { format!("m{}", rng.gen_range(0..3)).into() };
-    let command = match rng.gen_range(0..12) {
+    let command = match rng.gen_range(0..16) {
         0..=3 => {
             let any = |rng: &mut StdRng| {
                 let brought = if rng.gen_bool(0.3) { Bytes::from_static(b"topics") } else { Bytes::new() };
@@ -239,6 +253,11 @@ fn any_command(rng: &mut StdRng) -> Bytes {
             group: rng.gen_bool(0.5).then_some(group),
             offsets: vec![(TopicId([rng.gen_range(0..3); 16]), rng.gen_bool(0.5).then_some(1))],
         },
+        // The first steps have no subscribers, so that older snapshot versions occur too.
+        11..=14 if consumers.steps > 20 => {
+            let change = any_change(rng, consumers.group(&group).map(|group| &group.subscribers));
+            ConsumersCommand::Subscriber { group, change }
+        }
         _ => {
             let mut bytes = ConsumersCommand::DeleteGroup { group }.encode().to_vec();
             let at = rng.gen_range(0..bytes.len());
@@ -262,15 +281,22 @@ impl History for ConsumersHistory {
         ConsumersMachine::default()
     }
 
-    fn command(&mut self, rng: &mut StdRng, _: &ConsumersMachine) -> Bytes {
-        any_command(rng)
+    fn command(&mut self, rng: &mut StdRng, machine: &ConsumersMachine) -> Bytes {
+        any_command(rng, &machine.view())
     }
 
     fn check(&mut self, step: &Step<'_, ConsumersMachine>) {
         let (consumers, snapshot) = (step.after.view(), step.after.snapshot());
         let members = consumers.groups().flat_map(|(_, group)| &group.generation.members);
         let uncounted = members.filter(|member| snapshot[0] >= 2 && member.brought.is_empty()).count() * 4;
-        let whole = 1 + 8 + 8 + 4 + consumers.bytes + uncounted + 4 * usize::from(consumers.is_large);
+        for (_, group) in consumers.groups() {
+            let mut owned = std::collections::BTreeSet::new();
+            let mut all = group.subscribers.iter().flat_map(|(_, member)| member.partitions.keys());
+            assert!(all.all(|it| owned.insert(it) && group.generation.members.is_empty()), "{}: two owners", step.at);
+        }
+        let zero_epochs = consumers.groups().filter(|(_, group)| group.subscribers.epoch == 0).count();
+        let uncounted = uncounted + if snapshot[0] >= 5 { 1 + 4 * zero_epochs } else { 0 };
+        let whole = 1 + 8 + 8 + 4 + consumers.bytes + uncounted + 4 * usize::from(snapshot[0] >= 3);
         assert_eq!(snapshot.len(), whole, "{}: what is counted is what is written", step.at);
         if consumers.steps.is_multiple_of(8) {
             histories::loaded_from_chunks(&*consumers, Some(step.before.view()));

@@ -75,6 +75,8 @@ const MESSAGES: [(i16, Check, Check); SERVED.len()] = messages! {
     DESCRIBE_PRODUCERS DescribeProducersRequest DescribeProducersResponse,
     DESCRIBE_TRANSACTIONS DescribeTransactionsRequest DescribeTransactionsResponse,
     LIST_TRANSACTIONS ListTransactionsRequest ListTransactionsResponse,
+    CONSUMER_GROUP_HEARTBEAT ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse,
+    CONSUMER_GROUP_DESCRIBE ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse,
 };
 
 /// Whether a range such as `1+`, `0-3`, `4` or `none` has a version.
@@ -91,7 +93,7 @@ fn has(range: &Value, version: i16) -> bool {
 
 /// What a field is called in Rust.
 fn name_of(field: &Value) -> String {
-    // Members of the newer kind of groups, which is not offered, have an epoch there.
+    // Members with `group.protocol=consumer` have an epoch there.
     let name = field["name"].as_str().expect("a name").trim_end_matches("OrMemberEpoch");
     let name = match name.trim_start_matches("V3AndBelow") {
         "PartitionErrorCode" => "ErrorCode",
@@ -190,7 +192,11 @@ impl Example<'_> {
                         None => self.field(&plain, element),
                     });
                 }
-                None => panic!("a field of type {kind}"),
+                None if is_null => self.bytes.put_i8(-1),
+                None => {
+                    self.bytes.extend(has(&field["nullableVersions"], self.version).then_some(1_u8));
+                    self.fields(field["fields"].as_array().expect("a structure"));
+                }
             },
         }
     }

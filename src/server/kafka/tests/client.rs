@@ -85,6 +85,8 @@ requests! {
     DESCRIBE_PRODUCERS DescribeProducersRequest DescribeProducersResponse,
     DESCRIBE_TRANSACTIONS DescribeTransactionsRequest DescribeTransactionsResponse,
     LIST_TRANSACTIONS ListTransactionsRequest ListTransactionsResponse,
+    CONSUMER_GROUP_HEARTBEAT ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse,
+    CONSUMER_GROUP_DESCRIBE ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse,
 }
 
 /// It calls itself `tester`, and comes from 127.0.0.9.

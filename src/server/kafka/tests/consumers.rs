@@ -11,7 +11,7 @@ use bytes::Bytes;
 const READS_T: Bytes = Bytes::from_static(b"\0\x01\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0");
 
 /// A coordinator with the topics `t` and `u`, and the Raft group of its offsets.
-async fn coordinator() -> (ServingNode, GroupId, Client) {
+pub(super) async fn coordinator() -> (ServingNode, GroupId, Client) {
     let node = ServingNode::among(1).await;
     let offsets = node.coordinate();
     node.topic("t", 2, 1);
@@ -20,7 +20,7 @@ async fn coordinator() -> (ServingNode, GroupId, Client) {
     (node, offsets, client)
 }
 
-fn join(member: &str, instance: Option<&str>) -> JoinGroupRequest {
+pub(super) fn join(member: &str, instance: Option<&str>) -> JoinGroupRequest {
     JoinGroupRequest {
         group_id: "g".into(),
         session_timeout_ms: 60_000,
@@ -33,14 +33,14 @@ fn join(member: &str, instance: Option<&str>) -> JoinGroupRequest {
     }
 }
 
-fn sync(joined: &JoinGroupResponse) -> SyncGroupRequest {
+pub(super) fn sync(joined: &JoinGroupResponse) -> SyncGroupRequest {
     let (member_id, generation_id) = (joined.member_id.clone(), joined.generation_id);
     let assignments = vec![SyncAssignment { member_id: member_id.clone(), assignment: READS_T }];
     SyncGroupRequest { group_id: "g".into(), generation_id, member_id, assignments, ..Default::default() }
 }
 
 /// The id of the only member of `g`, in generation 1. It reads `t`.
-async fn member(client: &mut Client, instance: Option<&str>) -> String {
+pub(super) async fn member(client: &mut Client, instance: Option<&str>) -> String {
     let joined = client.ask_in(if instance.is_some() { 9 } else { 3 }, join("", instance)).await;
     assert_eq!(client.ask(sync(&joined)).await.error_code, NONE);
     joined.member_id
@@ -51,7 +51,7 @@ async fn heartbeat(client: &mut Client, member: &str, instance: Option<&str>, ge
     client.ask(HeartbeatRequest { group_id: "g".into(), generation_id, member_id, group_instance_id }).await.error_code
 }
 
-fn leave(members: &[(&str, Option<&str>)]) -> LeaveGroupRequest {
+pub(super) fn leave(members: &[(&str, Option<&str>)]) -> LeaveGroupRequest {
     let leaving = members.iter().map(|&(member, instance)| LeavingMember {
         member_id: member.into(),
         group_instance_id: instance.map(Into::into),
@@ -60,7 +60,7 @@ fn leave(members: &[(&str, Option<&str>)]) -> LeaveGroupRequest {
     LeaveGroupRequest { group_id: "g".into(), member_id: members[0].0.into(), members: leaving.collect() }
 }
 
-fn describe(groups: &[&str]) -> DescribeGroupsRequest {
+pub(super) fn describe(groups: &[&str]) -> DescribeGroupsRequest {
     DescribeGroupsRequest { groups: texts(groups), include_authorized_operations: false }
 }
 
@@ -69,7 +69,7 @@ fn offsets_in(topics: &[&str]) -> OffsetFetchRequest {
     OffsetFetchRequest { group_id: "g".into(), topics: Some(topics.collect()), ..Default::default() }
 }
 
-fn all_offsets() -> OffsetFetchRequest {
+pub(super) fn all_offsets() -> OffsetFetchRequest {
     OffsetFetchRequest { group_id: "g".into(), ..Default::default() }
 }
 

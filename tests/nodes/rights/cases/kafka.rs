@@ -180,6 +180,13 @@ fn groups() -> Vec<Case> {
         groups: vec![OffsetFetchGroup { group_id: group(), topics: wanted, ..Default::default() }]
     });
     let forgotten = vec![OffsetDeleteTopic { name: TOPIC.into(), partitions: vec![PartitionIndex::default()] }];
+    let beat = of!(ConsumerGroupHeartbeatRequest {
+        group_id: group(),
+        member_id: member(),
+        member_epoch: 1,
+        subscribed_topic_names: Some(vec![TOPIC.into()]),
+    });
+    let describe = of!(ConsumerGroupDescribeRequest { group_ids: vec![group()] });
     let as_no_member = |request: Request| request.needs(READ_GROUP).or_fails(UNKNOWN_MEMBER);
     vec![
         as_no_member(ask::<JoinGroupResponse>("JoinGroup", join)),
@@ -192,6 +199,13 @@ fn groups() -> Vec<Case> {
             of!(HeartbeatRequest { group_id: group(), member_id: member() }),
         )),
         as_no_member(ask::<LeaveGroupResponse>("LeaveGroup", leave)),
+        ask::<ConsumerGroupHeartbeatResponse>("ConsumerGroupHeartbeat", beat)
+            .needs(&["read group billing", "describe topic orders"])
+            .or_fails(UNKNOWN_MEMBER),
+        // This request does not find a classic group.
+        ask::<ConsumerGroupDescribeResponse>("ConsumerGroupDescribe", describe)
+            .needs(DESCRIBE_GROUP)
+            .or_fails("error_code: 69"),
         ask::<OffsetCommitResponse>("OffsetCommit", commit(GROUP, &[TOPIC], 1))
             .needs(&["read group billing", "read topic orders"]),
         ask::<OffsetFetchResponse>("OffsetFetch", fetch)

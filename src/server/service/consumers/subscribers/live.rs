@@ -115,3 +115,6 @@ pub(super) fn topics_of(member: &Subscriber, catalog: &Catalog) -> BTreeMap<Topi
     let matched = member.selection.matched.iter().filter_map(|id| catalog.topic_by_id(*id));
     named.chain(matched).map(|topic| (topic.id, topic.groups.len() as u32)).collect()
 }
+
+#[cfg(test)]
+mod tests;
