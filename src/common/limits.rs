@@ -260,6 +260,8 @@ pub const CONSUMERS_LARGE_BYTES_MAX: usize = bound(256 << 20, 10 << 10);
 pub const TRANSACTION_STATE_BYTES_MAX: usize = 14 << 20;
 /// Longest name of a group of consumers, and of a member, in bytes.
 pub const CONSUMER_NAME_BYTES_MAX: usize = 512;
+/// The settings of all consumer groups, in the catalog's snapshot.
+pub const GROUP_SETTINGS_BYTES_MAX: usize = 192 << 10;
 /// Longest regular expression that a consumer may subscribe to, in bytes.
 pub const TOPIC_PATTERN_BYTES_MAX: usize = 16 << 10;
 /// Longest text that a consumer may leave with a position, in bytes.

@@ -1,4 +1,4 @@
-//! Topic and node configuration under Kafka's names.
+//! Topic, group and node configuration under Kafka's names.
 //!
 //! A topic accepts every Kafka topic setting. Some have the same effect as in Kafka. Others ask for behavior that Balsa
 //! already meets or exceeds; they are stored and reported, but have no effect. Values that Balsa cannot honor are
@@ -10,15 +10,19 @@ use super::messages::*;
 use super::Handlers;
 use crate::common::access::Operation;
 use crate::common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
-use crate::server::service::ServiceError;
-use crate::state::catalog::{list_items, ConfigureTopic, KeptSettings, SettingsChange, TopicSettings};
+use crate::server::service::{Cause, ServiceError};
+use crate::state::catalog::{
+    list_items, ConfigureTopic, KeptSettings, SettingType, SettingsChange, TopicSettings, GROUP_SETTINGS,
+};
 
 const OF_TOPIC: i8 = 2;
 const OF_BROKER: i8 = 4;
+const OF_GROUP: i8 = 32;
 
 /// Where a value comes from.
 const SET: i8 = 1;
 const DEFAULT: i8 = 5;
+const SET_ON_GROUP: i8 = 8;
 
 /// Kinds of values.
 const BOOL: i8 = 1;
@@ -195,8 +199,9 @@ impl Handlers {
             };
             let mut found = match resource_type {
                 OF_TOPIC => self.configs_of(&resource_name).await.map_err(to_refusal),
+                OF_GROUP => self.configs_of_group(&resource_name).await.map_err(to_refusal),
                 OF_BROKER => self.configs_of_nodes().map_err(to_refusal),
-                _ => Err((errors::INVALID_REQUEST, "only topics and nodes have a configuration".into())),
+                _ => Err((errors::INVALID_REQUEST, "only topics, groups and nodes have a configuration".into())),
             };
             let configs = found.iter_mut().flat_map(std::mem::take).filter(is_wanted).collect();
             let (error_code, error_message) = to_fields(found.map(drop));
@@ -226,6 +231,21 @@ impl Handlers {
         Ok(configs)
     }
 
+    async fn configs_of_group(&self, group: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
+        let settings = self.service.group_settings(group).await?;
+        let configs = GROUP_SETTINGS.map(|(name, kind)| {
+            let default = match kind {
+                SettingType::Number { default, .. } => set(name, default.to_string(), INT, false),
+                SettingType::Flag { default } => set(name, default.to_string(), BOOL, false),
+            };
+            match settings.get(name) {
+                Some(value) => DescribedConfig { value: Some(value.into()), config_source: SET_ON_GROUP, ..default },
+                None => default,
+            }
+        });
+        Ok(configs.into())
+    }
+
     fn configs_of_nodes(&self) -> Result<Vec<DescribedConfig>, ServiceError> {
         self.service.permit_cluster(Operation::DescribeConfigs)?;
         let defaults = self.defaults();
@@ -245,6 +265,13 @@ impl Handlers {
         let mut responses = Vec::new();
         for AlterConfigsResource { resource_type, resource_name, configs } in request.resources {
             // What is not named goes back to its default.
+            if resource_type == OF_GROUP {
+                let mut values = Vec::from(GROUP_SETTINGS.map(|(name, _)| (name.to_owned(), None::<String>)));
+                values.extend(configs.into_iter().map(|one| (one.name, one.value)));
+                let altered = self.alter_group(&resource_name, Ok(values), request.validate_only).await;
+                responses.push(to_response(altered, resource_type, resource_name));
+                continue;
+            }
             let mut change = to_defaults();
             let read = configs.iter().try_for_each(|one| change_of(&one.name, one.value.as_deref(), &mut change));
             let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
@@ -260,6 +287,12 @@ impl Handlers {
     ) -> AlterConfigsResponse {
         let mut responses = Vec::new();
         for IncrementalResource { resource_type, resource_name, configs } in request.resources {
+            if resource_type == OF_GROUP {
+                let values = configs.into_iter().map(to_group_value).collect();
+                let altered = self.alter_group(&resource_name, values, request.validate_only).await;
+                responses.push(to_response(altered, resource_type, resource_name));
+                continue;
+            }
             let (mut change, present) = (ConfigureTopic::default(), self.service.kept_settings(&resource_name));
             let read = configs.iter().try_for_each(|one| match one.config_operation {
                 OP_SET => change_of(&one.name, one.value.as_deref(), &mut change),
@@ -281,6 +314,23 @@ impl Handlers {
         self.service.check_cleanup(present, change).await.map_err(invalid)
     }
 
+    async fn alter_group(
+        &self,
+        group: &str,
+        values: Result<Vec<GroupValue>, Refusal>,
+        validate_only: bool,
+    ) -> Result<(), Refusal> {
+        // Checked first, because an invalid group name has another code than an invalid setting.
+        self.service.permit_group_settings(Operation::AlterConfigs, group).map_err(to_refusal)?;
+        let values = values?;
+        self.service.configure_group(group, &values, validate_only).await.map_err(|error| match error.cause {
+            Cause::Invalid(_) => (errors::INVALID_CONFIG, error.to_string()),
+            // The size limit. Retrying would not help.
+            Cause::Rejected { .. } => (errors::POLICY_VIOLATION, error.to_string()),
+            _ => to_refusal(error),
+        })
+    }
+
     async fn alter(
         &self,
         (resource_type, name): (i8, &str),
@@ -289,8 +339,8 @@ impl Handlers {
     ) -> Result<(), Refusal> {
         if resource_type != OF_TOPIC {
             let text =
-                "only topic configurations can be altered; configure a node in its configuration file, and topic \
-                 defaults with `balsa topic defaults`"
+                "only topic and group configurations can be altered; configure a node in its configuration file, and \
+                 topic defaults with `balsa topic defaults`"
                     .to_owned();
             return Err((errors::INVALID_REQUEST, text));
         }
@@ -301,6 +351,17 @@ impl Handlers {
             return Ok(());
         }
         self.service.configure_topic(configure).await.map_err(to_refusal)
+    }
+}
+
+/// A group setting's name and new value. `None` restores the default.
+type GroupValue = (String, Option<String>);
+
+fn to_group_value(change: ConfigOperation) -> Result<GroupValue, Refusal> {
+    match change.config_operation {
+        OP_SET => Ok((change.name, change.value)),
+        OP_DELETE => Ok((change.name, None)),
+        _ => Err((errors::INVALID_CONFIG, "cannot append or subtract: no group setting is a list".into())),
     }
 }
 

@@ -235,6 +235,7 @@ fn bound_text(which: u64) -> &'static str {
         Some(catalog::Bound::BatchBytes) => "bytes in a batch",
         Some(catalog::Bound::Producers) => "producer ids at once",
         None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka topic settings",
+        None if which == catalog::BOUND_OF_GROUP_SETTINGS => "bytes of group settings",
         None if which == crate::state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
         None if which == crate::state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS => {
             "bytes of transactional ids used within an hour"
@@ -304,6 +305,7 @@ mod tests {
             (catalog::Bound::TopicPartitions as u64, "partitions in a topic"),
             (catalog::Bound::Nodes as u64, "nodes"),
             (catalog::BOUND_OF_KEPT, "bytes of Kafka topic settings"),
+            (catalog::BOUND_OF_GROUP_SETTINGS, "bytes of group settings"),
             (consumers::machine::BOUND_OF_BYTES, "bytes of consumer group state"),
         ] {
             assert_eq!(

@@ -28,6 +28,7 @@ mod defaults;
 mod epochs;
 mod error;
 mod figures;
+mod group_settings;
 mod internal;
 mod key_figures;
 mod keys;

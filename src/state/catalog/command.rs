@@ -258,6 +258,7 @@ impl Command for CatalogCommand {
             &super::rehearsal::KIND => Some(super::rehearsal::LEVEL),
             &super::kept::KIND => Some(super::kept::LEVEL_OF_KEPT),
             &super::kept::KIND_CREATE => Some(Level(4)),
+            &super::group_settings::KIND => Some(super::LEVEL_OF_SECTIONS),
             &access::KIND => Some(access::AccessCommand::level(command)),
             &(super::recovery::KIND | super::recovery::KIND_READ) => Some(super::recovery::LEVEL_OF_RECOVERY),
             &super::recovery::KIND_EMPTY_LOST => Some(super::LEVEL_OF_SECTIONS),

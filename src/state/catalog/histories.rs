@@ -2,6 +2,7 @@
 
 use super::command::{CatalogCommand, NodeRegistration};
 use super::defaults::TopicDefaults;
+use super::group_settings::ConfigureGroup;
 use super::kept::ConfigureTopic;
 use super::kinds::TopicKind;
 use super::placement::Load;
@@ -124,6 +125,10 @@ fn any_command(rng: &mut StdRng) -> Bytes {
         26 if rng.gen_bool(0.3) => {
             let change = if rng.gen() { AccessChange::AddUser } else { AccessChange::RemoveUser };
             return AccessCommand { secret: rng.gen(), changes: vec![change(name(rng))] }.change().command;
+        }
+        27 if rng.gen_bool(0.6) => {
+            let values = (0..3).map(|_| (name(rng), rng.gen_bool(0.3).then(|| name(rng)))).collect();
+            return ConfigureGroup { group: name(rng), values }.encode();
         }
         25 if rng.gen_bool(0.3) => return RecoveryCommand::Read { through: rng.gen_range(0..4) }.encode(),
         25 => return (0..rng.gen_range(0..60)).map(|_| rng.gen()).collect::<Vec<u8>>().into(),

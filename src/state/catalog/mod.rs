@@ -17,6 +17,7 @@
 //! - `defaults`: topic defaults.
 //! - `proposals`: typed results of commands.
 //! - `kept`: Kafka settings that are stored but ignored.
+//! - `group_settings`: settings of consumer groups.
 //! - `access`: users and permissions.
 //! - `recreated_keys`: how often the key-value store was recreated.
 //! - `counters`: where counters continue after a restore.
@@ -34,6 +35,7 @@ pub mod command;
 mod counters;
 mod defaults;
 mod disk_space;
+mod group_settings;
 mod joining;
 mod kept;
 mod kinds;
@@ -63,6 +65,7 @@ pub use cleanup::{list_items, Cleanup};
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
 pub use counters::{Restart, LEAP, SMALL_LEAP};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};
+pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
 pub use names::{validate_topic_name, TopicNameError};

@@ -1,6 +1,7 @@
 //! Typed results of the catalog's commands.
 
 use super::command::CatalogCommand;
+use super::group_settings::ConfigureGroup;
 use super::kept::ConfigureTopic;
 use crate::common::ids::{ProducerId, ReplicaId, Revision};
 use crate::state::proposal::Proposal;
@@ -33,6 +34,14 @@ impl ConfigureTopic {
         Proposal { command: self.encode_with(create), ..self.change() }
     }
 
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        Proposal { command: self.encode(), read: |revision, _, _| Some(Revision(revision)) }
+    }
+}
+
+impl ConfigureGroup {
     /// See [`CatalogCommand::change`].
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {

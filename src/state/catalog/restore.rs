@@ -42,6 +42,7 @@ impl Catalog {
                 keys_floor: restart.revision(keys_revision.max(self.keys_floor())),
                 lost: Default::default(),
                 recovered: Default::default(),
+                group_settings: self.sections.group_settings.clone(),
             }),
             // What users have stored. Only the cluster's clocks move the log's time.
             timestamp: self.timestamp,

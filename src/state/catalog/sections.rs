@@ -6,12 +6,14 @@
 //! 1 keys' floor       revision u64
 //! 2 lost nodes        node id u32 ...                                      ascending
 //! 3 recovered groups  group u64 ...                                        oldest first
+//! 4 group settings    see `group_settings`
 //! ```
 
+use super::group_settings::SettingsByGroup;
 use super::view::Catalog;
 use crate::common::ids::{GroupId, NodeId};
 use crate::common::level::Level;
-use crate::common::limits::{NODES_MAX, SUCCESSIONS_MAX};
+use crate::common::limits::{GROUP_SETTINGS_BYTES_MAX, NODES_MAX, SUCCESSIONS_MAX};
 use crate::state::codec::{ensure, DecodeError, Reader};
 use bytes::{BufMut, BytesMut};
 use std::collections::{BTreeSet, VecDeque};
@@ -24,11 +26,13 @@ pub(super) const KIND: u8 = 106;
 const KEYS_FLOOR: u8 = 1;
 const LOST: u8 = 2;
 const RECOVERED: u8 = 3;
-const COUNT: usize = 3;
+const GROUP_SETTINGS: u8 = 4;
+const COUNT: usize = 4;
 const HEAD_LEN: usize = 1 + 4;
 
 /// The most that the sections take in a snapshot.
-pub(super) const LEN_MAX: usize = 1 + 4 + COUNT * HEAD_LEN + 8 + NODES_MAX * 4 + SUCCESSIONS_MAX * 8;
+pub(super) const LEN_MAX: usize =
+    1 + 4 + COUNT * HEAD_LEN + 8 + NODES_MAX * 4 + SUCCESSIONS_MAX * 8 + GROUP_SETTINGS_BYTES_MAX;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Sections {
@@ -38,16 +42,18 @@ pub(super) struct Sections {
     pub lost: BTreeSet<NodeId>,
     /// The last Raft groups that a recovery replaced, oldest first. Invariant: at most `SUCCESSIONS_MAX`.
     pub recovered: VecDeque<GroupId>,
+    pub group_settings: SettingsByGroup,
 }
 
 impl Sections {
     /// Each section's content, by tag.
     fn contents(&self) -> [(u8, Vec<u8>); COUNT] {
-        let Sections { keys_floor, lost, recovered } = self;
+        let Sections { keys_floor, lost, recovered, group_settings } = self;
         [
             (KEYS_FLOOR, if *keys_floor > 0 { keys_floor.to_le_bytes().to_vec() } else { Vec::new() }),
             (LOST, lost.iter().flat_map(|node| node.0.to_le_bytes()).collect()),
             (RECOVERED, recovered.iter().flat_map(|group| group.0.to_le_bytes()).collect()),
+            (GROUP_SETTINGS, group_settings.encode()),
         ]
     }
 
@@ -57,6 +63,7 @@ impl Sections {
                 KEYS_FLOOR => self.keys_floor = content.u64("floor of the keys")?,
                 LOST => drop(self.lost.insert(NodeId(content.u32("lost node")?))),
                 RECOVERED => self.recovered.push_back(GroupId(content.u64("recovered group")?)),
+                GROUP_SETTINGS => self.group_settings = SettingsByGroup::decode(content)?,
                 tag => return Err(DecodeError::Forbidden { field: "section", value: tag.into() }),
             }
         }
@@ -100,7 +107,7 @@ impl Catalog {
     }
 
     pub(super) fn check_sections(&self) -> Result<(), DecodeError> {
-        let Sections { keys_floor, lost, recovered } = &*self.sections;
+        let Sections { keys_floor, lost, recovered, group_settings: _ } = &*self.sections;
         ensure(*keys_floor <= 1 << 62, || format!("the keys never reached revision {keys_floor}"))?;
         ensure(lost.iter().all(|node| self.node(*node).is_some()), || "a lost node is not in the cluster".into())?;
         ensure(recovered.len() <= SUCCESSIONS_MAX, || format!("{} groups are listed as recovered", recovered.len()))
@@ -128,7 +135,12 @@ mod tests {
         let groups = [9_u64, 7].map(u64::to_le_bytes).concat();
         let golden = snapshot(&[section(1, &5_u64.to_le_bytes()), section(2, &[2, 0, 0, 0]), section(3, &groups)]);
         let machine = CatalogMachine::restore(&golden).unwrap();
-        let expected = Sections { keys_floor: 5, lost: [NodeId(2)].into(), recovered: [9, 7].map(GroupId).into() };
+        let expected = Sections {
+            keys_floor: 5,
+            lost: [NodeId(2)].into(),
+            recovered: [9, 7].map(GroupId).into(),
+            ..Sections::default()
+        };
         assert_eq!(*machine.catalog().sections, expected);
         assert_eq!((machine.snapshot(), CatalogMachine::level_of_snapshot(&golden)), (golden, Level(4)));
     }
@@ -141,7 +153,8 @@ mod tests {
             ("out of order", vec![lost, floor.clone()]),
             ("repeated", vec![floor.clone(), floor]),
             ("empty", vec![section(2, &[])]),
-            ("unknown", vec![section(4, &[1])]),
+            ("unknown", vec![section(5, &[1])]),
+            ("a group without settings", vec![section(4, &[1, 0, 103, 0, 0, 0, 0])]),
             ("cut short", vec![section(3, &[1])]),
             ("no such node", vec![section(2, &[3, 0, 0, 0])]),
             ("too high", vec![section(1, &u64::MAX.to_le_bytes())]),

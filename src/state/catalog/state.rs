@@ -125,6 +125,7 @@ impl StateMachine for CatalogMachine {
         let own = catalog.configure(command).or_else(|| catalog.recover(command));
         let decided = own.unwrap_or_else(|| match CatalogCommand::decode(command) {
             Err(_) if command.first() == Some(&access::KIND) => catalog.change_access(command),
+            Err(_) if command.first() == Some(&super::group_settings::KIND) => catalog.configure_group(command),
             Err(_) => Err(Rejection::Malformed),
             Ok(command) => catalog.decide(command),
         });

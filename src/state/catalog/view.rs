@@ -227,7 +227,7 @@ pub struct CatalogEvent {
 /// What changed; the catalog that came with the event has the present state of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// The cluster was bootstrapped, or the catalog group's members or the topic defaults changed.
+    /// The cluster was bootstrapped, or the catalog group's members, the topic defaults or group settings changed.
     CatalogGroupSet,
     /// A topic was created or altered, or the members of one of its partitions changed.
     TopicSet {

@@ -1,4 +1,4 @@
-//! Settings of topics and nodes, in Kafka's names.
+//! Settings of topics, groups and nodes, in Kafka's names.
 
 use super::client::*;
 use crate::common::access::{Kind, Operation};
@@ -8,6 +8,7 @@ use crate::state::catalog::{CatalogCommand, TopicDefaults};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const OF_GROUP: i8 = 32;
 
 async fn describe(client: &mut Client, resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribedConfigs {
     let resource =
@@ -292,4 +293,72 @@ async fn a_refused_setting_is_told_what_would_be_taken() {
             IncrementalAlterConfigsRequest { resources: vec![changing("t", &[wanted])], validate_only: false };
         assert_eq!(client.ask(request).await.responses[0].error_message.as_deref(), Some(why));
     }
+}
+
+const TIMES: [&str; 2] = ["consumer.heartbeat.interval.ms=7000", "consumer.session.timeout.ms=8000"];
+
+async fn change_group(client: &mut Client, group: &str, changes: &[&str], validate_only: bool) -> AlteredConfigs {
+    let resources = vec![IncrementalResource { resource_type: OF_GROUP, ..changing(group, changes) }];
+    client.ask(IncrementalAlterConfigsRequest { resources, validate_only }).await.responses.remove(0)
+}
+
+/// The settings of group `g` from one source: 5 is the default, and 8 the group.
+async fn group_shows(client: &mut Client, source: i8) -> Vec<String> {
+    let configs = describe(client, OF_GROUP, "g", None).await.configs;
+    configs.iter().filter(|it| it.config_source == source).map(line).collect()
+}
+
+#[tokio::test]
+async fn a_group_that_does_not_exist_takes_all_settings_or_none() {
+    let (_node, mut client) = with_topics().await;
+    assert_eq!(change_group(&mut client, "g", &TIMES, true).await.error_code, NONE);
+    let defaults = [
+        "consumer.assignment.interval.ms=1000",
+        "consumer.assignor.offload.enable=true",
+        "consumer.heartbeat.interval.ms=5000",
+        "consumer.session.timeout.ms=45000",
+    ];
+    assert_eq!(group_shows(&mut client, 5).await, defaults);
+    assert_eq!(change_group(&mut client, "g", &TIMES, false).await.error_code, NONE);
+    for (wanted, why) in [
+        ("consumer.session.timeout.ms=7000", "must be below"),
+        ("consumer.session.timeout.ms=1800001", "from 6000 to 1800000"),
+        ("consumer.heartbeat.interval.ms=99", "from 100"),
+        ("consumer.heartbeat.interval.ms+100", "list"),
+        ("consumer.assignor.offload.enable=1", "true or false"),
+        ("share.auto.offset.reset=earliest", "not supported"),
+        ("streams.num.standby.replicas=1", "not supported"),
+        ("retention.ms=1", "no group setting"),
+    ] {
+        let refused = change_group(&mut client, "g", &[defaults[0], wanted], false).await;
+        assert_eq!(refused.error_code, INVALID_CONFIG, "{wanted}");
+        assert!(refused.error_message.unwrap().contains(why), "{wanted}");
+    }
+    assert_eq!(change_group(&mut client, "", &TIMES, false).await.error_code, INVALID_REQUEST);
+    assert_eq!(group_shows(&mut client, 8).await, TIMES);
+    change_group(&mut client, "g", &["consumer.session.timeout.ms"], false).await;
+    assert_eq!(group_shows(&mut client, 8).await, TIMES[..1]);
+
+    let configs = vec![ConfigValue { name: "consumer.assignor.offload.enable".into(), value: Some(" FALSE".into()) }];
+    let resources = vec![AlterConfigsResource { resource_type: OF_GROUP, resource_name: "g".into(), configs }];
+    client.ask(AlterConfigsRequest { resources, validate_only: false }).await;
+    assert_eq!(group_shows(&mut client, 8).await, ["consumer.assignor.offload.enable=false"]);
+}
+
+#[tokio::test]
+async fn group_settings_need_their_own_permissions_and_level_4() {
+    let node = ServingNode::among(1).await;
+    let rights = [
+        (Operation::AlterConfigs, Kind::Group, "a"),
+        (Operation::DescribeConfigs, Kind::Group, "d"),
+        (Operation::Read, Kind::Group, "r"),
+    ];
+    let (mut ann, denied) = (Client::who_may(&node, &rights), GROUP_AUTHORIZATION_FAILED);
+    for (group, described, altered) in [("a", NONE, NONE), ("d", NONE, denied), ("r", denied, denied)] {
+        assert_eq!(describe(&mut ann, OF_GROUP, group, None).await.error_code, described, "{group}");
+        assert_eq!(change_group(&mut ann, group, &TIMES, true).await.error_code, altered, "{group}");
+    }
+    let older = ServingNode::at(1, Level(3)).await;
+    let refused = change_group(&mut Client::of(&older), "g", &TIMES, false).await;
+    assert!(refused.error_message.unwrap().contains("feature level 4"));
 }

@@ -108,10 +108,10 @@ pub const TABLE: &[Row] = &[
     row(REST, "delete topic", &["/balsa.v1.Topics/DeleteTopic", "/balsa.v1.Topics/CompactPartition", "/balsa.v1.Log/Trim", "DeleteTopics", "DeleteRecords"]),
     row(
         REST,
-        "alter topic for partitions, alter-configs topic for settings; to set retention or compaction by AlterTopic, describe topic too",
+        "alter topic for partitions, alter-configs topic or group for settings; to set retention or compaction by AlterTopic, describe topic too",
         &["/balsa.v1.Topics/AlterTopic", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"],
     ),
-    row(REST, "describe-configs topic, or of the cluster for a node", &["DescribeConfigs"]),
+    row(REST, "describe-configs topic or group, or of the cluster for a node", &["DescribeConfigs"]),
     row(REST, "a user; to change them, alter-configs cluster", &["/balsa.v1.Topics/Defaults", "/balsa.v1.Cluster/KeysQuota"]),
     row(
         REST,

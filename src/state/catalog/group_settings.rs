@@ -1,0 +1,275 @@
+//! Settings of consumer groups, by group name. As in Kafka, they do not depend on whether the group exists.
+//!
+//! ```text
+//! configure group 110 | group | settings u32 x { name | has value u8 | [value] }                       from level 4 on
+//! section 4           { group | settings u32 x { name | value } } ...                                  both ascending
+//! ```
+//!
+//! The state machine stores any name and value, so a new setting needs no new format. The service validates them.
+
+use super::kept::KeptSettings;
+use super::view::{Catalog, Change};
+use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX};
+use crate::common::results::Rejection;
+use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use bytes::{BufMut, Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) const KIND: u8 = 110;
+/// The number of `GROUP_SETTINGS_BYTES_MAX` in `Rejection::LimitReached`.
+pub const BOUND_OF_GROUP_SETTINGS: u64 = 49;
+
+const SESSION: &str = "consumer.session.timeout.ms";
+const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
+const SESSION_MS_DEFAULT: u32 = 45_000;
+const SESSION_MS_MIN: u32 = 6_000;
+const SESSION_MS_MAX: u32 = 1_800_000;
+const HEARTBEAT_MS_DEFAULT: u32 = 5_000;
+const _: () = assert!(HEARTBEAT_MS_DEFAULT < SESSION_MS_MIN);
+
+/// The values that a setting accepts.
+#[derive(Clone, Copy, Debug)]
+pub enum SettingType {
+    Number { default: u32, min: u32, max: u32 },
+    Flag { default: bool },
+}
+
+/// The supported settings. The first two have no effect.
+pub const GROUP_SETTINGS: [(&str, SettingType); 4] = [
+    ("consumer.assignment.interval.ms", SettingType::Number { default: 1_000, min: 0, max: i32::MAX as u32 }),
+    ("consumer.assignor.offload.enable", SettingType::Flag { default: true }),
+    (HEARTBEAT, SettingType::Number { default: HEARTBEAT_MS_DEFAULT, min: 100, max: SESSION_MS_MAX - 1 }),
+    (SESSION, SettingType::Number { default: SESSION_MS_DEFAULT, min: SESSION_MS_MIN, max: SESSION_MS_MAX }),
+];
+
+/// The values that are set on one group. Cheap to clone.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct GroupSettings(Option<Arc<KeptSettings>>);
+
+impl GroupSettings {
+    /// `None` if the default applies.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.as_ref()?.get(name).map(|value| &**value)
+    }
+
+    fn number(&self, name: &str) -> Option<u32> {
+        self.get(name)?.parse().ok()
+    }
+
+    #[must_use]
+    pub fn session_ms(&self) -> u32 {
+        self.number(SESSION).unwrap_or(SESSION_MS_DEFAULT).max(SESSION_MS_MIN)
+    }
+
+    /// Always below the session timeout. If two concurrent changes have broken that rule, the default applies.
+    #[must_use]
+    pub fn heartbeat_ms(&self) -> u32 {
+        self.number(HEARTBEAT).filter(|ms| *ms < self.session_ms()).unwrap_or(HEARTBEAT_MS_DEFAULT)
+    }
+
+    /// Checks the values against each other.
+    ///
+    /// # Errors
+    /// If the heartbeat interval is not below the session timeout.
+    pub fn check(&self) -> Result<(), String> {
+        let session_ms = self.session_ms();
+        match self.number(HEARTBEAT) {
+            Some(ms) if ms >= session_ms => Err(format!("{HEARTBEAT} ({ms}) must be below {SESSION} ({session_ms})")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// An atomic change to the settings of one group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConfigureGroup {
+    pub group: Arc<str>,
+    /// `None` deletes a value.
+    pub values: BTreeMap<Arc<str>, Option<Arc<str>>>,
+}
+
+impl ConfigureGroup {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut into = BytesMut::from(&[KIND][..]);
+        put_text(&mut into, &self.group);
+        into.put_u32_le(self.values.len() as u32);
+        for (name, value) in &self.values {
+            put_text(&mut into, name);
+            into.put_u8(value.is_some().into());
+            value.iter().for_each(|value| put_text(&mut into, value));
+        }
+        into.freeze()
+    }
+
+    fn decode(command: &Bytes) -> Result<ConfigureGroup, DecodeError> {
+        let mut reader = Reader::new(command);
+        reader.u8("kind")?;
+        let (group, mut values) = (reader.text("group", CONSUMER_NAME_BYTES_MAX)?, BTreeMap::new());
+        for _ in 0..reader.count("settings", GROUP_SETTINGS_BYTES_MAX, text_len(0) + 1)? {
+            let (name, has_value) = (read_text(&mut reader)?, reader.flag("whether it has a value")?);
+            values.insert(name, has_value.then(|| read_text(&mut reader)).transpose()?);
+        }
+        reader.finish()?;
+        Ok(ConfigureGroup { group, values })
+    }
+}
+
+fn read_text(reader: &mut Reader<'_>) -> Result<Arc<str>, DecodeError> {
+    reader.text("setting", GROUP_SETTINGS_BYTES_MAX)
+}
+
+/// The size of a group's settings in a snapshot.
+fn bytes_of(group: &str, values: &KeptSettings) -> usize {
+    let each = values.iter().map(|(name, value)| text_len(name.len()) + text_len(value.len()));
+    text_len(group.len()) + 4 + each.sum::<usize>()
+}
+
+/// Invariant: each group has a value, and all take at most `GROUP_SETTINGS_BYTES_MAX`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct SettingsByGroup(BTreeMap<Arc<str>, Arc<KeptSettings>>);
+
+impl SettingsByGroup {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut into: Vec<u8> = Vec::new();
+        for (group, values) in &self.0 {
+            put_text(&mut into, group);
+            into.put_u32_le(values.len() as u32);
+            for (name, value) in values.iter() {
+                put_text(&mut into, name);
+                put_text(&mut into, value);
+            }
+        }
+        into
+    }
+
+    /// Reads to the end. `sections` checks the order.
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<SettingsByGroup, DecodeError> {
+        let (mut groups, mut bytes) = (BTreeMap::new(), 0);
+        while reader.peek().is_some() {
+            let (group, mut values) = (reader.text("group", CONSUMER_NAME_BYTES_MAX)?, KeptSettings::new());
+            for _ in 0..reader.count("settings", GROUP_SETTINGS_BYTES_MAX, 2 * text_len(0))? {
+                values.insert(read_text(reader)?, read_text(reader)?);
+            }
+            ensure(!values.is_empty(), || format!("group {group:?} has no settings"))?;
+            bytes += bytes_of(&group, &values);
+            groups.insert(group, Arc::new(values));
+        }
+        ensure(bytes <= GROUP_SETTINGS_BYTES_MAX, || format!("group settings take {bytes} bytes"))?;
+        Ok(SettingsByGroup(groups))
+    }
+}
+
+impl Catalog {
+    #[must_use]
+    pub fn group_settings(&self, name: &str) -> GroupSettings {
+        GroupSettings(self.sections.group_settings.0.get(name).cloned())
+    }
+
+    /// The settings that a group would have after a change.
+    ///
+    /// # Errors
+    /// `LimitReached` if they do not fit.
+    pub fn group_settings_after(&self, change: &ConfigureGroup) -> Result<GroupSettings, Rejection> {
+        let mut values = self.group_settings(&change.group).0.map(Arc::unwrap_or_clone).unwrap_or_default();
+        for (name, value) in &change.values {
+            match value {
+                Some(value) => drop(values.insert(name.clone(), value.clone())),
+                None => drop(values.remove(name)),
+            }
+        }
+        if values.is_empty() {
+            return Ok(GroupSettings::default());
+        }
+        let others = self.sections.group_settings.0.iter().filter(|(group, _)| **group != change.group);
+        let bytes: usize = others.map(|(group, values)| bytes_of(group, values)).sum();
+        if bytes + bytes_of(&change.group, &values) > GROUP_SETTINGS_BYTES_MAX {
+            let limit = GROUP_SETTINGS_BYTES_MAX as u64;
+            return Err(Rejection::LimitReached { which: BOUND_OF_GROUP_SETTINGS, limit });
+        }
+        Ok(GroupSettings(Some(Arc::new(values))))
+    }
+
+    pub(super) fn configure_group(&mut self, command: &Bytes) -> Result<u64, Rejection> {
+        let change = ConfigureGroup::decode(command).map_err(|_| Rejection::Malformed)?;
+        self.cluster().ok_or(Rejection::NotFound)?;
+        let settings = self.group_settings_after(&change)?;
+        if settings != self.group_settings(&change.group) {
+            let groups = &mut self.sections_mut().group_settings.0;
+            match settings.0 {
+                Some(values) => drop(groups.insert(change.group, values)),
+                None => drop(groups.remove(&change.group)),
+            }
+            self.record(Change::CatalogGroupSet);
+        }
+        Ok(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{genesis, Story};
+    use super::super::{CatalogCommand, CatalogMachine, Restart};
+    use super::*;
+    use crate::common::level::Level;
+    use crate::common::results::CommandResult;
+    use crate::group::machine::{Command, StateMachine};
+
+    fn configure(group: &str, values: &[(&str, Option<&str>)]) -> Bytes {
+        let values = values.iter().map(|(name, value)| ((*name).into(), value.map(Into::into))).collect();
+        ConfigureGroup { group: group.into(), values }.encode()
+    }
+
+    #[test]
+    fn settings_have_their_golden_bytes_and_a_group_disappears_with_its_last_value() {
+        let (mut story, command) = (Story::of(1), configure("g", &[("a", Some("x")), ("b", None)]));
+        assert_eq!(command[..], b"\x6e\x01\0g\x02\0\0\0\x01\0a\x01\x01\0x\x01\0b\0"[..]);
+        assert_eq!(CatalogCommand::level_of(&command), Some(Level(4)));
+        story.apply(&command);
+        let snapshot = story.machine.snapshot();
+        assert!(snapshot.starts_with(b"\x6a\x01\0\0\0\x04\x0d\0\0\0\x01\0g\x01\0\0\0\x01\0a\x01\0x"));
+        assert_eq!(CatalogMachine::restore(&snapshot).unwrap().catalog().group_settings("g").get("a"), Some("x"));
+        story.apply(&configure("g", &[("a", None)]));
+        assert_eq!(CatalogMachine::level_of_snapshot(&story.machine.snapshot()), Level::FIRST);
+    }
+
+    #[test]
+    fn the_heartbeat_interval_stays_below_the_session_timeout() {
+        let mut story = Story::of(1);
+        for (name, value, expected) in [
+            (HEARTBEAT, "9000", (9_000, 45_000)),
+            (SESSION, "9001", (9_000, 9_001)),
+            (SESSION, "9000", (5_000, 9_000)),
+            (SESSION, "1", (5_000, 6_000)),
+        ] {
+            story.apply(&configure("g", &[(name, Some(value))]));
+            let settings = story.machine.catalog().group_settings("g");
+            assert_eq!((settings.heartbeat_ms(), settings.session_ms()), expected, "{name}={value}");
+        }
+    }
+
+    #[test]
+    fn at_the_limit_only_growth_is_refused() {
+        let (mut story, quarter) = (Story::of(1), "x".repeat(GROUP_SETTINGS_BYTES_MAX / 4 - 12));
+        for group in ["a", "b", "c", "d", "a"] {
+            let result = story.apply(&configure(group, &[("n", Some(quarter.as_str()))]));
+            assert!(matches!(result, CommandResult::Done { .. }), "{group}");
+        }
+        assert!(CatalogMachine::restore(&story.machine.snapshot()).is_ok());
+        let more = configure("e", &[("n", Some(""))]);
+        let full = Rejection::LimitReached { which: BOUND_OF_GROUP_SETTINGS, limit: GROUP_SETTINGS_BYTES_MAX as u64 };
+        assert_eq!(story.apply(&more), CommandResult::Rejected(full));
+        story.apply(&configure("a", &[("n", None)]));
+        assert!(matches!(story.apply(&more), CommandResult::Done { .. }));
+    }
+
+    #[test]
+    fn a_restored_cluster_keeps_the_settings() {
+        let mut story = Story::of(1);
+        story.apply(&configure("g", &[(SESSION, Some("7000"))]));
+        let (old, CatalogCommand::Bootstrap(bootstrap)) = (story.machine.view(), genesis(1)) else { unreachable!() };
+        let restart = Restart { since: old.timestamp(), now: old.timestamp(), random: [1, 2] };
+        assert_eq!(old.for_new_cluster(&bootstrap, &restart, 0).group_settings("g").session_ms(), 7_000);
+    }
+}
