@@ -1,4 +1,4 @@
-//! Programs that use transactions or keep their state in compacted topics, and clients that read over gaps.
+//! Programs that use transactions or keep their state in compacted topics, clients that read over gaps, and mixed groups.
 //!
 //! Each scenario is a script below `tests/kafka`, built on `scenario.py`. This file gives it three nodes, and kills and
 //! starts them on its request.
@@ -72,6 +72,12 @@ async fn distributed_connect_misses_no_row_though_workers_and_nodes_are_killed()
     play("connect").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Go, Maven and Python; run: cargo test --test outside -- --ignored"]
+async fn three_clients_share_a_group_with_the_consumer_protocol_through_kills() {
+    play("groups").await;
+}
+
 /// Only `cargo campaign --only tables` runs these.
 mod soak {
     use super::{play, play_variant, play_with};
@@ -92,6 +98,7 @@ mod soak {
     #[ignore = "needs Go and Python; run: cargo test --test outside -- --ignored"]
     async fn franz_go_passes_its_own_transaction_test_through_kills() {
         play_with("franz-go", None, "one_address = true").await;
+        play_with("franz-go", Some("consumer"), "one_address = true").await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

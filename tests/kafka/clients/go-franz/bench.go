@@ -38,7 +38,7 @@ func bench(servers []string, arguments []string) {
 	check(err)
 	duration, err := time.ParseDuration(arguments[1])
 	check(err)
-	createBenchTopic(servers)
+	createBenchTopic(servers, benchPartitions)
 	var all sync.WaitGroup
 	clients := make([]*kgo.Client, producers)
 	for at := range clients {
@@ -80,12 +80,12 @@ func commitOne(client *kgo.Client, began time.Time) sample {
 }
 
 // createBenchTopic retries until all three nodes have started.
-func createBenchTopic(servers []string) {
+func createBenchTopic(servers []string, partitions int32) {
 	client, err := connect(servers)
 	check(err)
 	defer client.Close()
 	request := kmsg.NewPtrCreateTopicsRequest()
-	request.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: benchTopic, NumPartitions: benchPartitions, ReplicationFactor: 3}}
+	request.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: benchTopic, NumPartitions: partitions, ReplicationFactor: 3}}
 	for deadline := time.Now().Add(90 * time.Second); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
 		var cluster *kmsg.MetadataResponse
 		if cluster, err = kmsg.NewPtrMetadataRequest().RequestWith(context.Background(), client); err != nil || len(cluster.Brokers) < 3 {

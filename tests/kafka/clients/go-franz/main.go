@@ -123,6 +123,10 @@ func main() {
 		transact(servers, arguments[0])
 	case "bench":
 		bench(servers, arguments)
+	case "bench-groups":
+		benchGroups(servers, arguments)
+	case "member":
+		member(servers, arguments[0], arguments[1], arguments[2], arguments[3])
 	default:
 		consume(servers, arguments[0], arguments[1])
 	}

@@ -65,4 +65,44 @@ def transact(servers, name):
         print(command)
 
 
-{"produce": produce, "consume": consume, "transact": transact}[sys.argv[2]](sys.argv[1], *sys.argv[3:])
+def member(servers, group, pattern, name, mode):
+    """`groups/run` describes the modes and the output."""
+
+    def report(*words):
+        sys.stdout.write(" ".join(map(str, [time.time_ns() // 1000, *words])) + "\n")
+
+    def reporting(event):
+        return lambda _, partitions: [report(event, one.topic, one.partition) for one in partitions]
+
+    running, offsets = [True], {}
+    signal.signal(signal.SIGTERM, lambda *_: running.clear())
+    settings = {"bootstrap.servers": servers, "group.id": group, "client.id": name, "group.protocol": "consumer"}
+    settings |= {"auto.offset.reset": "earliest", "auto.commit.interval.ms": 500, "debug": "consumer"}
+    if mode == "classic":
+        settings |= {"group.protocol": "classic", "heartbeat.interval.ms": 500}
+    elif mode == "static":
+        settings["group.instance.id"] = "python-confluent"
+    elif mode == "transactional":
+        settings["enable.auto.commit"] = False
+        producer = Producer({"bootstrap.servers": servers, "transactional.id": name})
+        producer.init_transactions()
+    consumer = Consumer(settings)
+    consumer.subscribe([pattern], on_assign=reporting("assigned"), on_revoke=reporting("revoked"), on_lost=reporting("lost"))
+    print("started")
+    while running:
+        message = consumer.poll(0 if offsets else 0.2)
+        if message is not None:
+            assert message.error() is None, message.error()
+            report("record", message.topic(), message.partition(), message.offset(), message.value().decode())
+            if mode == "transactional":
+                offsets[message.topic(), message.partition()] = message.offset() + 1
+        elif offsets:
+            producer.begin_transaction()
+            positions = [TopicPartition(*partition, offset) for partition, offset in offsets.items()]
+            producer.send_offsets_to_transaction(positions, consumer.consumer_group_metadata())
+            producer.commit_transaction()
+            offsets.clear()
+    consumer.close()
+
+
+{"produce": produce, "consume": consume, "transact": transact, "member": member}[sys.argv[2]](sys.argv[1], *sys.argv[3:])

@@ -30,6 +30,8 @@ public class Client {
             produce(settings, arguments[2], arguments[3].split(","), Integer.parseInt(arguments[4]));
         } else if (arguments[1].equals("transact")) {
             transact(settings, arguments[2]);
+        } else if (arguments[1].equals("member")) {
+            new Member().run(settings, arguments[2], arguments[3], arguments[4], arguments[5]);
         } else {
             consume(settings, arguments[2], arguments[3]);
         }
