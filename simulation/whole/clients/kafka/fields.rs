@@ -99,35 +99,11 @@ mod consumers;
 #[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/records.rs"]
 mod records;
+#[path = "../../../../src/server/kafka/messages/subscribers.rs"]
+mod subscribers;
 #[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/transactions.rs"]
 mod transactions;
-
-/// The server's file also implements `Field`, so it cannot be included here.
-mod subscribers {
-    super::messages! {
-        ConsumerGroupHeartbeatRequest {
-            group_id: String [..],
-            member_id: String [..],
-            member_epoch: i32 [..],
-            instance_id: Option<String> [..],
-            rack_id: Option<String> [..],
-            rebalance_timeout_ms: i32 [..] = -1,
-            subscribed_topic_names: Option<Vec<String>> [..],
-            subscribed_topic_regex: Option<String> [1..],
-            server_assignor: Option<String> [..],
-            topic_partitions: Option<Vec<AssignedTopic>> [..],
-        }
-        AssignedTopic {
-            topic_id: [u8; 16] [..],
-            partitions: Vec<i32> [..],
-        }
-        ConsumerGroupDescribeRequest {
-            group_ids: Vec<String> [..],
-            include_authorized_operations: bool [..],
-        }
-    }
-}
 
 macro_rules! requests {
     ($($key:ident: $request:ident => $response:ident,)*) => {

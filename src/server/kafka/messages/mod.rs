@@ -20,7 +20,7 @@ pub use records::*;
 pub use subscribers::*;
 pub use transactions::*;
 
-use super::codec::{Field, Malformed, Reader};
+use super::codec::{Field, Malformed, Reader, Writer};
 
 macro_rules! messages {
     ($($name:ident { $($field:ident: $type:ty [$versions:expr] $(= $default:expr)?,)* })*) => { $(
@@ -66,6 +66,18 @@ macro_rules! or_default {
 }
 
 use {messages, or_default};
+
+/// A nullable structure follows a byte that is negative for null.
+impl Field for Option<HeartbeatAssignment> {
+    fn read(from: &mut Reader) -> Result<Self, Malformed> {
+        (i8::read(from)? >= 0).then(|| HeartbeatAssignment::read(from)).transpose()
+    }
+
+    fn write(&self, into: &mut Writer) {
+        self.as_ref().map_or(-1_i8, |_| 1).write(into);
+        self.iter().for_each(|assignment| assignment.write(into));
+    }
+}
 
 /// Reads a message. What follows it is passed over, as Kafka does: librdkafka asks for all topics with some bytes too many.
 pub fn read<T: Field>(mut from: Reader) -> Result<T, Malformed> {

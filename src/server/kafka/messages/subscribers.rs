@@ -1,7 +1,6 @@
 //! The consumer group protocol of KIP-848.
 
 use super::messages;
-use crate::server::kafka::codec::{Field, Malformed, Reader, Writer};
 
 messages! {
     ConsumerGroupHeartbeatRequest {
@@ -71,17 +70,5 @@ messages! {
         topic_id: [u8; 16] [..],
         topic_name: String [..],
         partitions: Vec<i32> [..],
-    }
-}
-
-/// A nullable structure follows a byte that is negative for null.
-impl Field for Option<HeartbeatAssignment> {
-    fn read(from: &mut Reader) -> Result<Self, Malformed> {
-        (i8::read(from)? >= 0).then(|| HeartbeatAssignment::read(from)).transpose()
-    }
-
-    fn write(&self, into: &mut Writer) {
-        self.as_ref().map_or(-1_i8, |_| 1).write(into);
-        self.iter().for_each(|assignment| assignment.write(into));
     }
 }

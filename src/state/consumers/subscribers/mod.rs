@@ -52,7 +52,7 @@ pub struct Subscriber {
     pub selection: TopicSelection,
     /// The time limit for giving up partitions.
     pub rebalance_ms: u32,
-    /// Rises whenever the member's assignment changes.
+    /// Rises whenever the member is assigned partitions, is asked to give some up, or releases them.
     pub epoch: u32,
     pub previous_epoch: u32,
     /// A static member has shut down. It keeps its partitions until its session expires.

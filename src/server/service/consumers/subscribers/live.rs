@@ -5,6 +5,7 @@
 use super::assignor::{self, Candidate, RANGE, UNIFORM};
 use crate::common::ids::{GroupId, TopicId};
 use crate::server::service::consumers::events::{Event, Who};
+use crate::server::service::consumers::is_since;
 use crate::state::catalog::Catalog;
 use crate::state::consumers::{Subscriber, SubscriberChange, Subscribers, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,12 +36,16 @@ pub(super) struct MemberSession {
 pub(in crate::server::service) struct LiveGroup {
     sessions: BTreeMap<Arc<str>, MemberSession>,
     targets: BTreeMap<Arc<str>, BTreeSet<TopicPartition>>,
-    computed_for: Option<(u64, TopicsVersion)>,
+    computed_for: Option<(u64, TopicsVersion, GroupId)>,
 }
 
 impl LiveGroup {
     pub(super) fn session(&mut self, id: &Arc<str>, now: u64) -> &mut MemberSession {
-        self.sessions.entry(id.clone()).or_insert_with(|| MemberSession { heard_ms: now, ..MemberSession::default() })
+        self.sessions.entry(id.clone()).or_insert_with(|| MemberSession {
+            heard_ms: now,
+            unconfirmed_until_ms: now + super::CONFIRMATION_MS,
+            ..MemberSession::default()
+        })
     }
 
     pub(super) fn restart_session(&mut self, id: &str) {
@@ -53,7 +58,8 @@ impl LiveGroup {
         group: &Subscribers,
         catalog: &Catalog,
     ) -> &BTreeMap<Arc<str>, BTreeSet<TopicPartition>> {
-        let inputs = (group.changed, topics_version(catalog));
+        let matched_below = self.matched_below(group);
+        let inputs = (group.changed, topics_version(catalog), matched_below);
         if self.computed_for.replace(inputs) == Some(inputs) {
             return &self.targets;
         }
@@ -65,13 +71,33 @@ impl LiveGroup {
             // A member learns of a change from its next heartbeat, so those whose heartbeat is due change first.
             members.sort_by_key(|(id, member)| (member.is_away, self.sessions.get(*id).map(|it| it.heard_ms)));
         }
-        let candidate =
-            |member: &Subscriber| Candidate { topics: topics_of(member, catalog), owned: member.assigned().collect() };
+        // Otherwise the first member to match a new topic would swap its partitions for all of that topic's.
+        let mut unmatched =
+            BTreeSet::from_iter(catalog.topics().filter(|it| is_since(it, matched_below)).map(|it| it.id));
+        group
+            .iter()
+            .flat_map(|(_, member)| member.partitions.keys())
+            .for_each(|(topic, _)| _ = unmatched.remove(topic));
+        let candidate = |member: &Subscriber| {
+            let mut topics = topics_of(member, catalog);
+            topics.retain(|topic, _| !(unmatched.contains(topic) && member.selection.matched.contains(topic)));
+            Candidate { topics, owned: member.assigned().collect() }
+        };
         let candidates = Vec::from_iter(members.iter().map(|(_, member)| candidate(member)));
         let targets = if is_range { assignor::range(&candidates) } else { assignor::uniform(&candidates) };
         let ids = members.into_iter().map(|(id, _)| id.clone());
         self.targets = ids.zip(targets.into_iter().map(BTreeSet::from_iter)).collect();
         &self.targets
+    }
+
+    /// Each running member has evaluated its pattern on the topics whose Raft groups are below this one.
+    fn matched_below(&self, group: &Subscribers) -> GroupId {
+        let with_patterns = group.iter().filter(|(_, it)| !it.selection.pattern.is_empty() && !it.is_away);
+        let bounds = with_patterns.map(|(id, member)| {
+            let matched_at = self.sessions.get(id).and_then(|session| session.matched_at);
+            matched_at.map_or(member.topics_below, |((below, _), _)| below)
+        });
+        bounds.min().unwrap_or(GroupId(u64::MAX))
     }
 
     /// The removals of members that are silent, or too slow to give up partitions. They recur until they are applied.

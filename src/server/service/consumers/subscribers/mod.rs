@@ -61,7 +61,14 @@ impl Service {
         validate(name, &mut request)?;
         let here = self.load_consumer_groups().await?;
         self.router.await_level(LEVEL_OF_SUBSCRIBERS).await.map_err(|_| GroupError::NotUpgraded)?;
-        self.record_heartbeat(&here, name, &request).await?;
+        match self.record_heartbeat(&here, name, &request).await {
+            // A deposed coordinator must not fence a member, and a client that leaves does not retry.
+            Err(GroupError::FencedEpoch | GroupError::UnknownMember | GroupError::Concurrent) => {
+                self.newest_consumers(&here).await?;
+                self.record_heartbeat(&self.load_consumer_groups().await?, name, &request).await?;
+            }
+            outcome => outcome?,
+        }
         if matches!(request.intent, Intent::Leave | Intent::LeaveForRestart) {
             return Ok(None);
         }
@@ -135,14 +142,14 @@ impl Service {
         let next = self.in_live_group(here, name, |live, group, now| {
             let member = group.subscribers.get(id).ok_or(GroupError::UnknownMember)?;
             let (session, is_join) = (live.session(id, now), request.intent == Intent::Join);
-            let is_current =
-                request.intent == Intent::Stay { epoch: member.epoch } || (is_join && member.partitions.is_empty());
-            if !is_current {
-                session.unconfirmed_until_ms = now + CONFIRMATION_MS;
-            } else if request.owned.as_ref().is_some_and(|owned| member.assigned().all(|it| owned.contains(&it))) {
+            let is_new = is_join && member.previous_epoch == 0 && member.partitions.is_empty();
+            let is_current = is_new || request.intent == Intent::Stay { epoch: member.epoch };
+            if request.owned.as_ref().is_some_and(|owned| member.assigned().all(|it| owned.contains(&it))) {
                 session.unconfirmed_until_ms = 0;
+            } else if !is_current {
+                session.unconfirmed_until_ms = now + CONFIRMATION_MS;
             }
-            if now < session.unconfirmed_until_ms || !group.generation.members.is_empty() {
+            if !is_current || now < session.unconfirmed_until_ms || !group.generation.members.is_empty() {
                 return Ok(None);
             }
             let target = &live.targets(&group.subscribers, &catalog)[id];
@@ -154,7 +161,9 @@ impl Service {
                 live.session(id, now).unconfirmed_until_ms = now + CONFIRMATION_MS;
                 Ok(())
             }),
-            Err(GroupError::Concurrent) => Ok(()), // the next heartbeat retries
+            // A running member keeps what it has, and its next heartbeat retries.
+            Err(GroupError::Concurrent) => Ok(()),
+            Err(GroupError::Full(_)) if request.intent != Intent::Join => Ok(()),
             Err(error) => Err(error),
         }
     }

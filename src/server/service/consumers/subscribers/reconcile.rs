@@ -1,6 +1,6 @@
 //! What a heartbeat changes in a subscriber's record. These functions are pure; the caller commits their results.
 //!
-//! Every new assignment has a new epoch, and only a heartbeat with the current epoch can release partitions or lead to the
+//! Each change of partitions has a new epoch, and only a heartbeat with the current epoch can release partitions or lead to the
 //! next assignment. So a delayed heartbeat frees nothing, and lost responses leave a member at most one epoch behind.
 
 use crate::common::ids::{GroupId, TopicId};
@@ -74,8 +74,13 @@ pub(super) fn report(
             if known.is_away || (epoch != known.epoch && !missed_a_response) {
                 return Err(GroupError::FencedEpoch);
             }
-            if let Some(owned) = request.owned.as_ref().filter(|_| epoch == known.epoch) {
-                member.partitions.retain(|partition, held| !held.is_revoking || owned.contains(partition));
+            let has_released = |owned: &BTreeSet<TopicPartition>| {
+                known.partitions.iter().all(|(partition, held)| !held.is_revoking || !owned.contains(partition))
+            };
+            if epoch == known.epoch && known.is_revoking() && request.owned.as_ref().is_some_and(has_released) {
+                member.partitions.retain(|_, held| !held.is_revoking);
+                // With the same epoch, a delayed commit could overwrite the next owner's offset.
+                (member.previous_epoch, member.epoch) = (epoch, next_epoch(group)?);
             }
             update(&mut member, request, matched);
         }
