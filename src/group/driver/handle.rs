@@ -127,6 +127,8 @@ pub struct GroupView<V> {
     pub chain: Digest,
     /// The state machine's own view.
     pub machine: V,
+    /// The replica does not advance until its disk has space again.
+    pub is_paused: bool,
     /// The replica's state may be wrong or may never advance again, so a handle never exposes such a view.
     pub(super) is_fenced: bool,
 }

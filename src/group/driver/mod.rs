@@ -201,6 +201,7 @@ async fn build_loops<S: StateMachine>(
             stalls: StallDetector::new(Duration::from_millis(options.replica.tick_ms), metrics.clone()),
             failure: None,
         };
+        driver.host.set_logs_space(driver.siblings.is_first());
         driver.host.set_jumps(JumpNotices::Unclear);
         let its = verdicts.clone().into_iter().filter(|((group, _), _)| loop_of(*group, count) == drivers.len());
         driver.host.recall(its.collect());

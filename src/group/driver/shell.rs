@@ -233,6 +233,7 @@ impl<S: StateMachine> Shell for LoopShell<S> {
         let is_fenced = (hosted.is_fenced() || is_out) && group != GroupId::CATALOG;
         let view = GroupView {
             is_fenced,
+            is_paused: hosted.is_paused,
             role: replica.role(),
             id: hosted.id,
             leader: replica.leader(),

@@ -91,6 +91,7 @@ impl<S: StateMachine> StubDriver<S> {
             tail: machine.tail(),
             chain: Digest::default(),
             machine: machine.view(),
+            is_paused: false,
             is_fenced: false,
         });
         let (lags, confirmed, proposed, memberships, stored_bytes, records) = Default::default();

@@ -102,18 +102,33 @@ impl<S: StateMachine> Host<S> {
         self.node.tick % SPACE_TICKS == 1
     }
 
+    /// The hosts of a node share its disk, so only one of them should log when the reserve is reached.
+    pub fn set_logs_space(&mut self, logs_space: bool) {
+        self.node.logs_space = logs_space;
+    }
+
     /// What is free on the disk.
     pub fn space(&mut self, free_bytes: u64, shell: &mut impl Shell<Machine = S>) {
         let node = &mut self.node;
         let reached = free_bytes < node.options.reserve_bytes || !node.refused_room.is_empty();
-        if reached && !node.reserve_reached {
+        let logs = node.logs_space || !node.refused_room.is_empty();
+        if logs && reached && !node.reserve_reached {
             warn!(node.log, "free disk space is down to the reserve; appends are refused"; "free_bytes" => free_bytes,
                 "advice" => "free disk space, or trim topics; see docs/troubleshooting.md#a-full-disk");
-        } else if node.reserve_reached && !reached {
+        } else if logs && node.reserve_reached && !reached {
             info!(node.log, "disk space is available again"; "free_bytes" => free_bytes);
         }
         node.reserve_reached = reached;
+        let was_low = node.leaves_rest_to_journal();
         node.free_bytes = free_bytes;
+        if was_low || node.leaves_rest_to_journal() {
+            for hosted in self.groups.values_mut().filter(|hosted| super::is_for_clients(hosted.group)) {
+                let is_paused = node.leaves_rest_to_journal() && !hosted.replica.is_leader() && hosted.can_spare(node);
+                if std::mem::replace(&mut hosted.is_paused, is_paused) != is_paused {
+                    shell.changed(hosted);
+                }
+            }
+        }
         if !std::mem::take(&mut node.lacks_space) {
             return;
         }

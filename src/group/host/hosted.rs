@@ -65,6 +65,8 @@ pub struct Hosted<S: StateMachine> {
     pub(super) resetting: Option<(u64, ResetDone)>,
     /// The file system had no room at the last flush.
     pub(super) no_space: bool,
+    /// This follower drops new entries, because its disk is full and the majority does not need it.
+    pub is_paused: bool,
     /// Not among those awake since this tick, which was the last that it was told of.
     quiescent_since: Option<u64>,
     /// The term led here, as last told.
@@ -103,6 +105,7 @@ impl<S: StateMachine> Hosted<S> {
             reset_running: false,
             resetting: None,
             no_space: false,
+            is_paused: false,
             quiescent_since: Some(tick),
             led: None,
             led_tally: Tally::default(),

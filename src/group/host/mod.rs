@@ -203,6 +203,7 @@ struct Common {
     free_bytes: u64,
     /// Free space is below the reserve, or a write found no room.
     reserve_reached: bool,
+    logs_space: bool,
     /// A group had no disk space for its segments, and resumes once there is some.
     lacks_space: bool,
     /// Groups whose last write found no room. What is free does not tell of a quota that is full.
@@ -259,6 +260,7 @@ impl<S: StateMachine> Host<S> {
             cache_bytes: None,
             free_bytes: u64::MAX,
             reserve_reached: false,
+            logs_space: true,
             lacks_space: false,
             refused_room: BTreeSet::new(),
             full: Vec::new(),

@@ -110,6 +110,9 @@ impl Observing {
             if !self.due.is_empty() {
                 continue;
             }
+            if self.keys.is_paused() {
+                return Err(STOPPED.into());
+            }
             tokio::select! {
                 biased;
                 changed = view.changed() => changed.map_err(|_| Status::from(STOPPED))?,

@@ -125,10 +125,11 @@ pub(super) mod whole {
         let requires_leader = transport::header(&request, REQUIRE_LEADER) == Some("true");
         let is_passed_on = transport::header(&request, PASSED_ON).is_some();
         match service.keys(is_passed_on).await {
-            Ok(KeysAt::Here(keys)) if requires_leader && !keys.has_leader().await => {
-                Break(Status::from(NO_LEADER).into_http())
-            }
-            Ok(KeysAt::Here(_)) => Continue(request),
+            Ok(KeysAt::Here(keys)) => match keys.substitute().filter(|_| !is_passed_on) {
+                Some(hop) => Break(pass_on(hop, request).await),
+                None if requires_leader && !keys.has_leader().await => Break(Status::from(NO_LEADER).into_http()),
+                None => Continue(request),
+            },
             Ok(KeysAt::There(hop)) => Break(pass_on(hop, request).await),
             Err(error) => Break(to_status(error).into_http()),
         }

@@ -36,7 +36,7 @@ pub(super) struct Feed {
 struct Watched {
     /// All their changes were gone through.
     keys: Arc<Keys>,
-    /// The replica is gone.
+    /// The replica is gone or paused.
     is_closed: bool,
     streams: BTreeMap<u64, Stream>,
     next_stream: u64,
@@ -65,13 +65,16 @@ impl Feed {
     /// A place for a new stream, in the feed of these keys. That is the `present` one, unless nobody watches them yet.
     pub fn subscribe(present: &Mutex<Weak<Feed>>, keys: &LocalKeys) -> Subscription {
         let mut present = present.lock().unwrap_or_else(PoisonError::into_inner);
-        let feed = present.upgrade().filter(|feed| feed.replica == keys.replica()).unwrap_or_else(|| {
-            let feed = Arc::new(Feed { replica: keys.replica(), watched: Mutex::default() });
-            feed.watched().keys = keys.local();
-            *present = Arc::downgrade(&feed);
-            tokio::spawn(follow(Arc::downgrade(&feed), keys.clone()));
-            feed
-        });
+        let feed = present
+            .upgrade()
+            .filter(|feed| feed.replica == keys.replica() && !feed.watched().is_closed)
+            .unwrap_or_else(|| {
+                let feed = Arc::new(Feed { replica: keys.replica(), watched: Mutex::default() });
+                feed.watched().keys = keys.local();
+                *present = Arc::downgrade(&feed);
+                tokio::spawn(follow(Arc::downgrade(&feed), keys.clone()));
+                feed
+            });
         Subscription::new(feed)
     }
 
@@ -80,10 +83,10 @@ impl Feed {
     }
 }
 
-/// Runs until nobody watches, or the replica is gone.
+/// Runs until nobody watches, or the replica is gone or paused. Clients then resume their watches.
 async fn follow(feed: Weak<Feed>, keys: LocalKeys) {
     let mut view = keys.follow();
-    while view.changed().await.is_ok() {
+    while !keys.is_paused() && view.changed().await.is_ok() {
         let Some(feed) = feed.upgrade() else { return };
         feed.watched().advance_to(&keys.local());
     }
@@ -144,7 +147,8 @@ impl Subscription {
         let mut watched = feed.watched();
         let stream = watched.next_stream;
         watched.next_stream += 1;
-        watched.streams.insert(stream, Stream { queue: Some(queue), told: 0 });
+        let queue = Some(queue).filter(|_| !watched.is_closed);
+        watched.streams.insert(stream, Stream { queue, told: 0 });
         drop(watched);
         Subscription { feed, stream, news }
     }

@@ -114,6 +114,7 @@ impl Queue {
             leaderless_since = leaderless_since.or(Some(Instant::now())).filter(|_| keys.leader().is_none());
             let unable = tokio::select! {
                 biased;
+                () = async {}, if keys.is_paused() => Some(STOPPED),
                 changed = view.changed() => changed.err().map(|_| STOPPED),
                 () = keys.service().stopped() => Some(STOPPED),
                 _ = keys.service().refused(|| self.permit(keys)) => None,

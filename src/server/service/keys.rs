@@ -169,6 +169,19 @@ impl LocalKeys {
         self.view.clone()
     }
 
+    /// Whether this replica has stopped advancing because its disk is full.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.view.borrow().is_paused
+    }
+
+    /// The node that serves this one's clients while it is paused.
+    #[must_use]
+    pub fn substitute(&self) -> Option<Hop> {
+        let partition = self.is_paused().then(|| self.service.internal_partition(TopicKind::Keys))??;
+        self.service.router.reachable_host(&partition).map(|node| self.service.hop(node))
+    }
+
     /// The replica that this is.
     #[must_use]
     pub fn replica(&self) -> (GroupId, ReplicaId) {
