@@ -112,7 +112,10 @@ impl Handlers {
     }
 
     async fn metadata_of(&self, header: &Header, asked: MetadataRequestTopic, may_create: bool) -> MetadataTopic {
-        let name = asked.name.or_else(|| self.service.topic_named(asked.topic_id));
+        // Java's consumer sends an empty name with an id.
+        let is_by_id = asked.topic_id != [0; 16];
+        let name = asked.name.filter(|name| !(is_by_id && name.is_empty()));
+        let name = name.or_else(|| self.service.topic_named(asked.topic_id));
         let Some(name) = name else {
             let (error_code, topic_id) = (errors::UNKNOWN_TOPIC_ID, asked.topic_id);
             return MetadataTopic { error_code, topic_id, ..MetadataTopic::default() };

@@ -44,6 +44,17 @@ async fn a_topic_is_found_by_its_id_under_the_permissions_of_its_name() {
 }
 
 #[tokio::test]
+async fn metadata_finds_a_topic_by_its_id_if_the_name_is_null_or_empty() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 1, 1);
+    for name in [None, Some(String::new())] {
+        let topics = Some(vec![MetadataRequestTopic { name, topic_id: node.catalog().topic("t").unwrap().id.0 }]);
+        let found = Client::of(&node).ask(MetadataRequest { topics, ..Default::default() }).await.topics.remove(0);
+        assert_eq!((found.error_code, found.name.as_deref()), (NONE, Some("t")));
+    }
+}
+
+#[tokio::test]
 async fn a_client_that_expects_another_cluster_or_node_is_told_to_bootstrap_again() {
     let node = ServingNode::among(1).await;
     let own = node.service.nodes_known().0;
