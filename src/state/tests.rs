@@ -319,8 +319,8 @@ fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
         (TopicKind::Keys, 3, "snapshot of keys: version 3 is not supported; the newest supported version is 2"),
         (
             TopicKind::Consumers,
-            5,
-            "snapshot of consumers: version 5 is not supported; the newest supported version is 4",
+            6,
+            "snapshot of consumers: version 6 is not supported; the newest supported version is 5",
         ),
     ] {
         let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();

@@ -112,13 +112,13 @@ impl Handlers {
     }
 
     async fn metadata_of(&self, header: &Header, asked: MetadataRequestTopic, may_create: bool) -> MetadataTopic {
-        // Java's consumer sends an empty name with an id.
+        // Java's consumer sends an empty name with an id, and stops updating its metadata if an error has a null name.
         let is_by_id = asked.topic_id != [0; 16];
-        let name = asked.name.filter(|name| !(is_by_id && name.is_empty()));
+        let name = asked.name.clone().filter(|name| !(is_by_id && name.is_empty()));
         let name = name.or_else(|| self.service.topic_named(asked.topic_id));
         let Some(name) = name else {
             let (error_code, topic_id) = (errors::UNKNOWN_TOPIC_ID, asked.topic_id);
-            return MetadataTopic { error_code, topic_id, ..MetadataTopic::default() };
+            return MetadataTopic { error_code, topic_id, name: asked.name, ..MetadataTopic::default() };
         };
         let found = match self.service.topic_for(Operation::Describe, &name).await {
             // It took the newest catalog to say so, which knows what the cluster has, too.

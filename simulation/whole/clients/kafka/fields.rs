@@ -99,6 +99,7 @@ mod consumers;
 #[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/records.rs"]
 mod records;
+#[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/subscribers.rs"]
 mod subscribers;
 #[allow(unused_imports)]

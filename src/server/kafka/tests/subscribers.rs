@@ -3,10 +3,10 @@
 use super::client::*;
 use super::consumers::{self as classic, coordinator};
 use crate::common::access::{Kind, Operation};
-use crate::common::ids::TopicId;
+use crate::common::ids::{NodeId, Term, TopicId};
 use crate::common::level::Level;
 use crate::server::stub::callers::grant;
-use crate::state::catalog::CatalogCommand;
+use crate::state::catalog::{CatalogCommand, RecoveryCommand};
 
 type Beat = ConsumerGroupHeartbeatRequest;
 
@@ -290,5 +290,29 @@ async fn the_requests_are_advertised_only_from_feature_level_4() {
         let node = ServingNode::at(1, Level(level)).await;
         let offered = Client::of(&node).ask_in(2, ApiVersionsRequest::default()).await.api_keys;
         assert_eq!(offered.iter().filter(|api| matches!(api.api_key, 68 | 69)).count(), count);
+    }
+}
+
+#[tokio::test]
+async fn a_recovered_partition_is_assigned_again_and_takes_no_commit_until_then() {
+    let (node, _, ref mut client) = coordinator().await;
+    let mut a = Consumer::start(client, join("a")).await;
+    for (recovered, other, kept) in [(0, 1, "t1"), (1, 0, "t0")] {
+        let (group, account) = (node.catalog().topic("t").unwrap().groups[recovered as usize], "lost".into());
+        let replace = RecoveryCommand::Replace {
+            group,
+            source: None,
+            node: NodeId(1),
+            term: Term(1),
+            given_up: Vec::new(),
+            account,
+        };
+        node.agree(CATALOG, &replace.encode());
+        assert_eq!(
+            [a.commit(client, recovered).await, a.commit(client, other).await],
+            [UNKNOWN_TOPIC_OR_PARTITION, NONE]
+        );
+        assert_eq!([a.beat(client).await, a.converge(client).await], [kept, "t0 t1"]);
+        assert_eq!(a.commit(client, recovered).await, NONE);
     }
 }

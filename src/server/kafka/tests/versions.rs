@@ -48,6 +48,9 @@ async fn metadata_finds_a_topic_by_its_id_if_the_name_is_null_or_empty() {
     let node = ServingNode::among(1).await;
     node.topic("t", 1, 1);
     for name in [None, Some(String::new())] {
+        let topics = Some(vec![MetadataRequestTopic { name: name.clone(), topic_id: [9; 16] }]);
+        let unknown = Client::of(&node).ask(MetadataRequest { topics, ..Default::default() }).await.topics.remove(0);
+        assert_eq!((unknown.error_code, &unknown.name), (UNKNOWN_TOPIC_ID, &name));
         let topics = Some(vec![MetadataRequestTopic { name, topic_id: node.catalog().topic("t").unwrap().id.0 }]);
         let found = Client::of(&node).ask(MetadataRequest { topics, ..Default::default() }).await.topics.remove(0);
         assert_eq!((found.error_code, found.name.as_deref()), (NONE, Some("t")));

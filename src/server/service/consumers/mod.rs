@@ -238,7 +238,7 @@ impl Service {
         }
         let (mut committed, new) = self.resolve_offsets(&here, name, claim, offsets).await?;
         if is_subscriber {
-            // Its client knows topics by id, so the topic that it means no longer exists.
+            // Its client knows topics by id, and the log that it means no longer exists.
             committed.iter_mut().filter(|it| **it == Committed::MadeAgain).for_each(|it| *it = Committed::Unknown);
         }
         if !new.is_empty() {
@@ -291,7 +291,8 @@ impl Service {
                 Err(error) if error.is_denial() => Committed::Denied,
                 Err(_) => Committed::Unknown,
                 Ok(_) if text.len() > OFFSET_METADATA_BYTES_MAX => Committed::TextTooLong,
-                Ok(target) if is_since(&target.topic, below) => Committed::MadeAgain,
+                Ok(target) if subscriber.is_some() && target.group() >= below => Committed::MadeAgain,
+                Ok(target) if subscriber.is_none() && is_since(&target.topic, below) => Committed::MadeAgain,
                 Ok(target) => {
                     let (topic, offset) = (target.topic.id, offset.unwrap_or(NO_OFFSET));
                     new.push(OffsetCommit { topic, partition, offset, epoch, text });

@@ -57,7 +57,7 @@ pub struct Subscriber {
     pub previous_epoch: u32,
     /// A static member has shut down. It keeps its partitions until its session expires.
     pub is_away: bool,
-    /// Topics whose Raft groups start here were created after the member last received partitions.
+    /// Raft groups from this one on were created, or recovered, after the member last received partitions.
     pub topics_below: GroupId,
     pub partitions: BTreeMap<TopicPartition, Ownership>,
 }

@@ -22,6 +22,8 @@ pub(super) fn topics_version(catalog: &Catalog) -> TopicsVersion {
 #[derive(Default)]
 pub(super) struct MemberSession {
     pub heard_ms: u64,
+    /// The heartbeat interval in its last response.
+    pub interval_ms: u32,
     /// Its assignment stays until then, unless it confirms it earlier.
     pub unconfirmed_until_ms: u64,
     /// The version of its record whose removal was proposed.
@@ -108,7 +110,9 @@ impl LiveGroup {
             let session = self.session(id, now);
             let asked = session.revoking.filter(|(epoch, _)| *epoch == member.epoch);
             session.revoking = member.is_revoking().then(|| asked.unwrap_or((member.epoch, now)));
-            let event = if now > session.heard_ms + u64::from(session_ms) {
+            // A member that was told an interval beyond a lowered timeout must not expire before it is due.
+            let grace_ms = if session.interval_ms >= session_ms { session.interval_ms } else { 0 };
+            let event = if now > session.heard_ms + u64::from(session_ms + grace_ms) {
                 Event::FellSilent(who(id, member), session_ms)
             } else if session.revoking.is_some_and(|(_, since)| now > since + u64::from(member.rebalance_ms)) {
                 Event::WasLate(who(id, member))

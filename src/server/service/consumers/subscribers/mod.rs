@@ -74,7 +74,7 @@ impl Service {
         }
         self.advance_subscriber(&here, name, &request).await?;
         let (id, catalog) = (request.member, self.router.catalog());
-        self.in_live_group(&here, name, |live, group, _| {
+        self.in_live_group(&here, name, |live, group, now| {
             let member = group.subscribers.get(&id).filter(|it| !it.is_away).ok_or(GroupError::UnknownMember)?;
             let (epoch, partitions) = (member.epoch, Vec::from_iter(member.assigned()));
             let is_settled = request.intent == Intent::Stay { epoch }
@@ -82,6 +82,7 @@ impl Service {
                 && partitions.iter().eq(&live.targets(&group.subscribers, &catalog)[&id]);
             let usual_ms = catalog.group_settings(name).heartbeat_ms();
             let interval_ms = if is_settled { usual_ms } else { usual_ms.min(RECONCILING_INTERVAL_MS) };
+            live.session(&id, now).interval_ms = interval_ms;
             Ok(Some(MemberAssignment { member: id, epoch, interval_ms, partitions }))
         })
     }
@@ -152,8 +153,12 @@ impl Service {
             if !is_current || now < session.unconfirmed_until_ms || !group.generation.members.is_empty() {
                 return Ok(None);
             }
-            let target = &live.targets(&group.subscribers, &catalog)[id];
-            Ok(reconcile::advance(&group.subscribers, member, target, catalog.next_group()))
+            let mut target = live.targets(&group.subscribers, &catalog)[id].clone();
+            // An unsafe recovery may have cut the log. The owner gives the partition up, to resume at the committed offset.
+            let raft_group =
+                |(topic, number): &TopicPartition| catalog.topic_by_id(*topic)?.groups.get(*number as usize).copied();
+            target.retain(|it| !member.partitions.contains_key(it) || raft_group(it) < Some(member.topics_below));
+            Ok(reconcile::advance(&group.subscribers, member, &target, catalog.next_group()))
         })?;
         let Some(next) = next else { return Ok(()) };
         match self.change_subscriber(here, name, reconcile::set(id, next), None).await {

@@ -44,3 +44,11 @@ fn each_revocation_has_its_own_rebalance_timeout() {
     }
     assert!(matches!(live.expire(&group(4, true), 1_000, 130)[..], [(_, Event::WasLate(_))]));
 }
+
+#[test]
+fn a_lowered_timeout_expires_no_member_before_its_heartbeat_is_due() {
+    let (mut live, group) = (LiveGroup::default(), group(1, false));
+    live.session(group.iter().next().unwrap().0, 0).interval_ms = 300;
+    assert!(live.expire(&group, 100, 400).is_empty());
+    assert_eq!(live.expire(&group, 100, 401).len(), 1);
+}
