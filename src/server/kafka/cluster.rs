@@ -41,15 +41,16 @@ impl Handlers {
             }
             _ => NONE,
         };
-        let is_upgraded = self.service.is_at_level_4();
-        let forwards_to_older = self.options.one_address && !is_upgraded;
-        let offered = SERVED.iter().filter(|api| is_upgraded || !OF_SUBSCRIBERS.contains(&api.key)).filter_map(|api| {
-            if forwards_to_older {
-                api.to_wire_at_level_3()
-            } else {
-                Some(api.to_wire())
-            }
-        });
+        let offers_subscribers = self.service.offers_subscribers();
+        let forwards_to_older = self.options.one_address && !self.service.is_at_level_4();
+        let offered =
+            SERVED.iter().filter(|api| offers_subscribers || !OF_SUBSCRIBERS.contains(&api.key)).filter_map(|api| {
+                if forwards_to_older {
+                    api.to_wire_at_level_3()
+                } else {
+                    Some(api.to_wire())
+                }
+            });
         ApiVersionsResponse {
             error_code,
             api_keys: offered.filter(|_| error_code == NONE).collect(),

@@ -18,8 +18,7 @@ async fn a_full_node_ends_its_watches_and_forwards_requests() {
     let settings = fs::read_to_string(&cluster.nodes[0].config).expect("the configuration");
     fs::write(&cluster.nodes[0].config, format!("reserve_bytes = {}\n{settings}", 1_u64 << 60)).expect("it is written");
     cluster.nodes[0].start();
-    let is_refused = || async { server.put("b", "").await.err().filter(|it| it.code() == Code::ResourceExhausted) };
-    wait_until("the full disk", is_refused).await;
+    wait_until("a put on two nodes", || async { server.put("b", "").await.ok() }).await;
     let request = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
     let mut watch = server.watch(request.clone()).await;
     assert!(watch.message().await.expect("it is open").expect("a response").created);

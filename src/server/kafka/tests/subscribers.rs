@@ -285,8 +285,8 @@ async fn invalid_requests_write_nothing() {
 }
 
 #[tokio::test]
-async fn the_requests_are_advertised_only_from_feature_level_4() {
-    for (level, count) in [(3, 0), (4, 2)] {
+async fn the_requests_are_advertised_unless_a_node_has_only_classic_groups() {
+    for (level, count) in [(1, 2), (2, 0), (3, 0), (4, 2)] {
         let node = ServingNode::at(1, Level(level)).await;
         let offered = Client::of(&node).ask_in(2, ApiVersionsRequest::default()).await.api_keys;
         assert_eq!(offered.iter().filter(|api| matches!(api.api_key, 68 | 69)).count(), count);

@@ -18,6 +18,7 @@ use super::events::{Event, Who};
 use super::shard::Here;
 use super::{check_name, Claim, GroupError};
 use crate::common::access::{Kind, Operation};
+use crate::common::level::Level;
 use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use crate::server::service::Service;
 use crate::state::consumers::{ConsumerGroup, Consumers, ConsumersCommand, Subscriber};
@@ -44,6 +45,14 @@ pub struct MemberAssignment {
 }
 
 impl Service {
+    /// Whether clients should be offered this protocol. librdkafka asks once, so a cluster that is about to reach its
+    /// feature level counts. A new cluster starts at the first level, which has no classic groups either.
+    #[must_use]
+    pub fn offers_subscribers(&self) -> bool {
+        let catalog = self.router.catalog();
+        catalog.level() == Level::FIRST || catalog.level_known() >= LEVEL_OF_SUBSCRIBERS
+    }
+
     /// Handles a heartbeat. Returns `None` if the member has left.
     ///
     /// # Errors
