@@ -12,8 +12,10 @@ async fn transactions_need_every_node_upgraded_and_an_old_reader_gets_a_clear_er
     let servers = cluster.servers();
     for (node, address) in servers.iter().enumerate() {
         if node == servers.len() - 1 {
-            for (server, why) in [(&servers[0], "level 4"), (address, "0.4.0")] {
-                expect(&balsa_with(server, &["append", TOPIC, "--atomic", "-p", "0"], b"early\n"), 2, &[why]);
+            for server in [&servers[0], address] {
+                // The client may turn to any node, and the old one does not know about feature level 4.
+                let why = expect(&balsa_with(server, &["append", TOPIC, "--atomic", "-p", "0"], b"early\n"), 2, &[]);
+                assert!(why.contains("level 4") || why.contains("0.4.0"), "{why}");
             }
         }
         assert!(cluster.nodes[node].stop().success(), "it stops in order");
