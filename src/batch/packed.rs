@@ -19,7 +19,7 @@ use std::io::{self, Read};
 /// Attributes that name the codec.
 pub(super) const CODECS: i16 = 0x07;
 /// The attribute that says: the times are the log's.
-const HAS_LOG_TIME: i16 = 0x08;
+pub(super) const HAS_LOG_TIME: i16 = 0x08;
 const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
 /// Encoders may declare such a window however little they compress (RFC 8878, 3.1.1.1.2).

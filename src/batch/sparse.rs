@@ -5,7 +5,7 @@
 //! have gaps.
 
 use super::header::{BatchHeader, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN, LENGTH_COUNTS_FROM, MAGIC};
-use super::packed::{unpacked, PackedError, CODECS};
+use super::packed::{log_timed, unpacked, PackedError, CODECS, HAS_LOG_TIME};
 use super::records::read_record;
 use super::validate::BatchError;
 use super::varint;
@@ -68,6 +68,15 @@ impl OpenBatch {
         self.encode(records, |_, _| true).into_iter().map(|plain| compressed(&plain, codec).unwrap_or(plain)).collect()
     }
 
+    /// Uncompressed batches with only these records, for a reader. They keep the timestamp type.
+    pub fn excerpt(&self, records: &[StoredRecord<'_>]) -> Vec<Bytes> {
+        let mut batches = self.encode(records, |one, next| one.offset.next() == next.offset);
+        if self.header.attributes & HAS_LOG_TIME != 0 {
+            batches.iter_mut().for_each(|batch| *batch = log_timed(batch, self.header.summary().max_timestamp));
+        }
+        batches
+    }
+
     /// All records in uncompressed batches without gaps.
     pub(super) fn dense_runs(&self) -> Result<Vec<Bytes>, PackedError> {
         Ok(self.encode(&self.records()?, |one, next| one.offset.next() == next.offset))
@@ -108,6 +117,11 @@ impl OpenBatch {
 }
 
 impl StoredRecord<'_> {
+    /// The size of its key, value and headers.
+    pub fn bytes(&self) -> usize {
+        self.body.len()
+    }
+
     /// Appends the record, unless the batch is full.
     fn put(&self, base: Offset, into: &mut BytesMut) -> bool {
         let delta = (self.offset.0 - base.0) as i64;

@@ -238,6 +238,14 @@ pub const ABORTS_MAX: usize = bound(32_768, 32);
 pub const ABORT_PAGE_LEN: usize = bound(1_024, 2);
 pub const ABORT_PAGES_MAX: usize = 32_768;
 
+/// Share groups of one partition.
+pub const QUEUES_MAX: usize = 64;
+/// Records that one share group has in flight in a partition: delivered at least once, and not finished.
+pub const QUEUE_RECORDS_MAX: usize = 10_000;
+/// Once all groups of a partition together have this many in flight, each is limited to its reserve.
+pub const QUEUES_SHARED_RECORDS: usize = 49_152;
+pub const QUEUE_RESERVED_RECORDS: usize = 256;
+
 /// The size of all keys, their retained history and leases in a snapshot, until a quota is set.
 pub const KEYS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 24 << 10);
 /// The quota of keys, history and leases, unless a node has too little memory for it.

@@ -19,7 +19,7 @@ pub(super) use reconciler::{first_base, Reconciler};
 use crate::common::clock::Clock;
 use crate::group::driver::Leadership;
 use crate::server::coordinator::{leader_task, leases};
-use crate::server::service::Service;
+use crate::server::service::{queues::QueueUpkeep, Service};
 use crate::storage::disk::Disk;
 use compaction::Cleaner;
 use leaders::Leaders;
@@ -57,6 +57,7 @@ impl BackgroundTasks {
             tokio::spawn(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), cleaner)),
             tokio::spawn(leader_task::run(router.clone(), sweep)),
+            tokio::spawn(leader_task::run(router.clone(), QueueUpkeep::new(service.clone()))),
             tokio::spawn(leases::run(router.clone(), log.clone())),
             tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(leader_task::run(router.clone(), Retention { router, clock, log: log.clone() })),

@@ -223,6 +223,7 @@ fn bound_text(which: u64) -> &'static str {
             partition::Bound::TimestampTypes => "changes of a partition's timestamp type",
             partition::Bound::Pieces => "entries with compacted records in a partition",
             partition::Bound::OpenTransactions => "open transactions in a partition",
+            partition::Bound::Queues => "share groups in a partition",
             partition::Bound::Aborts => "recently aborted transactions in a partition",
         };
     }

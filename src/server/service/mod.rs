@@ -42,6 +42,7 @@ mod peer_figures;
 mod placement;
 mod problem;
 mod produce;
+pub mod queues;
 mod read;
 mod recent_events;
 mod records;
@@ -142,6 +143,8 @@ pub struct Shared {
     metrics: Arc<Metrics>,
     producer_ids: ProducerIds,
     produced: InFlight,
+    active_queues: queues::ActiveQueues,
+    failed_dead_letters: OnceAMinute,
     consumer_groups: Coordinator<ConsumerGroups>,
     unfinished_transactions: Coordinator<transactions::Unfinished>,
     keys_caught_up: CaughtUp,
@@ -186,6 +189,8 @@ impl Service {
             metrics,
             producer_ids: ProducerIds::default(),
             produced: InFlight::default(),
+            active_queues: Default::default(),
+            failed_dead_letters: OnceAMinute::default(),
             keys_caught_up: CaughtUp::default(),
             early_key_writes: EarlyWrites::default(),
             key_scan_room: MemoryBudget::new(KEYS_HELD_BYTES_MAX, "long reads of keys"),

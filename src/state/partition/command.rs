@@ -16,6 +16,7 @@
 //! timestamp type 13 | revision u64 | type before u8 | type u8                                   from level 4 on
 //! compaction    14 to 17, see `compaction`
 //! transactions  18 to 21, see `transactions`
+//! queue         22, see `queues`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -25,6 +26,7 @@
 //! validated the batch.
 
 use super::compaction::{self, CompactionCommand, LEVEL_OF_COMPACTION};
+use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use crate::batch;
@@ -157,6 +159,7 @@ pub enum PartitionCommand {
     },
     Compaction(CompactionCommand),
     Transaction(TransactionCommand),
+    Queue(QueueCommand),
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -179,6 +182,7 @@ impl Command for PartitionCommand {
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
+            Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             Some(kind) => compaction::KINDS.contains(kind).then_some(LEVEL_OF_COMPACTION),
         }
@@ -214,6 +218,7 @@ impl PartitionCommand {
         match self {
             PartitionCommand::Append(append) => append.encode(&mut into),
             PartitionCommand::Transaction(command) => command.encode(&mut into),
+            PartitionCommand::Queue(command) => return command.encode(),
             PartitionCommand::Compaction(command) => command.encode(&mut into),
             PartitionCommand::OpenSession { name } => {
                 into.put_u8(KIND_OPEN_SESSION);
@@ -304,6 +309,7 @@ impl PartitionCommand {
                 has_log_time: decode_type(&mut reader)?,
             },
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
+            queues::KIND => PartitionCommand::Queue(QueueCommand::decode(&mut reader)?),
             kind if transactions::KINDS.contains(&kind) => {
                 PartitionCommand::Transaction(TransactionCommand::decode(kind, &mut reader)?)
             }

@@ -11,6 +11,7 @@
 //! - [`state`]: applies commands.
 //! - `compaction`: which entries hold the compacted records.
 //! - `transactions`: which are open, and which were aborted.
+//! - `queues`: which records each share group has locked or finished.
 //! - `jumps`: clock jumps, which retention ignores.
 //! - `timestamp_types`: which records have `LogAppendTime`.
 //! - [`snapshot`]: the snapshot format.
@@ -20,6 +21,7 @@ mod compaction;
 mod jumps;
 mod producers;
 mod proposals;
+mod queues;
 pub mod session;
 pub mod snapshot;
 pub mod state;
@@ -34,6 +36,10 @@ mod tests;
 pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
 pub use compaction::{Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION};
 pub use jumps::Jumps;
+pub use queues::{
+    Ack, AckType, Acquire, Delivery, Holder, Lock, Queue, QueueChange, QueueCommand, QueueCounts, Queues, RecordState,
+    Run, Span, LEVEL_OF_QUEUES, RANGES_MAX,
+};
 pub use session::SEQUENCE_MODULUS;
 pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};
 pub use timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};

@@ -29,6 +29,7 @@
 //!
 //! Version 5 (level 4) is version 3 followed by `has timestamp types u8 | [timestamp types]` and the state of `compaction`.
 //! In version 6 (level 4), `has compaction u8` precedes that state, and the state of `transactions` follows.
+//! In version 7 (level 4), `has transactions u8` precedes that state, and the state of `queues` follows.
 //!
 //! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
 //! invariant, and reports the violation: a replica must not continue from an unreachable state.
@@ -36,6 +37,7 @@
 use super::compaction::{self, Compaction};
 use super::jumps::{Jump, JUMPS_MAX};
 use super::producers::{Producer, Recent, RECENT_MAX};
+use super::queues::{self, Queues};
 use super::session::{Remembered, Session, EPOCH_MAX, SEQUENCE_MODULUS};
 use super::state::{PartitionMachine, PartitionSettings};
 use super::timestamp_types::{self, TimestampTypes};
@@ -59,6 +61,7 @@ pub(super) const VERSION_OF_LEVEL_3: u8 = 3;
 pub(super) const VERSION_OF_LEVEL_4: u8 = 4;
 pub(super) const VERSION_WITH_COMPACTION: u8 = 5;
 pub(super) const VERSION_WITH_TRANSACTIONS: u8 = 6;
+pub(super) const VERSION_WITH_QUEUES: u8 = 7;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -75,6 +78,7 @@ const JUMP_LEN: usize = 3 * 8;
 const LEN_MAX: usize = HEADER_LEN
     + (1 + compaction::LEN_MAX)
     + (1 + transactions::LEN_MAX)
+    + (1 + queues::LEN_MAX)
     + timestamp_types::LEN_MAX
     + (1 + JUMPS_MAX * JUMP_LEN)
     + (1 + 4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN))
@@ -86,6 +90,7 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
+            _ if self.queues.is_some() => VERSION_WITH_QUEUES,
             _ if self.transactions.is_some() => VERSION_WITH_TRANSACTIONS,
             _ if self.compaction.is_some() => VERSION_WITH_COMPACTION,
             _ if self.timestamp_types.is_some() => VERSION_OF_LEVEL_4,
@@ -128,11 +133,15 @@ impl PartitionMachine {
             into.put_u8(self.timestamp_types.is_some().into());
         }
         self.timestamp_types.iter().for_each(|types| types.encode(into));
-        if version == VERSION_WITH_TRANSACTIONS {
+        if version >= VERSION_WITH_TRANSACTIONS {
             into.put_u8(self.compaction.is_some().into());
         }
         self.compaction.iter().for_each(|compaction| compaction.encode(into));
+        if version >= VERSION_WITH_QUEUES {
+            into.put_u8(self.transactions.is_some().into());
+        }
         self.transactions.iter().for_each(|transactions| transactions.encode(into));
+        self.queues.iter().for_each(|queues| queues.encode(into));
     }
 
     /// Whether there is anything that programs of level 2 don't know.
@@ -232,8 +241,8 @@ impl PartitionMachine {
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_WITH_TRANSACTIONS).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_TRANSACTIONS}")
+        ensure((VERSION..=VERSION_WITH_QUEUES).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_QUEUES}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -266,11 +275,14 @@ impl PartitionMachine {
         } else if version == VERSION_OF_LEVEL_3 {
             ensure(partition.is_of_level_3(), || "it should have been encoded as an earlier version".into())?;
         }
-        if version == VERSION_WITH_COMPACTION || (version == VERSION_WITH_TRANSACTIONS && reader.flag("compaction")?) {
+        if version == VERSION_WITH_COMPACTION || (version >= VERSION_WITH_TRANSACTIONS && reader.flag("compaction")?) {
             partition.compaction = Some(Arc::new(Compaction::decode(&mut reader, partition.start..partition.tail)?));
         }
-        if version == VERSION_WITH_TRANSACTIONS {
+        if version == VERSION_WITH_TRANSACTIONS || (version >= VERSION_WITH_QUEUES && reader.flag("transactions")?) {
             partition.transactions = Some(Arc::new(Transactions::decode(&mut reader, partition.tail)?));
+        }
+        if version == VERSION_WITH_QUEUES {
+            partition.queues = Some(Arc::new(Queues::decode(&mut reader, partition.start..=partition.tail)?));
         }
         reader.finish()?;
         Ok(partition)

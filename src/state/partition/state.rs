@@ -13,6 +13,7 @@ use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON
 use super::compaction::{Compaction, LEVEL_OF_COMPACTION};
 use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
+use super::queues::{Queues, LEVEL_OF_QUEUES};
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
 use super::timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{Transactions, LEVEL_OF_TRANSACTIONS};
@@ -72,6 +73,8 @@ pub enum Bound {
     OpenTransactions = 8,
     /// Aborted transactions that are not in a page.
     Aborts = 9,
+    /// Share groups.
+    Queues = 10,
 }
 
 impl Bound {
@@ -88,6 +91,7 @@ impl Bound {
             7 => Some(Bound::Pieces),
             8 => Some(Bound::OpenTransactions),
             9 => Some(Bound::Aborts),
+            10 => Some(Bound::Queues),
             _ => None,
         }
     }
@@ -118,6 +122,8 @@ pub struct PartitionView {
     pub compaction: Option<Arc<Compaction>>,
     /// `None` before the first transaction.
     pub transactions: Option<Arc<Transactions>>,
+    /// `None` before the first share group.
+    pub queues: Option<Arc<Queues>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -141,6 +147,7 @@ pub struct PartitionMachine {
     pub(super) timestamp_types: Option<Arc<TimestampTypes>>,
     pub(super) compaction: Option<Arc<Compaction>>,
     pub(super) transactions: Option<Arc<Transactions>>,
+    pub(super) queues: Option<Arc<Queues>>,
 }
 
 /// The approximate sizes of a producer and of a session in a snapshot.
@@ -177,6 +184,7 @@ impl PartitionMachine {
             timestamp_types: None,
             compaction: None,
             transactions: None,
+            queues: None,
         }
     }
 
@@ -465,6 +473,7 @@ impl PartitionMachine {
             Arc::make_mut(compaction).trimmed(self.start, self.timestamp);
         }
         self.forget_aborts();
+        self.trim_queues();
         Ok(CommandResult::Done { value: self.start.0, extra: 0 })
     }
 }
@@ -512,6 +521,10 @@ impl StateMachine for PartitionMachine {
                 batch_at = decoded.batch_at();
                 self.transact(place.index, decoded)
             }
+            Ok(PartitionCommand::Queue(decoded)) => match self.change_queue(decoded) {
+                Ok((result, answer)) => return Applied { result, batch_at: None, answer },
+                Err(rejection) => Err(rejection),
+            },
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
                 let types = self.timestamp_types.get_or_insert_with(|| Arc::new(TimestampTypes::all(was_log_time)));
@@ -543,6 +556,7 @@ impl StateMachine for PartitionMachine {
             Some(&super::snapshot::VERSION_OF_LEVEL_4) => LEVEL_OF_TIMESTAMP_TYPES,
             Some(&super::snapshot::VERSION_WITH_COMPACTION) => LEVEL_OF_COMPACTION,
             Some(&super::snapshot::VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
+            Some(&super::snapshot::VERSION_WITH_QUEUES) => LEVEL_OF_QUEUES,
             _ => Level::FIRST,
         }
     }
@@ -572,7 +586,8 @@ impl StateMachine for PartitionMachine {
     fn snapshot_bytes(&self) -> usize {
         let pieces = self.compaction.as_ref().map_or(0, |compaction| compaction.snapshot_bytes());
         let transactions = self.transactions.as_ref().map_or(0, |transactions| transactions.snapshot_bytes());
-        transactions + self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES + pieces
+        let queues = self.queues.as_ref().map_or(0, |queues| queues.snapshot_bytes());
+        queues + transactions + self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES + pieces
     }
 
     fn has_readers(&self) -> bool {
@@ -599,6 +614,7 @@ impl StateMachine for PartitionMachine {
             timestamp_types: self.timestamp_types.clone(),
             compaction: self.compaction.clone(),
             transactions: self.transactions.clone(),
+            queues: self.queues.clone(),
         }
     }
 }

@@ -1,0 +1,315 @@
+//! Reads available records, and returns them once their locks are committed. An empty poll writes nothing.
+//!
+//! Workers take turns to read and propose, but wait for their commits concurrently. Each plans as if the acquisitions in
+//! flight had succeeded, so they do not compete for the same records.
+
+use super::selection::{Budget, Selection};
+use super::{QueueSettings, QueueStart, Submitted};
+use crate::common::access::Operation;
+use crate::common::ids::{Offset, TimestampMs};
+use crate::common::limits::READ_RESPONSE_BYTES_MAX;
+use crate::group::driver::Leadership;
+use crate::server::service::large::{aside, begins_large};
+use crate::server::service::{
+    Cause, Found, Position, Reservation, Service, ServiceError, Target, CONFIRMATIONS_AT_ONCE,
+};
+use crate::state::partition::{Acquire, Delivery, Holder, PartitionView, Queue, QueueChange, LEVEL_OF_QUEUES};
+use crate::storage::segments::ReadBatch;
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::future::Future;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::{sleep_until, Instant};
+
+/// Reads that find only gaps, after which a poll returns if its time is up.
+const GAP_READS_MAX: usize = 16;
+/// The assumed size of a record before any was read.
+const RECORD_BYTES_GUESS: usize = 1 << 10;
+
+pub struct AcquireRequest {
+    pub group: Arc<str>,
+    pub holder: Holder,
+    pub targets: Vec<Target>,
+    /// Over all partitions; never exceeded.
+    pub records_max: usize,
+    /// Only the first record may exceed it.
+    pub bytes_max: usize,
+    pub wait: Duration,
+    /// The worker uses `balsa.v1`. It gets uncompressed batches, and by default reads committed records from the oldest.
+    pub is_native: bool,
+}
+
+/// What a worker got from one partition.
+#[derive(Default)]
+pub struct Acquired {
+    pub deliveries: Vec<Delivery>,
+    /// They contain the delivered records, and in rare cases others.
+    pub batches: Vec<ReadBatch>,
+    /// How long the locks last.
+    pub lock_ms: u32,
+    /// Of the node's memory, for as long as the batches are held.
+    pub room: Option<Reservation>,
+}
+
+type Outcome = Result<Acquired, ServiceError>;
+
+/// What the workers of one queue share on its leader.
+#[derive(Default)]
+pub(super) struct Turn {
+    /// Acquisitions that the view may not show yet.
+    proposed: Vec<Weak<Acquire>>,
+    /// The average sizes of a record and of a batch in the last read.
+    sizes: Option<(usize, usize)>,
+}
+
+impl Turn {
+    fn bytes_to_read(&self, records: usize) -> usize {
+        let (record_bytes, batch_bytes) = self.sizes.unwrap_or((RECORD_BYTES_GUESS, 0));
+        // The first and the last batch may be needed only in part.
+        records.saturating_mul(record_bytes).saturating_add(2 * batch_bytes).min(READ_RESPONSE_BYTES_MAX)
+    }
+
+    fn measure(&mut self, batches: &[ReadBatch]) {
+        let bytes: usize = batches.iter().map(|read| read.batch.len()).sum();
+        let records: usize = batches.iter().map(|read| read.count as usize).sum();
+        self.sizes = bytes.checked_div(records).map(|each| (each + 1, bytes / batches.len()));
+    }
+}
+
+/// A queue as one worker sees it.
+struct Outlook {
+    queue: Arc<Queue>,
+    /// How many records may be in flight.
+    capacity: u64,
+    /// Where the log ends for this worker.
+    end: Offset,
+}
+
+impl Outlook {
+    fn of(view: &PartitionView, request: &AcquireRequest, settings: &QueueSettings) -> Option<Outlook> {
+        Some(Outlook {
+            queue: view.queue(&request.group)?.clone(),
+            capacity: view.queues.as_ref()?.capacity(&request.group, settings.in_flight_max),
+            end: if request.reads_committed(settings) { view.stable() } else { view.tail },
+        })
+    }
+
+    fn first_available(&self) -> Option<Offset> {
+        let released = self.queue.spans().iter().find(|span| span.is_available()).map(|span| span.offsets.start);
+        let unread = (self.queue.in_flight() < self.capacity).then(|| self.queue.first_unread());
+        released.or(unread).filter(|first| *first < self.end)
+    }
+}
+
+impl AcquireRequest {
+    fn reads_committed(&self, settings: &QueueSettings) -> bool {
+        settings.reads_committed.unwrap_or(self.is_native)
+    }
+}
+
+impl Service {
+    /// Locks records in partitions that this node leads, and returns an outcome for each target. It waits until there are
+    /// records or an error, or until `cancelled` completes. Records locked by a dropped call wait for their locks to expire.
+    pub async fn acquire(&self, request: &AcquireRequest, cancelled: impl Future<Output = ()> + Send) -> Vec<Outcome> {
+        let (until, mut cancelled) = (Instant::now() + request.wait, std::pin::pin!(cancelled));
+        let mut gap_reads = 0;
+        loop {
+            let changed = self.next_change(&request.targets, until);
+            let (outcomes, has_proposed) = Box::pin(self.acquire_now(request)).await;
+            if outcomes.iter().any(|outcome| !outcome.as_ref().is_ok_and(|it| it.deliveries.is_empty())) {
+                self.metrics.reads.requests.add(1);
+                outcomes.iter().flatten().for_each(|acquired| self.count_answer(&acquired.batches));
+                return outcomes;
+            }
+            gap_reads += usize::from(has_proposed);
+            tokio::select! {
+                biased;
+                () = &mut cancelled => return outcomes,
+                () = std::future::ready(()), if has_proposed && gap_reads < GAP_READS_MAX => {}
+                has_changed = changed => if !has_changed { return outcomes },
+            }
+        }
+    }
+
+    /// Waits until [`Service::acquire`] has something to do or report, and locks nothing. False once the time is up.
+    pub async fn await_acquirable(&self, request: &AcquireRequest) -> bool {
+        let until = Instant::now() + request.wait;
+        loop {
+            let (changed, settings) = (self.next_change(&request.targets, until), self.queue_settings(&request.group));
+            let is_idle = |target: &Target| {
+                let outlook =
+                    self.led_partition(request, target).map(|(_, view)| Outlook::of(&view, request, &settings));
+                outlook.ok().flatten().is_some_and(|outlook| outlook.first_available().is_none())
+            };
+            if !request.targets.iter().all(is_idle) {
+                return true;
+            }
+            if !changed.await {
+                return false;
+            }
+        }
+    }
+
+    /// Whether one of the replicas changes between this call and `until`.
+    fn next_change<'a>(&'a self, targets: &[Target], until: Instant) -> impl Future<Output = bool> + Send + 'a {
+        let mut changes = FuturesUnordered::new();
+        for mut view in targets.iter().filter_map(|target| self.router.driver().view(target.group())) {
+            view.mark_unchanged();
+            changes.push(async move { view.changed().await.is_ok() });
+        }
+        async move {
+            Instant::now() < until
+                && tokio::select! {
+                    biased;
+                    () = self.stopped() => false,
+                    () = sleep_until(until) => false,
+                    Some(has_changed) = changes.next() => has_changed,
+                }
+        }
+    }
+
+    fn led_partition(
+        &self,
+        request: &AcquireRequest,
+        target: &Target,
+    ) -> Result<(Leadership, PartitionView), ServiceError> {
+        self.permit_queue(Operation::Read, &request.group, target)?;
+        let led = self.router.leadership(target.group()).zip(self.router.partition(target.group()));
+        led.ok_or_else(|| self.error_at(target, self.no_leader(target.to_string(), target.group())))
+    }
+
+    /// One pass over the partitions, from a random one so that none starves. Also returns whether it proposed anything.
+    async fn acquire_now(&self, request: &AcquireRequest) -> (Vec<Outcome>, bool) {
+        let mut outcomes = self.open_queues(request).await;
+        let (settings, count) = (self.queue_settings(&request.group), outcomes.len());
+        let mut budget = Budget::new(request.records_max, request.bytes_max.min(READ_RESPONSE_BYTES_MAX));
+        let (first, mut submitted) = (self.any_below(count as u32) as usize, Vec::new());
+        for index in (first..count).chain(0..first) {
+            if outcomes[index].is_ok() && !budget.is_spent() {
+                match self.propose_acquisition(request, &settings, &request.targets[index], &mut budget).await {
+                    Ok(proposed) => submitted.extend(proposed.map(|outcome| (index, outcome))),
+                    Err(error) => outcomes[index] = Err(error),
+                }
+            }
+        }
+        let has_proposed = !submitted.is_empty();
+        for (index, outcome) in submitted {
+            outcomes[index] = outcome.await;
+        }
+        (outcomes, has_proposed)
+    }
+
+    /// Creates the missing queues. All are created at once, because `latest` would skip records in one created later.
+    async fn open_queues(&self, request: &AcquireRequest) -> Vec<Outcome> {
+        let (mut outcomes, mut missing) = (Vec::new(), Vec::new());
+        for (index, target) in request.targets.iter().enumerate() {
+            let led = self.led_partition(request, target);
+            if led.as_ref().is_ok_and(|(_, view)| view.queue(&request.group).is_none()) {
+                missing.push(index);
+            }
+            outcomes.push(led.map(|_| Acquired::default()));
+        }
+        for indexes in missing.chunks(CONFIRMATIONS_AT_ONCE) {
+            let opening =
+                Vec::from_iter(indexes.iter().map(|index| self.open_queue(request, &request.targets[*index])));
+            for (index, opened) in indexes.iter().zip(join_all(opening).await) {
+                outcomes[*index] = opened.map(|()| Acquired::default());
+            }
+        }
+        outcomes
+    }
+
+    async fn open_queue(&self, request: &AcquireRequest, target: &Target) -> Result<(), ServiceError> {
+        let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
+        allowed.map_err(|error| self.route_failed(target.to_string(), target.group(), error))?;
+        let (leadership, tail) = (self.led_partition(request, target)?.0, self.tail(target, false).await?.tail);
+        self.register_share_group(&request.group).await?;
+        // The setting may have been changed through another node a moment ago.
+        self.newest_catalog().await?;
+        let default = if request.is_native { QueueStart::Earliest } else { QueueStart::Latest };
+        let start = match self.queue_settings(&request.group).start.unwrap_or(default) {
+            QueueStart::Earliest => Offset::ZERO,
+            QueueStart::Latest => tail,
+            QueueStart::Ago { ms } => {
+                let time = TimestampMs(self.clock.now().0.saturating_sub(ms));
+                Box::pin(self.first_of_time(target, time)).await?.map_or(tail, |(offset, _)| offset)
+            }
+        };
+        self.submit_queue_change(leadership, &request.group, target, QueueChange::Open { start }).await?.await.map(drop)
+    }
+
+    /// `None` if nothing is available.
+    async fn propose_acquisition(
+        &self,
+        request: &AcquireRequest,
+        settings: &QueueSettings,
+        target: &Target,
+        budget: &mut Budget,
+    ) -> Result<Option<Submitted<Acquired>>, ServiceError> {
+        let (leadership, view) = self.led_partition(request, target)?;
+        if Outlook::of(&view, request, settings).and_then(|outlook| outlook.first_available()).is_none() {
+            return Ok(None);
+        }
+        let active = self.active_queues.get(leadership, &request.group);
+        let mut turn = active.lock().await;
+        // Before the view is taken, so that each acquisition is in at least one of the two.
+        let proposed = Vec::from_iter(turn.proposed.iter().filter_map(Weak::upgrade));
+        let view = self.router.partition(target.group());
+        let Some(mut outlook) = view.and_then(|view| Outlook::of(&view, request, settings)) else { return Ok(None) };
+        for acquire in proposed {
+            Arc::make_mut(&mut outlook.queue).acquire(&acquire, 0, outlook.capacity);
+        }
+        let Some(offset) = outlook.first_available() else { return Ok(None) };
+        let (bytes_max, reads_committed) = (turn.bytes_to_read(budget.records), request.reads_committed(settings));
+        let position =
+            Position { target: target.clone(), offset, bytes_max, is_known: Some(leadership.term), reads_committed };
+        let found = match self.found_at(&position, bytes_max).await {
+            // The trim has also moved the queue.
+            Err(Cause::Trimmed { .. }) => return Ok(None),
+            found => found.map_err(|cause| self.error_at(target, cause))?,
+        };
+        turn.measure(&found.batches);
+        let selection = Selection::new(
+            outlook.queue,
+            offset,
+            outlook.capacity,
+            settings.deliveries_max,
+            *budget,
+            request.is_native,
+        );
+        let (Selection { runs, batches, budget: left, .. }, room) = self.select(selection, found).await?;
+        *budget = left;
+        if runs.is_empty() {
+            return Ok(None);
+        }
+        let &QueueSettings { lock_ms, in_flight_max, .. } = settings;
+        let acquire = Arc::new(Acquire { holder: request.holder, lock_ms, in_flight_max, runs });
+        let change = QueueChange::Acquire((*acquire).clone());
+        let submitted = self.submit_queue_change(leadership, &request.group, target, change).await?;
+        turn.proposed.retain(|acquire| acquire.strong_count() > 0);
+        turn.proposed.push(Arc::downgrade(&acquire));
+        let in_flight = (acquire, active.clone());
+        Ok(Some(Box::pin(async move {
+            let deliveries = Delivery::decode_all(&submitted.await?.answer).unwrap_or_default();
+            drop(in_flight);
+            Ok(if deliveries.is_empty() {
+                Acquired::default()
+            } else {
+                Acquired { deliveries, batches, lock_ms, room }
+            })
+        })))
+    }
+
+    /// Completes a selection, and keeps the memory that its batches need.
+    async fn select(&self, selection: Selection, found: Found) -> Result<(Selection, Option<Reservation>), Cause> {
+        let Found { batches, aborts, mut room, .. } = found;
+        let (was_large, is_slow) = (begins_large(&batches), Selection::is_slow(&batches));
+        let select = move || selection.among(&batches, &aborts);
+        let selection = if is_slow { aside(select).await?? } else { select()? };
+        if !was_large && begins_large(&selection.batches) {
+            room = Some(self.room_to_read(0, true).await?);
+        }
+        Ok((selection, room))
+    }
+}

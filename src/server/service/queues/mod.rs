@@ -1,0 +1,202 @@
+//! Work queues, which Kafka calls share groups: a partition's leader locks records for workers, and takes their
+//! acknowledgements. The state is in `state::partition`, and the group's members are the coordinator's concern.
+//!
+//! - `acquire`: reads records and locks them; `selection` decides which.
+//! - `upkeep`: expires locks; `dead_letters` finishes failed records.
+//! - `settings` and `status`: for operators.
+
+mod acquire;
+mod dead_letters;
+mod selection;
+mod settings;
+mod status;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+pub use acquire::{AcquireRequest, Acquired};
+pub use settings::{QueueSettings, QueueStart};
+pub use status::QueueStatus;
+pub(super) use upkeep::ActiveQueues;
+pub use upkeep::QueueUpkeep;
+
+use super::consumers::check_name;
+use super::error::at_most;
+use super::{Cause, Service, ServiceError, Target};
+use crate::common::access::{Kind, Operation};
+use crate::common::ids::Offset;
+use crate::common::results::{CommandResult, Rejection};
+use crate::group::driver::{Append, CommandError, Committed, Leadership, Waiter};
+use crate::server::router::RouteError;
+use crate::state::partition::{Ack, AckType, Holder, QueueChange, QueueCommand, Span, RANGES_MAX};
+use futures::future::{BoxFuture, FutureExt};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The outcome of a command that is on its way into the log.
+pub type Submitted<T> = BoxFuture<'static, Result<T, ServiceError>>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AckOutcome {
+    /// All acknowledgements are committed. Renewed locks last for `lock_ms`.
+    Applied { lock_ms: u32 },
+    /// None was applied, because the holder has no lock on some record. With `is_finished`, the first such range will not
+    /// be delivered again.
+    NotHeld { is_finished: bool },
+}
+
+impl Service {
+    /// A holder that nobody else has.
+    #[must_use]
+    pub fn new_holder(&self) -> Holder {
+        Holder(u64::from_le_bytes(self.new_secret()))
+    }
+
+    /// Submits acknowledgements. On the leader, they precede any later acquisition in the log. Another node forwards them
+    /// and waits, because locks outlast a change of leader.
+    ///
+    /// # Errors
+    /// `Invalid` unless the ranges are ascending and disjoint, or if the group forbids a renewal.
+    pub async fn acknowledge(
+        &self,
+        group: &Arc<str>,
+        holder: Holder,
+        target: &Target,
+        acks: Vec<Ack>,
+    ) -> Result<Submitted<AckOutcome>, ServiceError> {
+        self.permit_queue(Operation::Read, group, target)?;
+        let QueueSettings { lock_ms, deliveries_max, may_renew, .. } = self.queue_settings(group);
+        check_acks(&acks, may_renew)?;
+        let change = QueueChange::Acknowledge { holder, lock_ms, deliveries_max, acks };
+        let submitted = match self.router.leadership(target.group()) {
+            Some(leadership) => self.submit_queue_change(leadership, group, target, change).await?,
+            None => std::future::ready(self.change_queue(group, target, change).await).boxed(),
+        };
+        let outcome = submitted.map(move |result| match rejection_of(&result) {
+            Some(Rejection::Exists) => Ok(AckOutcome::NotHeld { is_finished: true }),
+            Some(Rejection::NotFound) => Ok(AckOutcome::NotHeld { is_finished: false }),
+            _ => result.map(|_| AckOutcome::Applied { lock_ms }),
+        });
+        Ok(outcome.boxed())
+    }
+
+    /// Releases the records that a holder has at the time of the call, if this node leads the partition. Locks that this
+    /// misses expire.
+    #[must_use]
+    pub fn release_all(&self, group: &Arc<str>, holder: Holder, target: &Target) -> BoxFuture<'static, ()> {
+        let view = self.router.partition(target.group());
+        let spans = view.as_ref().and_then(|view| view.queue(group)).map_or(&[][..], |queue| queue.spans());
+        let locks = spans.iter().filter_map(Span::lock).filter(|lock| lock.holder == holder);
+        match self.router.leadership(target.group()) {
+            Some(leadership) => {
+                self.clone().expire(leadership, group.clone(), locks.map(|it| it.number).collect()).boxed()
+            }
+            None => std::future::ready(()).boxed(),
+        }
+    }
+
+    async fn expire(self, leadership: Leadership, group: Arc<str>, locks: BTreeSet<u64>) {
+        if !locks.is_empty() {
+            let change = QueueChange::Expire { locks, deliveries_max: self.queue_settings(&group).deliveries_max };
+            let _ = self.router.propose_as(leadership, QueueCommand { group, change }.encode()).await;
+        }
+    }
+
+    /// Restarts a queue at an offset, or deletes it. The caller checks that the group has no members, and authorizes.
+    ///
+    /// # Errors
+    /// `Rejected` with `Conflict` while records are locked.
+    pub(super) async fn reset_queue(
+        &self,
+        group: &Arc<str>,
+        target: &Target,
+        start: Option<Offset>,
+    ) -> Result<(), ServiceError> {
+        let change = start.map_or(QueueChange::Delete, |start| QueueChange::Reset { start });
+        match self.change_queue(group, target, change).await {
+            result if rejection_of(&result) == Some(Rejection::NotFound) => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    fn permit_queue(&self, operation: Operation, group: &str, target: &Target) -> Result<(), ServiceError> {
+        self.permit(operation, Kind::Group, group)?;
+        self.permit_at(operation, target)?;
+        Ok(check_name(group)?)
+    }
+
+    /// Commits a change, wherever the leader is.
+    async fn change_queue(
+        &self,
+        group: &Arc<str>,
+        target: &Target,
+        change: QueueChange,
+    ) -> Result<Committed, ServiceError> {
+        let command = QueueCommand { group: group.clone(), change }.encode();
+        self.queue_outcome(target, self.router.propose(target.group(), command).await)
+    }
+
+    /// Returns once the change has its place among this node's proposals.
+    async fn submit_queue_change(
+        &self,
+        Leadership { group: raft_group, term }: Leadership,
+        group: &Arc<str>,
+        target: &Target,
+        change: QueueChange,
+    ) -> Result<Submitted<Committed>, ServiceError> {
+        let command = QueueCommand { group: group.clone(), change }.encode();
+        let allowed = self.router.require_level(&command).await;
+        allowed.map_err(|error| self.route_failed(target.to_string(), raft_group, error))?;
+        let (reply, outcome) = oneshot::channel();
+        let append =
+            Append { group: raft_group, term: Some(term), commands: command.into(), waiter: Waiter::Once(reply) };
+        self.router.driver().append_all(&mut vec![append]).await.map_err(|_| Cause::ShuttingDown)?;
+        let (service, target) = (self.clone(), target.clone());
+        Ok(Box::pin(async move {
+            let outcome = outcome.await.unwrap_or(Err(CommandError::ShuttingDown { handed_over: true }));
+            let committed = service.queue_outcome(&target, outcome.map_err(RouteError::from))?;
+            // The proposer's next step must find the change in the view.
+            if let Some(mut view) = service.router.driver().view(raft_group) {
+                let shown = view.wait_for(|view| view.applied >= committed.index);
+                let _ = tokio::time::timeout(upkeep::RETRY, shown).await;
+            }
+            Ok(committed)
+        }))
+    }
+
+    fn queue_outcome(
+        &self,
+        target: &Target,
+        outcome: Result<Committed, RouteError>,
+    ) -> Result<Committed, ServiceError> {
+        let cause = match outcome {
+            Ok(Committed { result: CommandResult::Rejected(rejection), .. }) => {
+                Cause::Rejected { what: target.to_string(), rejection }
+            }
+            Ok(committed) => return Ok(committed),
+            Err(error) => self.route_failed(target.to_string(), target.group(), error),
+        };
+        Err(self.error_at(target, cause))
+    }
+}
+
+fn rejection_of<T>(result: &Result<T, ServiceError>) -> Option<Rejection> {
+    match result {
+        Err(ServiceError { cause: Cause::Rejected { rejection, .. }, .. }) => Some(*rejection),
+        _ => None,
+    }
+}
+
+fn check_acks(acks: &[Ack], may_renew: bool) -> Result<(), Cause> {
+    at_most("the number of acknowledged ranges", acks.len(), RANGES_MAX)?;
+    if acks.iter().any(|ack| ack.offsets.is_empty()) || !acks.is_sorted_by(|a, b| a.offsets.end <= b.offsets.start) {
+        return Err(Cause::Invalid("acknowledged offsets must be ascending, and must not overlap".into()));
+    }
+    if !may_renew && acks.iter().any(|ack| ack.kind == AckType::Renew) {
+        return Err(Cause::Invalid(
+            "locks cannot be renewed: the group has share.renew.acknowledge.enable=false".into(),
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! The background task that expires locks, and starts the writing of dead letters.
+//!
+//! A leader times a lock from when it first sees it, on its monotonic clock. So a lock never expires before its holder
+//! expects, whatever the wall clocks say, and a new leader grants the full duration again. Idle queues are not tracked.
+
+use super::acquire::Turn;
+use crate::common::ids::{GroupId, Term};
+use crate::group::driver::Leadership;
+use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
+use crate::server::coordinator::TICK;
+use crate::server::service::Service;
+use crate::state::partition::{Queue, Span};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often all partitions are searched for locks and failed records from earlier leaders.
+const SEARCH_TICKS: u64 = 20;
+/// The pause before a failed step is repeated.
+pub(super) const RETRY: Duration = Duration::from_secs(2);
+
+type Key = (GroupId, Term, Arc<str>);
+
+/// The queues that this node leads and that are in use.
+#[derive(Default)]
+pub struct ActiveQueues(Mutex<BTreeMap<Key, ActiveQueue>>);
+
+#[derive(Default)]
+struct ActiveQueue {
+    /// Requests in progress hold a reference.
+    turn: Arc<tokio::sync::Mutex<Turn>>,
+    /// By lock number.
+    deadlines: BTreeMap<u64, Instant>,
+    /// Alive while a task writes dead letters.
+    writer: Weak<()>,
+}
+
+impl ActiveQueues {
+    pub(super) fn get(&self, Leadership { group, term }: Leadership, name: &Arc<str>) -> Arc<tokio::sync::Mutex<Turn>> {
+        self.all().entry((group, term, name.clone())).or_default().turn.clone()
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<Key, ActiveQueue>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ActiveQueue {
+    fn expired_locks(&mut self, queue: &Queue) -> BTreeSet<u64> {
+        let (now, known, mut expired) = (Instant::now(), std::mem::take(&mut self.deadlines), BTreeSet::new());
+        for lock in queue.spans().iter().filter_map(Span::lock) {
+            let mut deadline =
+                known.get(&lock.number).copied().unwrap_or(now + Duration::from_millis(lock.duration_ms.into()));
+            if deadline <= now {
+                expired.insert(lock.number);
+                deadline = now + RETRY;
+            }
+            self.deadlines.insert(lock.number, deadline);
+        }
+        expired
+    }
+}
+
+pub struct QueueUpkeep {
+    service: Service,
+    ticks: u64,
+}
+
+impl QueueUpkeep {
+    #[must_use]
+    pub fn new(service: Service) -> QueueUpkeep {
+        QueueUpkeep { service, ticks: 0 }
+    }
+
+    fn search(&self, tick: &Tick) {
+        let views =
+            tick.catalog.partitions().filter_map(|it| Some((it.group, self.service.router.partition(it.group)?)));
+        for (raft_group, view) in views {
+            for (name, _) in view.all_queues().filter(|(_, queue)| needs_upkeep(queue)) {
+                if let Some(leadership) = tick.leadership(raft_group) {
+                    self.service.active_queues.get(leadership, name);
+                }
+            }
+        }
+    }
+
+    /// Starts what is due, in tasks of its own so that one partition cannot delay others. Returns whether more is to come.
+    fn attend(&self, leadership: Leadership, name: &Arc<str>, active: &mut ActiveQueue) -> bool {
+        let view = self.service.router.partition(leadership.group);
+        let Some(queue) = view.as_ref().and_then(|view| view.queue(name)) else { return false };
+        let expired = active.expired_locks(queue);
+        if !expired.is_empty() {
+            tokio::spawn(self.service.clone().expire(leadership, name.clone(), expired));
+        }
+        if active.writer.strong_count() == 0 && queue.spans().iter().any(Span::is_failed) {
+            let (service, name, running) = (self.service.clone(), name.clone(), Arc::new(()));
+            active.writer = Arc::downgrade(&running);
+            tokio::spawn(async move {
+                service.archive_failed(leadership, &name).await;
+                drop(running);
+            });
+        }
+        needs_upkeep(queue)
+    }
+}
+
+fn needs_upkeep(queue: &Queue) -> bool {
+    !queue.spans().iter().all(Span::is_available)
+}
+
+impl LeaderTask for QueueUpkeep {
+    const FIRST: Next = Next::After(TICK);
+
+    async fn tick(&mut self, tick: &Tick) -> Next {
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(SEARCH_TICKS) {
+            self.search(tick);
+        }
+        self.service.active_queues.all().retain(|(raft_group, term, name), active| {
+            let is_in_use = Arc::strong_count(&active.turn) > 1;
+            let leadership = tick.leadership(*raft_group).filter(|leadership| leadership.term == *term);
+            leadership.is_some_and(|leadership| self.attend(leadership, name, active) || is_in_use)
+        });
+        Next::After(TICK)
+    }
+}

@@ -1,0 +1,210 @@
+//! The command that changes a queue, and its encoding. It takes no offset.
+//!
+//! ```text
+//! queue 22 | group | change u8 | ...                                                                    from level 4 on
+//!   open        1 | start u64
+//!   acquire     2 | holder u64 | lock ms u32 | in flight max u32 | ranges, tagged 1 if they are gaps
+//!   acknowledge 3 | holder u64 | lock ms u32 | deliveries max u8 | ranges, tagged with their type
+//!   expire      4 | deliveries max u8 | locks u32 x { number u64 }
+//!   archive     5 | ranges, tagged 0
+//!   reset       6 | start u64
+//!   delete      7
+//! ranges: u32 x { first u64 | end u64 | tag u8 }                                     ascending, disjoint and not empty
+//! ```
+
+use super::queue::Holder;
+use crate::common::ids::Offset;
+use crate::common::limits::CONSUMER_NAME_BYTES_MAX;
+use crate::state::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
+use bytes::{BufMut, Bytes, BytesMut};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+pub const KIND: u8 = 22;
+/// Ranges or locks in one command.
+pub const RANGES_MAX: usize = 32_768;
+const RANGE_LEN: usize = 17;
+
+/// The result is `Done { value: the queue's start offset }`. Without a queue, all but `Open` and `Reset` get `NotFound`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QueueCommand {
+    pub group: Arc<str>,
+    pub change: QueueChange,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum QueueChange {
+    /// Creates the queue unless it exists. An offset outside the log means the nearer end.
+    Open { start: Offset },
+    /// The proposer receives the [`Delivery`]s.
+    Acquire(Acquire),
+    /// Applies all acknowledgements, or none unless the holder has locked every record. The rejection is `Exists` if the
+    /// first range that it does not hold will never be delivered again, and otherwise `NotFound`.
+    Acknowledge { holder: Holder, lock_ms: u32, deliveries_max: u8, acks: Vec<Ack> },
+    /// Releases the records that still have these locks.
+    Expire { locks: BTreeSet<u64>, deliveries_max: u8 },
+    /// Finishes failed records.
+    Archive { offsets: Vec<Range<Offset>> },
+    /// Replaces the queue with a new one. `Conflict` while records are locked.
+    Reset { start: Offset },
+    /// `Conflict` while records are locked.
+    Delete,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acquire {
+    pub holder: Holder,
+    pub lock_ms: u32,
+    pub in_flight_max: u32,
+    pub runs: Vec<Run>,
+}
+
+/// Offsets that the leader has read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Run {
+    pub offsets: Range<Offset>,
+    /// They have nothing to deliver: compacted or aborted records, or transaction markers.
+    pub is_gap: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Ack {
+    pub offsets: Range<Offset>,
+    pub kind: AckType,
+}
+
+/// The first four have Kafka's numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum AckType {
+    Accept = 1,
+    Release = 2,
+    Reject = 3,
+    Renew = 4,
+    /// A release that does not count as a delivery, by a worker that shuts down.
+    Return = 5,
+}
+
+impl AckType {
+    #[must_use]
+    pub fn from_code(code: u8) -> Option<AckType> {
+        [Self::Accept, Self::Release, Self::Reject, Self::Renew, Self::Return].into_iter().find(|it| *it as u8 == code)
+    }
+}
+
+/// Records that were locked. Each of the offsets has a record.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Delivery {
+    pub offsets: Range<Offset>,
+    /// 1 for the first delivery.
+    pub count: u8,
+}
+
+impl Delivery {
+    pub(super) fn encode_all(deliveries: &[Delivery]) -> Bytes {
+        let mut into = BytesMut::new();
+        put_ranges(&mut into, deliveries.iter().map(|it| (&it.offsets, it.count)));
+        into.freeze()
+    }
+
+    /// Reads the state machine's answer to an [`Acquire`].
+    #[must_use]
+    pub fn decode_all(answer: &Bytes) -> Option<Vec<Delivery>> {
+        read_ranges(&mut Reader::new(answer), |offsets, count| Some(Delivery { offsets, count })).ok()
+    }
+}
+
+impl QueueCommand {
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut into = BytesMut::from(&[KIND][..]);
+        put_text(&mut into, &self.group);
+        match &self.change {
+            QueueChange::Open { start } => {
+                into.put_u8(1);
+                into.put_u64_le(start.0);
+            }
+            QueueChange::Acquire(Acquire { holder, lock_ms, in_flight_max, runs }) => {
+                into.put_u8(2);
+                into.put_u64_le(holder.0);
+                into.put_u32_le(*lock_ms);
+                into.put_u32_le(*in_flight_max);
+                put_ranges(&mut into, runs.iter().map(|run| (&run.offsets, u8::from(run.is_gap))));
+            }
+            QueueChange::Acknowledge { holder, lock_ms, deliveries_max, acks } => {
+                into.put_u8(3);
+                into.put_u64_le(holder.0);
+                into.put_u32_le(*lock_ms);
+                into.put_u8(*deliveries_max);
+                put_ranges(&mut into, acks.iter().map(|ack| (&ack.offsets, ack.kind as u8)));
+            }
+            QueueChange::Expire { locks, deliveries_max } => {
+                into.put_slice(&[4, *deliveries_max]);
+                into.put_u32_le(locks.len() as u32);
+                locks.iter().for_each(|lock| into.put_u64_le(*lock));
+            }
+            QueueChange::Archive { offsets } => {
+                into.put_u8(5);
+                put_ranges(&mut into, offsets.iter().map(|offsets| (offsets, 0)));
+            }
+            QueueChange::Reset { start } => {
+                into.put_u8(6);
+                into.put_u64_le(start.0);
+            }
+            QueueChange::Delete => into.put_u8(7),
+        }
+        into.freeze()
+    }
+
+    /// Reads what follows the kind.
+    pub(in crate::state::partition) fn decode(reader: &mut Reader<'_>) -> Result<QueueCommand, DecodeError> {
+        let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
+        let change = match reader.u8("queue change")? {
+            1 => QueueChange::Open { start: Offset(reader.u64("start offset")?) },
+            2 => QueueChange::Acquire(Acquire {
+                holder: Holder(reader.u64("holder")?),
+                lock_ms: reader.u32("lock duration")?,
+                in_flight_max: reader.u32("records in flight")?,
+                runs: read_ranges(reader, |offsets, tag| (tag <= 1).then_some(Run { offsets, is_gap: tag == 1 }))?,
+            }),
+            3 => QueueChange::Acknowledge {
+                holder: Holder(reader.u64("holder")?),
+                lock_ms: reader.u32("lock duration")?,
+                deliveries_max: reader.u8("delivery limit")?,
+                acks: read_ranges(reader, |offsets, tag| Some(Ack { offsets, kind: AckType::from_code(tag)? }))?,
+            },
+            4 => QueueChange::Expire {
+                deliveries_max: reader.u8("delivery limit")?,
+                locks: (0..reader.count("locks", RANGES_MAX, 8)?)
+                    .map(|_| reader.u64("lock"))
+                    .collect::<Result<_, _>>()?,
+            },
+            5 => QueueChange::Archive { offsets: read_ranges(reader, |offsets, tag| (tag == 0).then_some(offsets))? },
+            6 => QueueChange::Reset { start: Offset(reader.u64("start offset")?) },
+            7 => QueueChange::Delete,
+            value => return Err(DecodeError::Forbidden { field: "queue change", value: value.into() }),
+        };
+        Ok(QueueCommand { group, change })
+    }
+}
+
+fn put_ranges<'a>(into: &mut BytesMut, ranges: impl ExactSizeIterator<Item = (&'a Range<Offset>, u8)>) {
+    into.put_u32_le(ranges.len() as u32);
+    for (offsets, tag) in ranges {
+        put_numbers(into, [offsets.start.0, offsets.end.0]);
+        into.put_u8(tag);
+    }
+}
+
+fn read_ranges<T>(reader: &mut Reader<'_>, tagged: fn(Range<Offset>, u8) -> Option<T>) -> Result<Vec<T>, DecodeError> {
+    let (mut ranges, mut previous_end) = (Vec::new(), 0);
+    for _ in 0..reader.count("ranges", RANGES_MAX, RANGE_LEN)? {
+        let (first, end, tag) = (reader.u64("first offset")?, reader.u64("end offset")?, reader.u8("range tag")?);
+        ensure((previous_end..end).contains(&first), || format!("range {first}..{end} is empty or out of order"))?;
+        let unknown = DecodeError::Forbidden { field: "range tag", value: tag.into() };
+        ranges.push(tagged(Offset(first)..Offset(end), tag).ok_or(unknown)?);
+        previous_end = end;
+    }
+    Ok(ranges)
+}
