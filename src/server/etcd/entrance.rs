@@ -106,6 +106,8 @@ pub(super) mod whole {
     const LOST: EtcdError = EtcdError(Code::Unavailable, "request timed out, possibly due to connection lost");
     /// Answered by every node.
     const OF_ITSELF: [&str; 3] = ["/etcdserverpb.Auth/", "/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/Status"];
+    /// Hash and HashKV compare replicas, so another replica must not respond for this one.
+    const HASHES: &str = "/etcdserverpb.Maintenance/Hash";
     /// What clients send who want no answer from a node that knows of no leader.
     const REQUIRE_LEADER: &str = "hasleader";
 
@@ -124,8 +126,9 @@ pub(super) mod whole {
         }
         let requires_leader = transport::header(&request, REQUIRE_LEADER) == Some("true");
         let is_passed_on = transport::header(&request, PASSED_ON).is_some();
+        let stays = is_passed_on || request.uri().path().starts_with(HASHES);
         match service.keys(is_passed_on).await {
-            Ok(KeysAt::Here(keys)) => match keys.substitute().filter(|_| !is_passed_on) {
+            Ok(KeysAt::Here(keys)) => match keys.substitute().filter(|_| !stays) {
                 Some(hop) => Break(pass_on(hop, request).await),
                 None if requires_leader && !keys.has_leader().await => Break(Status::from(NO_LEADER).into_http()),
                 None => Continue(request),

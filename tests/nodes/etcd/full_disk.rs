@@ -2,7 +2,7 @@
 
 use super::expected::Server;
 use crate::support::{wait_until, Cluster, TIMEOUT};
-use balsa::common::wire::etcd::etcdserverpb::WatchCreateRequest;
+use balsa::common::wire::etcd::etcdserverpb::{maintenance_client::MaintenanceClient, HashKvRequest, WatchCreateRequest};
 use std::fs;
 use tokio::time::timeout;
 use tonic::Code;
@@ -31,4 +31,9 @@ async fn a_full_node_ends_its_watches_and_forwards_requests() {
     assert!(watch.message().await.expect("it is open").expect("a response").created);
     let changed = timeout(TIMEOUT, watch.message()).await.expect("an event").expect("it is open").expect("a response");
     assert_eq!(changed.events[0].kv.as_ref().expect("a key").value, "2");
+
+    let mut request = tonic::Request::new(HashKvRequest::default());
+    request.set_timeout(std::time::Duration::from_secs(1));
+    let hash = MaintenanceClient::new(server.0.clone()).hash_kv(request).await;
+    assert!(hash.is_err(), "its replica is behind, and another's hash would hide that: {hash:?}");
 }
