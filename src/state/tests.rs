@@ -89,7 +89,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(1), all_of([1..=6, 65..=71]));
     assert_eq!(of(2), all_of([7..=7, 72..=80, 129..=136, 193..=196]));
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
-    assert!(all_of([18..=21, 138..=139, 200..=209]).iter().all(|kind| of(4).contains(kind)));
+    assert!(all_of([18..=22, 138..=139, 200..=210]).iter().all(|kind| of(4).contains(kind)));
     assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
 }
 
@@ -106,9 +106,9 @@ fn each_version_of_a_snapshot_needs_the_level_that_brought_it() {
         (keys, &[1], 2),
         (consumers, &[1], 2),
         (consumers, &[2], 3),
-        (partition, &[4, 5, 6], 4),
+        (partition, &[4, 5, 6, 7], 4),
         (keys, &[2], 4),
-        (consumers, &[3, 4, 5], 4),
+        (consumers, &[3, 4, 5, 6], 4),
     ] {
         for version in versions {
             assert_eq!(
@@ -310,7 +310,7 @@ fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
 fn each_bound_is_known_by_its_own_number() {
     let of_partition = (0..99).filter_map(|code| Some((code, partition::Bound::from_code(code)? as u64)));
     let of_catalog = (0..99).filter_map(|code| Some((code, catalog::Bound::from_code(code)? as u64)));
-    assert!(of_partition.chain(of_catalog).eq((1..=9).chain(33..=39).map(|code| (code, code))));
+    assert!(of_partition.chain(of_catalog).eq((1..=10).chain(33..=39).map(|code| (code, code))));
 }
 
 #[test]
@@ -319,8 +319,8 @@ fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
         (TopicKind::Keys, 3, "snapshot of keys: version 3 is not supported; the newest supported version is 2"),
         (
             TopicKind::Consumers,
-            6,
-            "snapshot of consumers: version 6 is not supported; the newest supported version is 5",
+            7,
+            "snapshot of consumers: version 7 is not supported; the newest supported version is 6",
         ),
     ] {
         let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();

@@ -237,6 +237,9 @@ impl Handlers {
             let default = match kind {
                 SettingType::Number { default, .. } => set(name, default.to_string(), INT, false),
                 SettingType::Flag { default } => set(name, default.to_string(), BOOL, false),
+                SettingType::Start => set(name, "latest".into(), TEXT, false),
+                SettingType::Isolation => set(name, "read_uncommitted".into(), TEXT, false),
+                SettingType::Topic => set(name, String::new(), TEXT, false),
             };
             match settings.get(name) {
                 Some(value) => DescribedConfig { value: Some(value.into()), config_source: SET_ON_GROUP, ..default },

@@ -1,10 +1,12 @@
-//! Reads, validates and changes the settings of consumer groups. They are in the catalog, so any node serves them.
+//! Reads, validates and changes the settings of consumer and share groups. They are in the catalog, so any node serves them.
 
+use super::queues::QueueStart;
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
 use crate::common::limits::CONSUMER_NAME_BYTES_MAX;
 use crate::common::telemetry::listed;
-use crate::state::catalog::{ConfigureGroup, GroupSettings, SettingType, GROUP_SETTINGS, LEVEL_OF_SECTIONS};
+use crate::state::catalog::{validate_topic_name, ConfigureGroup, GroupSettings, SettingType, LEVEL_OF_SECTIONS};
+use std::sync::Arc;
 
 impl Service {
     /// Checks the caller's permission and the group's name.
@@ -29,7 +31,19 @@ impl Service {
         Ok(self.newest_catalog().await?.group_settings(group))
     }
 
+    /// The names of the groups that have a setting.
+    ///
+    /// # Errors
+    /// `Denied` without DescribeConfigs on the cluster, or if the cluster metadata has no majority.
+    pub async fn configured_groups(&self) -> Result<Vec<Arc<str>>, ServiceError> {
+        self.permit_cluster(Operation::DescribeConfigs)?;
+        Ok(self.newest_catalog().await?.configured_groups().cloned().collect())
+    }
+
     /// Changes all the values or none. `None` restores a default, and the last value for a name wins.
+    ///
+    /// Nodes write dead letters with their own permissions. So a caller that names the dead-letter topic, or has records
+    /// copied there, needs Write on it.
     ///
     /// # Errors
     /// As for [`Service::group_settings`]; `Invalid` for a bad setting or below feature level 4; `Rejected` at the size
@@ -49,15 +63,21 @@ impl Service {
         }
         let what = format!("the settings of group {group:?}");
         let after = catalog.group_settings_after(&configure);
-        after
-            .map_err(|rejection| Cause::Rejected { what: what.clone(), rejection })?
-            .check()
-            .map_err(Cause::Invalid)?;
+        let after = after.map_err(|rejection| Cause::Rejected { what: what.clone(), rejection })?;
+        after.check().map_err(Cause::Invalid)?;
+        if let Some(topic) = after.dead_letter_topic().filter(|_| directs_dead_letters(&configure)) {
+            self.permit(Operation::Write, Kind::Topic, topic)?;
+        }
         if validate_only {
             return Ok(());
         }
         self.audited(audit_text(&configure), self.change_catalog(&what, configure.change())).await
     }
+}
+
+fn directs_dead_letters(ConfigureGroup { values, .. }: &ConfigureGroup) -> bool {
+    values.contains_key(GroupSettings::DEAD_LETTERS)
+        || values.get(GroupSettings::COPY_RECORDS).is_some_and(|value| value.as_deref() == Some("true"))
 }
 
 fn audit_text(ConfigureGroup { group, values }: &ConfigureGroup) -> String {
@@ -68,11 +88,11 @@ fn audit_text(ConfigureGroup { group, values }: &ConfigureGroup) -> String {
 fn parse(group: &str, values: &[(String, Option<String>)]) -> Result<ConfigureGroup, String> {
     let mut configure = ConfigureGroup { group: group.into(), values: Default::default() };
     for (name, value) in values {
-        if let Some((kind @ ("share" | "streams"), _)) = name.split_once('.') {
-            return Err(format!("{name:.100} is not supported: Balsa has no {kind} groups"));
+        if name.starts_with("streams.") {
+            return Err(format!("{name:.100} is not supported: Balsa has no streams groups"));
         }
-        let value = match (GROUP_SETTINGS.iter().find(|known| known.0 == name.as_str()), value) {
-            (Some((_, kind)), Some(value)) => Some(normalize(name, *kind, value.trim())?),
+        let value = match (SettingType::of(name), value) {
+            (Some(kind), Some(value)) => Some(normalize(name, kind, value.trim())?),
             (Some(_), None) => None,
             // As for topics, deleting an unknown setting does nothing.
             (None, None) => continue,
@@ -94,6 +114,15 @@ fn normalize(name: &str, kind: SettingType, value: &str) -> Result<String, Strin
             Ok(flag) => return Ok(flag.to_string()),
             Err(_) => "true or false".to_owned(),
         },
+        SettingType::Start if QueueStart::parse(value).is_some() => return Ok(value.into()),
+        SettingType::Start => "earliest, latest, or an ISO 8601 duration as in by_duration:P1DT2H30M".to_owned(),
+        SettingType::Isolation if matches!(value, "read_committed" | "read_uncommitted") => return Ok(value.into()),
+        SettingType::Isolation => "read_committed or read_uncommitted".to_owned(),
+        SettingType::Topic if value.is_empty() => return Ok(String::new()),
+        SettingType::Topic if value.starts_with("__") => "a topic whose name does not start with __".to_owned(),
+        SettingType::Topic => {
+            return validate_topic_name(value).map(|()| value.into()).map_err(|error| format!("{name}: {error}"))
+        }
     };
     Err(format!("{name} cannot be \"{value:.100}\": use {advice}"))
 }

@@ -1,4 +1,4 @@
-//! Settings of consumer groups, by group name. As in Kafka, they do not depend on whether the group exists.
+//! Settings of consumer and share groups, by name. As in Kafka, they do not depend on whether the group exists.
 //!
 //! ```text
 //! configure group 110 | group | settings u32 x { name | has value u8 | [value] }                       from level 4 on
@@ -9,7 +9,7 @@
 
 use super::kept::KeptSettings;
 use super::view::{Catalog, Change};
-use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX};
+use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX, QUEUE_RECORDS_MAX};
 use crate::common::results::Rejection;
 use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -22,51 +22,121 @@ pub const BOUND_OF_GROUP_SETTINGS: u64 = 49;
 
 const SESSION: &str = "consumer.session.timeout.ms";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
-const SESSION_MS_DEFAULT: u32 = 45_000;
+const SHARE_SESSION: &str = "share.session.timeout.ms";
+const SHARE_HEARTBEAT: &str = "share.heartbeat.interval.ms";
 const SESSION_MS_MIN: u32 = 6_000;
 const SESSION_MS_MAX: u32 = 1_800_000;
 const HEARTBEAT_MS_DEFAULT: u32 = 5_000;
 const _: () = assert!(HEARTBEAT_MS_DEFAULT < SESSION_MS_MIN);
 
-/// The values that a setting accepts.
+/// The values that a setting accepts: also where a new queue starts, an isolation level, or a topic name (empty for none).
 #[derive(Clone, Copy, Debug)]
 pub enum SettingType {
     Number { default: u32, min: u32, max: u32 },
     Flag { default: bool },
+    Start,
+    Isolation,
+    Topic,
 }
 
-/// The supported settings. The first two have no effect.
-pub const GROUP_SETTINGS: [(&str, SettingType); 4] = [
-    ("consumer.assignment.interval.ms", SettingType::Number { default: 1_000, min: 0, max: i32::MAX as u32 }),
+const SESSION_MS: SettingType = SettingType::Number { default: 45_000, min: SESSION_MS_MIN, max: SESSION_MS_MAX };
+const HEARTBEAT_MS: SettingType =
+    SettingType::Number { default: HEARTBEAT_MS_DEFAULT, min: 100, max: SESSION_MS_MAX - 1 };
+const ASSIGNMENT_MS: SettingType = SettingType::Number { default: 1_000, min: 0, max: i32::MAX as u32 };
+
+/// The supported settings, with Kafka's names and defaults. Those for assignments and assignors have no effect.
+pub const GROUP_SETTINGS: [(&str, SettingType); 16] = [
+    ("consumer.assignment.interval.ms", ASSIGNMENT_MS),
     ("consumer.assignor.offload.enable", SettingType::Flag { default: true }),
-    (HEARTBEAT, SettingType::Number { default: HEARTBEAT_MS_DEFAULT, min: 100, max: SESSION_MS_MAX - 1 }),
-    (SESSION, SettingType::Number { default: SESSION_MS_DEFAULT, min: SESSION_MS_MIN, max: SESSION_MS_MAX }),
+    (HEARTBEAT, HEARTBEAT_MS),
+    (SESSION, SESSION_MS),
+    (GroupSettings::COPY_RECORDS, SettingType::Flag { default: false }),
+    (GroupSettings::DEAD_LETTERS, SettingType::Topic),
+    ("share.assignment.interval.ms", ASSIGNMENT_MS),
+    ("share.assignor.offload.enable", SettingType::Flag { default: true }),
+    (GroupSettings::START, SettingType::Start),
+    (GroupSettings::DELIVERIES, SettingType::Number { default: 5, min: 1, max: 100 }),
+    (SHARE_HEARTBEAT, HEARTBEAT_MS),
+    (GroupSettings::ISOLATION, SettingType::Isolation),
+    (GroupSettings::IN_FLIGHT, SettingType::Number { default: 2_000, min: 1, max: QUEUE_RECORDS_MAX as u32 }),
+    (GroupSettings::LOCK, SettingType::Number { default: 30_000, min: 1_000, max: 3_600_000 }),
+    (GroupSettings::RENEW, SettingType::Flag { default: true }),
+    (SHARE_SESSION, SESSION_MS),
 ];
+
+impl SettingType {
+    /// `None` if there is no such setting.
+    #[must_use]
+    pub fn of(name: &str) -> Option<SettingType> {
+        GROUP_SETTINGS.iter().find(|known| known.0 == name).map(|known| known.1)
+    }
+}
 
 /// The values that are set on one group. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupSettings(Option<Arc<KeptSettings>>);
 
 impl GroupSettings {
+    pub const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
+    pub const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
+    pub const DELIVERIES: &str = "share.delivery.count.limit";
+    pub const IN_FLIGHT: &str = "share.partition.max.record.locks";
+    pub const ISOLATION: &str = "share.isolation.level";
+    pub const LOCK: &str = "share.record.lock.duration.ms";
+    pub const RENEW: &str = "share.renew.acknowledge.enable";
+    pub const START: &str = "share.auto.offset.reset";
+
     /// `None` if the default applies.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.as_ref()?.get(name).map(|value| &**value)
     }
 
-    fn number(&self, name: &str) -> Option<u32> {
-        self.get(name)?.parse().ok()
+    /// The value in effect. Panics unless the setting is a number.
+    #[must_use]
+    pub fn number(&self, name: &str) -> u32 {
+        let Some(SettingType::Number { default, min, max }) = SettingType::of(name) else {
+            panic!("{name} is not a number")
+        };
+        self.get(name).and_then(|value| value.parse::<u32>().ok()).unwrap_or(default).clamp(min, max)
+    }
+
+    #[must_use]
+    pub fn is_enabled(&self, name: &str) -> bool {
+        match self.get(name) {
+            Some(value) => value == "true",
+            None => matches!(SettingType::of(name), Some(SettingType::Flag { default: true })),
+        }
+    }
+
+    #[must_use]
+    pub fn dead_letter_topic(&self) -> Option<&Arc<str>> {
+        self.0.as_ref()?.get(Self::DEAD_LETTERS).filter(|topic| !topic.is_empty())
     }
 
     #[must_use]
     pub fn session_ms(&self) -> u32 {
-        self.number(SESSION).unwrap_or(SESSION_MS_DEFAULT).max(SESSION_MS_MIN)
+        self.number(SESSION)
     }
 
-    /// Always below the session timeout. If two concurrent changes have broken that rule, the default applies.
     #[must_use]
     pub fn heartbeat_ms(&self) -> u32 {
-        self.number(HEARTBEAT).filter(|ms| *ms < self.session_ms()).unwrap_or(HEARTBEAT_MS_DEFAULT)
+        self.heartbeat_below(HEARTBEAT, self.session_ms())
+    }
+
+    #[must_use]
+    pub fn share_session_ms(&self) -> u32 {
+        self.number(SHARE_SESSION)
+    }
+
+    #[must_use]
+    pub fn share_heartbeat_ms(&self) -> u32 {
+        self.heartbeat_below(SHARE_HEARTBEAT, self.share_session_ms())
+    }
+
+    /// If two concurrent changes have left the interval at or above the session timeout, the default applies.
+    fn heartbeat_below(&self, name: &str, session_ms: u32) -> u32 {
+        Some(self.number(name)).filter(|ms| *ms < session_ms).unwrap_or(HEARTBEAT_MS_DEFAULT)
     }
 
     /// Checks the values against each other.
@@ -74,11 +144,13 @@ impl GroupSettings {
     /// # Errors
     /// If the heartbeat interval is not below the session timeout.
     pub fn check(&self) -> Result<(), String> {
-        let session_ms = self.session_ms();
-        match self.number(HEARTBEAT) {
-            Some(ms) if ms >= session_ms => Err(format!("{HEARTBEAT} ({ms}) must be below {SESSION} ({session_ms})")),
-            _ => Ok(()),
+        for (heartbeat, session) in [(HEARTBEAT, SESSION), (SHARE_HEARTBEAT, SHARE_SESSION)] {
+            let (ms, session_ms) = (self.number(heartbeat), self.number(session));
+            if ms >= session_ms {
+                return Err(format!("{heartbeat} ({ms}) must be below {session} ({session_ms})"));
+            }
         }
+        Ok(())
     }
 }
 
@@ -165,6 +237,11 @@ impl Catalog {
     #[must_use]
     pub fn group_settings(&self, name: &str) -> GroupSettings {
         GroupSettings(self.sections.group_settings.0.get(name).cloned())
+    }
+
+    /// The groups that have a setting, by name.
+    pub fn configured_groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.sections.group_settings.0.keys()
     }
 
     /// The settings that a group would have after a change.

@@ -89,6 +89,9 @@ impl History for PartitionHistory {
         if rng.gen_bool(if partition.transactions.is_some() { 0.4 } else { 0.005 }) {
             return super::transactions::tests::random_command(rng, partition);
         }
+        if rng.gen_bool(if partition.queues.is_some() { 0.5 } else { 0.005 }) {
+            return super::queues::tests::random_command(rng, partition).encode();
+        }
         any_command(rng, &self.0)
     }
 

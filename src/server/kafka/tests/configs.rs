@@ -317,6 +317,18 @@ async fn a_group_that_does_not_exist_takes_all_settings_or_none() {
         "consumer.assignor.offload.enable=true",
         "consumer.heartbeat.interval.ms=5000",
         "consumer.session.timeout.ms=45000",
+        "errors.deadletterqueue.copy.record.enable=false",
+        "errors.deadletterqueue.topic.name=",
+        "share.assignment.interval.ms=1000",
+        "share.assignor.offload.enable=true",
+        "share.auto.offset.reset=latest",
+        "share.delivery.count.limit=5",
+        "share.heartbeat.interval.ms=5000",
+        "share.isolation.level=read_uncommitted",
+        "share.partition.max.record.locks=2000",
+        "share.record.lock.duration.ms=30000",
+        "share.renew.acknowledge.enable=true",
+        "share.session.timeout.ms=45000",
     ];
     assert_eq!(group_shows(&mut client, 5).await, defaults);
     assert_eq!(change_group(&mut client, "g", &TIMES, false).await.error_code, NONE);
@@ -326,7 +338,14 @@ async fn a_group_that_does_not_exist_takes_all_settings_or_none() {
         ("consumer.heartbeat.interval.ms=99", "from 100"),
         ("consumer.heartbeat.interval.ms+100", "list"),
         ("consumer.assignor.offload.enable=1", "true or false"),
-        ("share.auto.offset.reset=earliest", "not supported"),
+        ("share.auto.offset.reset=none", "by_duration"),
+        ("share.isolation.level=serializable", "read_committed"),
+        ("share.heartbeat.interval.ms=45000", "must be below share.session"),
+        ("share.delivery.count.limit=0", "from 1 to 100"),
+        ("share.partition.max.record.locks=10001", "from 1 to 10000"),
+        ("share.record.lock.duration.ms=999", "from 1000 to 3600000"),
+        ("errors.deadletterqueue.topic.name=:keys", "contains ':'"),
+        ("errors.deadletterqueue.topic.name=__dead", "start with __"),
         ("streams.num.standby.replicas=1", "not supported"),
         ("retention.ms=1", "no group setting"),
     ] {
@@ -361,4 +380,23 @@ async fn group_settings_need_their_own_permissions_and_level_4() {
     let older = ServingNode::at(1, Level(3)).await;
     let refused = change_group(&mut Client::of(&older), "g", &TIMES, false).await;
     assert!(refused.error_message.unwrap().contains("feature level 4"));
+}
+
+#[tokio::test]
+async fn sending_dead_letters_to_a_topic_needs_write_on_it() {
+    let node = ServingNode::among(1).await;
+    change_group(&mut Client::of(&node), "g", &["errors.deadletterqueue.topic.name=theirs"], false).await;
+    let rights = [(Operation::AlterConfigs, Kind::Group, "g"), (Operation::Write, Kind::Topic, "hers")];
+    let mut ann = Client::who_may(&node, &rights);
+    for (change, code) in [
+        ("topic.name=other", TOPIC_AUTHORIZATION_FAILED),
+        ("copy.record.enable=TRUE", TOPIC_AUTHORIZATION_FAILED),
+        ("copy.record.enable=false", NONE),
+        ("topic.name=", NONE),
+        ("topic.name=hers", NONE),
+        ("copy.record.enable=true", NONE),
+    ] {
+        let change = format!("errors.deadletterqueue.{change}");
+        assert_eq!(change_group(&mut ann, "g", &[change.as_str()], false).await.error_code, code, "{change}");
+    }
 }
