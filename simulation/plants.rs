@@ -1359,6 +1359,63 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::OWNER_COMMITS,
     },
+    // Queues
+    Plant {
+        name: "records-sent-before-commit",
+        what: "a worker gets records before their locks are committed",
+        incident: "a hazard in the design of queues: a deposed leader delivers them too",
+        worlds: WHOLE,
+        found_by: rule::ONE_HOLDER,
+    },
+    Plant {
+        name: "former-holder-acknowledges",
+        what: "any worker can acknowledge a locked record",
+        incident: "a hazard in the design of queues: a stalled worker releases another's record",
+        worlds: WHOLE,
+        found_by: rule::ONE_HOLDER,
+    },
+    Plant {
+        name: "ack-confirmed-before-commit",
+        what: "an acknowledgement is confirmed before it is committed",
+        incident: "a hazard in the design of queues: an accepted record is delivered again",
+        worlds: WHOLE,
+        found_by: rule::ONE_HOLDER,
+    },
+    Plant {
+        name: "expiry-ends-any-lock",
+        what: "an expiry also releases locks that it does not name",
+        incident: "a hazard in the design of queues: a late expiry takes the next holder's lock",
+        worlds: WHOLE,
+        found_by: rule::ONE_HOLDER,
+    },
+    Plant {
+        name: "expiry-ignores-renewal",
+        what: "a renewed lock keeps its number, and so its deadline",
+        incident: "a hazard in the design of queues: a long job runs twice at once",
+        worlds: WHOLE,
+        found_by: rule::ONE_HOLDER,
+    },
+    Plant {
+        name: "accept-finishes-earlier-records",
+        what: "an accept moves the start offset past unfinished records",
+        incident: "a hazard in the design of queues: accepting 7 loses 6",
+        worlds: WHOLE,
+        found_by: rule::JOB_KEPT,
+    },
+    Plant {
+        name: "finished-before-dead-letter",
+        what: "a failed record is finished before its dead letter is written",
+        incident: "a hazard in the design of queues: a crash between the two loses it",
+        worlds: WHOLE,
+        found_by: rule::JOB_KEPT,
+    },
+    Plant {
+        name: "locks-never-expire",
+        what: "the leader expires no record locks",
+        incident: "a hazard in the design of queues: a dead worker keeps its records",
+        worlds: WHOLE,
+        found_by: rule::QUEUE_DRAINS,
+    },
     // Snapshot files
     Plant {
         name: "snapshot-ahead-of-the-journal",

@@ -252,6 +252,14 @@ rules! {
              an older epoch; whole world only",
         GROUP_SETTLES = "group-settles" =>
             "once faults end, dead subscribers expire and the others get all partitions; whole world only",
+        ONE_HOLDER = "one-holder" =>
+            "a queue delivers no locked or finished record, expires no lock early, takes acknowledgements only from \
+             the holder, and reports only what is committed; whole world only",
+        JOB_KEPT = "job-kept" =>
+            "a queue delivers committed records unchanged, and keeps each until it is accepted, has a dead letter, or \
+             is removed from the log; whole world only",
+        QUEUE_DRAINS = "queue-drains" =>
+            "once faults end, a worker that accepts every record empties the queue; whole world only",
         TABLE_KEPT = "table-kept" =>
             "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
              table of the raw history, on every replica and after every restore; whole world only",

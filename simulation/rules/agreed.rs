@@ -6,13 +6,16 @@ use super::kept::{digest_of, EntryMark};
 use super::majorities::Majorities;
 use super::past::Past;
 use super::plans::Plans;
+use balsa::common::results::CommandResult;
 use balsa::group::entry;
-use balsa::group::machine::{EntryStamp, StateMachine};
+use balsa::group::machine::{Applied, EntryStamp, StateMachine};
 use balsa::ids::{Digest, LogIndex, ReplicaId, Term, TimestampMs};
 use balsa::state::catalog::Catalog;
+use balsa::state::partition::{Delivery, PartitionCommand, PartitionView, QueueCommand};
 use balsa::state::{Machine, MachineView};
 use balsa::storage::journal::base::Base;
 use balsa::storage::segments::{EntryKind, Frame};
+use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, ConfState, EntryType};
 use std::collections::BTreeMap;
@@ -36,6 +39,23 @@ fn results_of(frame: &Frame) -> u64 {
     digest_of(0, &encoded)
 }
 
+/// A committed change of a queue that was not rejected.
+pub struct QueueStep {
+    pub command: QueueCommand,
+    pub deliveries: Vec<Delivery>,
+    /// The partition after it.
+    pub view: PartitionView,
+}
+
+impl QueueStep {
+    fn of(command: &Bytes, applied: &Applied, machine: &Machine) -> Option<QueueStep> {
+        let (Machine::Partition(_), CommandResult::Done { .. }) = (machine, applied.result) else { return None };
+        let Ok(PartitionCommand::Queue(command)) = PartitionCommand::decode(command) else { return None };
+        let deliveries = Delivery::decode_all(&applied.answer).unwrap_or_default();
+        Some(QueueStep { command, deliveries, view: machine.view().partition()? })
+    }
+}
+
 /// See the module's text.
 pub struct Agreed {
     /// The founding base's index, and all after it.
@@ -56,6 +76,7 @@ pub struct Agreed {
     pub plans: Plans,
     pub majorities: Majorities,
     pub generations: Generations,
+    pub queue_steps: Vec<QueueStep>,
     timestamp: TimestampMs,
     /// A leader was seen to send this commit, and it was found on a majority.
     pub commit_checked: u64,
@@ -77,6 +98,7 @@ impl Agreed {
             plans: Plans::default(),
             majorities: Majorities::default(),
             generations: Generations::default(),
+            queue_steps: Vec::new(),
             timestamp: base.timestamp,
             commit_checked: base.index.0,
         }
@@ -212,7 +234,8 @@ impl Agreed {
                     EntryStamp { index: LogIndex(frame.index.0), term: Term(frame.term.0), timestamp: self.timestamp };
                 for command in payload.commands {
                     let before = catalog_of(machine);
-                    machine.apply(place, &command.bytes);
+                    let applied = machine.apply(place, &command.bytes);
+                    self.queue_steps.extend(QueueStep::of(&command.bytes, &applied, machine));
                     self.past.applied(place, &command.bytes, machine);
                     self.generations.applied(&command.bytes, machine);
                     if let Some((before, after)) = before.zip(catalog_of(machine)) {

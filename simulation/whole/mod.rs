@@ -25,6 +25,7 @@ mod maintenance;
 mod network;
 mod new_keys;
 mod options;
+mod queues;
 mod recovery;
 mod rights;
 mod set_aside;

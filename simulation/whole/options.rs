@@ -68,6 +68,8 @@ pub struct Options {
     pub members: bool,
     /// Whether some use `group.protocol=consumer`. Never with `members`, since `:consumers` is small.
     pub subscribers: bool,
+    /// Whether there is a share group. Never with `members` either.
+    pub workers: bool,
     /// Whether rights are on, and change.
     pub rights: bool,
     /// How long topics keep their records, if not for ever.
@@ -158,6 +160,7 @@ impl Options {
             settles_under_load: of_protocols.gen_bool(0.5),
             members,
             subscribers: !members && request.seed % 2 == 1,
+            workers: !members && request.seed % 3 == 1,
             rights: StdRng::seed_from_u64(request.seed ^ RIGHTS_SALT).gen_bool(0.3),
             retention_ms: of_retention
                 .gen_bool(if restless { 0.6 } else { 0.3 })
@@ -263,7 +266,8 @@ impl fmt::Display for Options {
             "nodes={nodes} topics={topics:?} tick_ms={tick_ms} election_ticks={election_ticks} latency={latency:?} \
              write={write_delay:?} sync={sync_delay:?} segment={} journal={}/{} base_move={} inline={} cache={} \
              record={} gap_ms={} think_ms={} loops={} keys={} members={} kafka={} one_address={:?} rights={} \
-             retention_ms={:?} compacted={} bank={} subscribers={} restless={} backups={} disaster={:?} faults={}",
+             retention_ms={:?} compacted={} bank={} subscribers={} workers={} restless={} backups={} disaster={:?} \
+             faults={}",
             self.segment_bytes,
             journal.first_file_bytes,
             journal.file_bytes,
@@ -283,6 +287,7 @@ impl fmt::Display for Options {
             self.compacted,
             self.bank,
             self.subscribers,
+            self.workers,
             self.restless,
             self.backups,
             self.disaster,

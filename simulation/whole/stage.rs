@@ -7,6 +7,7 @@ use super::bank::book::Book;
 use super::clients::Log;
 use super::compacted::model::Model;
 use super::options::Options;
+use super::queues;
 use super::recovery::Ledger;
 use super::rights::Rights;
 use super::set_aside::SetAside;
@@ -47,6 +48,7 @@ pub struct Kept {
     pub ledger: Ledger,
     pub compacted: Option<(Log, Model)>,
     pub bank: Book,
+    pub queues: queues::model::Model,
     /// A disaster has struck: history may shrink, which the rules of each step do not allow for.
     rules_ended: bool,
     /// The replica whose state was forged, and whether it was condemned.
@@ -82,6 +84,7 @@ impl Stage {
             ledger: Ledger::default(),
             compacted: None,
             bank: Book::default(),
+            queues: queues::model::Model::default(),
             rules_ended: false,
             forged: None,
             set_aside: SetAside::new(options),
@@ -158,6 +161,9 @@ impl Stage {
             }
             if let Some((rule, what)) = broken.is_none().then(|| kept.observe_compaction(group, observed)).flatten() {
                 broken = Some((rule, what, vec![node]));
+            }
+            if let Err((rule, what)) = queues::model::observe(&mut kept, now_us, group, observed) {
+                broken.get_or_insert((rule, what, vec![node]));
             }
             let Kept { standing, rules, .. } = &mut *kept;
             if let Some(what) = standing.look(now_us, rules) {

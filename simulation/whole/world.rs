@@ -15,6 +15,7 @@ use super::machine::{client_address, End, Happened, Machine, Process, Watch};
 use super::maintenance;
 use super::new_keys;
 use super::options::Options;
+use super::queues;
 use super::recovery::{self, Cast};
 use super::sleeper;
 use super::stage::{now_us, Stage};
@@ -168,6 +169,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
             if let Some(Err((rule, what))) = wait(&mut strikes, &mut told, checking).await {
                 stage.broke(rule, what, &[]);
             }
+        }
+        if options.workers {
+            let client = clients::Client::new(ending::DESK, seed, &shared);
+            wait(&mut strikes, &mut told, desk.spawn(queues::native::drain(client))).await;
         }
         // The keys have three replicas: on more nodes than that a minority of them may have held two.
         if options.keys && options.nodes == 3 {
@@ -394,6 +399,9 @@ fn end_clients(clients: &Clients, desk: &NodeHandle) {
 }
 
 async fn make_topics(options: Arc<Options>, stage: Stage, client: Client, seed: u64) -> Option<Vec<Log>> {
+    if options.workers {
+        queues::operator::configure(&options, &stage, &client).await?;
+    }
     let mut logs = Vec::new();
     for (number, partitions) in options.topics.iter().enumerate() {
         let name = format!("events{number}");
@@ -429,6 +437,9 @@ async fn make_topics(options: Arc<Options>, stage: Stage, client: Client, seed: 
     }
     if options.bank {
         bank::operator::create(&options, &stage, &client).await?;
+    }
+    if options.workers {
+        queues::operator::open(&stage, logs.last()?).await?;
     }
     Some(logs)
 }

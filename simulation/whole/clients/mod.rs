@@ -23,6 +23,7 @@ use super::bank::{self, kafka::KafkaProducer, native::NativeProducer};
 use super::compacted;
 use super::machine::{client_address, Happened};
 use super::options::Options;
+use super::queues;
 use super::stage::{now_us, Stage};
 use crate::history::PartitionKey;
 use crate::rule::Rule;
@@ -70,6 +71,7 @@ pub struct Shared {
     pub logs: Vec<Log>,
     pub compacted: Option<Log>,
     pub bank: Vec<Log>,
+    pub dead_letters: Option<Log>,
     pub tell: mpsc::UnboundedSender<Happened>,
     given: Mutex<Given>,
     next_payload: AtomicU64,
@@ -81,12 +83,13 @@ impl Shared {
         let (next_payload, stopped) = (AtomicU64::new(1), AtomicBool::new(false));
         let compacted = stage.lock().compacted.as_ref().map(|(log, _)| log.clone());
         let bank = stage.lock().bank.logs.clone();
-        Shared { options, stage, logs, compacted, bank, tell, given: Mutex::default(), next_payload, stopped }
+        let (dead_letters, given) = (stage.lock().queues.dead_letters.clone(), Mutex::default());
+        Shared { options, stage, logs, compacted, bank, dead_letters, tell, given, next_payload, stopped }
     }
 
     /// All partitions that live as long as the run.
     pub fn all_logs(&self) -> impl Iterator<Item = &Log> {
-        self.logs.iter().chain(&self.compacted).chain(&self.bank)
+        self.logs.iter().chain(&self.compacted).chain(&self.bank).chain(&self.dead_letters)
     }
 
     pub fn given(&self) -> MutexGuard<'_, Given> {
@@ -264,6 +267,9 @@ enum Kind {
     NativeTeller,
     BankReader,
     BankOperator,
+    KafkaWorker,
+    NativeWorker,
+    QueueOperator,
 }
 
 impl Kind {
@@ -320,6 +326,9 @@ const KINDS_OF_COMPACTED: &[Kind] =
 const KINDS_OF_BANK: &[Kind] =
     &[Kind::KafkaTeller, Kind::KafkaTeller, Kind::NativeTeller, Kind::BankReader, Kind::BankOperator];
 
+const WORKERS: &[Kind] =
+    &[Kind::KafkaWorker, Kind::KafkaWorker, Kind::NativeWorker, Kind::NativeWorker, Kind::QueueOperator];
+
 impl Clients {
     pub fn start(shared: &Arc<Shared>, seed: u64) -> Clients {
         let mut clients = Clients { machines: Vec::new(), tasks: Vec::new() };
@@ -336,10 +345,11 @@ impl Clients {
         let of_compacted = KINDS_OF_COMPACTED.iter().copied().filter(|_| shared.compacted.is_some());
         let of_bank = KINDS_OF_BANK.iter().copied().filter(|_| shared.options.bank);
         let subscribers = [Kind::Subscriber; 3].into_iter().filter(|_| shared.options.subscribers);
+        let workers = WORKERS.iter().copied().filter(|_| shared.options.workers);
         let native = || NativeProducer::new((1..=shared.options.nodes).collect(), bank::tellers::TIMEOUT_MS);
         let table = || shared.compacted.clone().expect("the run has the topic");
         let kinds = usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet);
-        for (id, kind) in (1..).zip(kinds.chain(of_compacted).chain(of_bank).chain(subscribers)) {
+        for (id, kind) in (1..).zip(kinds.chain(of_compacted).chain(of_bank).chain(subscribers).chain(workers)) {
             let address = [10, 0, 1, id as u8].into();
             let machine = Handle::current().create_node().name(format!("c{id}")).ip(address).build();
             if let Some(name) = kind.certified_as().filter(|_| rights) {
@@ -384,6 +394,9 @@ impl Clients {
                 Kind::NativeTeller => machine.spawn(bank::tellers::run(client, native())),
                 Kind::BankReader => machine.spawn(bank::readers::run(client)),
                 Kind::BankOperator => machine.spawn(bank::operator::run(client)),
+                Kind::KafkaWorker => machine.spawn(queues::kafka::run(client)),
+                Kind::NativeWorker => machine.spawn(queues::native::run(client)),
+                Kind::QueueOperator => machine.spawn(queues::operator::run(client)),
             });
             clients.machines.push(machine);
         }

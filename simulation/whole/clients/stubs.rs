@@ -21,6 +21,7 @@ use wire::etcd::etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient, w
 use wire::log_client::LogClient;
 use wire::nodes_client::NodesClient;
 use wire::producers_client::ProducersClient;
+use wire::queues_client::QueuesClient;
 use wire::read_request::From;
 use wire::records_client::RecordsClient;
 use wire::topics_client::TopicsClient;
@@ -57,6 +58,10 @@ pub fn consumers(node: u32) -> ConsumersClient<Channel> {
 
 pub fn transactions(node: u32) -> TransactionsClient<Channel> {
     TransactionsClient::new(channel(node))
+}
+
+pub fn queues(node: u32) -> QueuesClient<Channel> {
+    QueuesClient::new(channel(node))
 }
 
 pub fn cluster(node: u32) -> ClusterClient<Channel> {

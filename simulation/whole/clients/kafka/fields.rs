@@ -97,8 +97,14 @@ mod cluster;
 #[path = "../../../../src/server/kafka/messages/consumers.rs"]
 mod consumers;
 #[allow(unused_imports)]
+#[path = "../../../../src/server/kafka/messages/queues.rs"]
+mod queues;
+#[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/records.rs"]
 mod records;
+#[allow(unused_imports)]
+#[path = "../../../../src/server/kafka/messages/share_groups.rs"]
+mod share_groups;
 #[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/subscribers.rs"]
 mod subscribers;
@@ -165,6 +171,14 @@ requests! {
     LIST_TRANSACTIONS: ListTransactionsRequest => ListTransactionsResponse,
     CONSUMER_GROUP_HEARTBEAT: ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse,
     CONSUMER_GROUP_DESCRIBE: ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse,
+    LIST_CONFIG_RESOURCES: ListConfigResourcesRequest => ListConfigResourcesResponse,
+    SHARE_GROUP_HEARTBEAT: ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse,
+    SHARE_GROUP_DESCRIBE: ShareGroupDescribeRequest => ShareGroupDescribeResponse,
+    SHARE_FETCH: ShareFetchRequest => ShareFetchResponse,
+    SHARE_ACKNOWLEDGE: ShareAcknowledgeRequest => ShareAcknowledgeResponse,
+    DESCRIBE_SHARE_GROUP_OFFSETS: DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse,
+    ALTER_SHARE_GROUP_OFFSETS: AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse,
+    DELETE_SHARE_GROUP_OFFSETS: DeleteShareGroupOffsetsRequest => DeleteShareGroupOffsetsResponse,
 }
 
 /// The counter of each request that the server offers, by key.

@@ -42,7 +42,7 @@ struct Consumer {
     assigned: BTreeSet<TopicPartition>,
     /// What it reads, each with the epoch at which it began.
     held: BTreeMap<TopicPartition, u32>,
-    /// The coordinator on this connection has accepted a heartbeat, so it knows the member's epoch.
+    /// The coordinator on this connection has accepted a heartbeat.
     is_known: bool,
 }
 
@@ -113,11 +113,8 @@ impl Consumer {
     fn receive(&mut self, client: &mut Client, response: &ConsumerGroupHeartbeatResponse) -> Option<()> {
         if [errors::FENCED_MEMBER_EPOCH, errors::UNKNOWN_MEMBER_ID].contains(&response.error_code) {
             let is_member = matches!(committed(client, &self.id), Some((_, false)));
-            // A forwarded request may reach a deposed coordinator. An expiring member is unknown before its removal commits.
-            let is_wrong = is_member
-                && self.is_known
-                && client.shared.options.one_address.is_none()
-                && response.error_code == errors::FENCED_MEMBER_EPOCH;
+            // An expiring member is unknown before its removal commits.
+            let is_wrong = is_member && response.error_code == errors::FENCED_MEMBER_EPOCH;
             self.expect(client, rule::MEMBER_KEPT, !is_wrong, || format!("is fenced: {response:?}"));
             if !is_member {
                 *self = Consumer::new(client, self.instance.clone());
@@ -244,7 +241,8 @@ async fn take_part(client: &mut Client, consumer: &mut Consumer, delayed: &mut D
         let request = consumer.request(client);
         let response = send(client, at, &request).await;
         delayed.heartbeats.push(request);
-        let (response, is_lost) = (response?, client.rng.gen_bool(0.15));
+        let response = response?;
+        let is_lost = client.rng.gen_bool(if response.member_epoch > consumer.epoch as i32 { 0.3 } else { 0.1 });
         if !is_lost {
             consumer.receive(client, &response)?;
         }
