@@ -91,7 +91,7 @@ impl Handlers {
         let operations: &[Operation] = match kind {
             _ if !is_asked => return i32::MIN,
             Kind::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
-            Kind::Group => &[Read, Delete, Describe],
+            Kind::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
             _ => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
         };
         operations.iter().filter(|one| self.service.may(**one, kind, name)).map(|one| 1 << *one as i32).sum()

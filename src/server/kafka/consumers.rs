@@ -232,15 +232,18 @@ impl Handlers {
         let mut groups = Vec::new();
         for group_id in request.groups {
             groups.push(match self.service.consumer_group(&group_id).await {
-                Ok(Some(group)) => {
+                Ok(Some(group)) if !group.is_share => {
                     let authorized_operations =
                         self.authorized_operations(request.include_authorized_operations, Kind::Group, &group_id);
                     DescribedGroup { authorized_operations, ..to_description(group) }
                 }
                 // Until version 5 a group that nobody ever was in is dead, which is no error.
-                Ok(None) => DescribedGroup {
+                Ok(found) => DescribedGroup {
                     error_code: if header.version >= 6 { errors::GROUP_ID_NOT_FOUND } else { NONE },
-                    error_message: Some(format!("there is no group {group_id}")),
+                    error_message: Some(match found {
+                        Some(_) => format!("{group_id} is a share group"),
+                        None => format!("there is no group {group_id}"),
+                    }),
                     group_id,
                     group_state: "Dead".into(),
                     ..DescribedGroup::default()
@@ -265,7 +268,7 @@ impl Handlers {
             group_id: group.name.to_string(),
             protocol_type: group.generation.kind.to_string(),
             group_state: if group.is_classic { group.state } else { state_name(group.state) }.into(),
-            group_type: if group.is_classic { "classic" } else { "consumer" }.into(),
+            group_type: type_name(&group).into(),
         });
         let passes = |filter: &[String], value: &str| {
             filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
@@ -315,6 +318,14 @@ impl Handlers {
             OffsetCommittedTopic { name: topic.name.into(), partitions }
         });
         OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() }
+    }
+}
+
+fn type_name(group: &GroupDescription) -> &'static str {
+    match (group.is_share, group.is_classic) {
+        (true, _) => "share",
+        (_, true) => "classic",
+        _ => "consumer",
     }
 }
 

@@ -10,6 +10,7 @@ use crate::common::ids::TopicId;
 use crate::server::service::consumers::subscribers::{by_topic, Intent, SubscriberHeartbeat};
 use crate::server::service::consumers::subscribers::{SubscriberDescription, TopicShare};
 use crate::server::service::consumers::GroupError;
+use crate::state::consumers::TopicPartition;
 
 /// Member epochs with a special meaning.
 const JOIN: i32 = 0;
@@ -35,7 +36,7 @@ impl Handlers {
     ) -> ConsumerGroupHeartbeatResponse {
         self.try_heartbeat(header, request).await.unwrap_or_else(|error| ConsumerGroupHeartbeatResponse {
             error_code: self.refuse(header, code_of_group(&error), &error),
-            error_message: Some(error.to_string()),
+            error_message: Some(heartbeat_error_message(&error)),
             ..Default::default()
         })
     }
@@ -54,11 +55,7 @@ impl Handlers {
         // After an error, a client sends all fields, and expects its assignment again.
         let is_full = request.rebalance_timeout_ms != -1 && request.topic_partitions.is_some();
         let member_epoch = assigned.epoch as i32;
-        let assignment = (is_full || member_epoch != request.member_epoch).then(|| {
-            let topic =
-                |(topic, numbers): (TopicId, _)| AssignedTopic { topic_id: topic.0, partitions: indexes(numbers) };
-            HeartbeatAssignment { topic_partitions: by_topic(assigned.partitions).into_iter().map(topic).collect() }
-        });
+        let assignment = (is_full || member_epoch != request.member_epoch).then(|| to_assignment(assigned.partitions));
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(assigned.member.to_string()),
             member_epoch,
@@ -132,11 +129,26 @@ fn to_heartbeat(header: &Header, request: &ConsumerGroupHeartbeatRequest) -> Res
     })
 }
 
+pub(super) fn to_assignment(partitions: Vec<TopicPartition>) -> HeartbeatAssignment {
+    let topic = |(topic, numbers): (TopicId, _)| AssignedTopic { topic_id: topic.0, partitions: indexes(numbers) };
+    HeartbeatAssignment { topic_partitions: by_topic(partitions).into_iter().map(topic).collect() }
+}
+
+/// The client shows this to its user, for whom "no such group" would be misleading.
+pub(super) fn heartbeat_error_message(error: &GroupError) -> String {
+    match error {
+        GroupError::NotFound => "a group of another type has this name; use another group.id".into(),
+        error => error.to_string(),
+    }
+}
+
 fn indexes(partitions: Vec<u32>) -> Vec<i32> {
     partitions.into_iter().map(|number| number as i32).collect()
 }
 
-fn to_member(SubscriberDescription { id, member, assigned, target }: SubscriberDescription) -> DescribedSubscriber {
+pub(super) fn to_member(
+    SubscriberDescription { id, member, assigned, target }: SubscriberDescription,
+) -> DescribedSubscriber {
     let optional = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let topic = |TopicShare { id, name, partitions }| DescribedAssignedTopic {
         topic_id: id.0,

@@ -13,6 +13,7 @@
 //! transactions      200 to 207, see `transactions`                                             from level 4 on
 //! raise limit       208                                                                         from level 4 on
 //! subscriber        209 | group | change, see `subscribers`                                     from level 4 on
+//! share group       210 | group | has change u8 | change, as in 209                             from level 4 on
 //! ```
 //!
 //! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. An assignment and a member's metadata
@@ -40,6 +41,7 @@ const KIND_DELETE_UNUSED: u8 = 198;
 const KIND_CUT_OFFSETS: u8 = 199;
 const KIND_RAISE_LIMIT: u8 = 208;
 const KIND_SUBSCRIBER: u8 = 209;
+const KIND_SHARE: u8 = 210;
 
 /// Since when it is agreed on what members brought, and groups that hold nothing can be deleted.
 pub const LEVEL_OF_BROUGHT: Level = Level(3);
@@ -101,7 +103,7 @@ pub struct OffsetCommit {
 }
 
 /// A command to the consumers. The result of one that succeeds is `Stepped`; a replica that has come to its tail has
-/// applied it.
+/// applied it. A name belongs to a consumer group or to a share group, and commands for the other type get `Exists`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConsumersCommand {
     /// Begins a generation. `Conflict` if a later one began before, or if it has members while subscribers own partitions.
@@ -127,6 +129,8 @@ pub enum ConsumersCommand {
     RaiseLimit,
     /// Changes a member that uses `group.protocol=consumer`.
     Subscriber { group: Arc<str>, change: SubscriberChange },
+    /// Creates a share group unless it exists, and changes one of its members, which own no partitions.
+    Share { group: Arc<str>, change: Option<SubscriberChange> },
 }
 
 impl Member {
@@ -236,6 +240,12 @@ impl ConsumersCommand {
                 put_text(&mut into, group);
                 change.encode(&mut into);
             }
+            ConsumersCommand::Share { group, change } => {
+                into.put_u8(KIND_SHARE);
+                put_text(&mut into, group);
+                into.put_u8(change.is_some().into());
+                change.iter().for_each(|change| change.encode(&mut into));
+            }
             ConsumersCommand::SetGeneration { group, generation } => {
                 let has_brought = generation.has_brought();
                 into.put_u8(if has_brought { KIND_BEGIN_GENERATION } else { KIND_SET_GENERATION });
@@ -302,6 +312,10 @@ impl ConsumersCommand {
                 ConsumersCommand::SetGeneration { group, generation }
             }
             KIND_SUBSCRIBER => ConsumersCommand::Subscriber { group, change: SubscriberChange::decode(&mut reader)? },
+            KIND_SHARE => {
+                let change = reader.flag("has change")?.then(|| SubscriberChange::decode(&mut reader)).transpose()?;
+                ConsumersCommand::Share { group, change }
+            }
             KIND_DELETE_UNUSED => ConsumersCommand::DeleteUnused { group },
             KIND_COMMIT => {
                 let generation = Some(reader.u32("generation")?).filter(|number| *number != NONE);
@@ -340,7 +354,7 @@ impl Command for ConsumersCommand {
             Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
             Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
             Some(&KIND_RAISE_LIMIT) => Some(LEVEL_OF_RAISED_LIMIT),
-            Some(&KIND_SUBSCRIBER) => Some(LEVEL_OF_SUBSCRIBERS),
+            Some(&(KIND_SUBSCRIBER | KIND_SHARE)) => Some(LEVEL_OF_SUBSCRIBERS),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             _ => None,
         }

@@ -48,7 +48,7 @@ pub struct Consumers {
     pub(super) steps: u64,
     pub(super) timestamp: TimestampMs,
     pub(super) groups: SharedMap<Arc<str>, Arc<ConsumerGroup>>,
-    /// The groups without members, in the order of eviction.
+    /// The consumer groups without members, in the order of eviction.
     idle: SharedMap<(TimestampMs, Arc<str>), ()>,
     /// The groups that have subscribers.
     subscribed: SharedMap<Arc<str>, ()>,
@@ -133,12 +133,27 @@ impl ConsumerGroup {
         !self.generation.members.is_empty() || (self.subscribers.is_empty() && !self.subscribers.are_latest)
     }
 
+    /// A share group stays until it is deleted, because it stands for queues that are stored in partitions.
+    #[must_use]
+    pub fn is_share(&self) -> bool {
+        self.subscribers.is_share()
+    }
+
+    /// Zero for a consumer group.
+    #[must_use]
+    pub fn share_members(&self) -> usize {
+        match self.is_share() {
+            true => self.member_count(),
+            false => 0,
+        }
+    }
+
     fn is_empty(&self) -> bool {
         self.member_count() == 0
     }
 
     fn holds_nothing(&self) -> bool {
-        self.is_empty() && self.offsets.is_empty()
+        self.is_empty() && self.offsets.is_empty() && !self.is_share()
     }
 }
 
@@ -161,7 +176,18 @@ impl SteppedState for Consumers {
         match command {
             ConsumersCommand::Transaction(command) => return self.coordinate(place, command),
             ConsumersCommand::RaiseLimit => self.is_large = true,
-            ConsumersCommand::Subscriber { group, change } => self.change_subscriber(group, change)?,
+            ConsumersCommand::Share { group, change } => self.change_share_group(group, change)?,
+            ConsumersCommand::Subscriber { group, .. }
+            | ConsumersCommand::SetGeneration { group, .. }
+            | ConsumersCommand::Commit { group, .. }
+            | ConsumersCommand::DeleteOffsets { group: Some(group), .. }
+                if self.is_share_group(&group) =>
+            {
+                return Err(Rejection::Exists);
+            }
+            ConsumersCommand::Subscriber { group, change } => {
+                self.change_subscriber(group, ConsumerGroup::default(), change)?;
+            }
             ConsumersCommand::SetGeneration { group, generation } => {
                 let mut changed = self.groups.get(&group).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
                 let present = changed.generation.number;
@@ -260,6 +286,17 @@ impl Consumers {
         self.groups.get(name)
     }
 
+    #[must_use]
+    pub fn is_share_group(&self, name: &str) -> bool {
+        self.group(name).is_some_and(|group| group.is_share())
+    }
+
+    /// Offsets in a transaction reserve the name, so that the transaction can still commit.
+    #[must_use]
+    pub fn is_consumer_group(&self, name: &str) -> bool {
+        self.group(name).map_or_else(|| !self.transactions.unstable_offsets(name).is_empty(), |group| !group.is_share())
+    }
+
     /// The most that groups and transactional ids may take in a snapshot.
     #[must_use]
     pub fn limit_bytes(&self) -> usize {
@@ -355,7 +392,7 @@ impl Consumers {
     pub(super) fn set_group(&mut self, name: Arc<str>, group: ConsumerGroup) {
         self.remove(&name);
         self.bytes += group.bytes(&name);
-        if group.is_empty() {
+        if group.is_empty() && !group.is_share() {
             self.idle.insert((group.used, name.clone()), ());
         }
         if !group.subscribers.is_empty() {

@@ -5,11 +5,11 @@
 //! id, so a topic recreated under the same name is read from its beginning.
 //!
 //! The state is in memory, and its size is limited. Offsets are kept until that limit is reached. The
-//! least recently used group is then evicted, if it has been idle for at least a week.
+//! least recently used group is then evicted, if it has been idle for at least a week. Share groups are never evicted.
 //!
 //! - [`command`]: its commands.
 //! - [`machine`]: applies commands.
-//! - `subscribers`: the members that use `group.protocol=consumer`.
+//! - `subscribers`: the members that use `group.protocol=consumer`, and those of share groups.
 //! - `transactions`: the transaction coordinator.
 //! - `snapshot`: the snapshot format.
 

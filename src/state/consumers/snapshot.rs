@@ -10,6 +10,7 @@
 //! Version 4 (level 4) marks the raised limit. It has the layout of version 3, possibly without ids.
 //! Version 5 (level 4) is used once a group has had `subscribers`. It has the layout of version 4, with `raised limit u8`
 //! after the version, and each group's subscribers between the number of its offsets and the offsets.
+//! Version 6 (level 4) is used if there is a share group. It has the layout of version 5.
 //!
 //! Decoding checks order and limits, and reports the violation.
 
@@ -32,6 +33,7 @@ const VERSION_WITH_BROUGHT: u8 = 2;
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
 const VERSION_LARGE: u8 = 4;
 const VERSION_WITH_SUBSCRIBERS: u8 = 5;
+const VERSION_WITH_SHARE_GROUPS: u8 = 6;
 const HEADER_LEN: usize = 2 + 8 + 8 + 4;
 // One byte stays for the tag that tells whose snapshot it is, and an eighth for the lengths of what members did not bring,
 // and the epochs of groups without subscribers. Those are not counted: a member or group takes over eight times as much.
@@ -84,7 +86,7 @@ impl SteppedSnapshot for Consumers {
             Some(&VERSION_WITH_BROUGHT) => LEVEL_OF_BROUGHT,
             Some(&VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
             Some(&VERSION_LARGE) => LEVEL_OF_RAISED_LIMIT,
-            Some(&VERSION_WITH_SUBSCRIBERS) => LEVEL_OF_SUBSCRIBERS,
+            Some(&(VERSION_WITH_SUBSCRIBERS | VERSION_WITH_SHARE_GROUPS)) => LEVEL_OF_SUBSCRIBERS,
             _ => Level(2),
         }
     }
@@ -92,7 +94,9 @@ impl SteppedSnapshot for Consumers {
 
 impl Consumers {
     fn version(&self) -> u8 {
-        if self.groups.values().any(|group| group.subscribers.epoch != 0) {
+        if self.groups.values().any(|group| group.is_share()) {
+            VERSION_WITH_SHARE_GROUPS
+        } else if self.groups.values().any(|group| group.subscribers.epoch != 0) {
             VERSION_WITH_SUBSCRIBERS
         } else if self.is_large {
             VERSION_LARGE
@@ -210,8 +214,8 @@ impl ConsumersLoader {
 
     fn read_header(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_WITH_SUBSCRIBERS).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_SUBSCRIBERS}")
+        ensure((VERSION..=VERSION_WITH_SHARE_GROUPS).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_SHARE_GROUPS}")
         })?;
         (self.version, self.consumers.is_large) = (version, version == VERSION_LARGE);
         if version >= VERSION_WITH_SUBSCRIBERS {
@@ -236,6 +240,9 @@ impl ConsumersLoader {
         if self.version >= VERSION_WITH_SUBSCRIBERS {
             (group.subscribers, self.subscribers_left) = Subscribers::decode_header(reader)?;
         }
+        ensure(!group.is_share() || (self.offsets_left == 0 && group.generation.members.is_empty()), || {
+            format!("share group {name:?} has committed offsets or classic members")
+        })?;
         self.group = Some((name, group));
         self.groups_left -= 1;
         Ok(())

@@ -253,6 +253,12 @@ fn any_command(rng: &mut StdRng, consumers: &Consumers) -> Bytes {
             group: rng.gen_bool(0.5).then_some(group),
             offsets: vec![(TopicId([rng.gen_range(0..3); 16]), rng.gen_bool(0.5).then_some(1))],
         },
+        14 if consumers.steps > 40 => {
+            // Consumer groups soon have all the other names.
+            let group = if rng.gen() { group } else { "shared".into() };
+            let members = consumers.group(&group).map(|group| &group.subscribers);
+            ConsumersCommand::Share { group, change: rng.gen_bool(0.8).then(|| any_change(rng, members)) }
+        }
         // The first steps have no subscribers, so that older snapshot versions occur too.
         11..=14 if consumers.steps > 20 => {
             let change = any_change(rng, consumers.group(&group).map(|group| &group.subscribers));

@@ -402,7 +402,8 @@ async fn an_administrator_may_read_delete_and_describe_a_group_and_hears_in_word
     let described =
         client.ask(DescribeGroupsRequest { include_authorized_operations: true, ..describe(&["h", "g"]) }).await;
     let told = described.groups.iter().map(|group| (group.error_message.as_deref(), group.authorized_operations));
-    assert_eq!(told.collect::<Vec<_>>(), [(Some("there is no group h"), i32::MIN), (None, 1 << 3 | 1 << 6 | 1 << 8)]);
+    let all = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
+    assert_eq!(told.collect::<Vec<_>>(), [(Some("there is no group h"), i32::MIN), (None, all)]);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 //! The leader of `:consumers` coordinates all groups (`shard`). A rebalance exists only in its memory, while
 //! generations and committed offsets are replicated (`state::consumers`). A new leader resumes from those, and restarts
 //! every member's session timeout. `rebalance` implements the classic protocol, and [`subscribers`] the newer one.
+//! The members of share groups are subscribers too, and `share_groups` manages those groups' queues.
 //!
 //! Offsets are stored by topic id. A member's commit refers to the topic that had the name when the generation began,
 //! because a recreated topic has different records. The coordinator ends a generation that reads a recreated topic.
@@ -12,10 +13,12 @@ mod events;
 mod offsets;
 mod rebalance;
 mod shard;
+mod share_groups;
 pub mod subscribers;
 
 pub use assignment::assigned;
 pub use rebalance::{Claim, JoinRequest, Joined, JoinedMember, Synced};
+pub use subscribers::ShareHeartbeat;
 
 pub(super) use shard::{ConsumerGroups, INLINE_WALK_BYTES_MAX};
 
@@ -72,7 +75,7 @@ pub enum GroupError {
     BadRequest(&'static str),
     #[error("the group reads topics that this user may not describe")]
     HiddenTopics,
-    #[error("group.protocol=consumer needs feature level 4; finish upgrading all nodes to 0.4.0 or later")]
+    #[error("this group protocol needs feature level 4; finish upgrading all nodes to 0.4.0 or later")]
     NotUpgraded,
     #[error("the group has members")]
     NotEmpty,
@@ -135,8 +138,9 @@ pub enum Committed {
 pub struct GroupDescription {
     pub name: Arc<str>,
     pub state: &'static str,
-    /// False if the group uses `group.protocol=consumer`.
+    /// False if the group uses `group.protocol=consumer`, or is a share group.
     pub is_classic: bool,
+    pub is_share: bool,
     /// The members of both protocols, with their assignments.
     pub generation: Generation,
 }
@@ -170,6 +174,9 @@ impl Service {
             return Err(GroupError::SessionTime);
         }
         let here = self.load_consumer_groups().await?;
+        if here.state.is_share_group(name) {
+            return Err(GroupError::OtherProtocol);
+        }
         let wait_ms = request.session_ms.min(request.rebalance_ms) / 2;
         self.await_classic_turn(&here, name, Duration::from_millis(wait_ms.into())).await?;
         let known_as = if request.instance.is_empty() { &request.client } else { &request.instance };
@@ -307,11 +314,17 @@ impl Service {
         Ok((committed, new))
     }
 
-    /// Sets offsets of a group that nobody is in, in partitions that are there.
+    /// Sets offsets of a group that nobody is in, in partitions that are there. A share group's queues restart at them.
     ///
     /// # Errors
     /// If somebody is in it.
     pub async fn set_offsets(&self, name: &str, offsets: Vec<PartitionOffset>) -> Result<(), GroupError> {
+        self.permit(Operation::Read, Kind::Group, name)?;
+        check_name(name)?;
+        if self.load_consumer_groups().await?.state.is_share_group(name) {
+            let outcomes = Box::pin(self.set_start_offsets(name, offsets)).await?;
+            return Ok(outcomes.into_iter().collect::<Result<(), ServiceError>>()?);
+        }
         match self.commit_offsets(name, None, offsets).await {
             Err(GroupError::UnknownMember) => Err(GroupError::NotEmpty),
             committed => committed.map(drop),
@@ -396,7 +409,7 @@ impl Service {
         self.in_shard(&here, |shard, consumers| shard.describe_all(consumers, &catalog, &name.into()))
     }
 
-    /// Forgets a group and its committed offsets.
+    /// Deletes a group with its committed offsets or its queues.
     ///
     /// # Errors
     /// If it has members, or there is none.
@@ -407,7 +420,12 @@ impl Service {
         if has_subscribers || self.in_shard(&here, |shard, _| shard.has_members(name))? {
             return Err(GroupError::NotEmpty);
         }
-        self.agree_on(here.leadership, ConsumersCommand::DeleteGroup { group: name.into() }).await?;
+        // The queues go first, so that a deletion that fails halfway leaves the group listed.
+        let had_queues = !here.state.is_consumer_group(name) && Box::pin(self.delete_all_queues(&here, name)).await?;
+        match self.agree_on(here.leadership, ConsumersCommand::DeleteGroup { group: name.into() }).await {
+            Err(GroupError::UnknownMember) if had_queues => {}
+            outcome => outcome?,
+        }
         self.consumer_groups.with(here.leadership, |shard| shard.forget(name));
         Ok(())
     }

@@ -125,7 +125,7 @@ impl ConsumerGroups {
 
     fn describe(&self, consumers: &Consumers, name: &Arc<str>) -> Option<GroupDescription> {
         let agreed = consumers.group(name).map(|group| (*group.generation).clone());
-        let under_way = self.groups.get(name);
+        let under_way = self.groups.get(name).filter(|_| !consumers.is_share_group(name));
         let generation = match under_way {
             Some(group) if agreed.is_some() || !group.is_empty() => group.standing(),
             _ => agreed?,
@@ -136,7 +136,7 @@ impl ConsumerGroups {
             Some(Phase::Syncing | Phase::Storing) => "CompletingRebalance",
             Some(Phase::Stable) | None => "Stable",
         };
-        Some(GroupDescription { name: name.clone(), state, is_classic: true, generation })
+        Some(GroupDescription { name: name.clone(), state, is_classic: true, is_share: false, generation })
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -177,6 +177,10 @@ impl ConsumerGroups {
         self.events.drain(..).for_each(|(name, event)| event.tell(&name, log));
         self.live.retain(|name, _| consumers.group(name).is_some_and(|group| !group.subscribers.is_empty()));
         self.groups.retain(|name, group| {
+            // A share group took the name before the first generation was stored.
+            if consumers.is_share_group(name) {
+                return false;
+            }
             let agreed = consumers.group(name).map(|group| &*group.generation);
             group.tick(now);
             group.store_again_if_emptied(agreed);
@@ -402,6 +406,7 @@ impl Service {
         self.replicate_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration,
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember,
+            Cause::Rejected { rejection: Rejection::Exists, .. } => GroupError::NotFound,
             Cause::Rejected { rejection: Rejection::LimitReached { limit, .. }, .. } => {
                 self.consumer_groups.with(leadership, |shard| shard.is_full = true);
                 GroupError::Full(limit)

@@ -7,10 +7,10 @@
 //!              | rebalance ms u32 | epoch u32 | previous epoch u32 | away u8
 //!              | names u32 x name | matched u32 x topic id [16]
 //!              | partitions u32 x { topic id [16] | partition u32 | since u32 | revoking u8 }
-//! subscribers  epoch u32; unless it is zero: changed u64 | latest u8 | members u32 x { id | member }
+//! subscribers  epoch u32; unless it is zero: changed u64 | protocol u8 | members u32 x { id | member }
 //! ```
 //!
-//! All lists ascend.
+//! All lists ascend. The protocol that was used last is 0 for classic, 1 for consumer, and 2 for share.
 
 use super::{Ownership, Subscriber, SubscriberChange, Subscribers, TopicSelection};
 use crate::common::ids::{GroupId, TopicId};
@@ -23,6 +23,7 @@ use std::sync::Arc;
 const MEMBER_LEN_MIN: usize = 2 * 8 + 6 * text_len(0) + 3 * 4 + 1 + 3 * 4;
 const PARTITION_LEN: usize = 16 + 4 + 4 + 1;
 const SUBSCRIBERS_LEN_MIN: usize = 4 + 8 + 1 + 4;
+const PROTOCOL_SHARE: u8 = 2;
 
 fn read_name(reader: &mut Reader<'_>, field: &'static str) -> Result<Arc<str>, DecodeError> {
     reader.text(field, CONSUMER_NAME_BYTES_MAX)
@@ -149,7 +150,7 @@ impl Subscribers {
         into.put_u32_le(self.epoch);
         if self.epoch != 0 {
             into.put_u64_le(self.changed);
-            into.put_u8(self.are_latest.into());
+            into.put_u8(if self.is_share { PROTOCOL_SHARE } else { self.are_latest.into() });
             into.put_u32_le(self.members.len() as u32);
         }
     }
@@ -165,14 +166,16 @@ impl Subscribers {
         if epoch == 0 {
             return Ok(Default::default());
         }
-        let (changed, are_latest) = (reader.u64("last change")?, reader.flag("latest protocol")?);
-        Ok((Subscribers { epoch, changed, are_latest, ..Subscribers::default() }, reader.u32("members")?))
+        let (changed, protocol) = (reader.u64("last change")?, reader.u8("latest protocol")?);
+        ensure(protocol <= PROTOCOL_SHARE, || format!("group protocol {protocol} is unknown"))?;
+        let (are_latest, is_share) = (protocol != 0, protocol == PROTOCOL_SHARE);
+        Ok((Subscribers { epoch, changed, are_latest, is_share, ..Subscribers::default() }, reader.u32("members")?))
     }
 
     pub(in crate::state::consumers) fn decode_member(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         let (id, member) = (read_name(reader, "member")?, Subscriber::decode(reader)?);
         ensure(self.members.last().is_none_or(|(last, _)| *last < id), || format!("member {id:?} is out of order"))?;
         ensure(member.epoch <= self.epoch, || format!("member {id:?} has an epoch above its group's"))?;
-        ensure(self.add(id, member).is_ok(), || "two members have the same partition or instance id".into())
+        ensure(self.add(id, member).is_ok(), || "a member has a partition or instance id that it cannot own".into())
     }
 }

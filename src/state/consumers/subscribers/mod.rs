@@ -1,4 +1,5 @@
 //! *Subscribers*: the group members that use `group.protocol=consumer` (KIP-848), and the partitions that each one owns.
+//! The members of a share group (KIP-932) have the same records, but own nothing.
 //!
 //! The coordinator decides every change. This module refuses those that concurrent proposals have made unsafe.
 //!
@@ -25,7 +26,7 @@ pub struct TopicSelection {
     pub names: BTreeSet<Arc<str>>,
     /// A regular expression; empty if there is none.
     pub pattern: Arc<str>,
-    /// The topics that match `pattern`, among those that the member may describe.
+    /// The topics that match `pattern`, among those that the member may describe. In a share group, the assigned ones.
     pub matched: BTreeSet<TopicId>,
     /// Empty if the member has no preference.
     pub assignor: Arc<str>,
@@ -65,12 +66,14 @@ pub struct Subscriber {
 /// The subscribers of one group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Subscribers {
-    /// The highest epoch that any member has had; zero if the group never had a subscriber.
+    /// The highest epoch that any member has had; zero if the group never had a subscriber. A share group starts at 1.
     pub epoch: u32,
     /// The step at which a member last joined, left or changed its selection.
     pub changed: u64,
     /// No classic generation has had members since a subscriber last changed.
     pub(super) are_latest: bool,
+    /// Invariant: implies `are_latest`, an epoch above zero, and that no partition is owned.
+    is_share: bool,
     members: SharedMap<Arc<str>, Arc<Subscriber>>,
     /// The partitions of all `members`.
     owned: SharedMap<TopicPartition, ()>,
@@ -129,6 +132,11 @@ impl Subscribers {
         self.members.is_empty()
     }
 
+    #[must_use]
+    pub fn is_share(&self) -> bool {
+        self.is_share
+    }
+
     /// The static member with this instance id.
     #[must_use]
     pub fn with_instance(&self, instance: &str) -> Option<(&Arc<str>, &Arc<Subscriber>)> {
@@ -151,7 +159,8 @@ impl Subscribers {
     /// The state after a restore or recovery: no members, and `gap` epochs skipped.
     pub(super) fn fenced(&self, gap: u32) -> Subscribers {
         let epoch = if self.epoch == 0 { 0 } else { self.epoch.saturating_add(gap) };
-        Subscribers { epoch, changed: self.changed, are_latest: self.are_latest, ..Subscribers::default() }
+        let Subscribers { changed, are_latest, is_share, .. } = *self;
+        Subscribers { epoch, changed, are_latest, is_share, ..Subscribers::default() }
     }
 
     /// Removes the record `id`, if it has this version. Zero stands for no record.
@@ -168,6 +177,9 @@ impl Subscribers {
 
     /// Adds a member, unless another has its id, its instance id or one of its partitions.
     fn add(&mut self, id: Arc<str>, member: Subscriber) -> Result<(), Rejection> {
+        if self.is_share && !member.partitions.is_empty() {
+            return Err(Rejection::Malformed);
+        }
         let is_taken = member.partitions.keys().any(|partition| self.is_owned(partition));
         if is_taken || self.get(&id).is_some() || self.with_instance(&member.instance).is_some() {
             return Err(TAKEN);
@@ -184,8 +196,31 @@ impl Subscribers {
 pub(super) const TAKEN: Rejection = Rejection::Conflict { wanted: 0, actual: 1 };
 
 impl Consumers {
-    pub(super) fn change_subscriber(&mut self, name: Arc<str>, change: SubscriberChange) -> Result<(), Rejection> {
-        let mut group = self.group(&name).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
+    pub(super) fn change_share_group(
+        &mut self,
+        name: Arc<str>,
+        change: Option<SubscriberChange>,
+    ) -> Result<(), Rejection> {
+        if self.is_consumer_group(&name) {
+            return Err(Rejection::Exists);
+        }
+        let subscribers = Subscribers { epoch: 1, are_latest: true, is_share: true, ..Subscribers::default() };
+        let new = ConsumerGroup { subscribers, ..ConsumerGroup::default() };
+        match change {
+            Some(change) => self.change_subscriber(name, new, change),
+            None if self.is_share_group(&name) => Ok(()),
+            None => self.put(name, new),
+        }
+    }
+
+    /// Starts from `new` if the group does not exist.
+    pub(super) fn change_subscriber(
+        &mut self,
+        name: Arc<str>,
+        new: ConsumerGroup,
+        change: SubscriberChange,
+    ) -> Result<(), Rejection> {
+        let mut group = self.group(&name).map_or(new, |group| ConsumerGroup::clone(group));
         let (has_classic_members, subscribers) = (!group.generation.members.is_empty(), &mut group.subscribers);
         match change {
             SubscriberChange::Set { id, replaces, member } => {

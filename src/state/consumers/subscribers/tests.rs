@@ -247,3 +247,69 @@ fn a_snapshot_that_breaks_an_invariant_is_refused() {
         assert_eq!(ConsumersMachine::restore(&items.concat().into()).is_ok(), is_valid, "{id}: {member:?}");
     }
 }
+
+fn share(member: Option<(&str, Subscriber)>) -> ConsumersCommand {
+    let change = member.map(|(id, it)| SubscriberChange::Set { id: id.into(), replaces: id.into(), member: it.into() });
+    ConsumersCommand::Share { group: "g".into(), change }
+}
+
+#[test]
+fn a_name_belongs_to_a_share_group_or_to_a_consumer_group() {
+    let holder = || Holder { id: "x".into(), producer: ProducerId(1), epoch: 0, seen: Some(u64::MAX) };
+    let init = CoordinatorCommand::Init { id: "x".into(), timeout_ms: 9, current: None, unused: ProducerId(1) };
+    let add = CoordinatorCommand::Add { holder: holder(), partitions: vec![], group: Some("g".into()) };
+    let hold =
+        CoordinatorCommand::Offsets { holder: holder(), group: "g".into(), member: None, offsets: offsets(&[0]) };
+    let [init, add, hold] = [init, add, hold].map(ConsumersCommand::Transaction);
+    for consumer in [classic(1), commit("", None, &[0]), set("b", "b", owner(1, &[])), hold] {
+        for shared in [share(None), share(Some(("a", owner(2, &[]))))] {
+            for (first, second) in [(&consumer, &shared), (&shared, &consumer)] {
+                let mut story = Story::default();
+                let outcomes = [&init, &add, first, second].map(|command| story.run(command.clone()));
+                assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Err(Rejection::Exists)], "{first:?}, then {second:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_share_group_owns_nothing_and_stays_until_it_is_deleted() {
+    let (mut story, delete) = (Story::default(), || ConsumersCommand::DeleteGroup { group: "g".into() });
+    story.run(share(None)).unwrap();
+    assert_eq!(story.run(ConsumersCommand::DeleteUnused { group: "g".into() }), conflict(0, 0));
+    assert_eq!((story.run(delete()), story.0.view().bytes), (Ok(()), 0));
+    assert_eq!(story.run(share(Some(("a", owner(2, &[0]))))), Err(Rejection::Malformed));
+    story.run(share(Some(("a", owner(2, &[]))))).unwrap();
+    story.run(share(None)).unwrap();
+    assert_eq!((story.run(delete()), story.group().share_members()), (conflict(0, 1), 1));
+
+    let mut restored = Consumers::clone(&story.0.view());
+    restored.end_generations();
+    restored.timestamp = TimestampMs(u64::MAX);
+    assert!(restored.unused(restored.timestamp).is_empty());
+    assert!(restored.make_room(1, "").is_err(), "it is not evicted");
+    assert!(restored.is_share_group("g") && restored.subscribed_groups().next().is_none());
+    assert_eq!(histories::loaded_from_chunks(&restored, None), restored);
+}
+
+#[test]
+fn a_share_group_has_these_bytes() {
+    let change = Some(SubscriberChange::Remove { id: "a".into(), version: 3 });
+    for (command, golden) in [
+        (share(None), &b"\xd2\x01\0g\0"[..]),
+        (ConsumersCommand::Share { group: "g".into(), change }, b"\xd2\x01\0g\x01\x01\0a\0\x03\0\0\0\0\0\0\0"),
+    ] {
+        assert_eq!(command.encode(), golden);
+        assert_eq!(ConsumersCommand::decode(&Bytes::from_static(golden)), Ok(command));
+    }
+    let snapshot = |version: u8, protocol: u8| {
+        let head = b"\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x01\0g\x02\0\0\0\0\0\0\0";
+        Bytes::from([&[version][..], head, &[0; 26], b"\x01\0\0\0", &[0; 8], &[protocol], &[0; 8]].concat())
+    };
+    let mut story = Story::default();
+    story.run(share(None)).unwrap();
+    assert_eq!(story.0.snapshot(), snapshot(6, 2));
+    for (version, protocol) in [(5, 2), (6, 1), (5, 3)] {
+        assert!(ConsumersMachine::restore(&snapshot(version, protocol)).is_err(), "{version}, {protocol}");
+    }
+}

@@ -131,6 +131,9 @@ impl Consumers {
     ) -> Result<u64, Rejection> {
         let mut state = self.held_by(holder, |state| &mut state.last_offsets_step)?;
         let pending = state.offsets.get_mut(group).filter(|_| state.phase == Phase::Open).ok_or(InvalidState)?;
+        if self.is_share_group(group) {
+            return Err(Rejection::Exists);
+        }
         if let Some(((number, member), known)) = member.zip(self.group(group)) {
             // A later generation is still being synced. Only the leader knows it, and has checked the member. But the
             // number may also be the epoch of a subscriber that was removed since.

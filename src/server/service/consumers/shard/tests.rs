@@ -5,7 +5,7 @@ use super::*;
 use crate::common::ids::{Offset, Term};
 use crate::common::level::Level;
 use crate::common::limits::{CONSUMERS_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
-use crate::server::service::consumers::{Claim, Committed, JoinRequest};
+use crate::server::service::consumers::{Claim, Committed, JoinRequest, ShareHeartbeat};
 use crate::server::stub::{at_once, replica, settle};
 use crate::state::catalog::CatalogCommand;
 use crate::state::consumers::OffsetCommit;
@@ -254,4 +254,17 @@ fn commit(group: &str, topic: TopicId, partitions: u32, text: &str) -> Bytes {
     let offset = |partition| OffsetCommit { topic, partition, offset: Offset(5), epoch: -1, text: text.into() };
     let offsets = (0..partitions).map(offset).collect();
     ConsumersCommand::Commit { group: group.into(), generation: None, member: "".into(), offsets }.encode()
+}
+
+#[tokio::test]
+async fn a_silent_share_member_expires_after_the_share_session_timeout_and_its_group_stays() {
+    let story = Story::new().await;
+    let timeout = [("share.session.timeout.ms".to_owned(), Some("6000".to_owned()))];
+    story.service.configure_group("g", &timeout, false).await.unwrap();
+    let join = ShareHeartbeat { member: "a".into(), topics: Some(vec!["t".into()]), ..Default::default() };
+    story.service.share_heartbeat("g", join).await.unwrap();
+    assert_eq!(story.state().await, Some("Stable"));
+    story.silence().await;
+    story.ticks(EXPIRE_TICKS).await;
+    assert_eq!(story.state().await, Some("Empty"));
 }

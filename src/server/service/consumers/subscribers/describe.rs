@@ -1,6 +1,7 @@
 //! Describes groups with subscribers. Tools that know only classic groups see them as such.
 
 use super::live::{assignor_of, topics_of, LiveGroup};
+use super::share;
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::TopicId;
 use crate::server::service::consumers::assignment::{encode_assignment, encode_subscription};
@@ -45,8 +46,22 @@ fn shares(partitions: impl Iterator<Item = TopicPartition>, catalog: &Catalog) -
     by_topic(partitions).into_iter().filter_map(share).collect()
 }
 
+fn describe_share_members(group: &Subscribers, catalog: &Catalog) -> SubscribersDescription {
+    let members = group.iter().map(|(id, member)| SubscriberDescription {
+        id: id.clone(),
+        member: member.clone(),
+        assigned: shares(share::assigned(member, catalog).into_iter(), catalog),
+        target: Vec::new(),
+    });
+    let state = if group.is_empty() { "Empty" } else { "Stable" };
+    SubscribersDescription { state, epoch: group.epoch, assignor: share::ASSIGNOR, members: members.collect() }
+}
+
 impl LiveGroup {
     fn describe(&mut self, group: &Subscribers, catalog: &Catalog) -> SubscribersDescription {
+        if group.is_share() {
+            return describe_share_members(group, catalog);
+        }
         let targets = self.targets(group, catalog);
         let is_settled = group.iter().all(|(id, it)| !it.is_revoking() && it.partitions.keys().eq(&targets[id]));
         let state = match is_settled {
@@ -72,8 +87,9 @@ impl LiveGroup {
     ) {
         let SubscribersDescription { state, assignor, members, .. } = self.describe(&group.subscribers, catalog);
         if !group.is_classic() && to.generation.members.is_empty() {
-            (to.state, to.is_classic) = (state, false);
-            (to.generation.kind, to.generation.protocol) = (super::CONSUMER_KIND.into(), assignor.into());
+            (to.state, to.is_classic, to.is_share) = (state, false, group.is_share());
+            let kind = if to.is_share { share::KIND } else { super::CONSUMER_KIND };
+            (to.generation.kind, to.generation.protocol) = (kind.into(), assignor.into());
         }
         to.generation.members.extend(members.into_iter().map(
             |SubscriberDescription { id, member, assigned, .. }| {
@@ -96,13 +112,25 @@ impl Service {
     /// Describes a group that uses the consumer protocol.
     ///
     /// # Errors
-    /// `NotFound` for a classic group, too. As in Kafka, the caller must be allowed to describe all assigned topics.
+    /// `NotFound` for other types of group. As in Kafka, the caller must be allowed to describe all assigned topics.
     pub async fn describe_subscribers(&self, name: &str) -> Result<SubscribersDescription, GroupError> {
+        self.describe_members(name, false).await
+    }
+
+    /// Describes a share group. Its members have no target assignment.
+    ///
+    /// # Errors
+    /// As [`Service::describe_subscribers`].
+    pub async fn describe_share_group(&self, name: &str) -> Result<SubscribersDescription, GroupError> {
+        self.describe_members(name, true).await
+    }
+
+    async fn describe_members(&self, name: &str, is_share: bool) -> Result<SubscribersDescription, GroupError> {
         self.permit(Operation::Describe, Kind::Group, name)?;
         check_name(name)?;
         let (here, catalog) = (self.load_consumer_groups().await?, self.router.catalog());
         let described = self.in_shard(&here, |shard, consumers| {
-            let group = consumers.group(name).filter(|group| !group.is_classic())?;
+            let group = consumers.group(name).filter(|group| !group.is_classic() && group.is_share() == is_share)?;
             Some(shard.live(name).describe(&group.subscribers, &catalog))
         })?;
         let described = described.ok_or(GroupError::NotFound)?;

@@ -8,9 +8,11 @@ mod describe;
 mod live;
 mod pattern;
 mod reconcile;
+mod share;
 
 pub use describe::{by_topic, SubscriberDescription, SubscribersDescription, TopicShare};
 pub use reconcile::{Intent, SubscriberHeartbeat};
+pub use share::ShareHeartbeat;
 
 pub(super) use live::LiveGroup;
 
@@ -113,7 +115,7 @@ impl Service {
             None => None,
         };
         let change = self.in_live_group(here, name, |live, group, now| {
-            if !group.generation.members.is_empty() && *group.generation.kind != *CONSUMER_KIND {
+            if group.is_share() || (!group.generation.members.is_empty() && *group.generation.kind != *CONSUMER_KIND) {
                 return Err(GroupError::NotFound);
             }
             let change = reconcile::report(&group.subscribers, request, matched, catalog.next_group())?;
@@ -182,12 +184,15 @@ impl Service {
         }
     }
 
-    /// The subscriber that a commit comes from; `None` if it names none.
+    /// The subscriber that a commit comes from; `None` if it names none. A share group takes no commits.
     pub(super) fn committing_subscriber(
         here: &Here,
         name: &str,
         claim: Option<Claim<'_>>,
     ) -> Result<Option<Arc<Subscriber>>, GroupError> {
+        if here.state.is_share_group(name) {
+            return Err(GroupError::NotFound);
+        }
         let (Some(group), Some(claim)) = (here.state.group(name), claim) else { return Ok(None) };
         match reconcile::find(&group.subscribers, claim.member, claim.instance) {
             Ok(_) => Ok(group.subscribers.get(claim.member).cloned()),
@@ -204,7 +209,7 @@ impl Service {
         id: &str,
         instance: &str,
     ) -> Result<(), GroupError> {
-        let group = &here.state.group(name).ok_or(GroupError::UnknownMember)?.subscribers;
+        let group = &here.state.group(name).filter(|it| !it.is_share()).ok_or(GroupError::UnknownMember)?.subscribers;
         let id: Arc<str> = group.with_instance(instance).filter(|_| id.is_empty()).map_or(id, |(id, _)| id).into();
         let member = reconcile::find(group, &id, instance)?;
         let event = Event::Left(live::who(&id, member));
@@ -228,18 +233,25 @@ impl Service {
         let _ = self.in_shard(here, |shard, consumers| {
             let now = shard.now_ms();
             for (name, group) in consumers.subscribed_groups() {
-                let expired =
-                    shard.live(name).expire(&group.subscribers, catalog.group_settings(name).session_ms(), now);
-                removals.extend(expired.into_iter().map(|(change, event)| (name.clone(), change, event)));
+                let session_ms = match group.is_share() {
+                    true => self.queue_settings(name).session_ms,
+                    false => catalog.group_settings(name).session_ms(),
+                };
+                for (change, event) in shard.live(name).expire(&group.subscribers, session_ms, now) {
+                    let command = match group.is_share() {
+                        true => ConsumersCommand::Share { group: name.clone(), change: Some(change) },
+                        false => ConsumersCommand::Subscriber { group: name.clone(), change },
+                    };
+                    removals.push((name.clone(), command, event));
+                }
             }
         });
-        let remove = |(name, change, event): (Arc<str>, SubscriberChange, Event)| async move {
-            self.change_subscriber(here, &name, change, Some(event)).await
+        let remove = |(name, command, event): (Arc<str>, ConsumersCommand, Event)| async move {
+            self.change_member(here, &name, command, Some(event)).await
         };
         join_all(removals.into_iter().map(remove)).await;
     }
 
-    /// Returns once the applied state shows the change.
     async fn change_subscriber(
         &self,
         here: &Here,
@@ -247,7 +259,18 @@ impl Service {
         change: SubscriberChange,
         event: Option<Event>,
     ) -> Result<(), GroupError> {
-        match self.agree_and_apply(here, ConsumersCommand::Subscriber { group: name.into(), change }).await {
+        self.change_member(here, name, ConsumersCommand::Subscriber { group: name.into(), change }, event).await
+    }
+
+    /// Returns once the applied state shows the change.
+    async fn change_member(
+        &self,
+        here: &Here,
+        name: &str,
+        command: ConsumersCommand,
+        event: Option<Event>,
+    ) -> Result<(), GroupError> {
+        match self.agree_and_apply(here, command).await {
             Ok(()) => self.in_shard(here, |shard, _| shard.log_later(name, event)),
             Err(GroupError::OtherGeneration) => Err(GroupError::Concurrent),
             Err(error) => Err(error),

@@ -133,7 +133,7 @@ fn update(member: &mut Subscriber, request: &SubscriberHeartbeat, matched: Optio
     replace(&mut member.selection.matched, &matched);
 }
 
-fn next_epoch(group: &Subscribers) -> Result<u32, GroupError> {
+pub(super) fn next_epoch(group: &Subscribers) -> Result<u32, GroupError> {
     match group.epoch < i32::MAX as u32 {
         true => Ok(group.epoch + 1),
         false => Err(GroupError::BadRequest("the group has used all its epochs; use another group")),
