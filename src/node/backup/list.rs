@@ -53,15 +53,18 @@ pub struct ListedLog {
     pub transactions: ListedTransactions,
 }
 
-/// What a restore needs to keep transactions whole. It is empty in a cluster without transactions.
+/// What a restore needs to keep transactions whole and to rewind queues. It is empty in a cluster with neither.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ListedTransactions {
     /// The partition's last entry before `:consumers` was copied.
     pub settled: Option<u64>,
     /// Whether a transaction has ever included the partition.
     pub is_written: bool,
-    /// Whether a consumer group has a committed offset in it.
+    /// Whether a consumer group has a committed offset in it, or it `has_queues`.
     pub is_consumed: bool,
+    /// Whether a share group has ever had a queue in it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_queues: bool,
 }
 
 /// How far a log is compacted at its end.
@@ -121,8 +124,8 @@ impl LogPosition {
 }
 
 impl ListedTransactions {
-    pub(super) fn of(is_written: bool) -> ListedTransactions {
-        ListedTransactions { is_written, ..ListedTransactions::default() }
+    pub(super) fn of(is_written: bool, has_queues: bool) -> ListedTransactions {
+        ListedTransactions { is_written, has_queues, ..ListedTransactions::default() }
     }
 
     /// Whether a restore may omit or change the entries after `settled`.
@@ -177,6 +180,10 @@ impl List {
 
     pub(super) fn has_transactions(&self) -> bool {
         self.logs.iter().any(|log| log.transactions.is_written)
+    }
+
+    pub(super) fn has_queues(&self) -> bool {
+        self.logs.iter().any(|log| log.transactions.has_queues)
     }
 
     /// Of all its files.

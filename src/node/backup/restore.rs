@@ -6,7 +6,8 @@
 //!
 //! A copy of a compacted log counts only where it is complete: an older table is better than part of a newer one.
 //!
-//! Transactions are restored as the floor's `:consumers` has decided them. Each log gets a [`Boundary`] for that.
+//! Transactions are restored as the floor's `:consumers` has decided them. Each log gets a [`Boundary`] for that, which
+//! also takes its queues back to the floor.
 
 use super::check::{damage_in, Known};
 use super::intact::{is_complete_at, Intact, Reading};
@@ -37,7 +38,7 @@ pub struct Choice {
     pub at: Option<TimestampMs>,
     /// Damage ends only the partition that it is in.
     pub force: bool,
-    /// Partitions keep the commits and trims that followed the floor's committed offsets.
+    /// Partitions keep the commits, trims and queue changes that followed the floor's committed offsets.
     pub tears_transactions: bool,
 }
 

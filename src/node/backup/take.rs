@@ -11,7 +11,8 @@
 //! Compaction moves records to later entries and drops the earlier ones. If it overtakes a backup, the surviving
 //! records are stored after the end that the backup chose, so the backup takes a new end.
 //!
-//! In a cluster with transactions, `rounds` may repeat all of this. `large` copies the states that no base contains.
+//! In a cluster with transactions or queues, `rounds` may repeat all of this. `large` copies the states that no base
+//! contains.
 
 mod large;
 mod rounds;
@@ -130,7 +131,8 @@ pub(super) fn contents_of(copy: &LogCopy) -> Contents {
     });
     let partition = copy.machine().view().partition();
     let is_written = partition.as_ref().is_some_and(|partition| partition.transactions.is_some());
-    (partition.map_or(0, |partition| partition.start.0), compaction, ListedTransactions::of(is_written))
+    let has_queues = partition.as_ref().is_some_and(|partition| partition.queues.is_some());
+    (partition.map_or(0, |partition| partition.start.0), compaction, ListedTransactions::of(is_written, has_queues))
 }
 
 fn failed(what: &str, source: ClientError) -> RecoveryError {
@@ -212,10 +214,11 @@ impl Taking<'_> {
         (mut catalog, mut copied): (Arc<Catalog>, States),
         clock: &Clock,
     ) -> Result<List, RecoveryError> {
-        let (mut has_transactions, mut name) = (self.consumers.has_transactions, String::new());
+        let had_queues = self.previous.as_ref().is_some_and(List::has_queues);
+        let (mut settles, mut name) = (self.consumers.has_transactions || had_queues, String::new());
         for _ in 0..TRIES {
             let mut settled = None;
-            if has_transactions {
+            if settles {
                 settled = Some(self.settle().await?);
                 let before = self::catalog(self.client).await?.0;
                 (catalog, copied) = self.states(before).await?;
@@ -231,15 +234,15 @@ impl Taking<'_> {
                     name.clone_from(&first.name);
                     self.overtaken.extend(overtaken);
                 }
-                // The cluster's first transaction may have begun during this round.
-                None if list.has_transactions() => has_transactions = true,
+                // The cluster's first transaction may have begun during this round, and only a copy reveals queues.
+                None if list.has_transactions() || list.has_queues() => settles = true,
                 None => return Ok(list),
             }
             self.build_on(list);
         }
         Err(RecoveryError::Refused(format!(
             "{name} is trimmed or compacted faster than it can be copied, so a restore could not keep transactions \
-             whole; check the nodes' disk space, and try again"
+             and queues consistent; check the nodes' disk space, and try again"
         )))
     }
 
@@ -307,7 +310,7 @@ impl Taking<'_> {
         let is_listed = |log: &&ListedLog| log.files.iter().copied().eq(files.iter().map(|(a, b)| (a.0, b.0)));
         if let Some(same) = before.filter(is_listed).filter(|log| log.ends == LogPosition::of(&end)) {
             return Ok(ListedLog {
-                transactions: ListedTransactions::of(same.transactions.is_written),
+                transactions: ListedTransactions::of(same.transactions.is_written, same.transactions.has_queues),
                 ..same.clone()
             });
         }

@@ -6,10 +6,13 @@
 //!
 //! A consumer may trim what it has committed, as Kafka Streams does. The restore takes later commits back, so it must also
 //! undo later trims. It cannot end the log at one: the trim may have preceded the copy of `:consumers`.
+//!
+//! Queues go back to the settled entry, which precedes every copy and every cut. So a finished record has its dead letter
+//! and its worker's output. No order of copying could ensure that, because workers may write to each other's topics.
 
 use crate::common::ids::{LogIndex, Offset};
 use crate::group::entry::{self, Commands, Payload};
-use crate::state::partition::{Decision, PartitionCommand, TransactionCommand};
+use crate::state::partition::{Decision, PartitionCommand, QueueChange, TransactionCommand};
 use crate::storage::segments::{EntryKind, Frame};
 use bytes::Bytes;
 
@@ -32,13 +35,15 @@ impl Boundary {
         self.unsettled(frame).is_some_and(|payload| payload.commands.iter().any(is_later_commit))
     }
 
-    /// The entry's data with trims that delete nothing, if it has any to undo.
-    pub(super) fn without_trims(&self, frame: &Frame) -> Option<Bytes> {
-        let is_trim = |command: &entry::Command| {
-            matches!(PartitionCommand::decode(&command.bytes), Ok(PartitionCommand::TrimTo { .. }))
+    /// The entry's data, if it has commands to undo. A trim that deletes nothing replaces each of them.
+    pub(super) fn undone(&self, frame: &Frame) -> Option<Bytes> {
+        let is_undone = |command: &entry::Command| match PartitionCommand::decode(&command.bytes) {
+            // A queue that is opened again at the latest offset would skip records.
+            Ok(PartitionCommand::Queue(queue)) => !matches!(queue.change, QueueChange::Open { .. }),
+            other => self.undoes_trims && matches!(other, Ok(PartitionCommand::TrimTo { .. })),
         };
-        let payload = self.unsettled(frame).filter(|it| self.undoes_trims && it.commands.iter().any(is_trim))?;
-        let undone = payload.commands.iter().map(|command| match is_trim(command) {
+        let payload = self.unsettled(frame).filter(|it| it.commands.iter().any(is_undone))?;
+        let undone = payload.commands.iter().map(|command| match is_undone(command) {
             true => PartitionCommand::TrimTo { offset: Offset::ZERO }.encode(),
             false => command.bytes.clone(),
         });

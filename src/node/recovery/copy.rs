@@ -129,7 +129,7 @@ pub(in crate::node) struct LogCopy {
     boundary: Option<Boundary>,
     /// Whether the boundary has ended the copy.
     is_cut: bool,
-    /// The source log, once the copy differs from it by an undone trim. The source's frames are verified against it.
+    /// The source log, once the copy differs from it by an undone command. The source's frames are verified against it.
     original: Option<Box<Rebuilding<Machine>>>,
     /// The last entry and the tail before the copy.
     begins: (LogIndex, Offset),
@@ -348,10 +348,10 @@ impl LogCopy {
         Ok(goes_on)
     }
 
-    /// Applies a frame of the source. Returns the frame that takes its place, if a trim has been undone in it or before it.
+    /// Applies a frame of the source. Returns the frame that takes its place, if a command was undone in it or before it.
     fn follow(&mut self, frame: &Frame, origin: &Path) -> Result<Option<StoredFrame>, RecoveryError> {
         let damaged = |what: String| RecoveryError::damaged(origin, what);
-        let undone = self.boundary.and_then(|boundary| boundary.without_trims(frame));
+        let undone = self.boundary.and_then(|boundary| boundary.undone(frame));
         if undone.is_some() && self.original.is_none() {
             self.original = Some(Box::new(Rebuilding::begin(&self.base()).map_err(damaged)?));
         }

@@ -3,7 +3,8 @@
 //! Appends have priority: while this node's journal is busy, chunks are small and have pauses between them.
 //!
 //! A compacted replica keeps its files while a backup copies them. Otherwise each pass would restart the copy. So does
-//! a replica with transactions, which a restore takes back to before later trims, and one with a large state.
+//! a replica with transactions or queues, which a restore takes back to before later trims, and one with a large
+//! state.
 
 use super::{Cause, Service, ServiceError};
 use crate::client::LogPiece;
@@ -65,8 +66,9 @@ impl Service {
         let driver = self.router.driver();
         let compacts = catalog.partition(group).is_some_and(|partition| catalog.cleanup(partition.topic).compacts);
         let is_state = catalog.partition(group).is_some_and(|partition| partition.kind() != TopicKind::Records);
-        let holds_files =
-            compacts || is_state || self.router.partition(group).is_some_and(|view| view.transactions.is_some());
+        let holds_files = compacts
+            || is_state
+            || self.router.partition(group).is_some_and(|view| view.transactions.is_some() || view.queues.is_some());
         match piece {
             LogPiece::Newest | LogPiece::State => {
                 let newest = async {

@@ -1,4 +1,4 @@
-//! Makes a backup of a cluster with transactions restorable to the moment at which `:consumers` was copied.
+//! Makes a backup of a cluster with transactions or queues restorable to the moment at which `:consumers` was copied.
 //!
 //! A *round* notes where each partition ends, then copies `:consumers`, and then the partitions. A restore may go back as far
 //! as those *settled* ends (`recovery::boundary`), so each copy must be complete there. If a trim or a compaction pass has
@@ -71,14 +71,17 @@ impl Taking<'_> {
         settled: &Settled,
         list: &mut List,
     ) -> Result<Vec<GroupId>, RecoveryError> {
-        let (consumed, mut overtaken) = (self.consumed(catalog, states).await?, Vec::new());
+        let has_transactions = self.consumers.has_transactions || list.has_transactions();
+        let consumed = if has_transactions { self.consumed(catalog, states).await? } else { BTreeSet::new() };
+        let mut overtaken = Vec::new();
         for log in &mut list.logs {
             let group = GroupId(log.group);
             let Some(partition) = catalog.partition(group).filter(|it| it.kind() == TopicKind::Records) else {
                 continue;
             };
             log.transactions.settled = settled.get(&group).map(|end| end.0);
-            log.transactions.is_consumed = consumed.contains(&(partition.topic, partition.number));
+            log.transactions.is_consumed =
+                log.transactions.has_queues || consumed.contains(&(partition.topic, partition.number));
             if log.transactions.is_involved() && !self.is_complete_when_settled(log).await? {
                 overtaken.push(group);
             }

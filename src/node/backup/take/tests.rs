@@ -9,7 +9,7 @@ use crate::node::tests::served::{until, Served};
 use crate::node::tests::stored::{copier, one_record, Log, Logs, CONSUMERS, KEYS};
 use crate::state::catalog::{CatalogCommand, Leader};
 use crate::state::consumers::CoordinatorCommand;
-use crate::state::partition::PartitionCommand;
+use crate::state::partition::{PartitionCommand, QueueChange, QueueCommand};
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::disk::Disk;
 use std::sync::{Mutex, MutexGuard};
@@ -362,7 +362,24 @@ async fn with_transactions_a_backup_starts_again_if_a_trim_has_deleted_what_its_
             offered.logs.get_mut(&ORDERS).unwrap().add(70, PartitionCommand::TrimTo { offset: Offset(4) }.encode());
             (offered.orders_end, offered.trimmed) = (Some(end_at_first), (oldest, oldest));
         }
-        let expected = ListedTransactions { settled: Some(settled), is_written: false, is_consumed: true };
+        let expected =
+            ListedTransactions { settled: Some(settled), is_written: false, is_consumed: true, has_queues: false };
         assert_eq!(story.take_orders().await.transactions, expected, "{end_at_first} {oldest}");
+    }
+}
+
+#[tokio::test]
+async fn a_backup_settles_queues_and_copies_their_entries_though_they_take_no_offset() {
+    let story = Story::new(3).await;
+    let before = story.take_orders().await.ends;
+    for (added, change) in [(1, QueueChange::Open { start: Offset::ZERO }), (2, QueueChange::Delete)] {
+        story.offered().logs.get_mut(&ORDERS).unwrap().add(70, QueueCommand { group: "g".into(), change }.encode());
+        let ListedLog { ends, transactions, .. } = story.take_orders().await;
+        assert_eq!((ends.index, ends.offset), (before.index + added, before.offset));
+        let settled = Some(ends.index);
+        assert_eq!(
+            transactions,
+            ListedTransactions { settled, is_written: false, is_consumed: true, has_queues: true }
+        );
     }
 }

@@ -6,6 +6,7 @@ use crate::common::ids::{LogIndex, Offset, ProducerId, Term};
 use crate::group::machine::StateMachine;
 use crate::node::recovery::copy::LogCopy;
 use crate::node::tests::stored::{one_batch, one_record};
+use crate::state::partition::{Ack, AckType, Acquire, Holder, QueueChange, QueueCommand, Run};
 use crate::state::partition::{Decision, Marker, PartitionCommand, TransactionCommand};
 use bytes::Bytes;
 
@@ -84,7 +85,7 @@ async fn later_trims_of_a_consumed_partition_are_undone_and_no_record_is_lost_fo
     let story = story_of(&[trim(1), trim(2), vec![one_record()], trim(4), vec![one_record()]]).await;
     story.back_up(CLUSTER, 35, (1, 7)).await;
     for (is_consumed, start) in [(true, 1), (false, 4)] {
-        let listed = ListedTransactions { settled: Some(3), is_written: false, is_consumed };
+        let listed = ListedTransactions { settled: Some(3), is_written: false, is_consumed, has_queues: false };
         story.alter_list(|list| list.logs[1].transactions = listed).await;
         let (copy, _) = restored(&story, Choice::default()).await;
         assert_eq!((copy.machine().log_start().0, copy.at().tail.0), (start, 5));
@@ -99,4 +100,26 @@ async fn a_forced_restore_warns_of_torn_transactions_only_if_a_file_is_damaged()
     assert!(!restored(&story, forced()).await.1.contains(TORN));
     assert!(story.disk.lose_file(&file(6, 7)));
     assert!(restored(&story, forced()).await.1.contains(TORN));
+}
+
+#[tokio::test]
+async fn a_record_that_was_accepted_after_the_settled_entry_is_unfinished_again() {
+    let command = |change| QueueCommand { group: "g".into(), change }.encode();
+    let job = |offset: u64| {
+        let (holder, offsets) = (Holder(1), Offset(offset)..Offset(offset + 1));
+        let runs = vec![Run { offsets: offsets.clone(), is_gap: false }];
+        let acquire = QueueChange::Acquire(Acquire { holder, lock_ms: 1, in_flight_max: 9, runs });
+        let acks = vec![Ack { offsets, kind: AckType::Accept }];
+        let accept = QueueChange::Acknowledge { holder, lock_ms: 1, deliveries_max: 5, acks };
+        vec![one_record(), command(acquire), command(accept)]
+    };
+    let open = vec![command(QueueChange::Open { start: Offset::ZERO })];
+    let story = story_of(&[open, job(0), job(1), job(2), job(3)]).await;
+    story.back_up(CLUSTER, 35, (1, 7)).await;
+    for (settled, finished) in [(2, 0), (4, 1), (7, 4)] {
+        story.alter_list(|list| list.logs[1].transactions.settled = Some(settled)).await;
+        let view = restored(&story, Choice::default()).await.0.machine().view().partition().unwrap();
+        let queue = view.queue("g").unwrap();
+        assert_eq!((queue.start().0, queue.counts(view.tail).waiting), (finished, 4 - finished));
+    }
 }
