@@ -1,4 +1,4 @@
-//! `balsa consumers`: shows consumer groups with their members and lag, and resets their committed offsets.
+//! `balsa consumers`: shows consumer groups and share groups with their members and lag, and resets their offsets.
 
 use super::exit::Failure;
 use super::output::{cell, counted, Format, Table};
@@ -10,13 +10,15 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 /// Manage consumer groups and show their lag
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
 Kafka consumers and `balsa read TOPIC --as NAME` use the same consumer groups
-and committed offsets.
+and committed offsets. These commands also manage the share groups of
+`balsa work` and of Kafka's share consumers.
 
 Examples:
   balsa consumers list
@@ -40,7 +42,8 @@ enum Verb {
     },
     /// Reset the committed offsets of a group without active members
     #[command(after_help = "\
---to accepts the same values as `balsa read --from`.
+--to accepts the same values as `balsa read --from`. A share group receives
+all records from there on again, including those that it has finished.
 
 Examples:
   balsa consumers reset billing access --to earliest
@@ -156,24 +159,56 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
         eprintln!("there are no consumer groups");
         return Ok(());
     }
-    let (mut table, mut lines) = (Table::new(&["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND"]), Vec::new());
+    let columns = if groups.iter().any(|group| group.is_share_group) { 6 } else { 5 };
+    let head: &[&str] = &["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND", "TYPE"];
+    let (mut table, mut lines) = (Table::new(&head[..columns]), Vec::new());
     let mut known = KnownEnds::new();
     for group @ ConsumerGroup { name, state, .. } in &groups {
-        let places = places(client, group, &mut known).await;
-        let lag: Option<u64> = places.iter().map(PartitionLag::behind).sum();
-        let (members, partitions) = (group.members.len(), places.len());
-        table.row(&[name, state, &members, &partitions, &cell(lag, "?")]);
-        lines.push(json!({"group": name, "state": state, "members": members, "partitions": partitions, "behind": lag}));
+        let (kind, partitions, lag) = if group.is_share_group {
+            ("share", group.queues.len(), Some(group.queues.iter().map(|queue| queue.lag()).sum::<u64>()))
+        } else {
+            let places = places(client, group, &mut known).await;
+            ("consumer", places.len(), places.iter().map(PartitionLag::behind).sum::<Option<u64>>())
+        };
+        let members = group.members.len();
+        let row: [&dyn Display; 6] = [name, state, &members, &partitions, &cell(lag, "?"), &kind];
+        table.row(&row[..columns]);
+        let line = json!({"group": name, "state": state, "members": members, "partitions": partitions, "behind": lag});
+        lines.push(with_queue_totals(line, group));
     }
     common.print_list(lines, &table)
 }
 
-async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
-    let group = existing(client, name).await?;
+/// Adds the fields that only a share group has.
+fn with_queue_totals(mut json: Value, group: &ConsumerGroup) -> Value {
+    if group.is_share_group {
+        json["type"] = "share".into();
+        json["waiting"] = group.queues.iter().map(|queue| queue.waiting).sum::<u64>().into();
+        json["locked"] = group.queues.iter().map(|queue| queue.locked).sum::<u64>().into();
+        json["failed"] = group.queues.iter().map(|queue| queue.failed).sum::<u64>().into();
+    }
+    json
+}
+
+fn queue_rows(group: &ConsumerGroup, ends: &KnownEnds) -> (Table, Vec<Value>) {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "START", "TAIL", "WAITING", "LOCKED", "FAILED"]);
+    let mut positions = Vec::new();
+    for queue in &group.queues {
+        let (topic, partition, start) = (&queue.topic, queue.partition, queue.start.0);
+        let tail = ends.get(&(topic.clone(), partition)).and_then(Option::as_ref).map(|ends| ends.tail.0);
+        table.row(&[topic, &partition, &start, &cell(tail, "?"), &queue.waiting, &queue.locked, &queue.failed]);
+        positions.push(json!({
+            "topic": topic, "partition": partition, "position": start, "tail": tail, "behind": queue.lag(),
+            "member": null, "waiting": queue.waiting, "locked": queue.locked, "failed": queue.failed,
+        }));
+    }
+    (table, positions)
+}
+
+fn offset_rows(group: &ConsumerGroup, places: &[PartitionLag]) -> (Table, Vec<Value>) {
     let mut table = Table::new(&["TOPIC", "PARTITION", "POSITION", "TAIL", "BEHIND", "CLIENT", "HOST"]);
     let mut positions = Vec::new();
-    let places = places(client, &group, &mut KnownEnds::new()).await;
-    for place @ PartitionLag { topic, partition, position, ends } in &places {
+    for place @ PartitionLag { topic, partition, position, ends } in places {
         let reader = group.members.iter().find(|member| member.partitions.contains(&(topic.clone(), *partition)));
         let (client, host) = reader.map_or(("-", "-"), |member| (member.client.as_str(), member.host.as_str()));
         let (position, tail, behind) = (position.map(|at| at.0), ends.as_ref().map(|ends| ends.tail.0), place.behind());
@@ -183,9 +218,19 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
             "member": reader.map(|member| &member.id),
         }));
     }
+    (table, positions)
+}
+
+async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
+    let (group, mut ends) = (existing(client, name).await?, KnownEnds::new());
+    let places = places(client, &group, &mut ends).await;
+    let (kind, (table, positions)) = match group.is_share_group {
+        true => ("share group", queue_rows(&group, &ends)),
+        false => ("group", offset_rows(&group, &places)),
+    };
     let members: Vec<Value> =
         group.members.iter().map(|one| json!({"id": one.id, "client": one.client, "host": one.host})).collect();
-    let head = format!("group {}, {}, {}", group.name, group.state, counted(members.len() as u64, "member"));
+    let head = format!("{kind} {}, {}, {}", group.name, group.state, counted(members.len() as u64, "member"));
     let json = json!({"group": group.name, "state": group.state, "members": members, "positions": positions});
-    common.print(json, &format!("{head}\n{}", table.text()))
+    common.print(with_queue_totals(json, &group), &format!("{head}\n{}", table.text()))
 }

@@ -15,8 +15,38 @@ pub struct ConsumerGroup {
     pub state: String,
     /// Who is in it.
     pub members: Vec<GroupMember>,
-    /// How far it has come.
+    /// Its committed offsets. For a share group, the start offsets of its queues.
     pub positions: Vec<GroupPosition>,
+    /// Whether its members lock single records instead of owning partitions.
+    pub is_share_group: bool,
+    /// A share group's queues, by topic and partition.
+    pub queues: Vec<QueueStatus>,
+}
+
+/// A share group's progress in one partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct QueueStatus {
+    /// The topic.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: u32,
+    /// All earlier records are finished.
+    pub start: Offset,
+    /// Offsets that have yet to be delivered, for the first time or again.
+    pub waiting: u64,
+    /// Records that workers hold.
+    pub locked: u64,
+    /// Records that wait for their dead letters to be written.
+    pub failed: u64,
+}
+
+impl QueueStatus {
+    /// The number of unfinished offsets.
+    #[must_use]
+    pub fn lag(&self) -> u64 {
+        self.waiting + self.locked + self.failed
+    }
 }
 
 /// A consumer in a group.
@@ -111,11 +141,17 @@ impl From<wire::ConsumerGroup> for ConsumerGroup {
             partition: position.partition,
             offset: Offset(position.offset),
         };
+        let queue = |queue: wire::QueueStatus| {
+            let wire::QueueStatus { topic, partition, start, waiting, locked, failed } = queue;
+            QueueStatus { topic, partition, start: Offset(start), waiting, locked, failed }
+        };
         ConsumerGroup {
             name: group.name,
             state: group.state,
             members: group.members.into_iter().map(member).collect(),
             positions: group.positions.into_iter().map(position).collect(),
+            is_share_group: group.is_share_group,
+            queues: group.queues.into_iter().map(queue).collect(),
         }
     }
 }

@@ -4,12 +4,14 @@ mod problems;
 
 use super::hop::{Hop, LISTING_BYTES_MAX};
 use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
+use super::service::queues::QueueStatus;
 use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
 use crate::client::ClusterStatus;
 use crate::common::access::Operation;
 use crate::common::metrics::Failure;
 use crate::common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
+use crate::state::partition::QueueCounts;
 use std::sync::{Mutex, PoisonError};
 use tonic::Status;
 
@@ -119,7 +121,11 @@ pub async fn consumer_group(
     }
     // First what a majority confirms: a deposed coordinator would say that there is no group which its successor has made.
     let offsets = service.committed_offsets(&name).await?;
-    Ok(service.consumer_group(&name).await?.map(|group| group_to_wire(group, offsets)))
+    let Some(group) = service.consumer_group(&name).await? else { return Ok(None) };
+    Ok(Some(match group.is_share {
+        true => share_group_to_wire(group, service.queue_statuses(&name).await?),
+        false => group_to_wire(group, offsets),
+    }))
 }
 
 impl From<GroupError> for Status {
@@ -147,7 +153,19 @@ pub fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -
         state: group.state.to_owned(),
         members: members.collect(),
         positions: positions.into_iter().filter_map(position).collect(),
+        is_share_group: group.is_share,
+        queues: Vec::new(),
     }
+}
+
+pub fn share_group_to_wire(group: GroupDescription, queues: Vec<QueueStatus>) -> wire::ConsumerGroup {
+    let mut group = group_to_wire(group, Vec::new());
+    for QueueStatus { topic, partition, start, counts: QueueCounts { waiting, locked, failed }, .. } in queues {
+        let (topic, start) = (topic.to_string(), start.0);
+        group.positions.push(wire::GroupPosition { topic: topic.clone(), partition, offset: start });
+        group.queues.push(wire::QueueStatus { topic, partition, start, waiting, locked, failed });
+    }
+    group
 }
 
 #[cfg(all(test, not(madsim)))]

@@ -48,7 +48,12 @@ impl wire::cluster_server::Cluster for GrpcService {
         &self,
         request: Request<wire::MeasureReplicasRequest>,
     ) -> Reply<wire::MeasureReplicasResponse> {
-        Ok(Response::new(self.service.holdings(request.into_inner().with_consumers).await?.into()))
+        let wire::MeasureReplicasRequest { with_consumers, share_group } = request.into_inner();
+        let holdings = match share_group {
+            Some(group) => self.service.queue_holdings(Some(group.as_str())).await?,
+            None => self.service.holdings(with_consumers).await?,
+        };
+        Ok(Response::new(holdings.into()))
     }
 
     async fn ping(&self, _: Request<wire::PingRequest>) -> Reply<wire::PingResponse> {

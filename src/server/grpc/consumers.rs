@@ -8,7 +8,7 @@ use crate::server::hop::{is_passed_on, Hop, LISTING_BYTES_MAX};
 use crate::server::rpc::Reply;
 use crate::server::service::consumers::{check_name, PartitionOffset};
 use crate::server::service::ServiceError;
-use crate::server::survey::{consumer_group, group_to_wire};
+use crate::server::survey::{consumer_group, group_to_wire, share_group_to_wire};
 use tonic::{Request, Response};
 
 impl GrpcService {
@@ -31,8 +31,15 @@ impl wire::consumers_server::Consumers for GrpcService {
             };
             return hop.for_read().call(request.into_inner(), call).await?;
         }
-        let mut groups = Vec::new();
-        for group in self.service.consumer_groups().await? {
+        let (described, mut groups) = (self.service.consumer_groups().await?, Vec::new());
+        let has_queues = described.iter().any(|group| group.is_share);
+        let mut queues = if has_queues { self.service.queue_statuses_by_group().await } else { Default::default() };
+        for group in described {
+            if group.is_share {
+                let own = queues.remove(&group.name).unwrap_or_default();
+                groups.push(share_group_to_wire(group, own));
+                continue;
+            }
             let positions = self.service.committed_offsets(&group.name).await?;
             groups.push(group_to_wire(group, positions));
         }

@@ -1,12 +1,13 @@
 //! Requests between nodes that collect cluster-wide metrics.
 
 use super::Hop;
-use crate::common::ids::{GroupId, Offset, ReplicaId, TimestampMs};
-use crate::common::wire::measure_replicas_response::{Consumers, Position, Replica};
+use crate::common::ids::{GroupId, LogIndex, Offset, ReplicaId, TimestampMs};
+use crate::common::wire::measure_replicas_response::{Consumers, Position, Queue, Replica};
 use crate::common::wire::{
-    cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse, PingRequest,
+    cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse, PingRequest, QueueStatus,
 };
 use crate::group::host::{ReplicaMetrics, Volume};
+use crate::state::partition::QueueCounts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,6 +22,46 @@ pub struct Holdings {
     pub gaps: BTreeMap<(GroupId, ReplicaId), u64>,
     /// Empty unless they were asked for, and the node has a replica of their log.
     pub consumers: Vec<GroupOffsets>,
+    pub queues: BTreeMap<GroupId, ReplicaQueues>,
+}
+
+/// The queues in one replica of a partition.
+#[derive(Default)]
+pub struct ReplicaQueues {
+    pub applied: LogIndex,
+    pub is_leader: bool,
+    pub by_group: BTreeMap<Arc<str>, QueueProgress>,
+}
+
+#[derive(Clone, Copy)]
+pub struct QueueProgress {
+    pub start: Offset,
+    pub counts: QueueCounts,
+}
+
+impl ReplicaQueues {
+    /// At least one row, so that the receiver also learns that a queue is absent.
+    fn to_wire(&self, group: GroupId) -> Vec<Queue> {
+        let row =
+            |name, status| Queue { group: group.0, name, applied: self.applied.0, status, is_leader: self.is_leader };
+        if self.by_group.is_empty() {
+            return vec![row(String::new(), None)];
+        }
+        let rows = self.by_group.iter().map(|(name, queue)| {
+            let QueueCounts { waiting, locked, failed } = queue.counts;
+            let status = QueueStatus { start: queue.start.0, waiting, locked, failed, ..QueueStatus::default() };
+            row(name.to_string(), Some(status))
+        });
+        rows.collect()
+    }
+
+    fn add(&mut self, row: Queue) {
+        (self.applied, self.is_leader) = (LogIndex(row.applied), row.is_leader);
+        if let Some(QueueStatus { start, waiting, locked, failed, .. }) = row.status {
+            let counts = QueueCounts { waiting, locked, failed };
+            self.by_group.insert(row.name.into(), QueueProgress { start: Offset(start), counts });
+        }
+    }
 }
 
 /// How far a consumer group has come.
@@ -50,10 +91,19 @@ impl Hop {
 
     /// What the other node holds; `None` if it does not answer, or its program is older than this question.
     pub async fn holdings(self, with_consumers: bool) -> Option<Holdings> {
+        self.measure(MeasureReplicasRequest { with_consumers, share_group: None }).await
+    }
+
+    /// The queues of one share group, or of all.
+    pub async fn queues(self, group: Option<&str>) -> Option<Holdings> {
+        self.measure(MeasureReplicasRequest { with_consumers: false, share_group: group.map(str::to_owned) }).await
+    }
+
+    async fn measure(self, request: MeasureReplicasRequest) -> Option<Holdings> {
         let call = |channel, asked| async move {
             ClusterClient::new(channel).max_decoding_message_size(HOLDINGS_BYTES_MAX).measure_replicas(asked).await
         };
-        Some(self.call(MeasureReplicasRequest { with_consumers }, call).await.ok()?.ok()?.into_inner().into())
+        Some(self.call(request, call).await.ok()?.ok()?.into_inner().into())
     }
 }
 
@@ -78,7 +128,8 @@ impl From<Holdings> for MeasureReplicasResponse {
                 .map(|(group, offset)| Position { group: group.0, offset: offset.0 })
                 .collect(),
         });
-        MeasureReplicasResponse { replicas: replicas.collect(), consumers: consumers.collect() }
+        let queues = holdings.queues.iter().flat_map(|(group, replica)| replica.to_wire(*group)).collect();
+        MeasureReplicasResponse { replicas: replicas.collect(), queues, consumers: consumers.collect() }
     }
 }
 
@@ -99,6 +150,8 @@ impl From<MeasureReplicasResponse> for Holdings {
             members: group.members,
             offsets: group.offsets.into_iter().map(|one| (GroupId(one.group), Offset(one.offset))).collect(),
         });
-        Holdings { replicas: replicas.collect(), gaps, consumers: consumers.collect() }
+        let mut queues = BTreeMap::<GroupId, ReplicaQueues>::new();
+        answer.queues.into_iter().for_each(|row| queues.entry(GroupId(row.group)).or_default().add(row));
+        Holdings { replicas: replicas.collect(), gaps, consumers: consumers.collect(), queues }
     }
 }

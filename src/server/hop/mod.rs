@@ -21,7 +21,7 @@ mod whole;
 
 pub use command::pass_on as forward_command;
 pub use consumers_summary::ConsumersSummary;
-pub use figures::{GroupOffsets, Holdings, Pong};
+pub use figures::{GroupOffsets, Holdings, Pong, QueueProgress, ReplicaQueues};
 
 use crate::client::connections::for_much;
 use crate::common::dial::{self, Channels, Stream};

@@ -55,12 +55,15 @@ async fn an_error_of_the_other_node_is_handed_on_and_a_broken_connection_is_in_d
 
 #[test]
 fn holdings_reach_another_node_whole() {
-    use crate::common::wire::measure_replicas_response::{Consumers, Position, Replica};
-    use crate::common::wire::MeasureReplicasResponse;
+    use crate::common::wire::measure_replicas_response::{Consumers, Position, Queue, Replica};
+    use crate::common::wire::{MeasureReplicasResponse, QueueStatus};
     let replicas =
         vec![Replica { group: 1, id: 2, start: 3, tail: 4, bytes: 5, led_records: 6, led_bytes: 7, gaps: 11 }];
     let consumers = vec![Consumers { name: "g".into(), members: 8, offsets: vec![Position { group: 9, offset: 10 }] }];
-    let sent = MeasureReplicasResponse { replicas, consumers };
+    let status = Some(QueueStatus { start: 12, waiting: 13, locked: 14, failed: 15, ..QueueStatus::default() });
+    let absent = Queue { group: 2, applied: 17, ..Queue::default() };
+    let queues = vec![Queue { group: 1, name: "q".into(), applied: 16, status, is_leader: true }, absent];
+    let sent = MeasureReplicasResponse { replicas, consumers, queues };
     assert_eq!(MeasureReplicasResponse::from(Holdings::from(sent.clone())), sent);
 }
 

@@ -294,6 +294,12 @@ impl Table {
         let others = figures.other_lags.map(|records| (labels(OTHERS, OTHERS), records));
         let help = "A consumer group's lag in a topic, reported by the group coordinator";
         self.gauges("balsa_consumer_lag_records", help, named.chain(others));
+        let named = figures.lags.iter().filter_map(|lag| Some((labels(&lag.group, &lag.topic), lag.queue?)));
+        let queues = named.chain(figures.other_lags.map(|_| (labels(OTHERS, OTHERS), figures.other_queues)));
+        let help = "Records that a share group's workers hold, reported by the group coordinator";
+        self.gauges("balsa_queue_locked_records", help, queues.clone().map(|(labels, queue)| (labels, queue.locked)));
+        let help = "Records that wait for their dead letters to be written, reported by the group coordinator";
+        self.gauges("balsa_queue_failed_records", help, queues.map(|(labels, queue)| (labels, queue.failed)));
     }
 
     fn key_requests(&mut self, keys: &KeyRequests) {

@@ -181,7 +181,10 @@ fn figures() -> Figures {
         disk_bytes,
         appended: Volume { records: disk_bytes + 1, bytes: disk_bytes + 2 },
     };
-    let lag = ConsumerLag { group: "g".into(), topic: "t".into(), members: 1, records: 46, silent_partitions: 0 };
+    let counts = |locked, failed| crate::state::partition::QueueCounts { waiting: 0, locked, failed };
+    let queue = Some(counts(82, 83));
+    let lag =
+        ConsumerLag { group: "g".into(), topic: "t".into(), members: 1, records: 46, silent_partitions: 0, queue };
     Figures {
         node: NodeId(1),
         cluster: None,
@@ -204,6 +207,7 @@ fn figures() -> Figures {
             topics: vec![topic(Some("t"), 40), topic(None, 43)],
             lags: vec![lag],
             other_lags: Some(47),
+            other_queues: counts(84, 85),
         },
         consumers_bytes: 30,
         keys: KeysSize { bytes: 60, live_bytes: 61, limit_bytes: 99 },
@@ -258,6 +262,7 @@ fn each_number_stands_under_its_own_name() {
         scrubbed_bytes_total 36, topic_disk_bytes{topic="t"} 40, topic_appended_records_total{topic="t"} 41,
         topic_appended_bytes_total{topic="t"} 42, topic_disk_bytes{topic="(others)"} 43,
         consumer_lag_records{group="g",topic="t"} 46, consumer_lag_records{group="(others)",topic="(others)"} 47,
+        queue_locked_records{group="g",topic="t"} 82, queue_failed_records{group="(others)",topic="(others)"} 85,
         peer_connected{peer="2"} 1, peer_queued_bytes{peer="2"} 50, peer_dropped_messages_total{peer="2"} 51,
         follower_lag_entries{peer="2"} 53, keys_bytes 60, keys_live_bytes 61, keys_limit_bytes 99,
         last_backup_age_seconds 62.5, peer_round_trip_seconds{peer="2"} 0.063, peer_clock_skew_seconds{peer="2"} -0.064,

@@ -5,6 +5,7 @@
 //! Everything is computed on demand.
 
 use super::consumers::{assigned, INLINE_WALK_BYTES_MAX};
+use super::queues::QueueReports;
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
 use crate::common::background;
@@ -13,6 +14,7 @@ use crate::group::host::{ReplicaMetrics, Volume};
 use crate::server::hop::{GroupOffsets, Holdings};
 use crate::state::catalog::{Catalog, Topic, TopicKind};
 use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
+use crate::state::partition::QueueCounts;
 use crate::state::stepped::SteppedSnapshot;
 use futures::future::join_all;
 use std::cmp::Reverse;
@@ -30,7 +32,7 @@ const LAGS_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ClusterFigures {
     /// By name.
     pub topics: Vec<TopicFigures>,
-    /// By group, then by topic.
+    /// By group, then by topic. Share groups come last.
     pub lags: Vec<ConsumerLag>,
 }
 
@@ -59,6 +61,8 @@ pub struct ConsumerLag {
     pub records: u64,
     /// No replica of these answered, and `records` leaves them out.
     pub silent_partitions: u32,
+    /// Of a share group. `records` is their sum.
+    pub queue: Option<QueueCounts>,
 }
 
 impl TopicFigures {
@@ -78,6 +82,7 @@ impl TopicFigures {
 struct Replicas {
     metrics: BTreeMap<GroupId, Vec<ReplicaMetrics>>,
     gaps: BTreeMap<(GroupId, ReplicaId), u64>,
+    queues: QueueReports,
 }
 
 impl Replicas {
@@ -115,7 +120,7 @@ impl Replicas {
             let Some(topic) = catalog.partition(*raft_group).map(|partition| &partition.topic_name) else { continue };
             let lag = lags.entry(topic).or_insert_with(|| {
                 let (members, group, topic) = (group.members, group.name.clone(), topic.clone());
-                ConsumerLag { group, topic, members, records: 0, silent_partitions: 0 }
+                ConsumerLag { group, topic, members, records: 0, silent_partitions: 0, queue: None }
             });
             match self.newest(*raft_group) {
                 Some(replica) => lag.records += replica.tail.0.saturating_sub(offset.0.max(replica.start.0)),
@@ -123,6 +128,27 @@ impl Replicas {
             }
         }
         lags.into_values().collect()
+    }
+
+    /// The lags of all share groups.
+    fn queue_lags(&self, catalog: &Catalog, members_of: impl Fn(&str) -> Option<u32>) -> Vec<ConsumerLag> {
+        let mut lags = Vec::new();
+        for (group, queues) in self.queues.statuses(catalog) {
+            for queues in queues.chunk_by(|one, next| one.topic_id == next.topic_id) {
+                let Some(topic) = catalog.topic_by_id(queues[0].topic_id) else { continue };
+                let sum = |count: fn(QueueCounts) -> u64| queues.iter().map(|queue| count(queue.counts)).sum::<u64>();
+                let (waiting, locked, failed) = (sum(|it| it.waiting), sum(|it| it.locked), sum(|it| it.failed));
+                lags.push(ConsumerLag {
+                    group: group.clone(),
+                    topic: topic.name.clone(),
+                    members: members_of(&group).unwrap_or(0),
+                    records: waiting + locked + failed,
+                    silent_partitions: topic.groups.iter().filter(|it| self.newest(**it).is_none()).count() as u32,
+                    queue: Some(QueueCounts { waiting, locked, failed }),
+                });
+            }
+        }
+        lags
     }
 }
 
@@ -147,7 +173,7 @@ impl Service {
         let consumers = if with_consumers { self.group_offsets().await } else { Vec::new() };
         let replicas = self.router.driver().figures().await.ok_or(Cause::ShuttingDown)?;
         let gaps = replicas.iter().filter_map(|it| Some(((it.group, it.id), self.gaps_in(it.group)?))).collect();
-        Ok(Holdings { replicas, gaps, consumers })
+        Ok(Holdings { replicas, gaps, consumers, queues: self.local_queues(None) })
     }
 
     /// The lags of all groups in this node's replica, largest first, regardless of the caller's permissions. Millions
@@ -158,6 +184,7 @@ impl Service {
         let asked = up.iter().map(|node| self.holdings_of(*node, false));
         for holdings in join_all(asked).await.into_iter().flatten() {
             replicas.add(holdings.replicas);
+            replicas.queues.add(holdings.queues);
         }
         let walk = async move {
             let (catalog, mut lags) = (own.router.catalog(), Vec::<ConsumerLag>::new());
@@ -167,6 +194,7 @@ impl Service {
                 lags.extend(replicas.lags_of(&GroupOffsets { name, members, offsets }, &catalog));
                 tokio::task::yield_now().await;
             }
+            lags.extend(replicas.queue_lags(&catalog, |name| Some(consumers.group(name)?.member_count() as u32)));
             lags.sort_by_key(|lag| Reverse(lag.records));
             lags
         };
@@ -186,6 +214,7 @@ impl Service {
         for holdings in join_all(asked).await.into_iter().flatten() {
             replicas.add(holdings.replicas);
             replicas.gaps.extend(holdings.gaps);
+            replicas.queues.add(holdings.queues);
             consumers.extend(holdings.consumers);
             tokio::task::yield_now().await;
         }
@@ -195,6 +224,11 @@ impl Service {
         for group in consumers.iter().filter(|group| self.may(Operation::Describe, Kind::Group, &group.name)) {
             lags.extend(replicas.lags_of(group, &catalog).into_iter().filter(|lag| sees(&lag.topic)));
             tokio::task::yield_now().await;
+        }
+        if with_consumers {
+            let members = BTreeMap::from_iter(consumers.into_iter().map(|group| (group.name, group.members)));
+            let queues = replicas.queue_lags(&catalog, |name| members.get(name).copied());
+            lags.extend(queues.into_iter().filter(|lag| self.may_see_queue(&lag.group, &lag.topic)));
         }
         ClusterFigures { topics, lags }
     }
@@ -298,6 +332,7 @@ mod tests {
             members: 2,
             records,
             silent_partitions,
+            queue: None,
         };
         assert_eq!(replicas.lags_of(&group, &*catalog().await), [lag("t", 4 + 20, 1), lag("u", 0, 0)]);
     }

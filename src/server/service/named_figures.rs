@@ -11,6 +11,7 @@ use crate::common::ids::{GroupId, ReplicaId};
 use crate::common::limits::METRICS_NAMED_MAX;
 use crate::group::host::{ReplicaMetrics, Volume};
 use crate::state::catalog::TopicKind;
+use crate::state::partition::QueueCounts;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +25,8 @@ pub struct NamedFigures {
     pub lags: Vec<ConsumerLag>,
     /// The sum of the lags that are not named; `None` unless this node coordinates consumers.
     pub other_lags: Option<u64>,
+    /// The part of `other_lags` that is in share groups.
+    pub other_queues: QueueCounts,
 }
 
 /// A topic on this node.
@@ -84,15 +87,21 @@ impl Service {
         let sees_names = self.may_describe_cluster();
         let (topics, lags) = futures::join!(self.topics_here(sees_names), self.coordinated_lags());
         let Some(all) = lags else { return NamedFigures { topics, ..NamedFigures::default() } };
-        let (mut lags, mut other_lags) = (Vec::new(), 0);
+        let (mut lags, mut other_lags, mut other_queues) = (Vec::new(), 0, QueueCounts::default());
         for lag in all {
             match sees_names && lags.len() < METRICS_NAMED_MAX && self.may(Operation::Describe, Kind::Group, &lag.group)
             {
                 true => lags.push(lag),
-                false => other_lags += lag.records,
+                false => {
+                    let queue = lag.queue.unwrap_or_default();
+                    other_lags += lag.records;
+                    other_queues.waiting += queue.waiting;
+                    other_queues.locked += queue.locked;
+                    other_queues.failed += queue.failed;
+                }
             }
         }
-        NamedFigures { topics, lags, other_lags: Some(other_lags) }
+        NamedFigures { topics, lags, other_lags: Some(other_lags), other_queues }
     }
 
     async fn topics_here(&self, sees_names: bool) -> Vec<TopicHere> {

@@ -115,12 +115,16 @@ fn a_group_has_its_members_with_their_partitions_and_only_the_offsets_that_were_
     let member =
         wire::GroupMember { id: "id".into(), client: "client".into(), host: "host".into(), partitions: position(3, 0) };
     assert_eq!(
-        group_to_wire(GroupDescription { name: "g".into(), state: "Stable", is_classic: true, generation }, positions),
+        group_to_wire(
+            GroupDescription { name: "g".into(), state: "Stable", is_classic: true, is_share: false, generation },
+            positions
+        ),
         wire::ConsumerGroup {
             name: "g".into(),
             state: "Stable".into(),
             members: vec![member],
-            positions: position(2, 5)
+            positions: position(2, 5),
+            ..Default::default()
         }
     );
 }

@@ -64,7 +64,9 @@ async fn a_node_tells_positions_if_it_is_asked_and_zero_where_a_member_has_commi
     let (offsets, t, calls) = (node.coordinate(), node.topic("t", 3, 1), calls(&node));
     hold(&node, 1, &[]);
     consume(&node, offsets).await;
-    let ask = |with_consumers| calls.measure_replicas(Request::new(wire::MeasureReplicasRequest { with_consumers }));
+    let ask = |with_consumers| {
+        calls.measure_replicas(Request::new(wire::MeasureReplicasRequest { with_consumers, share_group: None }))
+    };
     let positions = [(t[0], 4), (t[1], 0)]
         .map(|(group, offset)| wire::measure_replicas_response::Position { group: group.0, offset });
     let expected =

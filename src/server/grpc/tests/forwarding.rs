@@ -75,7 +75,7 @@ async fn groups_are_set_described_listed_and_deleted_at_their_coordinator() {
     calls.set_positions(positions("g", "t", 1..2)).await.unwrap();
 
     let positions = positions("g", "t", 1..2).into_inner().positions;
-    let group = wire::ConsumerGroup { name: name(), state: "Empty".into(), members: Vec::new(), positions };
+    let group = wire::ConsumerGroup { name: name(), state: "Empty".into(), positions, ..Default::default() };
     let describe = || calls.describe_group(Request::new(wire::DescribeGroupRequest { name: name() }));
     assert_eq!(describe().await.unwrap().get_ref().group.as_ref(), Some(&group));
     assert_eq!(calls.list_groups(Request::new(wire::ListGroupsRequest {})).await.unwrap().get_ref().groups, [group]);

@@ -79,7 +79,7 @@ impl Look {
         let lags = self.figures.lags.iter().map(|lag| {
             json!({
                 "group": *lag.group, "topic": *lag.topic, "members": lag.members, "records": lag.records,
-                "silent_partitions": lag.silent_partitions,
+                "silent_partitions": lag.silent_partitions, "is_share": lag.queue.is_some(),
             })
         });
         let partitions = focus.topic.iter().flat_map(|topic| partitions_of(&self.survey, topic));
@@ -177,8 +177,18 @@ impl Look {
         let members = group.members.iter().map(|member| {
             json!({"id": member.id, "client": member.client, "host": member.host, "partitions": member.partitions.len()})
         });
+        if group.is_share_group {
+            return json!({"state": group.state, "members": list(members), "queues": list(group.queues.iter().map(queue))});
+        }
         json!({"state": group.state, "members": list(members), "positions": list(positions)})
     }
+}
+
+fn queue(queue: &wire::QueueStatus) -> Value {
+    json!({
+        "topic": queue.topic, "partition": queue.partition, "start": queue.start,
+        "waiting": queue.waiting, "locked": queue.locked, "failed": queue.failed,
+    })
 }
 
 fn problem(problem: &Problem) -> Value {

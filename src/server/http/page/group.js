@@ -1,4 +1,4 @@
-// The consumer group view: lag by topic and partition, members, and their assignments.
+// The view of a consumer group or share group: lag by topic and partition, members, and their assignments.
 
 import { card, counted, h, link, number, patch, remark, table } from "./dom.js";
 import { lagsTable, more, ROWS_MAX } from "./parts.js";
@@ -10,7 +10,7 @@ export function groupView(name) {
     const own = lags.filter((lag) => lag.group === name);
     if (!own.length) return patch(body, card("Topics", null, remark("This group does not exist, or has no committed offsets that you have permission to see.")));
     const silent = card("Members", null, remark("The group coordinator is not responding."));
-    patch(body, card("Topics", null, lagsTable(own)), group ? [membersCard(group), positionsCard(group)] : silent);
+    patch(body, card("Topics", null, lagsTable(own)), group ? [membersCard(group), group.queues ? queuesCard(group) : positionsCard(group)] : silent);
   }
 
   return { title: name, elements: [h("h1", h("span.dim", "Group "), name), body], query: { group: name }, show };
@@ -37,4 +37,18 @@ function positionsCard({ positions }) {
   ];
   const rows = positions.toSorted((a, b) => b.behind - a.behind).slice(0, ROWS_MAX);
   return card("Offsets", h("span.dim", "largest lag first"), table(rows, columns), more(positions.length, "partition"));
+}
+
+function queuesCard({ queues }) {
+  const columns = [
+    ["Topic", (row) => link("topics", row.topic), "long"],
+    ["Partition", (row) => row.partition, "number"],
+    ["Start offset", (row) => number(row.start), "number.wide"],
+    ["Waiting", (row) => number(row.waiting), "number"],
+    ["Locked", (row) => number(row.locked), "number"],
+    ["Failed", (row) => number(row.failed), "number"],
+  ];
+  const lag = (row) => row.waiting + row.locked + row.failed;
+  const rows = queues.toSorted((a, b) => lag(b) - lag(a)).slice(0, ROWS_MAX);
+  return card("Queues", h("span.dim", "largest lag first"), table(rows, columns), more(queues.length, "partition"));
 }

@@ -84,7 +84,7 @@ function trend({ records, growth, members, silent_partitions: silent }) {
 export function lagsTable(lags) {
   const silent = (lag) => lag.silent_partitions > 0 && h("span.warn", ` + ${counted(lag.silent_partitions, "unreachable partition")}`);
   return table(lags.toSorted((a, b) => b.records - a.records).slice(0, ROWS_MAX), [
-    ["Group", (lag) => link("groups", lag.group), "long"],
+    ["Group", (lag) => [link("groups", lag.group), lag.is_share && h("span.dim", " share group")], "long"],
     ["Topic", (lag) => link("topics", lag.topic), "long"],
     ["Members", (lag) => number(lag.members), "number.wide"],
     ["Lag", (lag) => [number(lag.records), silent(lag)], "number"],

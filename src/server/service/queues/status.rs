@@ -1,8 +1,28 @@
 //! Collects the state of a share group's queues from the nodes that have them.
+//!
+//! Any partition may have a queue, and a quorum read would wake them all. So each node reports what its replicas have
+//! applied, and the most advanced replica counts. It has every acknowledged change, unless the leader that acknowledged
+//! it has just become unreachable.
 
-use crate::common::ids::{Offset, TopicId};
-use crate::state::partition::QueueCounts;
+use crate::common::access::{Kind, Operation};
+use crate::common::ids::{GroupId, NodeId, Offset, TopicId};
+use crate::server::hop::{Holdings, QueueProgress, ReplicaQueues};
+use crate::server::service::consumers::check_name;
+use crate::server::service::{Service, ServiceError};
+use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
+use crate::state::partition::{QueueCounts, LEVEL_OF_QUEUES};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout, Instant};
+
+/// How long a node may take to respond, and how long a missing report is requested again.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const REPORT_PAUSE: Duration = Duration::from_millis(200);
+
+/// By share group. Each list is sorted by topic and partition.
+type Statuses = BTreeMap<Arc<str>, Vec<QueueStatus>>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueStatus {
@@ -12,4 +32,181 @@ pub struct QueueStatus {
     /// All earlier records are finished.
     pub start: Offset,
     pub counts: QueueCounts,
+}
+
+/// The most advanced report of each partition. `is_leader` says whether any report came from a leader.
+#[derive(Default)]
+pub(in crate::server::service) struct QueueReports(BTreeMap<GroupId, ReplicaQueues>);
+
+impl QueueReports {
+    pub fn add(&mut self, replicas: BTreeMap<GroupId, ReplicaQueues>) {
+        for (raft_group, replica) in replicas {
+            let newest = self.0.entry(raft_group).or_default();
+            newest.is_leader |= replica.is_leader;
+            if replica.applied >= newest.applied {
+                (newest.applied, newest.by_group) = (replica.applied, replica.by_group);
+            }
+        }
+    }
+
+    pub fn statuses(&self, catalog: &Catalog) -> Statuses {
+        let mut all = Statuses::new();
+        for (raft_group, replica) in &self.0 {
+            let Some(known) = catalog.partition(*raft_group) else { continue };
+            for (name, &QueueProgress { start, counts }) in &replica.by_group {
+                let (topic, topic_id, partition) = (known.topic_name.clone(), known.topic, known.number);
+                all.entry(name.clone()).or_default().push(QueueStatus { topic, topic_id, partition, start, counts });
+            }
+        }
+        all.values_mut().for_each(|queues| queues.sort_by_key(|queue| (queue.topic.clone(), queue.partition)));
+        all
+    }
+
+    /// A partition in the topics of `queues` that no replica has reported.
+    fn unreported<'a>(&self, catalog: &'a Catalog, queues: &[QueueStatus]) -> Option<&'a Arc<CatalogPartition>> {
+        let topics = BTreeSet::from_iter(queues.iter().map(|queue| queue.topic_id));
+        catalog.partitions().find(|it| topics.contains(&it.topic) && !self.0.contains_key(&it.group))
+    }
+
+    /// A partition of any topic that no leader has reported.
+    fn leaderless<'a>(&self, catalog: &'a Catalog) -> Option<&'a Arc<CatalogPartition>> {
+        let is_led = |raft_group: GroupId| self.0.get(&raft_group).is_some_and(|replica| replica.is_leader);
+        catalog.partitions().find(|it| it.kind() == TopicKind::Records && !is_led(it.group))
+    }
+}
+
+impl Service {
+    /// A group's queues in the topics that the caller may describe, by topic and partition.
+    ///
+    /// # Errors
+    /// If the caller may not describe the group, or only some partitions of one of its topics have a reachable replica.
+    pub async fn queue_statuses(&self, group: &str) -> Result<Vec<QueueStatus>, ServiceError> {
+        self.permit(Operation::Describe, Kind::Group, group)?;
+        check_name(group)?;
+        self.await_queue_statuses(group, false).await
+    }
+
+    /// All of a group's queues, whatever the caller may see. Fails unless the leader of every partition responds.
+    pub(in crate::server::service) async fn all_queue_statuses(
+        &self,
+        group: &str,
+    ) -> Result<Vec<QueueStatus>, ServiceError> {
+        self.of_node().await_queue_statuses(group, true).await
+    }
+
+    /// The queues of all groups, as far as the caller may describe them and a replica is reachable.
+    pub async fn queue_statuses_by_group(&self) -> Statuses {
+        let mut reports = QueueReports::default();
+        self.collect_queue_reports(None, &mut reports).await;
+        self.visible_queues(&reports, &self.router.catalog())
+    }
+
+    /// This node's report on one share group, or on all.
+    ///
+    /// # Errors
+    /// If the caller may not describe the cluster.
+    pub async fn queue_holdings(&self, group: Option<&str>) -> Result<Holdings, ServiceError> {
+        self.permit_cluster(Operation::Describe)?;
+        // An event loop answers a proposal before it publishes the view. This request waits for that iteration to end.
+        let _ = self.router.driver().figures().await;
+        Ok(Holdings { queues: self.local_queues(group), ..Holdings::default() })
+    }
+
+    /// For one group it lists every replica, and otherwise only those that have ever had a queue.
+    pub(in crate::server::service) fn local_queues(&self, group: Option<&str>) -> BTreeMap<GroupId, ReplicaQueues> {
+        let report = |partition: &Arc<CatalogPartition>| {
+            let local = self.router.driver().look(partition.group, |view| (view.applied, view.machine.partition()));
+            let (applied, view) = local?;
+            let view = view.filter(|view| group.is_some() || view.queues.is_some())?;
+            let mut by_group = BTreeMap::new();
+            for (name, queue) in view.all_queues() {
+                if group.is_none_or(|group| *group == **name) && self.may_see_queue(name, &partition.topic_name) {
+                    let progress = QueueProgress { start: queue.start(), counts: queue.counts(view.tail) };
+                    by_group.insert(name.clone(), progress);
+                }
+            }
+            let is_leader = self.router.leadership(partition.group).is_some();
+            Some((partition.group, ReplicaQueues { applied, is_leader, by_group }))
+        };
+        let catalog = self.router.catalog();
+        let reports = catalog.partitions().filter_map(report);
+        reports.collect()
+    }
+
+    pub(in crate::server::service) fn may_see_queue(&self, group: &str, topic: &str) -> bool {
+        self.may(Operation::Describe, Kind::Group, group) && self.may(Operation::Describe, Kind::Topic, topic)
+    }
+
+    fn visible_queues(&self, reports: &QueueReports, catalog: &Catalog) -> Statuses {
+        let mut all = reports.statuses(catalog);
+        all.retain(|group, queues| {
+            queues.retain(|queue| self.may_see_queue(group, &queue.topic));
+            !queues.is_empty()
+        });
+        all
+    }
+
+    /// Asks again while a report is missing, as it is during an election or just after a topic's creation.
+    async fn await_queue_statuses(&self, group: &str, needs_leaders: bool) -> Result<Vec<QueueStatus>, ServiceError> {
+        let (until, mut reports) = (Instant::now() + REPORT_TIMEOUT, QueueReports::default());
+        loop {
+            let catalog = self.newest_catalog().await?;
+            if catalog.level() < LEVEL_OF_QUEUES {
+                return Ok(Vec::new());
+            }
+            self.collect_queue_reports(Some(group), &mut reports).await;
+            let queues = self.visible_queues(&reports, &catalog).remove(group).unwrap_or_default();
+            let missing =
+                if needs_leaders { reports.leaderless(&catalog) } else { reports.unreported(&catalog, &queues) };
+            let Some(missing) = missing else { return Ok(queues) };
+            if Instant::now() >= until {
+                // The caller may have no permission to know the topic's name.
+                let what = format!("a partition that may have a queue of group {group}");
+                return Err(self.no_leader(what, missing.group).into());
+            }
+            sleep(REPORT_PAUSE).await;
+        }
+    }
+
+    async fn collect_queue_reports(&self, group: Option<&str>, reports: &mut QueueReports) {
+        let requests = Vec::from_iter(self.up().into_iter().map(|node| self.queue_report_of(node, group)));
+        join_all(requests).await.into_iter().flatten().for_each(|holdings| reports.add(holdings.queues));
+    }
+
+    /// Asks in this node's own name, because the caller may have no permissions on the cluster.
+    async fn queue_report_of(&self, node: NodeId, group: Option<&str>) -> Option<Holdings> {
+        let own = self.of_node();
+        let report = async {
+            match node == self.node() {
+                true => own.queue_holdings(group).await.ok(),
+                false => own.hop(node).queues(group).await,
+            }
+        };
+        timeout(REPORT_TIMEOUT, report).await.ok()?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::LogIndex;
+    use crate::common::level::Level;
+    use crate::server::stub::StubNode;
+
+    #[tokio::test]
+    async fn the_most_advanced_replica_counts_even_if_its_queue_is_deleted() {
+        let node = StubNode::among(3, Level::NEWEST).await;
+        node.create_topic("t", 3);
+        let (catalog, mut reports) = (node.catalog(), QueueReports::default());
+        let mut start_after = |applied, is_leader, start: Option<u64>| {
+            let queue = start.map(|start| QueueProgress { start: Offset(start), counts: QueueCounts::default() });
+            let by_group = queue.into_iter().map(|queue| (Arc::from("g"), queue)).collect();
+            reports.add([(GroupId(1), ReplicaQueues { applied: LogIndex(applied), is_leader, by_group })].into());
+            assert_eq!(reports.leaderless(&catalog).is_none(), is_leader);
+            reports.statuses(&catalog).remove("g").map(|queues| queues[0].start.0)
+        };
+        assert_eq!(start_after(7, false, Some(3)), Some(3));
+        assert_eq!(start_after(6, true, Some(2)), Some(3), "a deposed leader is behind");
+        assert_eq!(start_after(8, true, None), None);
+    }
 }

@@ -204,16 +204,21 @@ async fn a_group_has_its_lag_and_its_members_and_no_place_in_a_topic_that_the_us
     let [t, u] = ["t", "u"].map(|topic| wire::GroupPosition { topic: topic.into(), partition: 0, offset: 0 });
     let (id, client, host) = ("id".into(), "app".into(), "host".into());
     let members = vec![wire::GroupMember { id, client, host, partitions: vec![t, u.clone()] }];
-    look.group = Some(wire::ConsumerGroup { name: "g".into(), state: "Stable".into(), members, positions: vec![u] });
+    look.group =
+        Some(wire::ConsumerGroup { state: "Stable".into(), members, positions: vec![u], ..Default::default() });
     look.figures.lags.push(ConsumerLag {
         group: "g".into(),
         topic: "t".into(),
         members: 1,
         records: 2,
         silent_partitions: 3,
+        queue: None,
     });
     let json = look.to_json(&ann, &focus(), None);
-    assert_eq!(json["lags"], json!([{"group": "g", "topic": "t", "members": 1, "records": 2, "silent_partitions": 3}]));
+    assert_eq!(
+        json["lags"],
+        json!([{"group": "g", "topic": "t", "members": 1, "records": 2, "silent_partitions": 3, "is_share": false}])
+    );
     let expected = json!({
         "state": "Stable",
         "members": [{"id": "id", "client": "app", "host": "host", "partitions": 2}],
