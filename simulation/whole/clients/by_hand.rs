@@ -248,7 +248,7 @@ async fn look_at_logs(client: &mut Client) {
     let _ = ask(client, cluster.copy_log(sent(copy))).await;
     let _ = ask(client, cluster.ping(sent(wire::PingRequest {}))).await;
     let share_group = (from % 2 == 0).then(|| super::super::queues::GROUP.to_owned());
-    let measure = wire::MeasureReplicasRequest { with_consumers: client.rng.gen(), share_group, share_group: None };
+    let measure = wire::MeasureReplicasRequest { with_consumers: client.rng.gen(), share_group };
     let _ = ask(client, cluster.measure_replicas(sent(measure))).await;
     let _ = ask(client, stubs::topics(node).measure_topics(sent(wire::MeasureTopicsRequest {}))).await;
     let accounts = wire::ListAccountsRequest { read_through: client.rng.gen_range(0..3) };
