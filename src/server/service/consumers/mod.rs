@@ -103,6 +103,10 @@ impl From<GroupError> for ServiceError {
                 Cause::Rejected { what: CONSUMERS.into(), rejection }.into()
             }
             GroupError::NotHere => Cause::NoLeader { what: CONSUMERS.into(), missing: Vec::new() }.into(),
+            // In `balsa.v1`, only a request for the wrong type of group ends this way.
+            GroupError::NotFound => {
+                Cause::Invalid("a consumer group and a share group cannot have the same name".into()).into()
+            }
             error => Cause::Invalid(error.to_string()).into(),
         }
     }
