@@ -156,7 +156,7 @@ mod tests {
             ["move", "transfer-leader"].map(|verb| format!("partition; and __fish_seen_subcommand_from {verb}"));
         let of_consumers = ["consumers group; and __fish_seen_subcommand_from reset".to_owned()];
         let others: [&[String]; 2] = [
-            &["append produce", "read consume"].map(str::to_owned),
+            &["append produce", "read consume", "work"].map(str::to_owned),
             &["view", "machine; and __fish_seen_subcommand_from check", "leaders"].map(str::to_owned),
         ];
         assert_eq!(

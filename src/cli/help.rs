@@ -5,7 +5,7 @@ use clap::builder::styling::Styles;
 use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Topics and records", &["topic", "append", "read", "consumers", "transaction", "view"]),
+    ("Topics and records", &["topic", "append", "read", "work", "consumers", "transaction", "view"]),
     ("Keys and locks", &["kv", "lock", "elect"]),
     ("Cluster", &["up", "start", "status", "node", "partition", "leaders"]),
     ("Backup and recovery", &["backup", "restore", "recover", "verify", "inspect"]),

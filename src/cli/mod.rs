@@ -53,6 +53,7 @@ mod up;
 mod values;
 mod verify;
 mod view;
+mod work;
 
 use crate::client::{json_record, Client, ClientOptions};
 use crate::common::moment;
@@ -117,6 +118,7 @@ enum CliCommand {
     Append(append::AppendArgs),
     #[command(visible_alias = "consume")]
     Read(read::ReadArgs),
+    Work(work::WorkArgs),
     #[command(visible_alias = "group")]
     Consumers(consumers::ConsumersArgs),
     Transaction(transaction::TransactionArgs),
@@ -268,6 +270,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Partition(args) => partition::run(common, args).await,
         CliCommand::Append(args) => append::run(common, args).await,
         CliCommand::Read(args) => read::run(common, args).await,
+        CliCommand::Work(args) => work::run(common, args).await,
         CliCommand::Consumers(args) => consumers::run(common, args).await,
         CliCommand::Transaction(args) => transaction::run(common, args).await,
         CliCommand::View(args) => view::run(common, args).await,

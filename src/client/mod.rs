@@ -6,7 +6,7 @@
 //! *did not happen* is retried until then. One that *may have happened* is retried only if that is harmless: a read, or
 //! an append in a producer session, which the log deduplicates. A [`Producer`] appends many records through pipelined
 //! streams. A [`Subscription`] reads and follows a topic across reconnects, and returns each record once.
-//! A [`LogTransaction`] appends to several partitions, all or nothing.
+//! A [`LogTransaction`] appends to several partitions, all or nothing. A [`Worker`] takes jobs from a queue.
 //!
 //! The client decodes as little as possible: readers get batches as slices of the network buffer.
 
@@ -27,6 +27,7 @@ mod keys;
 mod nodes;
 mod partitioner;
 mod producer;
+mod queues;
 mod recovery;
 mod retry;
 mod silence;
@@ -47,7 +48,7 @@ pub mod wire;
 pub use bookmark::{Bookmark, BookmarkError};
 pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
 pub use compaction::{CompactionPass, CompactionSettings, CompactionStatus};
-pub use consumers::{ConsumerGroup, GroupMember, GroupPosition};
+pub use consumers::{ConsumerGroup, GroupMember, GroupPosition, QueueStatus};
 pub(crate) use error::check_partition;
 pub use error::{ClientError, Outcome, Reason};
 pub use keys::{
@@ -58,6 +59,7 @@ pub(crate) use nodes::{JoinAnswer, JoinRequest};
 pub use nodes::{Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
 pub use partitioner::partition_of_key;
 pub use producer::{Deliveries, Delivery, Outgoing, Producer, ProducerOptions, SessionChoice};
+pub use queues::{Acknowledged, Job, Worker};
 pub(crate) use recovery::LogPiece;
 pub use subscription::{Chunk, ReadFrom, Subscription, SubscriptionOptions};
 #[cfg(not(madsim))]

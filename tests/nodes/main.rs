@@ -23,6 +23,7 @@ mod members;
 mod monitoring;
 mod outages;
 mod page;
+mod queues;
 mod records;
 mod recovery;
 mod rights;

@@ -12,6 +12,7 @@ mod entrance;
 mod log;
 mod nodes;
 mod producers;
+mod queues;
 #[cfg(not(madsim))]
 mod receiving;
 mod records;

@@ -2,6 +2,7 @@
 //! decoding.
 
 use super::{encode, GrpcService};
+use crate::batch::Record;
 use crate::client::{Bookmark, ReadFrom};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, ProducerId, TimestampMs};
@@ -68,23 +69,26 @@ fn plain_record(record: wire::Record) -> PlainRecord {
     }
 }
 
+pub(super) fn record_to_wire(record: Record, log_time: TimestampMs) -> wire::Record {
+    let headers =
+        record.headers.map(|header| wire::RecordHeader { key: header.key_escaped().into_owned(), value: header.value });
+    wire::Record {
+        key: record.key,
+        value: record.value,
+        headers: headers.collect(),
+        time_ms: Some(record.timestamp.0),
+        offset: record.offset.0,
+        log_time_ms: log_time.0,
+    }
+}
+
 /// As many of the records as are wanted and fit an answer, at least one.
 fn taken_apart(found: ReadAnswer, count_max: u32, bytes_max: u32) -> wire::ReadRecordsResponse {
     let bounded = |wanted: u32, most: usize| if wanted == 0 { most } else { most.min(wanted as usize) };
     let (count_max, mut bytes_left) = (bounded(count_max, usize::MAX), bounded(bytes_max, READ_RESPONSE_BYTES_MAX));
     let mut records: Vec<wire::Record> = Vec::new();
     for (record, log_time) in found.records().take(count_max) {
-        let headers = record
-            .headers
-            .map(|header| wire::RecordHeader { key: header.key_escaped().into_owned(), value: header.value });
-        let record = wire::Record {
-            key: record.key,
-            value: record.value,
-            headers: headers.collect(),
-            time_ms: Some(record.timestamp.0),
-            offset: record.offset.0,
-            log_time_ms: log_time.0,
-        };
+        let record = record_to_wire(record, log_time);
         let bytes = record.encoded_len();
         if bytes > bytes_left && !records.is_empty() {
             break;

@@ -35,7 +35,7 @@ const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nodes/cli/
 const READS: &str =
     "DescribeTopic ListTopics MeasureTopics Tail OffsetForTime Read Status WatchCatalog Verify ListNodes \
     ListGroups DescribeGroup DescribeAccess ListRefusals Range Watch OpenSession CloseSession LeaseKeepAlive \
-    DescribeCompaction ListTransactions DescribeTransaction";
+    DescribeCompaction ListTransactions DescribeTransaction Acquire Heartbeat";
 
 macro_rules! transcripts {
     ($($name:ident),*) => {$(
@@ -68,7 +68,8 @@ transcripts!(
     terminal,
     topics,
     transactions,
-    view
+    view,
+    work
 );
 
 fn check(name: &str) {

@@ -1,0 +1,134 @@
+//! Runs the command for one record, keeps the record locked meanwhile, and acknowledges it.
+//!
+//! A lock is renewed after a third of its duration. Without a renewal, the command gets SIGTERM when a fifth is left, and
+//! SIGKILL when a tenth is left, so it has exited before another worker can get the record.
+
+use super::{report, Control, WorkArgs, GRACE, PAUSE};
+use crate::cli::child::Supervised;
+use crate::cli::exit::Failure;
+use crate::client::{Acknowledged, Job};
+use crate::common::wire::acknowledge_request::Action;
+use std::io;
+use std::process::{Command, ExitStatus};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// `EX_DATAERR` of sysexits.h.
+const REJECT_CODE: i32 = 65;
+/// The retry delay stops doubling here.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+enum Ending {
+    Exited(ExitStatus),
+    /// The command was stopped, for this reason.
+    Unlocked(String),
+    /// The command did not get its chance, so the delivery does not count.
+    Cancelled,
+}
+
+pub(super) async fn run(mut job: Job, args: &WorkArgs, control: &Control) {
+    let name = format!("{}/{} offset {}", args.topic, job.partition, job.offset);
+    let (action, problem) = match execute(&mut job, args, control).await {
+        Ok(Ending::Exited(status)) if status.success() => (Action::Accept, None),
+        Ok(Ending::Exited(status)) if status.code() == Some(REJECT_CODE) => {
+            (Action::Reject, Some("rejected".to_owned()))
+        }
+        Ok(Ending::Exited(status)) => (Action::Release, Some(format!("failed ({status})"))),
+        Ok(Ending::Unlocked(reason)) => (Action::Release, Some(format!("stopped ({reason})"))),
+        Ok(Ending::Cancelled) => (Action::Return, None),
+        Err(error) => {
+            control.fail(Failure::failed(format!("cannot run {:?}: {error}", args.command[0])));
+            (Action::Return, None)
+        }
+    };
+    control.succeeded.fetch_add((action == Action::Accept).into(), Relaxed);
+    if let Some(problem) = problem {
+        control.failed.fetch_add(1, Relaxed);
+        let is_final = action == Action::Reject || job.delivery_count >= job.delivery_limit;
+        let next = match &job.dead_letter_topic {
+            _ if !is_final => "it will be retried".to_owned(),
+            Some(topic) => format!("it goes to topic {topic}"),
+            None => "it is dropped; use --dead-letters to keep such records".to_owned(),
+        };
+        report(&format!("{name}, delivery {} of {}: {problem}; {next}", job.delivery_count, job.delivery_limit));
+        if !is_final {
+            let doubled = args.retry_delay.saturating_mul(2_u32.saturating_pow(job.delivery_count.saturating_sub(1)));
+            let delay = doubled.min(RETRY_DELAY_MAX).max(args.retry_delay);
+            let _ = control.draining.run_until_cancelled(timeout(delay, keep_locked(&mut job))).await;
+        }
+    }
+    control.unless_aborted(acknowledge(&job, action, &name, control)).await;
+}
+
+async fn execute(job: &mut Job, args: &WorkArgs, control: &Control) -> io::Result<Ending> {
+    // A slow response may have used up much of the lock.
+    let is_stale = |job: &Job| job.lock_remaining() <= job.lock_duration / 2;
+    if is_stale(job) {
+        let _ = control.draining.run_until_cancelled(job.renew()).await;
+    }
+    if is_stale(job) || control.draining.is_cancelled() {
+        return Ok(Ending::Cancelled);
+    }
+    let mut command = Command::new(&args.command[0]);
+    command.args(&args.command[1..]).envs([
+        ("BALSA_TOPIC", args.topic.clone()),
+        ("BALSA_PARTITION", job.partition.to_string()),
+        ("BALSA_OFFSET", job.offset.0.to_string()),
+        ("BALSA_DELIVERY", job.delivery_count.to_string()),
+    ]);
+    let mut child = Supervised::start(&mut command, job.value.take().unwrap_or_default())?;
+    let ending = tokio::select! {
+        biased;
+        status = child.running.ended() => return status.map(Ending::Exited),
+        () = control.aborting.cancelled() => Ending::Cancelled,
+        reason = keep_locked(job) => Ending::Unlocked(reason),
+    };
+    child.running.ask_to_end();
+    let grace = job.lock_remaining().saturating_sub(job.lock_duration / 10).min(GRACE);
+    if timeout(grace, child.running.ended()).await.is_err() {
+        child.running.end();
+        child.running.ended().await?;
+    }
+    Ok(ending)
+}
+
+/// Renews the lock until it is lost or about to expire, and returns the reason.
+async fn keep_locked(job: &mut Job) -> String {
+    loop {
+        let mut reason = "its lock was not renewed in time".to_owned();
+        let limit = job.lock_remaining().saturating_sub(job.lock_duration / 5);
+        let renewal = async {
+            sleep(job.lock_remaining().saturating_sub(job.lock_duration * 2 / 3)).await;
+            loop {
+                match job.renew().await {
+                    Ok(result) => return result,
+                    Err(error) => reason = format!("its lock was not renewed: {error}"),
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        let result = timeout(limit, renewal).await;
+        match result {
+            Ok(Acknowledged::Applied) => {}
+            Ok(_) => return "its lock was lost".to_owned(),
+            Err(_) => return reason,
+        }
+    }
+}
+
+/// Retries through an outage, because the lock outlasts it, and the work need not be repeated.
+async fn acknowledge(job: &Job, action: Action, name: &str, control: &Control) {
+    loop {
+        match job.acknowledge(action).await {
+            Ok(Acknowledged::LockLost) if matches!(action, Action::Accept | Action::Reject) => {
+                return report(&format!("{name}: its lock expired before the acknowledgement; it is delivered again"));
+            }
+            Ok(_) => return,
+            Err(error) if error.is_passing() && !control.draining.is_cancelled() => {
+                report(&format!("cannot acknowledge {name}; retrying: {error}"));
+            }
+            Err(error) => return control.fail(Failure::from(error).about(&format!("cannot acknowledge {name}"))),
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Work queues on real nodes.
+
+mod api;
+mod status;
+mod work;

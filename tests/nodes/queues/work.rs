@@ -1,0 +1,139 @@
+//! `balsa work` with real commands, signals and failures.
+
+use super::api::next_job;
+use crate::support::{expect, printed, run, send_signal, wait_for, Cluster, Scratch, Signal, BALSA};
+use rustix::process::{kill_process_group, Pid};
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Output, Stdio};
+
+/// Prints its record from a child process, once the file `finish` exists.
+const GATED: &str =
+    r#"value=$(cat); (echo started >&2; until [ -e finish ]; do sleep 0.05; done; echo "$value") & wait"#;
+
+/// `balsa work jobs --as g`, in its own process group, as at a terminal.
+struct Work {
+    child: Child,
+    dir: Scratch,
+}
+
+impl Work {
+    fn start(cluster: &Cluster, name: &str, options: &str, script: &str) -> Work {
+        let (dir, mut command) = (Scratch::new(&format!("queues-worker-{name}")), Command::new(BALSA));
+        command.args(["work", "jobs", "--as", "g"]).args(options.split_whitespace()).args(["--", "sh", "-c", script]);
+        command.env("BALSA_SERVERS", cluster.servers().join(",")).current_dir(&dir.0).process_group(0);
+        command.stdout(Stdio::piped()).stderr(File::create(dir.0.join("stderr")).unwrap());
+        Work { child: command.spawn().unwrap(), dir }
+    }
+
+    fn stderr(&self) -> String {
+        fs::read_to_string(self.dir.0.join("stderr")).unwrap()
+    }
+
+    fn wait_to_say(&self, text: &str) {
+        wait_for(text, || self.stderr().contains(text).then_some(()));
+    }
+
+    fn press_ctrl_c(&self) {
+        kill_process_group(Pid::from_child(&self.child), rustix::process::Signal::INT).unwrap();
+        self.wait_to_say("finishing the running jobs");
+    }
+
+    fn let_jobs_finish(&self) {
+        fs::write(self.dir.0.join("finish"), "").unwrap();
+    }
+
+    /// Standard output closes only when the commands and their children have exited too.
+    fn output(mut self) -> Output {
+        let stdout = self.child.stdout.take().unwrap();
+        let reader = std::thread::spawn(move || std::io::read_to_string(stdout).unwrap());
+        wait_for("the worker and its commands to exit", || reader.is_finished().then_some(()));
+        Output {
+            status: self.child.wait().unwrap(),
+            stdout: reader.join().unwrap().into(),
+            stderr: self.stderr().into(),
+        }
+    }
+
+    /// The sorted lines of a worker that succeeds.
+    fn lines(self) -> Vec<String> {
+        let output = self.output();
+        expect(&output, 0, &[]);
+        let mut lines = Vec::from_iter(printed(&output).lines().map(|line| line.trim().to_owned()));
+        lines.sort();
+        lines
+    }
+}
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+async fn cluster_with(name: &str, nodes: u32, records: &str) -> Cluster {
+    let cluster = Cluster::start(&format!("queues-{name}"), nodes).await;
+    run(&cluster, "topic create jobs --batch-bytes-max 16MiB", "");
+    run(&cluster, "append jobs", records);
+    cluster
+}
+
+#[tokio::test]
+async fn records_stay_data_and_failed_ones_become_dead_letters() {
+    let tricky = r#"$(echo a) `echo b`; 'c' "$HOME" * | \n"#;
+    let cluster = cluster_with("letters", 1, &format!("{tricky}\nbad\nflaky\n")).await;
+    let script = r#"v=$(cat); printf '%s\n' "$v $BALSA_DELIVERY"; case $v in bad) exit 65;; flaky) exit 1;; esac"#;
+    let options = "--until-empty --jobs 3 --dead-letters failed --delivery-limit 2 --retry-delay 1ms";
+    let lines = Work::start(&cluster, "letters", options, script).lines();
+    assert_eq!(lines, [format!("{tricky} 1").as_str(), "bad 1", "flaky 1", "flaky 2"]);
+    let letters = printed(&cluster.balsa(&["read", "failed"]));
+    assert!(letters.contains("bad\n") && letters.contains("flaky\n") && !letters.contains("echo"), "{letters}");
+}
+
+#[tokio::test]
+async fn a_large_value_arrives_in_full_and_need_not_be_read() {
+    let cluster = cluster_with("large", 1, &("x".repeat(5_000_000) + "\n")).await;
+    let work = Work::start(&cluster, "large", "--until-empty --retry-delay 1ms", "[ $BALSA_DELIVERY != 1 ] && wc -c");
+    assert_eq!(work.lines(), ["5000000"]);
+}
+
+#[tokio::test]
+async fn the_first_signal_lets_jobs_finish_and_the_second_returns_them() {
+    let cluster = cluster_with("signals", 1, "a\nb\n").await;
+    let work = Work::start(&cluster, "drained", "", GATED);
+    work.wait_to_say("started");
+    work.press_ctrl_c();
+    work.let_jobs_finish();
+    assert_eq!(work.lines(), ["a"]);
+
+    let work = Work::start(&cluster, "aborted", "", GATED);
+    work.wait_to_say("started");
+    work.press_ctrl_c();
+    send_signal(work.child.id(), Signal::Terminate);
+    expect(&work.output(), 1, &["interrupted"]);
+    let job = next_job(&cluster.client().worker("jobs", "g").await.unwrap()).await;
+    assert_eq!(job.offset.0, 1);
+    assert_eq!(job.delivery_count, 1);
+}
+
+#[tokio::test]
+async fn a_killed_worker_leaves_no_command_running_and_its_record_is_delivered_again() {
+    let cluster = cluster_with("killed", 1, "a\n").await;
+    let work = Work::start(&cluster, "killed", "--lock-time 2s", GATED);
+    work.wait_to_say("started");
+    send_signal(work.child.id(), Signal::Kill);
+    assert_eq!(printed(&work.output()), "");
+    assert!(next_job(&cluster.client().worker("jobs", "g").await.unwrap()).await.delivery_count > 1);
+}
+
+#[tokio::test]
+async fn a_running_job_survives_the_death_of_its_leader_and_is_not_repeated() {
+    let mut cluster = cluster_with("leader", 3, "a\nb\nc\n").await;
+    let work = Work::start(&cluster, "leader", "--until-empty", GATED);
+    work.wait_to_say("started");
+    let leader = cluster.leader_of("jobs", 0).await;
+    cluster.nodes[leader].kill();
+    work.let_jobs_finish();
+    assert_eq!(work.lines(), ["a", "b", "c"]);
+}
