@@ -71,9 +71,17 @@ pub const DESCRIBE_TRANSACTIONS: i16 = 65;
 pub const LIST_TRANSACTIONS: i16 = 66;
 pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 pub const CONSUMER_GROUP_DESCRIBE: i16 = 69;
+pub const LIST_CONFIG_RESOURCES: i16 = 74;
+pub const SHARE_GROUP_HEARTBEAT: i16 = 76;
+pub const SHARE_GROUP_DESCRIBE: i16 = 77;
+pub const SHARE_FETCH: i16 = 78;
+pub const SHARE_ACKNOWLEDGE: i16 = 79;
+pub const DESCRIBE_SHARE_GROUP_OFFSETS: i16 = 90;
+pub const ALTER_SHARE_GROUP_OFFSETS: i16 = 91;
+pub const DELETE_SHARE_GROUP_OFFSETS: i16 = 92;
 
 /// What the node does that coordinates consumers.
-pub const OF_CONSUMERS: [i16; 12] = [
+pub const OF_CONSUMERS: [i16; 17] = [
     OFFSET_COMMIT,
     OFFSET_FETCH,
     JOIN_GROUP,
@@ -86,17 +94,32 @@ pub const OF_CONSUMERS: [i16; 12] = [
     OFFSET_DELETE,
     CONSUMER_GROUP_HEARTBEAT,
     CONSUMER_GROUP_DESCRIBE,
+    SHARE_GROUP_HEARTBEAT,
+    SHARE_GROUP_DESCRIBE,
+    DESCRIBE_SHARE_GROUP_OFFSETS,
+    ALTER_SHARE_GROUP_OFFSETS,
+    DELETE_SHARE_GROUP_OFFSETS,
 ];
 
-/// These are advertised only once all nodes have them: a client that sees them on any node may stop using the classic protocol.
-pub const OF_SUBSCRIBERS: [i16; 2] = [CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE];
+/// These are advertised only once all nodes have them: a client that sees them on any node may send them to any other.
+pub const OF_SUBSCRIBERS: [i16; 9] = [
+    CONSUMER_GROUP_HEARTBEAT,
+    CONSUMER_GROUP_DESCRIBE,
+    SHARE_GROUP_HEARTBEAT,
+    SHARE_GROUP_DESCRIBE,
+    SHARE_FETCH,
+    SHARE_ACKNOWLEDGE,
+    DESCRIBE_SHARE_GROUP_OFFSETS,
+    ALTER_SHARE_GROUP_OFFSETS,
+    DELETE_SHARE_GROUP_OFFSETS,
+];
 
 /// What a transactional producer sends to the same node, one request at a time.
 pub const OF_TRANSACTIONS: [i16; 5] =
     [INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT];
 
 /// All that is served, by key.
-pub const SERVED: [Api; 45] = [
+pub const SERVED: [Api; 53] = [
     api(PRODUCE, 0, 9, 9).at_level_4(13),
     api(FETCH, 4, 12, 12).at_level_4(18),
     api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
@@ -142,6 +165,14 @@ pub const SERVED: [Api; 45] = [
     api(LIST_TRANSACTIONS, 0, 1, 0).only_at_level_4(),
     api(CONSUMER_GROUP_HEARTBEAT, 0, 1, 0).only_at_level_4(),
     api(CONSUMER_GROUP_DESCRIBE, 0, 1, 0).only_at_level_4(),
+    api(LIST_CONFIG_RESOURCES, 0, 1, 0).only_at_level_4(),
+    api(SHARE_GROUP_HEARTBEAT, 1, 1, 0).only_at_level_4(),
+    api(SHARE_GROUP_DESCRIBE, 1, 1, 0).only_at_level_4(),
+    api(SHARE_FETCH, 1, 2, 0).only_at_level_4(),
+    api(SHARE_ACKNOWLEDGE, 1, 2, 0).only_at_level_4(),
+    api(DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1, 0).only_at_level_4(),
+    api(ALTER_SHARE_GROUP_OFFSETS, 0, 0, 0).only_at_level_4(),
+    api(DELETE_SHARE_GROUP_OFFSETS, 0, 0, 0).only_at_level_4(),
 ];
 
 /// Kafka's request names by API key. Errors about unsupported requests use them, so that users can search for the name.
@@ -159,7 +190,12 @@ const NAMES: &[&str] = &[
     "BeginQuorumEpoch", "EndQuorumEpoch", "DescribeQuorum", "AlterPartition", "UpdateFeatures", "Envelope",
     "FetchSnapshot", "DescribeCluster", "DescribeProducers", "BrokerRegistration", "BrokerHeartbeat",
     "UnregisterBroker", "DescribeTransactions", "ListTransactions", "AllocateProducerIds", "ConsumerGroupHeartbeat",
-    "ConsumerGroupDescribe",
+    "ConsumerGroupDescribe", "ControllerRegistration", "GetTelemetrySubscriptions", "PushTelemetry",
+    "AssignReplicasToDirs", "ListConfigResources", "DescribeTopicPartitions", "ShareGroupHeartbeat",
+    "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge", "AddRaftVoter", "RemoveRaftVoter", "UpdateRaftVoter",
+    "InitializeShareGroupState", "ReadShareGroupState", "WriteShareGroupState", "DeleteShareGroupState",
+    "ReadShareGroupStateSummary", "StreamsGroupHeartbeat", "StreamsGroupDescribe", "DescribeShareGroupOffsets",
+    "AlterShareGroupOffsets", "DeleteShareGroupOffsets",
 ];
 
 /// A request as people know it.

@@ -42,7 +42,7 @@ impl Handlers {
             _ => NONE,
         };
         let offers_subscribers = self.service.offers_subscribers();
-        let forwards_to_older = self.options.one_address && !self.service.is_at_level_4();
+        let forwards_to_older = self.options.one_address && !offers_subscribers;
         let offered =
             SERVED.iter().filter(|api| offers_subscribers || !OF_SUBSCRIBERS.contains(&api.key)).filter_map(|api| {
                 if forwards_to_older {
@@ -58,7 +58,7 @@ impl Handlers {
         }
     }
 
-    fn brokers(&self) -> (String, Vec<Broker>) {
+    pub(super) fn brokers(&self) -> (String, Vec<Broker>) {
         let (cluster, mut nodes) = self.service.nodes_known();
         nodes.retain(|(node, _)| !self.options.one_address || *node == self.service.node());
         let broker = |(node, address): (NodeId, String)| {
@@ -247,7 +247,7 @@ impl Handlers {
                 found => found,
             },
             (KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID, _) => self.service.coordinator().await,
-            _ => return Err(unsupported("Balsa has no share groups yet".into())),
+            _ => return Err(unsupported(format!("there is no coordinator for keys of type {key_type}"))),
         };
         found.map_err(|error| (COORDINATOR_NOT_AVAILABLE, error.to_string()))
     }

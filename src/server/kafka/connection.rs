@@ -15,7 +15,7 @@ use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
 use super::retries::Retries;
-use super::{Handlers, Kafka, KafkaOptions};
+use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
 use crate::common::access::Kind;
 use crate::common::ids::{GroupId, Term};
 use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, SMALL_BYTES_MAX};
@@ -138,7 +138,7 @@ impl Kafka {
         let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
         let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
         let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
-        let mut handlers = Handlers { service, options };
+        let mut handlers = Handlers { service, options, sessions: ConnectionSessions::new(self.sessions.clone()) };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         if handlers.service.user().is_some() {
             arrival.mark_as_named();
@@ -393,6 +393,10 @@ impl Handlers {
                 let (fetched, rooms) = self.fetch(header, header.body(body)?).await;
                 header.answer(&fetched, rooms)
             }
+            apis::SHARE_FETCH => {
+                let (fetched, rooms) = self.share_fetch(header, header.body(body)?).await;
+                header.answer(&fetched, rooms)
+            }
             apis::LIST_OFFSETS => answer!(list_offsets),
             apis::METADATA => answer!(metadata),
             apis::OFFSET_COMMIT => answer!(offset_commit),
@@ -405,6 +409,13 @@ impl Handlers {
             apis::DESCRIBE_GROUPS => answer!(describe_groups),
             apis::CONSUMER_GROUP_HEARTBEAT => answer!(consumer_group_heartbeat),
             apis::CONSUMER_GROUP_DESCRIBE => answer!(consumer_group_describe),
+            apis::LIST_CONFIG_RESOURCES => answer!(list_config_resources),
+            apis::SHARE_GROUP_HEARTBEAT => answer!(share_group_heartbeat),
+            apis::SHARE_GROUP_DESCRIBE => answer!(share_group_describe),
+            apis::SHARE_ACKNOWLEDGE => answer!(share_acknowledge),
+            apis::DESCRIBE_SHARE_GROUP_OFFSETS => answer!(describe_share_group_offsets),
+            apis::ALTER_SHARE_GROUP_OFFSETS => answer!(alter_share_group_offsets),
+            apis::DELETE_SHARE_GROUP_OFFSETS => answer!(delete_share_group_offsets),
             apis::LIST_GROUPS => answer!(list_groups),
             apis::API_VERSIONS => answer!(api_versions),
             apis::CREATE_TOPICS => answer!(create_topics),

@@ -11,7 +11,7 @@ use crate::server::service::{Cause, Found, Position, Reservation, ServiceError, 
 use std::time::Duration;
 
 /// Longest that a fetch waits for records.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The number of partitions that one request searches by time concurrently. Each search reads from the disk.
 const SEARCHES_AT_ONCE: usize = 8;
 /// The isolation level that stops at the last stable offset.

@@ -79,8 +79,12 @@ pub const UNRELEASED_INSTANCE_ID: i16 = 111;
 pub const UNSUPPORTED_ASSIGNOR: i16 = 112;
 pub const STALE_MEMBER_EPOCH: i16 = 113;
 pub const TRANSACTION_ABORTABLE: i16 = 120;
+pub const INVALID_RECORD_STATE: i16 = 121;
+pub const SHARE_SESSION_NOT_FOUND: i16 = 122;
+pub const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
 pub const INVALID_REGULAR_EXPRESSION: i16 = 128;
 pub const REBOOTSTRAP_REQUIRED: i16 = 129;
+pub const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
 
 /// Whether a client's program or settings must change before the request can succeed. Missing permissions are audited instead.
 pub(super) fn is_clients_fault(code: i16) -> bool {

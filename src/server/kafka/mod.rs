@@ -9,6 +9,7 @@ pub mod apis;
 pub mod client_side;
 mod cluster;
 pub mod codec;
+mod config_resources;
 mod configs;
 mod connection;
 mod consume;
@@ -20,7 +21,9 @@ pub mod messages;
 mod one_address;
 mod parts;
 mod produce;
+mod queues;
 mod retries;
+mod share_groups;
 mod subscribers;
 mod topic_ref;
 mod topics;
@@ -35,12 +38,20 @@ use crate::common::ids::{NodeId, Offset};
 use crate::server::rpc::Entrance;
 use crate::server::service::Service;
 use crate::state::catalog::TopicDefaults;
+use queues::{ConnectionSessions, ShareSessions};
 
 /// Answers Kafka's clients. Cheap to clone.
 #[derive(Clone)]
 pub struct Kafka {
     pub(super) entrance: Entrance,
     pub(super) options: KafkaOptions,
+    sessions: ShareSessions,
+}
+
+impl Kafka {
+    pub(super) fn new(entrance: Entrance, options: KafkaOptions) -> Kafka {
+        Kafka { entrance, options, sessions: ShareSessions::default() }
+    }
 }
 
 /// What an operator may choose.
@@ -56,6 +67,7 @@ pub struct KafkaOptions {
 struct Handlers {
     service: Service,
     options: KafkaOptions,
+    sessions: ConnectionSessions,
 }
 
 /// Where clients reach a node: host and port.

@@ -41,11 +41,18 @@ pub struct Others {
     open: Mutex<BTreeMap<NodeId, (Stream, Option<String>)>>,
     /// The client is a node itself: what it wants goes no further.
     is_a_node: AtomicBool,
+    /// A change of permissions does not replace the connections.
+    keeps_connections: bool,
 }
 
 impl Others {
     pub fn new(is_a_node: bool) -> Others {
         Others { is_a_node: is_a_node.into(), ..Others::default() }
+    }
+
+    /// Replacing one of these connections would release the member's records. This node authorizes each fetch itself.
+    pub fn of_share_session() -> Others {
+        Others { keeps_connections: true, ..Others::default() }
     }
 
     /// Whether another node forwards a client's requests on this connection.
@@ -60,12 +67,12 @@ impl Others {
         }
     }
 
-    async fn ask(&self, hop: &Hop, request: Vec<Bytes>) -> io::Result<Bytes> {
+    pub async fn ask(&self, hop: &Hop, request: Vec<Bytes>) -> io::Result<Bytes> {
         let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = open().remove(&hop.node());
         let kept = kept.and_then(|(mut connection, caller)| is_open(&mut connection).then_some((connection, caller)));
         let mut connection = match kept {
-            Some((connection, caller)) if caller.as_deref() == hop.caller() => connection,
+            Some((connection, caller)) if self.keeps_connections || caller.as_deref() == hop.caller() => connection,
             _ => introduced(hop).await?,
         };
         let answer = exchange(&mut connection, request).await?;

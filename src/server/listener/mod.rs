@@ -106,7 +106,7 @@ impl Listener {
             etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
             health: standard::Health::default(),
             http: Http::new(entrance.clone(), metrics.clone(), origins),
-            kafka: Kafka { entrance: entrance.clone(), options: options.kafka },
+            kafka: Kafka::new(entrance.clone(), options.kafka),
             entrance,
             tls: options.tls,
             metrics,

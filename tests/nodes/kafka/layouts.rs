@@ -77,6 +77,14 @@ const MESSAGES: [(i16, Check, Check); SERVED.len()] = messages! {
     LIST_TRANSACTIONS ListTransactionsRequest ListTransactionsResponse,
     CONSUMER_GROUP_HEARTBEAT ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse,
     CONSUMER_GROUP_DESCRIBE ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse,
+    LIST_CONFIG_RESOURCES ListConfigResourcesRequest ListConfigResourcesResponse,
+    SHARE_GROUP_HEARTBEAT ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse,
+    SHARE_GROUP_DESCRIBE ShareGroupDescribeRequest ShareGroupDescribeResponse,
+    SHARE_FETCH ShareFetchRequest ShareFetchResponse,
+    SHARE_ACKNOWLEDGE ShareAcknowledgeRequest ShareAcknowledgeResponse,
+    DESCRIBE_SHARE_GROUP_OFFSETS DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse,
+    ALTER_SHARE_GROUP_OFFSETS AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse,
+    DELETE_SHARE_GROUP_OFFSETS DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
 };
 
 /// Whether a range such as `1+`, `0-3`, `4` or `none` has a version.

@@ -198,6 +198,18 @@ messages! {
         config_operation: i8 [..],
         value: Option<String> [..],
     }
+    ListConfigResourcesRequest {
+        resource_types: Vec<i8> [1..],
+    }
+    ListConfigResourcesResponse {
+        throttle_time_ms: i32 [..],
+        error_code: i16 [..],
+        config_resources: Vec<ListedConfigResource> [..],
+    }
+    ListedConfigResource {
+        resource_name: String [..],
+        resource_type: i8 [1..] = 16,
+    }
     AlterConfigsResponse {
         throttle_time_ms: i32 [..],
         responses: Vec<AlteredConfigs> [..],

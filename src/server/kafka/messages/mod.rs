@@ -7,7 +7,9 @@ mod access;
 mod admin;
 mod cluster;
 mod consumers;
+mod queues;
 mod records;
+mod share_groups;
 mod subscribers;
 mod transactions;
 
@@ -16,7 +18,9 @@ pub use access::*;
 pub use admin::*;
 pub use cluster::*;
 pub use consumers::*;
+pub use queues::*;
 pub use records::*;
+pub use share_groups::*;
 pub use subscribers::*;
 pub use transactions::*;
 

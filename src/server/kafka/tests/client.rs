@@ -87,12 +87,21 @@ requests! {
     LIST_TRANSACTIONS ListTransactionsRequest ListTransactionsResponse,
     CONSUMER_GROUP_HEARTBEAT ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse,
     CONSUMER_GROUP_DESCRIBE ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse,
+    LIST_CONFIG_RESOURCES ListConfigResourcesRequest ListConfigResourcesResponse,
+    SHARE_GROUP_HEARTBEAT ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse,
+    SHARE_GROUP_DESCRIBE ShareGroupDescribeRequest ShareGroupDescribeResponse,
+    SHARE_FETCH ShareFetchRequest ShareFetchResponse,
+    SHARE_ACKNOWLEDGE ShareAcknowledgeRequest ShareAcknowledgeResponse,
+    DESCRIBE_SHARE_GROUP_OFFSETS DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse,
+    ALTER_SHARE_GROUP_OFFSETS AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse,
+    DELETE_SHARE_GROUP_OFFSETS DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
 }
 
 /// It calls itself `tester`, and comes from 127.0.0.9.
 pub struct Client {
     pub stream: DuplexStream,
     pub arrival: Arrival,
+    kafka: Kafka,
     served: JoinHandle<io::Result<()>>,
 }
 
@@ -129,12 +138,21 @@ impl Client {
 
     /// So many bytes can be on their way in either direction.
     pub fn over(pipe_bytes: usize, port: Port, node: &ServingNode, options: KafkaOptions, proof: Proof) -> Client {
-        let (kafka, (stream, far_end)) =
-            (Kafka { entrance: Entrance::default(), options }, tokio::io::duplex(pipe_bytes));
+        let kafka = Kafka::new(Entrance::default(), options);
         kafka.entrance.open(node.service.of_nobody());
+        Client::connect(kafka, pipe_bytes, port, proof)
+    }
+
+    /// Another connection to the same listener, which has the share sessions.
+    pub fn sibling(&self) -> Client {
+        Client::connect(self.kafka.clone(), 64 << 20, Port::Clients, Proof::Plain)
+    }
+
+    fn connect(kafka: Kafka, pipe_bytes: usize, port: Port, proof: Proof) -> Client {
+        let (server, (stream, far_end)) = (kafka.clone(), tokio::io::duplex(pipe_bytes));
         let arrival = Arrival::new("127.0.0.9".into(), port, proof);
         let its_arrival = arrival.clone();
-        Client { stream, arrival, served: tokio::spawn(async move { kafka.serve(far_end, its_arrival).await }) }
+        Client { stream, arrival, kafka, served: tokio::spawn(async move { server.serve(far_end, its_arrival).await }) }
     }
 
     /// In the newest version that has names of topics.

@@ -9,6 +9,7 @@ use crate::group::effects::ProposeError;
 use crate::server::kafka::apis;
 use crate::server::kafka::errors::*;
 use crate::server::kafka::messages::*;
+use crate::server::kafka::queues::response::{code_of_acknowledgement, code_of_share_fetch};
 use crate::server::service::consumers::GroupError;
 use crate::server::service::{Cause, ServiceError, Unproven};
 use crate::state::access::AccessFault;
@@ -61,6 +62,10 @@ fn what_clients_repeat_by_themselves_is_told_apart_from_what_ends_them() {
             (to_others, to_others, to_readers),
             "{error:?}"
         );
+        assert!([-1, 3, 6, 29, 56, 100].contains(&code_of_share_fetch(&error)), "Java expects no other: {error:?}");
+        if matches!(to_others, 6 | 7 | 19 | 56) {
+            assert_eq!((code_of_share_fetch(&error), code_of_acknowledgement(&error)), (to_readers, to_others));
+        }
     }
 }
 
@@ -171,9 +176,9 @@ fn a_request_that_is_not_served_is_called_as_kafka_calls_it() {
         34=AlterReplicaLogDirs 38=CreateDelegationToken 41=DescribeDelegationToken 43=ElectLeaders
         45=AlterPartitionReassignments 46=ListPartitionReassignments 49=AlterClientQuotas 55=DescribeQuorum
         57=UpdateFeatures 61=DescribeProducers 64=UnregisterBroker 65=DescribeTransactions 66=ListTransactions
-        68=ConsumerGroupHeartbeat 69=ConsumerGroupDescribe";
+        68=ConsumerGroupHeartbeat 69=ConsumerGroupDescribe 75=DescribeTopicPartitions 88=StreamsGroupHeartbeat";
     for (key, name) in NAMES.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
         assert_eq!(apis::name(key.parse().unwrap()), name);
     }
-    assert_eq!([70, -1].map(apis::name), ["request 70", "request -1"]);
+    assert_eq!([93, -1].map(apis::name), ["request 93", "request -1"]);
 }

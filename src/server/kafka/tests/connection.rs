@@ -297,7 +297,7 @@ async fn a_client_that_hangs_up_between_requests_has_done_nothing_wrong_and_is_n
 #[tokio::test]
 async fn a_node_that_starts_closes_a_connection_at_once() {
     let (kafka, (mut stream, far_end)) =
-        (Kafka { entrance: Default::default(), options: KafkaOptions::default() }, tokio::io::duplex(64));
+        (Kafka::new(Default::default(), KafkaOptions::default()), tokio::io::duplex(64));
     at_once(kafka.serve(far_end, Arrival::new(String::new(), Port::Clients, Proof::Plain))).await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
 }

@@ -27,7 +27,7 @@ pub fn change_access(changes: Value) -> Request {
 }
 
 pub fn cases() -> Vec<Case> {
-    [topics(), records(), consumers(), transactions(), cluster(), access()].concat()
+    [topics(), records(), consumers(), queues(), transactions(), cluster(), access()].concat()
 }
 
 fn topics() -> Vec<Case> {
@@ -80,6 +80,24 @@ fn consumers() -> Vec<Case> {
         grpc("/balsa.v1.Consumers/DeleteGroup", json!({"name": GROUP}))
             .needs(&["delete group billing"])
             .after(&set_position()),
+    ]
+}
+
+/// Acquire names a consumer group, so it creates no queue.
+fn queues() -> Vec<Case> {
+    const WORK: &[&str] = &["read group billing", "read topic orders"];
+    let accept = json!({"topic": TOPIC, "group": GROUP, "lock_token": 1, "offsets": [0], "action": "ACCEPT"});
+    let join = json!({"group": "workers", "member_id": "one", "topics": [TOPIC]});
+    let dead_letters = json!([{"name": "errors.deadletterqueue.topic.name", "value": TOPIC}]);
+    vec![
+        grpc("/balsa.v1.Queues/Acquire", json!({"topic": TOPIC, "group": GROUP}))
+            .needs(WORK)
+            .or_fails("is a consumer group"),
+        grpc("/balsa.v1.Queues/Acknowledge", accept).needs(WORK),
+        grpc("/balsa.v1.Queues/Heartbeat", join).needs(&["read group workers", "describe topic orders"]),
+        grpc("/balsa.v1.Queues/Configure", json!({"group": GROUP})).needs(&["describe-configs group billing"]),
+        grpc("/balsa.v1.Queues/Configure", json!({"group": GROUP, "changes": dead_letters}))
+            .needs(&["alter-configs group billing", "write topic orders"]),
     ]
 }
 

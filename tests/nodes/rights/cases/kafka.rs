@@ -88,7 +88,7 @@ fn ask<A: Field + Debug>(name: &'static str, request: impl Field + Clone + Send 
 }
 
 pub fn cases() -> Vec<Case> {
-    [beginning(), records(), topics(), groups(), transactions()].concat()
+    [beginning(), records(), topics(), groups(), share_groups(), transactions()].concat()
 }
 
 fn beginning() -> Vec<Case> {
@@ -153,6 +153,8 @@ fn topics() -> Vec<Case> {
         .needs(&["alter topic orders"]),
         describe(A_TOPIC, TOPIC).needs(&["describe-configs topic orders"]).shows("retention.ms"),
         describe(A_NODE, "").needs(&["describe-configs cluster"]),
+        ask::<ListConfigResourcesResponse>("ListConfigResources", ListConfigResourcesRequest::default())
+            .needs(&["describe-configs cluster"]),
         ask::<AlterConfigsResponse>("AlterConfigs", of!(AlterConfigsRequest { resources: vec![altered] }))
             .needs(&["alter-configs topic orders"]),
         ask::<AlterConfigsResponse>(
@@ -221,6 +223,63 @@ fn groups() -> Vec<Case> {
         ask::<DeleteGroupsResponse>("DeleteGroups", DeleteGroupsRequest { groups_names: vec![group()] })
             .needs(&["delete group billing"])
             .after(&set_position()),
+    ]
+}
+
+/// Opens a share session, and then fetches or accepts a record.
+fn in_share_session(name: &'static str) -> Request {
+    Request::new(name, String::new(), move |caller| async move {
+        let named = of!(MetadataRequest { topics: Some(vec![of!(MetadataRequestTopic { name: Some(TOPIC.into()) })]) });
+        let metadata =
+            caller.as_user(ADMINISTRATOR).kafka().await.ask::<MetadataResponse>(apis::METADATA, &named).await;
+        let topic_id = metadata.expect("a response").topics[0].topic_id;
+        let mut topics = vec![ShareTopic { topic_id, partitions: vec![SharePartition::default()] }];
+        let open = of!(ShareFetchRequest { group_id: Some(GROUP.into()), member_id: Some("one".into()) });
+        let mut connection = caller.kafka().await;
+        if name == "ShareFetch" {
+            let fetch = ShareFetchRequest { topics, max_records: 1, ..open };
+            return outcome_of(connection.ask::<ShareFetchResponse>(apis::SHARE_FETCH, &fetch).await);
+        }
+        connection.ask::<ShareFetchResponse>(apis::SHARE_FETCH, &open).await;
+        topics[0].partitions[0].acknowledgement_batches.push(of!(AcknowledgementBatch { acknowledge_types: vec![1] }));
+        let ShareFetchRequest { group_id, member_id, .. } = open;
+        let accept =
+            ShareAcknowledgeRequest { group_id, member_id, topics, share_session_epoch: 1, is_renew_ack: false };
+        outcome_of(connection.ask::<ShareAcknowledgeResponse>(apis::SHARE_ACKNOWLEDGE, &accept).await)
+    })
+}
+
+/// Most name a consumer group, which is refused after authorization.
+fn share_groups() -> Vec<Case> {
+    const WORK: &[&str] = &["read group billing", "read topic orders"];
+    const NOT_FOUND: &str = "error_code: 69";
+    let join = of!(ShareGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: "one".into(),
+        subscribed_topic_names: Some(vec![TOPIC.into()])
+    });
+    let describe = of!(ShareGroupDescribeRequest { group_ids: vec![GROUP.into()] });
+    let topics = Some(vec![DescribeShareOffsetsTopic { topic_name: TOPIC.into(), partitions: vec![0] }]);
+    let offsets =
+        DescribeShareGroupOffsetsRequest { groups: vec![DescribeShareOffsetsGroup { group_id: GROUP.into(), topics }] };
+    let topics = vec![AlterShareOffsetsTopic { topic_name: TOPIC.into(), partitions: vec![Default::default()] }];
+    let alter = AlterShareGroupOffsetsRequest { group_id: "idle".into(), topics };
+    let alter = ask::<AlterShareGroupOffsetsResponse>("AlterShareGroupOffsets", alter);
+    let topics = vec![DeleteShareOffsetsTopic { topic_name: TOPIC.into() }];
+    let delete = DeleteShareGroupOffsetsRequest { group_id: "idle".into(), topics };
+    vec![
+        ask::<ShareGroupHeartbeatResponse>("ShareGroupHeartbeat", join)
+            .needs(&["read group billing", "describe topic orders"])
+            .or_fails(NOT_FOUND),
+        ask::<ShareGroupDescribeResponse>("ShareGroupDescribe", describe).needs(DESCRIBE_GROUP).or_fails(NOT_FOUND),
+        in_share_session("ShareFetch").needs(WORK).or_fails("is a consumer group"),
+        in_share_session("ShareAcknowledge").needs(WORK).or_fails("error_code: 121"),
+        ask::<DescribeShareGroupOffsetsResponse>("DescribeShareGroupOffsets", offsets)
+            .needs(&["describe group billing", "describe topic orders"]),
+        alter.clone().needs(&["read group idle", "read topic orders"]),
+        ask::<DeleteShareGroupOffsetsResponse>("DeleteShareGroupOffsets", delete)
+            .needs(&["delete group idle", "read topic orders"])
+            .before(&alter),
     ]
 }
 
