@@ -457,6 +457,7 @@ impl PartitionMachine {
             Arc::make_mut(compaction).restored(term, self.tail);
         }
         self.interrupt_transactions();
+        self.interrupt_queues();
         Ok(CommandResult::Done { value: self.tail.0, extra: 0 })
     }
 

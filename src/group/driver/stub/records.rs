@@ -95,6 +95,12 @@ impl<S: StateMachine> StubGroup<S> {
         self.proposed.push(command.clone());
         let committed = self.agree(command);
         self.confirm();
+        // A queue changes although the log's offsets stay.
+        if self.machine.has_readers() && !committed.answer.is_empty() && !self.lags {
+            self.view.send_modify(|view| {
+                (view.applied, view.machine) = (view.applied.max(committed.index), self.machine.view())
+            });
+        }
         Ok(committed)
     }
 

@@ -20,6 +20,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio::time::{sleep_until, Instant};
 
 /// Reads that find only gaps, after which a poll returns if its time is up.
@@ -33,7 +34,7 @@ pub struct AcquireRequest {
     pub targets: Vec<Target>,
     /// Over all partitions; never exceeded.
     pub records_max: usize,
-    /// Only the first record may exceed it.
+    /// Approximate. The first record is returned whatever its size.
     pub bytes_max: usize,
     pub wait: Duration,
     /// The worker uses `balsa.v1`. It gets uncompressed batches, and by default reads committed records from the oldest.
@@ -210,9 +211,11 @@ impl Service {
             }
             outcomes.push(led.map(|_| Acquired::default()));
         }
+        let registered = OnceCell::new();
         for indexes in missing.chunks(CONFIRMATIONS_AT_ONCE) {
-            let opening =
-                Vec::from_iter(indexes.iter().map(|index| self.open_queue(request, &request.targets[*index])));
+            let opening = Vec::from_iter(
+                indexes.iter().map(|index| self.open_queue(request, &request.targets[*index], &registered)),
+            );
             for (index, opened) in indexes.iter().zip(join_all(opening).await) {
                 outcomes[*index] = opened.map(|()| Acquired::default());
             }
@@ -220,11 +223,16 @@ impl Service {
         outcomes
     }
 
-    async fn open_queue(&self, request: &AcquireRequest, target: &Target) -> Result<(), ServiceError> {
+    async fn open_queue(
+        &self,
+        request: &AcquireRequest,
+        target: &Target,
+        registered: &OnceCell<()>,
+    ) -> Result<(), ServiceError> {
         let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
         allowed.map_err(|error| self.route_failed(target.to_string(), target.group(), error))?;
         let (leadership, tail) = (self.led_partition(request, target)?.0, self.tail(target, false).await?.tail);
-        self.register_share_group(&request.group).await?;
+        registered.get_or_try_init(|| self.register_share_group(&request.group)).await?;
         // The setting may have been changed through another node a moment ago.
         self.newest_catalog().await?;
         let default = if request.is_native { QueueStart::Earliest } else { QueueStart::Latest };

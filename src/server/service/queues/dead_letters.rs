@@ -69,7 +69,7 @@ impl Writer<'_> {
             let count = if settings.copies_records { self.read_originals(&mut letters).await? } else { letters.len() };
             let mut unwritten = &letters[..count];
             while !unwritten.is_empty() {
-                let (count, batch) = self.batch_of(unwritten, destination.topic.batch_bytes_max as usize);
+                let (count, batch) = self.batch_of(unwritten, &destination);
                 match self.append(&destination, batch).await {
                     Ok(()) => self.archive(&unwritten[..count]).await?,
                     // One letter that is too large must not hold up the others.
@@ -134,10 +134,10 @@ impl Writer<'_> {
     }
 
     /// A batch of the first letters, at least one, and their number.
-    fn batch_of(&self, letters: &[Letter], bytes_max: usize) -> (usize, Result<Bytes, Cause>) {
+    fn batch_of(&self, letters: &[Letter], destination: &Target) -> (usize, Result<Bytes, Cause>) {
         let (mut builder, now) = (BatchBuilder::new(), self.service.clock.now());
         for letter in letters {
-            match self.push(&mut builder, letter, now, bytes_max) {
+            match self.push(&mut builder, letter, now, destination) {
                 Ok(true) => {}
                 Err(cause) if builder.is_empty() => return (1, Err(cause)),
                 _ => break,
@@ -152,7 +152,7 @@ impl Writer<'_> {
         builder: &mut BatchBuilder,
         letter: &Letter,
         timestamp: TimestampMs,
-        bytes_max: usize,
+        destination: &Target,
     ) -> Result<bool, Cause> {
         let reason = if letter.is_rejected { "rejected by a worker" } else { "delivery limit reached" };
         let context = [
@@ -171,8 +171,10 @@ impl Writer<'_> {
         headers.extend(context.iter().map(|(name, value)| (name.clone(), Some(value.as_bytes()))));
         let headers = Vec::from_iter(headers.iter().map(|(name, value)| (name.as_str(), *value)));
         let (key, value) = (original.and_then(|it| it.key.as_deref()), original.and_then(|it| it.value.as_deref()));
+        let origin = format!("{}/{}", self.source, letter.offset);
+        let key = key.or(destination.is_compacted.then_some(origin.as_bytes()));
         let record = RecordRef { key, value, headers: &headers, timestamp };
-        let fits = builder.is_empty() || builder.bytes_with(&record) <= bytes_max;
+        let fits = builder.is_empty() || builder.bytes_with(&record) <= destination.topic.batch_bytes_max as usize;
         if fits {
             builder.push(record)?;
         }

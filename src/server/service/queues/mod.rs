@@ -7,6 +7,7 @@
 
 mod acquire;
 mod dead_letters;
+mod routing;
 mod selection;
 mod settings;
 mod status;
@@ -15,7 +16,9 @@ mod tests;
 mod upkeep;
 
 pub use acquire::{AcquireRequest, Acquired};
+pub use routing::QueueRoute;
 pub use settings::{QueueSettings, QueueStart};
+pub(super) use status::QueueReports;
 pub use status::QueueStatus;
 pub(super) use upkeep::ActiveQueues;
 pub use upkeep::QueueUpkeep;

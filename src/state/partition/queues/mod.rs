@@ -87,8 +87,18 @@ impl PartitionMachine {
     }
 
     pub(super) fn trim_queues(&mut self) {
-        let queues = self.queues.iter_mut().flat_map(|queues| Arc::make_mut(queues).by_group.values_mut());
-        queues.for_each(|queue| Arc::make_mut(queue).trim(self.start));
+        let start = self.start;
+        self.queues_mut().for_each(|queue| queue.trim(start));
+    }
+
+    /// After a restore or recovery, what the holders have done may be lost, so their deliveries do not count.
+    pub(super) fn interrupt_queues(&mut self) {
+        self.queues_mut().for_each(Queue::return_all);
+        self.trim_queues();
+    }
+
+    fn queues_mut(&mut self) -> impl Iterator<Item = &mut Queue> {
+        self.queues.iter_mut().flat_map(|queues| Arc::make_mut(queues).by_group.values_mut()).map(Arc::make_mut)
     }
 }
 

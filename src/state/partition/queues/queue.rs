@@ -94,6 +94,10 @@ impl Span {
         matches!(self.state, RecordState::Failed { .. })
     }
 
+    fn undo_delivery(&mut self) {
+        (self.state, self.deliveries) = (RecordState::Available, self.deliveries - 1);
+    }
+
     fn release(&mut self, deliveries_max: u8) {
         let is_exhausted = self.deliveries >= deliveries_max;
         self.state = if is_exhausted { RecordState::Failed { is_rejected: false } } else { RecordState::Available };
@@ -192,8 +196,12 @@ impl Queue {
                 AckType::Accept => {}
                 AckType::Release => span.release(deliveries_max),
                 AckType::Reject => span.state = RecordState::Failed { is_rejected: true },
-                AckType::Renew => span.state = RecordState::Locked(renewed),
-                AckType::Return => (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1),
+                AckType::Renew => {
+                    // If the response is lost, the holder still relies on the earlier duration.
+                    let duration_ms = span.lock().map_or(0, |lock| lock.duration_ms).max(renewed.duration_ms);
+                    span.state = RecordState::Locked(Lock { duration_ms, ..renewed });
+                }
+                AckType::Return => span.undo_delivery(),
             }
         }
         self.remove(&ack.offsets, |_| ack.kind == AckType::Accept);
@@ -203,6 +211,10 @@ impl Queue {
     pub(super) fn expire(&mut self, locks: &BTreeSet<u64>, deliveries_max: u8) {
         let expired = self.spans.iter_mut().filter(|span| span.lock().is_some_and(|lock| locks.contains(&lock.number)));
         expired.for_each(|span| span.release(deliveries_max));
+    }
+
+    pub(super) fn return_all(&mut self) {
+        self.spans.iter_mut().filter(|span| span.lock().is_some()).for_each(Span::undo_delivery);
     }
 
     pub(super) fn archive(&mut self, offsets: &Range<Offset>) {
