@@ -140,6 +140,15 @@ fn a_trim_drops_waiting_records_and_lets_workers_finish_theirs() {
 }
 
 #[test]
+fn a_restore_returns_locked_records_without_counting_their_delivery() {
+    let mut story = Story::of(9, &[acquire(1, 0..4), ack(1, &[(2..3, Release), (3..4, Reject)])]);
+    story.trim(1);
+    story.apply(&PartitionCommand::TakenOver { leap: 1 }.encode());
+    assert_eq!(story.run(ack(1, &[(1..2, Accept)])), Err(Rejection::NotFound));
+    assert_eq!(story.run(acquire(2, 0..4)), Ok(vec![(1, 1), (2, 2)]));
+}
+
+#[test]
 fn other_groups_cannot_take_the_reserve_of_a_group() {
     let (mut story, mut taken) = (Story::of(20_000, &[QueueChange::Delete]), Vec::new());
     for number in 0..QUEUES_MAX {
@@ -327,12 +336,14 @@ impl Model {
             return Err(if each(&ack.offsets).all(is_over) { Rejection::Exists } else { Rejection::NotFound });
         }
         for offset in each(&ack.offsets) {
-            let (count, _) = self.records.remove(&offset).unwrap();
+            let Some((count, RecordState::Locked(held))) = self.records.remove(&offset) else { unreachable!() };
             let record = match ack.kind {
                 Accept => continue,
                 Release => (count, released(count, limit)),
                 Reject => (count, RecordState::Failed { is_rejected: true }),
-                Renew => (count, RecordState::Locked(lock)),
+                Renew => {
+                    (count, RecordState::Locked(Lock { duration_ms: held.duration_ms.max(lock.duration_ms), ..lock }))
+                }
                 Return => (count - 1, RecordState::Available),
             };
             self.records.insert(offset, record);
