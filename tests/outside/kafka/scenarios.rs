@@ -1,4 +1,4 @@
-//! Programs that use transactions or keep their state in compacted topics, clients that read over gaps, and mixed groups.
+//! Programs that use transactions or keep their state in compacted topics, clients that read over gaps, groups and queues.
 //!
 //! Each scenario is a script below `tests/kafka`, built on `scenario.py`. This file gives it three nodes, and kills and
 //! starts them on its request.
@@ -76,6 +76,12 @@ async fn distributed_connect_misses_no_row_though_workers_and_nodes_are_killed()
 #[ignore = "needs Go, Maven and Python; run: cargo test --test outside -- --ignored"]
 async fn three_clients_share_a_group_with_the_consumer_protocol_through_kills() {
     play("groups").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat, Go, Maven and Python; run: cargo test --test outside -- --ignored"]
+async fn three_clients_finish_every_record_of_a_queue_through_kills() {
+    play("queues").await;
 }
 
 /// Only `cargo campaign --only tables` runs these.

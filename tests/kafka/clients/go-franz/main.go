@@ -125,6 +125,10 @@ func main() {
 		bench(servers, arguments)
 	case "bench-groups":
 		benchGroups(servers, arguments)
+	case "bench-queues":
+		benchQueues(servers)
+	case "worker":
+		worker(servers, arguments[0], arguments[1], arguments[2])
 	case "member":
 		member(servers, arguments[0], arguments[1], arguments[2], arguments[3])
 	default:

@@ -5,7 +5,7 @@ import signal
 import sys
 import time
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import AcknowledgeType, Consumer, Producer, ShareConsumer, TopicPartition
 
 LOGIN = {}
 if "CA" in os.environ:
@@ -65,11 +65,12 @@ def transact(servers, name):
         print(command)
 
 
+def report(*words):
+    sys.stdout.write(" ".join(map(str, [time.time_ns() // 1000, *words])) + "\n")
+
+
 def member(servers, group, pattern, name, mode):
     """`groups/run` describes the modes and the output."""
-
-    def report(*words):
-        sys.stdout.write(" ".join(map(str, [time.time_ns() // 1000, *words])) + "\n")
 
     def reporting(event):
         return lambda _, partitions: [report(event, one.topic, one.partition) for one in partitions]
@@ -105,4 +106,29 @@ def member(servers, group, pattern, name, mode):
     consumer.close()
 
 
-{"produce": produce, "consume": consume, "transact": transact, "member": member}[sys.argv[2]](sys.argv[1], *sys.argv[3:])
+def worker(servers, group, topic, name):
+    """`queues/run` describes the values and the output."""
+    running, types = [True], {b"release": AcknowledgeType.RELEASE, b"reject": AcknowledgeType.REJECT}
+    signal.signal(signal.SIGTERM, lambda *_: running.clear())
+    settings = {"bootstrap.servers": servers, "group.id": group, "client.id": name, "error_cb": lambda error: print(error, file=sys.stderr)}
+    consumer = ShareConsumer(settings | {"share.acknowledgement.mode": "explicit", "max.poll.records": 5})
+    consumer.subscribe([topic])
+    while running:
+        if not (messages := list(consumer.poll(0.2))):
+            continue
+        for message in messages:
+            assert message.error() is None, message.error()
+            report("record", message.partition(), message.offset(), message.delivery_count(), message.key().decode())
+        time.sleep(3600 if any(message.value().decode() == name for message in messages) else 0.02)
+        report("done")
+        for message in messages:
+            consumer.acknowledge(message, types.get(message.value(), AcknowledgeType.ACCEPT))
+        for one, error in consumer.commit_sync(10).items():
+            if error is None:
+                report("confirmed", one.partition)
+            else:
+                print(error, file=sys.stderr)
+    consumer.close()
+
+
+{"produce": produce, "consume": consume, "transact": transact, "member": member, "worker": worker}[sys.argv[2]](sys.argv[1], *sys.argv[3:])

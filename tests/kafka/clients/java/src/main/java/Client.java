@@ -32,6 +32,8 @@ public class Client {
             transact(settings, arguments[2]);
         } else if (arguments[1].equals("member")) {
             new Member().run(settings, arguments[2], arguments[3], arguments[4], arguments[5]);
+        } else if (arguments[1].equals("worker")) {
+            new Worker().run(settings, arguments[2], arguments[3], arguments[4]);
         } else {
             consume(settings, arguments[2], arguments[3]);
         }
