@@ -86,9 +86,9 @@ func worker(servers []string, group, topic, name string) {
 }
 
 type queueBench struct {
-	servers                                              []string
-	producer                                             *kgo.Client
-	workers, partitions, records, batchBytes, fetchBytes int
+	servers                                  []string
+	producer                                 *kgo.Client
+	workers, partitions, records, batchBytes int
 }
 
 func (load *queueBench) produce(count int) {
@@ -123,7 +123,7 @@ func (load *queueBench) start(from string, size int32) (accepted []atomic.Int64,
 	var waiting atomic.Int64
 	waiting.Store(int64(load.workers))
 	for range load.workers {
-		options := []kgo.Opt{kgo.FetchMaxBytes(int32(load.fetchBytes))}
+		var options []kgo.Opt
 		if size > 0 {
 			options = append(options, kgo.ShareMaxRecords(size), kgo.ShareMaxRecordsStrict())
 		}
@@ -179,7 +179,7 @@ func (load *queueBench) drain(size int32, seconds float64) float64 {
 	}
 }
 
-// benchQueues answers each line of its input with a number. The lines are `fill WORKERS PARTITIONS RECORDS BATCH-BYTES FETCH-BYTES`,
+// benchQueues answers each line of its input with a number. The lines are `fill WORKERS PARTITIONS RECORDS BATCH-BYTES`,
 // `drain FETCH-SIZE SECONDS`, where size 0 is the default, and `idle`, which leaves workers polling an empty queue.
 func benchQueues(servers []string) {
 	load := queueBench{servers: servers}
@@ -190,7 +190,7 @@ func benchQueues(servers []string) {
 		fmt.Scan(&command)
 		switch command {
 		case "fill":
-			_, err := fmt.Scan(&load.workers, &load.partitions, &load.records, &load.batchBytes, &load.fetchBytes)
+			_, err := fmt.Scan(&load.workers, &load.partitions, &load.records, &load.batchBytes)
 			check(err)
 			createBenchTopic(servers, int32(load.partitions))
 			load.producer, err = connect(servers, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1),
