@@ -2,7 +2,9 @@
 
 use super::expected::Server;
 use crate::support::{wait_until, Cluster, TIMEOUT};
-use balsa::common::wire::etcd::etcdserverpb::{maintenance_client::MaintenanceClient, HashKvRequest, WatchCreateRequest};
+use balsa::common::wire::etcd::etcdserverpb::{
+    maintenance_client::MaintenanceClient, HashKvRequest, WatchCreateRequest,
+};
 use std::fs;
 use tokio::time::timeout;
 use tonic::Code;
