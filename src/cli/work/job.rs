@@ -29,8 +29,21 @@ enum Ending {
 
 pub(super) async fn run(mut job: Job, args: &WorkArgs, control: &Control) {
     let name = format!("{}/{} offset {}", args.topic, job.partition, job.offset);
-    let (action, problem) = match execute(&mut job, args, control).await {
+    if job.dead_letter_topic.as_deref() == Some(&args.topic) {
+        control.fail(Failure::usage(format!(
+            "{} is the dead-letter topic of {}; use another group",
+            args.topic, args.group
+        )));
+    }
+    let ending = execute(&mut job, args, control).await;
+    // As after `| head`: every command would fail, and use up the deliveries of the whole queue.
+    let is_output_closed = is_output_closed();
+    if is_output_closed {
+        control.fail(Failure::failed("the output of the commands was closed"));
+    }
+    let (action, problem) = match ending {
         Ok(Ending::Exited(status)) if status.success() => (Action::Accept, None),
+        Ok(Ending::Exited(_)) if is_output_closed => (Action::Return, None),
         Ok(Ending::Exited(status)) if status.code() == Some(REJECT_CODE) => {
             (Action::Reject, Some("rejected".to_owned()))
         }
@@ -59,6 +72,20 @@ pub(super) async fn run(mut job: Job, args: &WorkArgs, control: &Control) {
         }
     }
     control.unless_aborted(acknowledge(&job, action, &name, control)).await;
+}
+
+#[cfg(unix)]
+fn is_output_closed() -> bool {
+    use rustix::event::{poll, PollFd, PollFlags, Timespec};
+    let (stdout, stderr) = (io::stdout(), io::stderr());
+    let mut outputs = [PollFd::new(&stdout, PollFlags::OUT), PollFd::new(&stderr, PollFlags::OUT)];
+    poll(&mut outputs, Some(&Timespec::default())).is_ok()
+        && outputs.iter().any(|it| it.revents().intersects(PollFlags::ERR | PollFlags::HUP))
+}
+
+#[cfg(not(unix))]
+fn is_output_closed() -> bool {
+    false
 }
 
 async fn execute(job: &mut Job, args: &WorkArgs, control: &Control) -> io::Result<Ending> {
@@ -122,7 +149,7 @@ async fn acknowledge(job: &Job, action: Action, name: &str, control: &Control) {
     loop {
         match job.acknowledge(action).await {
             Ok(Acknowledged::LockLost) if matches!(action, Action::Accept | Action::Reject) => {
-                return report(&format!("{name}: its lock expired before the acknowledgement; it is delivered again"));
+                return report(&format!("{name}: its lock was lost before the acknowledgement, which did not count"));
             }
             Ok(_) => return,
             Err(error) if error.is_passing() && !control.draining.is_cancelled() => {

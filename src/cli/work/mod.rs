@@ -25,6 +25,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const GRACE: Duration = Duration::from_secs(5);
 /// Shorter outages, such as elections, are not reported.
 const QUIET_OUTAGE: Duration = Duration::from_secs(3);
+/// With `--until-empty`, the worker explains a longer wait.
+const QUIET_WAIT: Duration = Duration::from_secs(10);
 
 /// Run a command for each record of a work queue
 #[derive(Debug, Args)]
@@ -62,7 +64,7 @@ pub(super) struct WorkArgs {
     #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, 100))]
     delivery_limit: Option<u32>,
     /// Pause after a failed attempt; it doubles each time
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = values::duration)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = |text: &str| values::parse_ms(text).map(Duration::from_millis))]
     retry_delay: Duration,
     /// Exit once the group has finished all records
     #[arg(long)]
@@ -153,6 +155,7 @@ async fn work(client: &Client, worker: &Worker, args: &Arc<WorkArgs>, control: &
 
 async fn start_jobs(worker: &Worker, args: &Arc<WorkArgs>, control: &Arc<Control>, slots: &Arc<Semaphore>) {
     let (mut failing_since, mut is_reported) = (None, false);
+    let mut idle_since = Some(Instant::now());
     loop {
         drop(slots.acquire().await);
         if control.draining.is_cancelled() {
@@ -176,6 +179,11 @@ async fn start_jobs(worker: &Worker, args: &Arc<WorkArgs>, control: &Arc<Control
         failing_since = None;
         if std::mem::take(&mut is_reported) {
             report("acquiring records again");
+        }
+        if !jobs.is_empty() || free < args.jobs {
+            idle_since = Some(Instant::now());
+        } else if args.until_empty && idle_since.take_if(|since| since.elapsed() >= QUIET_WAIT).is_some() {
+            report("waiting for other workers, dead letters or open transactions; see `balsa status`");
         }
         if jobs.is_empty() {
             let wait = if args.until_empty { PAUSE } else { Duration::MAX };

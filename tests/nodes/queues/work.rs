@@ -137,3 +137,26 @@ async fn a_running_job_survives_the_death_of_its_leader_and_is_not_repeated() {
     work.let_jobs_finish();
     assert_eq!(work.lines(), ["a", "b", "c"]);
 }
+
+#[tokio::test]
+async fn a_closed_output_stops_the_worker_and_drops_no_record() {
+    let cluster = cluster_with("closed", 1, "a\nb\n").await;
+    let mut work = Work::start(&cluster, "closed", "--until-empty --delivery-limit 1 --retry-delay 0s", "yes");
+    drop(work.child.stdout.take());
+    assert_eq!(wait_for("the worker to exit", || work.child.try_wait().unwrap()).code(), Some(1));
+    assert_eq!(Work::start(&cluster, "reopened", "--until-empty", "cat; echo").lines(), ["a", "b"]);
+}
+
+#[tokio::test]
+async fn a_failed_record_waits_for_its_dead_letter_topic_and_the_status_says_so() {
+    let cluster = cluster_with("stuck", 1, "a\n").await;
+    let setting = [("errors.deadletterqueue.topic.name", Some("failed"))];
+    let job = next_job(&cluster.client().worker("jobs", "g").await.unwrap()).await;
+    cluster.client().configure_group("g", &setting).await.unwrap();
+    job.reject().await.unwrap();
+    let is_stuck = || printed(&cluster.balsa(&["status", "-o", "json"])).contains("dead letters");
+    wait_for("the problem", || is_stuck().then_some(()));
+    run(&cluster, "topic create failed", "");
+    wait_for("the dead letter", || (!is_stuck()).then_some(()));
+    expect(&cluster.balsa(&["work", "failed", "--as", "g", "--until-empty", "--", "false"]), 2, &["another group"]);
+}

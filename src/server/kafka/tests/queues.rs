@@ -16,11 +16,11 @@ async fn leader() -> (ServingNode, Vec<GroupId>) {
     let node = ServingNode::among(3).await;
     let partitions = node.topic("t", 2, 3);
     for partition in &partitions {
-        node.append(*partition, small(5));
         node.agree(
             *partition,
             &QueueCommand { group: "g".into(), change: QueueChange::Open { start: Offset::ZERO } }.encode(),
         );
+        node.append(*partition, small(5));
     }
     (node, partitions)
 }

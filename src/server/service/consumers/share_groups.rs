@@ -28,7 +28,11 @@ impl Service {
     pub async fn register_share_group(&self, name: &Arc<str>) -> Result<(), ServiceError> {
         self.permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
-        let taken = || Cause::Invalid(format!("{name} is a consumer group; choose another name for the share group"));
+        let taken = || {
+            Cause::Invalid(format!(
+                "{name} is a consumer group; choose another name for the share group, or run `balsa consumers delete`"
+            ))
+        };
         let raft_group = self.ensure_internal(TopicKind::Consumers, CONSUMERS).await?.group;
         match self.confirmed_consumers().await {
             Some(consumers) if consumers.is_share_group(name) => return Ok(()),

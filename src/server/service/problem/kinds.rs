@@ -194,6 +194,10 @@ kinds! {
         text: "compaction of {log} is stuck on node {node}: {detail}",
         advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",
     }
+    DeadLettersStuck = "dead_letters_stuck", WARNING.local() => {
+        text: "node {node} cannot write the dead letters of {log}: {detail}",
+        advice: "The failed records wait, and many of them stop the queue. See docs/queues.md#dead-letters.",
+    }
     TransactionOpen = "transaction_open", NOTE.local() => {
         text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; see `balsa \
                transaction list`",

@@ -41,7 +41,9 @@ impl Service {
         let Some(partition) = self.router.catalog().partition(leadership.group).cloned() else { return };
         let source = self.target_for(Operation::Read, &partition.topic_name, partition.number).await;
         let Some(source) = source.ok().filter(|source| source.group() == leadership.group) else { return };
-        let Err(error) = Writer { service: self, leadership, group, source }.run().await else { return };
+        let outcome = Writer { service: self, leadership, group, source }.run().await;
+        self.active_queues.set_stuck(leadership, group, outcome.as_ref().err().map(ToString::to_string));
+        let Err(error) = outcome else { return };
         if self.router.leadership(leadership.group) == Some(leadership) && self.failed_dead_letters.is_due(group) {
             warn!(self.log, "cannot write dead letters; retrying"; "group" => %leadership.group, "share_group" => &**group,
                 "reason" => %error, "advice" => "check the group's dead-letter topic; see docs/queues.md#dead-letters");
@@ -73,7 +75,11 @@ impl Writer<'_> {
                 match self.append(&destination, batch).await {
                     Ok(()) => self.archive(&unwritten[..count]).await?,
                     // One letter that is too large must not hold up the others.
-                    Err(error) if matches!(error.cause, Cause::Batch(_)) => outcome = Err(error),
+                    Err(error) if matches!(error.cause, Cause::Batch(_)) => {
+                        let what =
+                            format!("{topic} cannot take the dead letter for offset {}: {error}", unwritten[0].offset);
+                        outcome = Err(Cause::Invalid(what).into());
+                    }
                     Err(error) => return Err(error),
                 }
                 unwritten = &unwritten[count..];

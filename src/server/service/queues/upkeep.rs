@@ -34,11 +34,27 @@ struct ActiveQueue {
     deadlines: BTreeMap<u64, Instant>,
     /// Alive while a task writes dead letters.
     writer: Weak<()>,
+    /// Why the last attempt to write them failed.
+    stuck: Option<String>,
 }
 
 impl ActiveQueues {
     pub(super) fn get(&self, Leadership { group, term }: Leadership, name: &Arc<str>) -> Arc<tokio::sync::Mutex<Turn>> {
         self.all().entry((group, term, name.clone())).or_default().turn.clone()
+    }
+
+    pub(super) fn set_stuck(&self, Leadership { group, term }: Leadership, name: &Arc<str>, reason: Option<String>) {
+        self.all().entry((group, term, name.clone())).or_default().stuck = reason;
+    }
+
+    /// The partitions whose dead letters cannot be written, each with the share group and the reason.
+    pub fn stuck(&self) -> Vec<(GroupId, String)> {
+        self.all()
+            .iter()
+            .filter_map(|((group, _, name), it)| {
+                Some((*group, format!("share group {name:?}: {}", it.stuck.as_ref()?)))
+            })
+            .collect()
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<Key, ActiveQueue>> {
@@ -93,7 +109,9 @@ impl QueueUpkeep {
         if !expired.is_empty() {
             tokio::spawn(self.service.clone().expire(leadership, name.clone(), expired));
         }
-        if active.writer.strong_count() == 0 && queue.spans().iter().any(Span::is_failed) {
+        if !queue.spans().iter().any(Span::is_failed) {
+            active.stuck = None;
+        } else if active.writer.strong_count() == 0 {
             let (service, name, running) = (self.service.clone(), name.clone(), Arc::new(()));
             active.writer = Arc::downgrade(&running);
             tokio::spawn(async move {

@@ -91,6 +91,9 @@ impl Service {
         for (group, detail) in self.stuck_compactions().into_iter().take(NAMED_MAX) {
             problems.push(Problem { detail, ..of(Kind::CompactionStuck, group) });
         }
+        for (group, detail) in self.active_queues.stuck().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { detail, ..of(Kind::DeadLettersStuck, group) });
+        }
         problems.extend(self.transaction_problems(catalog, NAMED_MAX));
         for (group, other) in &driver.doubts {
             // Both nodes report the same fields, so a merged status has the problem once.
