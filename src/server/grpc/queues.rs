@@ -15,7 +15,7 @@ use crate::common::wire::{self, queues_client::QueuesClient};
 use crate::server::arrival::Arrival;
 use crate::server::hop::{is_passed_on, Lost};
 use crate::server::rpc::Reply;
-use crate::server::service::consumers::ShareHeartbeat;
+use crate::server::service::consumers::{check_name, ShareHeartbeat};
 use crate::server::service::queues::{AckOutcome, AcquireRequest, Acquired, QueueRoute};
 use crate::server::service::{Cause, ServiceError};
 use crate::state::catalog::{validate_topic_name, GROUP_SETTINGS};
@@ -77,6 +77,7 @@ impl wire::queues_server::Queues for GrpcService {
 
     async fn heartbeat(&self, mut request: Request<wire::HeartbeatRequest>) -> Reply<wire::HeartbeatResponse> {
         self.service.admit_worker(&request.get_ref().group).await?;
+        check_heartbeat(request.get_ref())?;
         if request.get_ref().host.is_empty() {
             let host = request.extensions().get::<Arrival>().map(|arrival| arrival.host().to_string());
             request.get_mut().host = host.unwrap_or_default();
@@ -86,9 +87,6 @@ impl wire::queues_server::Queues for GrpcService {
             return hop.call(request.into_inner(), call).await?;
         }
         let wire::HeartbeatRequest { group, member_id, epoch, topics, client_id, host } = request.into_inner();
-        for topic in &topics {
-            validate_topic_name(topic).map_err(|error| ServiceError::from(Cause::Invalid(error.to_string())))?;
-        }
         let topics = (!topics.is_empty()).then(|| topics.into_iter().map(Arc::<str>::from).collect());
         let heartbeat = ShareHeartbeat {
             member: member_id.into(),
@@ -214,6 +212,14 @@ fn delivered(acquired: &Acquired, partition: u32, holder: Holder) -> impl Iterat
             lock_ms: acquired.lock_ms,
         })
     })
+}
+
+fn check_heartbeat(asked: &wire::HeartbeatRequest) -> Result<(), ServiceError> {
+    for topic in &asked.topics {
+        validate_topic_name(topic).map_err(|error| Cause::Invalid(error.to_string()))?;
+    }
+    let names = [&asked.member_id, &asked.client_id, &asked.host];
+    Ok(names.into_iter().filter(|name| !name.is_empty()).try_for_each(|name| check_name(name))?)
 }
 
 fn acks_of(asked: &wire::AcknowledgeRequest) -> Result<Vec<Ack>, ServiceError> {
