@@ -3,7 +3,7 @@
 //! A lock is renewed after a third of its duration. Without a renewal, the command gets SIGTERM when a fifth is left, and
 //! SIGKILL when a tenth is left, so it has exited before another worker can get the record.
 
-use super::{report, Control, WorkArgs, GRACE, PAUSE};
+use super::{report, Control, WorkArgs, GRACE, PAUSE, QUIET_OUTAGE};
 use crate::cli::child::Supervised;
 use crate::cli::exit::Failure;
 use crate::client::{Acknowledged, Job};
@@ -12,6 +12,7 @@ use std::io;
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 
 /// `EX_DATAERR` of sysexits.h.
@@ -27,7 +28,7 @@ enum Ending {
     Cancelled,
 }
 
-pub(super) async fn run(mut job: Job, args: &WorkArgs, control: &Control) {
+pub(super) async fn run(mut job: Job, slot: OwnedSemaphorePermit, args: &WorkArgs, control: &Control) {
     let name = format!("{}/{} offset {}", args.topic, job.partition, job.offset);
     if job.dead_letter_topic.as_deref() == Some(&args.topic) {
         control.fail(Failure::usage(format!(
@@ -71,7 +72,12 @@ pub(super) async fn run(mut job: Job, args: &WorkArgs, control: &Control) {
             let _ = control.draining.run_until_cancelled(timeout(delay, keep_locked(&mut job))).await;
         }
     }
-    control.unless_aborted(acknowledge(&job, action, &name, control)).await;
+    let mut acknowledged = std::pin::pin!(control.unless_aborted(acknowledge(&job, action, &name, control)));
+    if timeout(QUIET_OUTAGE, &mut acknowledged).await.is_err() {
+        // An unavailable partition must not keep the worker from the others.
+        drop(slot);
+        acknowledged.await;
+    }
 }
 
 #[cfg(unix)]

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -143,9 +144,9 @@ async fn work(client: &Client, worker: &Worker, args: &Arc<WorkArgs>, control: &
         return control.fail(failure);
     }
     report(&format!("working on {} as {}, {} at a time", args.topic, args.group, args.jobs));
-    let slots = Arc::new(Semaphore::new(args.jobs as usize));
-    start_jobs(worker, args, control, &slots).await;
-    drop(slots.acquire_many(args.jobs).await);
+    let mut running = JoinSet::new();
+    start_jobs(client, worker, args, control, &mut running).await;
+    running.join_all().await;
     report(&format!(
         "attempts: {} succeeded, {} failed",
         control.succeeded.load(Relaxed),
@@ -153,7 +154,14 @@ async fn work(client: &Client, worker: &Worker, args: &Arc<WorkArgs>, control: &
     ));
 }
 
-async fn start_jobs(worker: &Worker, args: &Arc<WorkArgs>, control: &Arc<Control>, slots: &Arc<Semaphore>) {
+async fn start_jobs(
+    client: &Client,
+    worker: &Worker,
+    args: &Arc<WorkArgs>,
+    control: &Arc<Control>,
+    running: &mut JoinSet<()>,
+) {
+    let slots = Arc::new(Semaphore::new(args.jobs as usize));
     let (mut failing_since, mut is_reported) = (None, false);
     let mut idle_since = Some(Instant::now());
     loop {
@@ -163,19 +171,20 @@ async fn start_jobs(worker: &Worker, args: &Arc<WorkArgs>, control: &Arc<Control
         }
         let free = slots.available_permits() as u32;
         // The first signal does not cancel this request: its records would stay locked.
-        let jobs = match control.unless_aborted(worker.try_acquire(free, args.until_empty && free == args.jobs)).await {
-            None | Some(Ok(None)) => return,
-            Some(Ok(Some(jobs))) => jobs,
-            Some(Err(error)) if error.is_passing() => {
-                if failing_since.get_or_insert_with(Instant::now).elapsed() >= QUIET_OUTAGE && !is_reported {
-                    report(&format!("cannot acquire records; retrying: {error}"));
-                    is_reported = true;
+        let mut jobs =
+            match control.unless_aborted(worker.try_acquire(free, args.until_empty && free == args.jobs)).await {
+                None | Some(Ok(None)) => return,
+                Some(Ok(Some(jobs))) => jobs,
+                Some(Err(error)) if error.is_passing() => {
+                    if failing_since.get_or_insert_with(Instant::now).elapsed() >= QUIET_OUTAGE && !is_reported {
+                        report(&format!("cannot acquire records; retrying: {error}"));
+                        is_reported = true;
+                    }
+                    sleep(PAUSE).await;
+                    continue;
                 }
-                sleep(PAUSE).await;
-                continue;
-            }
-            Some(Err(error)) => return control.fail(error.into()),
-        };
+                Some(Err(error)) => return control.fail(error.into()),
+            };
         failing_since = None;
         if std::mem::take(&mut is_reported) {
             report("acquiring records again");
@@ -189,12 +198,16 @@ async fn start_jobs(worker: &Worker, args: &Arc<WorkArgs>, control: &Arc<Control
             let wait = if args.until_empty { PAUSE } else { Duration::MAX };
             control.draining.run_until_cancelled(worker.await_records(wait)).await;
         }
+        // A restore may have taken the setting back, and failed records would be dropped.
+        if args.dead_letters.is_some() && jobs.iter().any(|job| job.dead_letter_topic.is_none()) {
+            configure(client, args).await.unwrap_or_else(|failure| control.fail(failure));
+            jobs.iter_mut().for_each(|job| job.dead_letter_topic = args.dead_letters.as_deref().map(Arc::from));
+        }
+        while running.try_join_next().is_some() {}
         for job in jobs {
-            let (slot, args, control) = (slots.clone().acquire_owned().await, args.clone(), control.clone());
-            tokio::spawn(async move {
-                job::run(job, &args, &control).await;
-                drop(slot);
-            });
+            let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+            let (args, control) = (args.clone(), control.clone());
+            running.spawn(async move { job::run(job, slot, &args, &control).await });
         }
     }
 }

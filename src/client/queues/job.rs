@@ -34,6 +34,7 @@ pub struct Job {
     pub delivery_count: u32,
     /// The group's delivery limit when the record was acquired.
     pub delivery_limit: u32,
+    #[cfg_attr(madsim, allow(dead_code))]
     pub(crate) dead_letter_topic: Option<Arc<str>>,
     pub(crate) lock_duration: Duration,
     locked_until: Instant,

@@ -160,3 +160,27 @@ async fn a_failed_record_waits_for_its_dead_letter_topic_and_the_status_says_so(
     wait_for("the dead letter", || (!is_stuck()).then_some(()));
     expect(&cluster.balsa(&["work", "failed", "--as", "g", "--until-empty", "--", "false"]), 2, &["another group"]);
 }
+
+#[tokio::test]
+async fn a_worker_restores_its_dead_letter_setting() {
+    let cluster = cluster_with("unset", 1, "a\n").await;
+    let work = Work::start(&cluster, "unset", "--dead-letters failed", "grep -q a || exit 65");
+    work.wait_to_say("working on");
+    cluster.client().configure_group("g", &[("errors.deadletterqueue.topic.name", None)]).await.unwrap();
+    run(&cluster, "append jobs", "b\n");
+    wait_for("the dead letter", || printed(&cluster.balsa(&["read", "failed"])).contains('b').then_some(()));
+}
+
+#[tokio::test]
+async fn an_acknowledgement_for_an_unavailable_partition_holds_up_no_other_job() {
+    let mut cluster = Cluster::start("queues-unavailable", 3).await;
+    run(&cluster, "topic create jobs --partitions 3 --replication 1", "");
+    run(&cluster, "append jobs --partition 0", "a\n");
+    let work = Work::start(&cluster, "unavailable", "", &format!("exec >&2; {GATED}"));
+    work.wait_to_say("started");
+    run(&cluster, "append jobs --partition 1", "second job\n");
+    let leader = cluster.leader_of("jobs", 0).await;
+    cluster.nodes[leader].kill();
+    work.let_jobs_finish();
+    work.wait_to_say("second job");
+}
