@@ -4,6 +4,7 @@ use super::client::*;
 use crate::common::ids::{GroupId, Offset};
 use crate::common::level::Level;
 use crate::common::limits::PARTITIONS_MAX;
+use crate::group::driver::CommandError;
 use crate::server::arrival::Proof;
 use crate::server::kafka::KafkaOptions;
 use crate::state::partition::{QueueChange, QueueCommand};
@@ -141,10 +142,8 @@ async fn only_valid_acknowledgements_of_held_records_are_confirmed_and_only_once
             "{request:?}"
         );
     }
-    let held = node.hold(|_| true);
+    node.driver().group(partitions[0]).records.refusals.push_back(CommandError::ShuttingDown { handed_over: true });
     client.send(only_acks(poll_with_acks(9, 2, 3, &[1]))).await;
-    assert!(client.hears_nothing().await);
-    drop(held);
     assert_eq!(
         client.receive::<ShareAcknowledgeRequest>().await.responses[0].partitions[0].error_code,
         REQUEST_TIMED_OUT
