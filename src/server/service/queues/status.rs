@@ -107,6 +107,7 @@ impl Service {
     /// If the caller may not describe the cluster.
     pub async fn queue_holdings(&self, group: Option<&str>) -> Result<Holdings, ServiceError> {
         self.permit_cluster(Operation::Describe)?;
+        group.map_or(Ok(()), check_name)?;
         // An event loop answers a proposal before it publishes the view. This request waits for that iteration to end.
         let _ = self.router.driver().figures().await;
         Ok(Holdings { queues: self.local_queues(group), ..Holdings::default() })
