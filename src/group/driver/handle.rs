@@ -262,6 +262,8 @@ pub enum DriverRequest {
         /// Who waits: answered once asked, not once done.
         reply: oneshot::Sender<Result<(), CommandError>>,
     },
+    /// How well a group's followers keep up.
+    Followers { group: GroupId, reply: oneshot::Sender<super::Followers> },
     /// The members of a group, if it is led here.
     Membership {
         /// The group.

@@ -11,6 +11,7 @@
 
 mod copies;
 mod error;
+mod followers;
 pub mod forwarded;
 mod handle;
 mod health;
@@ -26,6 +27,7 @@ pub(crate) mod stub;
 pub use super::host::CommandError;
 pub use copies::Frames;
 pub use error::DriverError;
+pub use followers::Followers;
 pub use handle::{
     loop_of, Append, CommitResult, Committed, Directory, DriverHandle, DriverRequest, GroupView, Leadership,
     ReadOutcome, Settled, TailPoint, Waiter,
@@ -553,6 +555,10 @@ impl<S: StateMachine> Driver<S> {
             }
             DriverRequest::Transfer { group, term, to, reply } => {
                 let _ = reply.send(self.check_term(group, term).and_then(|()| self.host.transfer(group, to)));
+            }
+            DriverRequest::Followers { group, reply } => {
+                let followers = self.host.serving(group).map(|hosted| Followers::of(&hosted.replica, self.host.full()));
+                let _ = reply.send(followers.unwrap_or_default());
             }
             DriverRequest::Membership { group, reply } => {
                 let _ = reply.send(self.host.serving(group).and_then(|hosted| hosted.replica.membership()));

@@ -221,6 +221,10 @@ impl<S: StateMachine> StubGroup<S> {
         self.view.send_modify(|view| view.applied = LogIndex(2));
     }
 
+    pub fn edit_view(&mut self, edit: impl FnOnce(&mut GroupView<S::View>)) {
+        self.view.send_modify(edit);
+    }
+
     /// A new term begins.
     pub fn elect(&mut self, leader: Option<ReplicaId>) {
         self.view.send_modify(|view| (view.leader, view.term) = (leader, Term(view.term.0 + 1)));

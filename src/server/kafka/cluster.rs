@@ -63,7 +63,7 @@ impl Handlers {
         nodes.retain(|(node, _)| !self.options.one_address || *node == self.service.node());
         let broker = |(node, address): (NodeId, String)| {
             let (host, port) = dialled(&address);
-            Broker { node_id: number(node), host, port, rack: None }
+            Broker { node_id: number(node), host, port, rack: self.service.rack_of(node).as_deref().map(Into::into) }
         };
         (cluster, nodes.into_iter().map(broker).collect())
     }

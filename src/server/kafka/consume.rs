@@ -4,11 +4,13 @@ use super::codec::Batches;
 use super::connection::Header;
 use super::errors::{self, code_of, code_of_read, NONE, UNKNOWN_TOPIC_OR_PARTITION};
 use super::messages::*;
-use super::{offset, Handlers};
+use super::{number, offset, Handlers};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::server::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use futures::future::join_all;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Longest that a fetch waits for records.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -24,6 +26,13 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// A partition's place in a fetch response, and the leader epoch that the request gave for it.
+struct Slot {
+    topic: usize,
+    partition: usize,
+    epoch: Option<Term>,
+}
+
 impl Handlers {
     /// The answer, and the room that its batches take until the client has them.
     pub(super) async fn fetch(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Reservation>) {
@@ -34,53 +43,94 @@ impl Handlers {
     }
 
     pub(super) async fn fetch_here(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Reservation>) {
-        let (mut positions, reads_committed) = (Vec::new(), request.isolation_level == READ_COMMITTED);
-        // For each partition that was asked for: its place in `positions`, or why it has none.
-        let mut asked = Vec::new();
-        for FetchTopic { topic, partitions } in request.topics {
-            let mut of_topic = Vec::new();
-            for partition in partitions {
-                let place = self.target_of(Operation::Read, &topic, partition.partition).await.map(|target| {
-                    let is_known = header.leader_terms().get(&target.group()).copied();
-                    positions.push(Position {
-                        target,
-                        is_known,
-                        reads_committed,
-                        offset: offset(partition.fetch_offset),
-                        bytes_max: partition.partition_max_bytes.max(0) as usize,
-                    });
-                    positions.len() - 1
-                });
-                of_topic.push((partition.partition, place));
+        let reads_committed = request.isolation_level == READ_COMMITTED;
+        let reaches_all = !self.options.one_address && !header.caller.others.is_forwarded();
+        let rack = Some(request.rack_id.as_str()).filter(|rack| reaches_all && !rack.is_empty());
+        let mut bytes_min = request.min_bytes.max(0) as usize;
+        let (mut responses, mut reads) = (Vec::<FetchedTopic>::new(), Vec::new());
+        for FetchTopic { topic, partitions: asked } in request.topics {
+            let mut partitions = Vec::with_capacity(asked.len());
+            for partition in asked {
+                let mut response = FetchedPartition { partition_index: partition.partition, ..Default::default() };
+                match self.target_of(Operation::Read, &topic, partition.partition).await {
+                    Ok(target) => {
+                        let is_known = header.leader_terms().get(&target.group()).copied();
+                        let position = Position {
+                            target,
+                            is_known,
+                            reads_committed,
+                            offset: offset(partition.fetch_offset),
+                            bytes_max: partition.partition_max_bytes.max(0) as usize,
+                            follower_term: None,
+                        };
+                        let epoch = u64::try_from(partition.current_leader_epoch).ok().map(Term);
+                        reads.push((position, Slot { topic: responses.len(), partition: partitions.len(), epoch }));
+                    }
+                    Err(error) => (response.error_code, bytes_min) = (topic.code_of(&error, code_of_read(&error)), 0),
+                }
+                partitions.push(response);
             }
-            asked.push((topic, of_topic));
+            responses.push(FetchedTopic { topic, partitions });
         }
-        let has_error = asked.iter().any(|(_, partitions)| partitions.iter().any(|(_, place)| place.is_err()));
+        if let Some(rack) = rack {
+            if self.redirect_to_followers(header, rack, &mut reads, &mut responses).await {
+                bytes_min = 0;
+            }
+        }
+        let (positions, slots): (Vec<Position>, Vec<Slot>) = reads.into_iter().unzip();
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
-        let bytes_min = if has_error { 0 } else { request.min_bytes.max(0) as usize };
-        let found = self.service.read_all(&positions, bytes_min, request.max_bytes.max(0) as usize, wait).await;
-        let (mut found, mut rooms): (Vec<_>, _) = (found.into_iter().map(Some).collect(), Vec::new());
-        for (position, found) in positions.iter().zip(&mut found) {
-            if let Some(Ok(found)) = found {
-                header.leader_terms().insert(position.target.group(), found.term);
-                rooms.extend(found.room.take());
-            }
-        }
-        let mut told = |topic: &RecordsTopic, (partition_index, place): (i32, Result<usize, ServiceError>)| {
-            let outcome = place.and_then(|place| found[place].take().expect("each place is named once"));
+        let outcomes = self.service.read_all(&positions, bytes_min, request.max_bytes.max(0) as usize, wait).await;
+        let mut rooms = Vec::new();
+        for ((Position { target, follower_term, .. }, slot), outcome) in positions.iter().zip(slots).zip(outcomes) {
+            let FetchedTopic { topic, partitions } = &mut responses[slot.topic];
+            let response = &mut partitions[slot.partition];
             match outcome {
-                Ok(found) => fetched(partition_index, found, reads_committed),
+                Ok(mut found) => {
+                    header.leader_terms().insert(target.group(), found.term);
+                    rooms.extend(found.room.take());
+                    *response = fetched(response.partition_index, found, reads_committed);
+                }
                 Err(error) => {
-                    let error_code = topic.code_of(&error, code_of_read(&error));
-                    FetchedPartition { partition_index, error_code, ..FetchedPartition::default() }
+                    if follower_term.is_some() {
+                        header.leader_terms().remove(&target.group());
+                    }
+                    response.error_code = topic.code_of(&error, code_of_read(&error));
+                    // After an error, franz-go leaves a follower only if the metadata has changed. A redirect would keep it
+                    // from refreshing the metadata, so it gets one only if its epoch is current.
+                    let leader = rack.and(slot.epoch).and_then(|epoch| self.service.other_leader_in(target, epoch));
+                    response.preferred_read_replica = leader.map_or(-1, number);
                 }
             }
-        };
-        let responses = asked.into_iter().map(|(topic, partitions)| FetchedTopic {
-            partitions: partitions.into_iter().map(|partition| told(&topic, partition)).collect(),
-            topic,
+        }
+        (FetchResponse { responses, ..FetchResponse::default() }, rooms)
+    }
+
+    /// Answers and removes the reads that a follower in `rack` should serve. Returns whether there were any.
+    async fn redirect_to_followers(
+        &self,
+        header: &Header,
+        rack: &str,
+        reads: &mut Vec<(Position, Slot)>,
+        responses: &mut [FetchedTopic],
+    ) -> bool {
+        let (count, now, mut redirects) = (reads.len(), Instant::now(), Vec::new());
+        for chunk in reads.chunks_mut(CONFIRMATIONS_AT_ONCE) {
+            let mut pending = Vec::with_capacity(chunk.len());
+            for (position, slot) in chunk {
+                pending.push(self.service.route_read(position, rack, slot.epoch, &header.caller.read_routes, now));
+            }
+            redirects.extend(join_all(pending).await);
+        }
+        let mut redirects = redirects.into_iter();
+        reads.retain(|(position, slot)| {
+            let Some((node, found)) = redirects.next().flatten() else { return true };
+            header.leader_terms().insert(position.target.group(), found.term);
+            let response = &mut responses[slot.topic].partitions[slot.partition];
+            *response = fetched(response.partition_index, found, position.reads_committed);
+            response.preferred_read_replica = number(node);
+            false
         });
-        (FetchResponse { responses: responses.collect(), ..FetchResponse::default() }, rooms)
+        reads.len() < count
     }
 
     pub(super) async fn target(

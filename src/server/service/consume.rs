@@ -1,7 +1,7 @@
 //! Kafka-style fetches: reads whole stored batches from many partitions, with long polling.
 //!
-//! Only the leader serves a partition. A deposed leader that has not noticed yet would stall its readers, so it
-//! confirms the end offset with a majority before its first response to a reader; see [`Position::is_known`].
+//! The leader serves a partition, and so does a follower for the readers that `followers` admits. A stale replica would
+//! stall its readers, so it confirms the end offset with a majority before its first response; see [`Position::is_known`].
 //!
 //! A confirmation takes a round trip to other nodes, and a read takes a turn of the event loop. A fetch therefore runs those
 //! of its partitions concurrently.
@@ -14,10 +14,11 @@ use crate::batch;
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_DEFAULT, READ_RESPONSE_BYTES_MAX};
-use crate::group::driver::{ReadOutcome, TailPoint};
+use crate::group::driver::{GroupView, ReadOutcome, TailPoint};
 use crate::group::replica::Role;
 use crate::server::stable_reader::stable_of;
 use crate::state::partition::Abort;
+use crate::state::MachineView;
 use crate::storage::segments::ReadBatch;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -41,6 +42,15 @@ pub struct Position {
     pub is_known: Option<Term>,
     /// It stops at the last stable offset, and gets the aborts.
     pub reads_committed: bool,
+    /// The term in which a follower may serve the reader.
+    pub follower_term: Option<Term>,
+}
+
+impl Position {
+    /// A follower without a leader or disk space does not advance. Its readers would wait forever, and see no lag.
+    fn is_served_by(&self, view: &GroupView<MachineView>) -> bool {
+        view.role == Role::Leader || (self.follower_term == Some(view.term) && view.leader.is_some() && !view.is_paused)
+    }
 }
 
 /// What there is at a position.
@@ -103,7 +113,7 @@ impl Service {
     async fn offsets_at_all(&self, positions: &[Position], confirmed: &[Option<Term>]) -> Vec<FetchResult> {
         let mut outcomes = Vec::from_iter(positions.iter().map(|position| -> FetchResult {
             self.permit_at(Operation::Read, &position.target)?;
-            self.local_offsets(&position.target).map_err(|cause| self.error_at(&position.target, cause))
+            self.local_offsets(position).map_err(|cause| self.error_at(&position.target, cause))
         }));
         let mut pending = Vec::new();
         for ((position, confirmed), outcome) in positions.iter().zip(confirmed).zip(&mut outcomes) {
@@ -180,7 +190,7 @@ impl Service {
     }
 
     pub(super) async fn found_at(&self, position: &Position, left: usize) -> Result<Found, Cause> {
-        let mut found = self.local_offsets(&position.target)?;
+        let mut found = self.local_offsets(position)?;
         if found.needs_confirmation(position, position.is_known) {
             self.confirm_offsets(&position.target, &mut found).await?;
         }
@@ -192,10 +202,11 @@ impl Service {
         Ok(found)
     }
 
-    /// The offsets of the local replica, if it considers itself the leader.
-    fn local_offsets(&self, target: &Target) -> Result<Found, Cause> {
+    /// The offsets of the local replica, if it may serve the reader.
+    fn local_offsets(&self, position: &Position) -> Result<Found, Cause> {
+        let target = &position.target;
         let here = self.router.driver().look(target.group(), |view| {
-            (view.role == Role::Leader).then_some((view.start, stable_of(view), view.tail, view.term))
+            position.is_served_by(view).then_some((view.start, stable_of(view), view.tail, view.term))
         });
         let Some((start, stable, tail, term)) = here.flatten() else {
             return Err(self.no_leader(target.to_string(), target.group()));
@@ -280,19 +291,19 @@ impl Service {
             Ok(found) if !found.batches.is_empty() => (position, found.end_for(position)),
             _ => (position, position.offset),
         });
-        let views = seen.filter_map(|(position, seen)| {
-            Some((driver.view(position.target.group())?, seen, position.reads_committed))
-        });
-        let mut grown: FuturesUnordered<_> = views
-            .map(|(mut view, seen, reads_committed)| async move {
+        let views = seen.filter_map(|(position, seen)| Some((driver.view(position.target.group())?, seen, position)));
+        let mut grown = FuturesUnordered::new();
+        for (mut view, seen, position) in views {
+            grown.push(async move {
                 // The last view of a driver that has ended stays as it is: waiting for it again would never yield.
                 view.wait_for(|view| {
-                    (if reads_committed { stable_of(view) } else { view.tail }) > seen || view.role != Role::Leader
+                    let end = if position.reads_committed { stable_of(view) } else { view.tail };
+                    end > seen || !position.is_served_by(view)
                 })
                 .await
                 .is_ok()
-            })
-            .collect();
+            });
+        }
         tokio::select! {
             biased;
             () = self.stopped() => false,
@@ -325,7 +336,9 @@ fn concurrent_reads<'a>(positions: impl Iterator<Item = &'a Position>, left: usi
 
 impl Found {
     fn needs_confirmation(&self, position: &Position, confirmed: Option<Term>) -> bool {
-        confirmed != Some(self.term) || position.offset > self.tail
+        // A follower that is catching up may lack either end of the log.
+        let is_before = position.follower_term.is_some() && position.offset < self.start;
+        confirmed != Some(self.term) || position.offset > self.tail || is_before
     }
 
     /// Where the log ends for this reader.
