@@ -84,6 +84,16 @@ groups:
             Another failure may make them unavailable. Start the node that is down, or repair its network. See
             docs/troubleshooting.md#a-lost-node
 
+      - alert: BalsaDependsOnZone
+        expr: max by (job, zone) (balsa_zone_dependent_partitions) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions would not survive the loss of zone {{ $labels.zone }}"
+          description: >-
+            Run balsa status to name them. Unless they are being moved, add nodes in other zones, or use 3 or 5 replicas. See
+            docs/zones.md#checking-the-spread
+
       - alert: BalsaFollowerBehind
         expr: balsa_follower_lag_entries > 10000
         for: 10m

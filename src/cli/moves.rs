@@ -30,6 +30,11 @@ pub(super) fn print(common: &Common, planned: &PlannedMoves) -> Result<(), Failu
     }
 }
 
+/// Prints how the moves worsen the spread over zones.
+pub(super) fn warn(planned: &PlannedMoves) {
+    planned.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+}
+
 /// How far a change has come.
 pub(super) enum Standing {
     /// So many things have yet to move.

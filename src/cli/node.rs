@@ -3,8 +3,7 @@
 use super::exit::Failure;
 use super::moves::{self, Standing};
 use super::output::{counted, Table};
-use super::tls;
-use super::Common;
+use super::{start, tls, Common};
 use crate::client::{Client, ClientError, Layout, NodeEntry, NodeMark, NodeState};
 use crate::common::ids::NodeId;
 use crate::common::telemetry::listed_up_to;
@@ -61,6 +60,9 @@ Example:
         /// Its data directory [default: /var/lib/balsa/node-PORT, which the systemd unit can write]
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
+        /// Its availability zone or rack
+        #[arg(long, value_name = "NAME", value_parser = start::zone)]
+        zone: Option<String>,
     },
     /// Declare a node's data lost, so that an empty node can take its id
     #[command(after_help = "\
@@ -111,12 +113,12 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
     let client = common.client()?;
     match args.verb {
         Verb::List => list(common, &client.layout().await?)?,
-        Verb::Add { client: at, peer, data_dir } => {
+        Verb::Add { client: at, peer, data_dir, zone } => {
             let servers = client.layout().await?.nodes.into_iter().map(|node| node.address).collect();
             let data_dir = data_dir.unwrap_or_else(|| format!("/var/lib/balsa/node-{}", at.port()).into());
             let data_dir = data_dir.display().to_string();
             let tls = tls::like_others(&client, at.ip()).await?;
-            let text = ConfigFile { data_dir, ..ConfigFile::joining(servers, at, peer) }.with_tls(tls).to_toml();
+            let text = ConfigFile { data_dir, zone, ..ConfigFile::joining(servers, at, peer) }.with_tls(tls).to_toml();
             let mut out = common.out();
             out.bytes(text.map_err(|error| Failure::failed(error.to_string()))?.as_bytes())?;
             out.flush()?;
@@ -165,6 +167,7 @@ async fn after_replace(client: &Client, node: NodeId, force: bool) -> String {
 
 async fn empty(common: &Common, client: &Client, node: NodeId, mark: NodeMark, dry_run: bool) -> Result<(), Failure> {
     let planned = client.mark_node(node, mark, dry_run, false).await?;
+    moves::warn(&planned);
     if dry_run {
         moves::print(common, &planned)?;
         eprintln!("{} would move; nothing was changed", counted(planned.moving.into(), "partition"));
@@ -206,6 +209,7 @@ fn list(common: &Common, layout: &Layout) -> Result<(), Failure> {
         let catalog = if node.votes { "votes" } else { "learns" };
         table.row(&[id, address, &state.name(), replicas, leads, coming, going, &catalog, &doing(node)]);
     }
+    table.optional_column(2, "ZONE", layout.nodes.iter().map(|node| node.zone.clone()).collect());
     common.print_list(layout.nodes.iter().map(node_json).collect(), &table)
 }
 
@@ -232,9 +236,13 @@ fn doing(node: &NodeEntry) -> String {
 }
 
 fn node_json(node: &NodeEntry) -> Value {
-    json!({
+    let mut json = json!({
         "id": node.id.0, "address": node.address, "peer_address": node.peer_address, "state": node.state.name(),
         "mark": mark_text(node.mark), "partitions": node.replicas, "leads": node.leads, "coming": node.coming,
         "going": node.going, "votes": node.votes,
-    })
+    });
+    if let Some(zone) = &node.zone {
+        json["zone"] = json!(zone);
+    }
+    json
 }

@@ -75,6 +75,7 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
             let to: Vec<NodeId> = to.into_iter().map(NodeId).collect();
             let planned = client.move_partition(&topic, partition, &to, dry_run).await?;
             moves::print(common, &planned)?;
+            moves::warn(&planned);
             if dry_run {
                 eprintln!("nothing was changed");
                 return Ok(());

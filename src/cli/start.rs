@@ -13,6 +13,7 @@ use crate::node::config::shell_path_advice;
 use crate::node::config::NodeConfig;
 use crate::node::{NodeError, Sizes, World};
 use crate::server::tls::{TlsMode, TlsOptions};
+use crate::state::catalog::validate_zone;
 use crate::storage::disk::file_system::{caution, Caution};
 use clap::Args;
 use rustix::fs::Mode;
@@ -35,6 +36,7 @@ const FILE_SIZE_WANTED: u64 = 256 << 20;
 const OPEN_FILES_ENOUGH: u64 = 8_192;
 /// The variable that names the process with which a node ends; `balsa up` sets it for its children.
 pub(super) const PARENT_ENV: &str = "BALSA_PARENT_PID";
+pub(super) const ZONE_ENV: &str = "BALSA_ZONE";
 
 /// Run one node in the foreground
 #[derive(Debug, Args)]
@@ -66,6 +68,11 @@ pub(super) struct StartArgs {
     /// The node's directory, without --config
     #[arg(long, value_name = "DIR", default_value = DIR_DEFAULT, value_parser = folder(), conflicts_with = "config")]
     dir: PathBuf,
+    /// This node's availability zone or rack
+    ///
+    /// Overrides the configuration file. The cluster spreads each partition's replicas over the zones.
+    #[arg(long, value_name = "NAME", env = ZONE_ENV, value_parser = zone)]
+    zone: Option<String>,
     /// Threads for requests and Raft
     ///
     /// Overrides the configuration file. The default is one per core, up to 8, but only one on two cores. The node runs a
@@ -99,6 +106,19 @@ fn host(name: &str) -> Result<String, &'static str> {
         true => Ok(name.to_owned()),
         false => Err("write a host name or IP address without a port, as in db1.example.org, 10.0.0.1 or [fd00::1]"),
     }
+}
+
+pub(super) fn zone(name: &str) -> Result<String, String> {
+    validate_zone(name).map(|()| name.to_owned())
+}
+
+fn read_zone(file: &Path) -> Result<String, Failure> {
+    let name = match std::fs::read_to_string(file) {
+        Ok(text) if text.trim().is_empty() => Err("the file is empty".to_owned()),
+        Ok(text) => zone(text.trim()),
+        Err(error) => Err(error.to_string()),
+    };
+    name.map_err(|why| Failure::usage(format!("cannot read this node's zone from zone_file {}: {why}", file.display())))
 }
 
 pub(super) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
@@ -183,7 +203,7 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
                 let tls = tls_of(args, files, None)?;
                 let servers = servers::addresses(&args.join, args.tls.is_some_and(|mode| mode != TlsMode::Off))?;
                 refuse_cluster(&args.dir, "join")?;
-                joined::write(&args.dir, servers, tls, args.insecure_beyond_loopback)?
+                joined::write(&args.dir, servers, tls, args.insecure_beyond_loopback, args.zone.clone())?
             }
         },
     };
@@ -191,6 +211,10 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
     refuse_less_tls(args, &config)?;
     config.tls = tls_of(args, files, config.tls.take())?;
     config.threads = args.threads.or(config.threads);
+    config.zone = match (&args.zone, &config.zone_file) {
+        (None, Some(file)) => Some(read_zone(file)?),
+        (zone, _) => zone.clone().or(config.zone),
+    };
     Ok(config)
 }
 

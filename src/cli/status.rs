@@ -10,6 +10,7 @@ use crate::common::wire;
 use clap::Args;
 use serde::Serialize;
 use serde_json::{json, Value};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const REDRAW: Duration = Duration::from_millis(500);
@@ -89,12 +90,15 @@ struct Report {
     notes: Vec<String>,
     details: Vec<wire::Problem>,
     keys: Option<wire::KeysUsage>,
+    /// By node id.
+    zones: BTreeMap<u32, String>,
 }
 
 async fn fetch(client: &Client, local_only: bool) -> Result<Report, ClientError> {
     let response = client.ask_status(wire::StatusRequest { local_only, ..Default::default() }).await?;
     let (notes, details) = (response.notes.clone(), response.problem_details.clone());
-    Ok(Report { notes, details, keys: response.keys, status: response.into() })
+    let zones = response.nodes.iter().filter_map(|node| Some((node.id, node.zone.clone()?))).collect();
+    Ok(Report { notes, details, zones, keys: response.keys, status: response.into() })
 }
 
 fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
@@ -104,7 +108,7 @@ fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
     Ok(draw(report, rows).iter().try_for_each(|line| out.line(line))?)
 }
 
-fn draw(Report { status, notes, keys, .. }: &Report, rows: usize) -> Vec<String> {
+fn draw(Report { status, notes, keys, zones, .. }: &Report, rows: usize) -> Vec<String> {
     let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).count();
     let mut lines = vec![format!(
         "cluster {}: {} of {} up, {}, level {}; as node {} sees it",
@@ -123,7 +127,7 @@ fn draw(Report { status, notes, keys, .. }: &Report, rows: usize) -> Vec<String>
     lines.extend(notes.iter().map(|note| format!("note: {note}")));
     lines.extend(keys.map(kv::usage_text));
     lines.push(String::new());
-    lines.extend(nodes_table(status).lines());
+    lines.extend(nodes_table(status, zones).lines());
     lines.push(String::new());
     if status.partitions.is_empty() {
         lines.push("no topics yet: `balsa topic create NAME` creates one".to_string());
@@ -151,11 +155,12 @@ fn problems(status: &ClusterStatus) -> Vec<String> {
     problems
 }
 
-fn nodes_table(status: &ClusterStatus) -> Table {
+fn nodes_table(status: &ClusterStatus, zones: &BTreeMap<u32, String>) -> Table {
     let mut table = Table::new(&["NODE", "ADDRESS", "STATE", "LEADS", "VERSION", "LEVEL"]);
     for node @ NodeStatus { id, address, state, leads, .. } in &status.nodes {
         table.row(&[id, address, &state.name(), leads, &cell(version(node), "-"), &levels_text(node)]);
     }
+    table.optional_column(2, "ZONE", status.nodes.iter().map(|node| zones.get(&node.id.0).cloned()).collect());
     table
 }
 
@@ -221,6 +226,8 @@ struct StatusJson<'a> {
 struct NodeJson<'a> {
     id: u32,
     address: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<&'a String>,
     state: &'static str,
     leads: u32,
     version: Option<&'a str>,
@@ -247,10 +254,11 @@ struct LagJson {
     entries: u64,
 }
 
-fn status_json(Report { status, notes, details, keys }: &Report) -> StatusJson<'_> {
+fn status_json(Report { status, notes, details, keys, zones }: &Report) -> StatusJson<'_> {
     let nodes = status.nodes.iter().map(|node| NodeJson {
         id: node.id.0,
         address: &node.address,
+        zone: zones.get(&node.id.0),
         state: node.state.name(),
         leads: node.leads,
         version: version(node),
@@ -297,6 +305,7 @@ fn problem_json(problem: &wire::Problem) -> Value {
         ("node", json!(problem.node)),
         ("peer", json!(problem.peer)),
         ("nodes", json!(problem.nodes)),
+        ("zone", json!(problem.zone)),
         ("topic", json!(problem.topic)),
         ("partition", json!(problem.partition)),
         ("is_metadata", json!(problem.is_metadata)),
@@ -319,7 +328,7 @@ mod tests {
     use crate::common::ids::{NodeId, Revision};
 
     fn report(status: &ClusterStatus) -> Report {
-        Report { status: status.clone(), notes: Vec::new(), details: Vec::new(), keys: None }
+        Report { status: status.clone(), notes: Vec::new(), details: Vec::new(), keys: None, zones: BTreeMap::new() }
     }
 
     #[test]

@@ -32,12 +32,18 @@ are still running.
 Examples:
   balsa up
   balsa up --secure
+  balsa up --nodes 6 --zones 3
   balsa up --faults kill,freeze --seed 7
   balsa up --nodes 5 --dir /tmp/five --port 9000")]
 pub(super) struct UpArgs {
     /// Number of nodes [default: 3, or as in DIR]
     #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, NODES_MAX as i64))]
     nodes: Option<u32>,
+    /// Number of zones [default: none, or as in DIR]
+    ///
+    /// The nodes take the zones z1, z2 and so on in turn. The setting is saved in DIR.
+    #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, NODES_MAX as i64))]
+    zones: Option<u32>,
     /// The cluster's directory
     #[arg(long, value_name = "DIR", default_value = "./balsa-data", value_parser = folder())]
     dir: PathBuf,
@@ -74,7 +80,7 @@ pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
 fn cluster_of(args: &UpArgs) -> Result<ClusterDir, Failure> {
     args.faults.hold_nodes(args.nodes.unwrap_or(NODES_DEFAULT))?; // before a folder is made for them
     check_ports_of_new(&args.dir, args.nodes.unwrap_or(NODES_DEFAULT), args.port, WAY_OUT)?;
-    let cluster = ClusterDir::open(&args.dir, args.nodes, args.port, NODES_DEFAULT, args.secure)?;
+    let cluster = ClusterDir::open_in_zones(&args.dir, args.nodes, args.port, NODES_DEFAULT, args.secure, args.zones)?;
     args.faults.hold_nodes(cluster.nodes())?;
     Ok(cluster)
 }
@@ -103,7 +109,13 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, co
 
 /// What is printed once the nodes serve. Those that somebody else started have no process id in `started`.
 fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, seed: Option<u64>) -> (Value, String) {
-    let node = |id| json!({"id": id, "address": cluster.client_address(id), "pid": started.get(&id)});
+    let node = |id| {
+        let mut node = json!({"id": id, "address": cluster.client_address(id), "pid": started.get(&id)});
+        if let Some(zone) = cluster.zone(id) {
+            node["zone"] = json!(zone);
+        }
+        node
+    };
     let mut json = json!({ "nodes": Vec::from_iter(cluster.ids().map(node)) });
     if let Some(credentials) = cluster.credentials() {
         json["credentials"] = json!(credentials.display().to_string());
@@ -115,9 +127,10 @@ fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, 
     let mut lines = vec![format!("{} up after {seconds:.1} s, data in {dir}", counted(u64::from(count), "node"))];
     for id in cluster.ids() {
         let address = cluster.client_address(id);
+        let zone = cluster.zone(id).map(|zone| format!("  zone {zone}")).unwrap_or_default();
         lines.push(match started.get(&id) {
-            Some(pid) => format!("  node {id}  {address}  pid {pid}  log {}", cluster.log_file(id).display()),
-            None => format!("  node {id}  {address}  already running"),
+            Some(pid) => format!("  node {id}  {address}{zone}  pid {pid}  log {}", cluster.log_file(id).display()),
+            None => format!("  node {id}  {address}{zone}  already running"),
         });
     }
     lines.push("\nTry in another terminal:".into());

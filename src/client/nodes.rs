@@ -61,6 +61,8 @@ pub struct NodeEntry {
     pub going: u32,
     /// Whether it votes on the catalog.
     pub votes: bool,
+    /// Its availability zone or rack.
+    pub zone: Option<String>,
 }
 
 /// A partition that moves, or would.
@@ -85,6 +87,8 @@ pub struct PlannedMoves {
     pub moves: Vec<PlannedMove>,
     /// How many there are.
     pub moving: u32,
+    /// How the change worsens the spread over zones, as prose.
+    pub warnings: Vec<String>,
     /// Of the node that a mark is for.
     pub(crate) incarnation: Option<Incarnation>,
 }
@@ -254,6 +258,7 @@ impl From<wire::NodeEntry> for NodeEntry {
             coming: node.coming,
             going: node.going,
             votes: node.votes,
+            zone: node.zone,
         }
     }
 }
@@ -270,6 +275,6 @@ impl From<wire::PlannedMoves> for PlannedMoves {
     fn from(planned: wire::PlannedMoves) -> PlannedMoves {
         let incarnation = Incarnation::from_slice(&planned.incarnation);
         let moves = planned.moves.into_iter().map(PlannedMove::from).collect();
-        PlannedMoves { moves, moving: planned.moving, incarnation }
+        PlannedMoves { moves, moving: planned.moving, warnings: planned.warnings, incarnation }
     }
 }

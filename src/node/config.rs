@@ -14,7 +14,7 @@ use crate::common::level::Level;
 use crate::common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
 use crate::common::telemetry::{listed, LogFormat};
 use crate::server::tls::{TlsMode, TlsOptions};
-use crate::state::catalog::TopicDefaults;
+use crate::state::catalog::{validate_zone, TopicDefaults};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -37,6 +37,10 @@ pub struct NodeConfig {
     pub join: Vec<String>,
     /// Where clients and the other nodes reach this one.
     pub me: NodeAddresses,
+    /// The availability zone or rack that this node is in.
+    pub zone: Option<String>,
+    /// A file from which the command line reads `zone` before it starts the node.
+    pub zone_file: Option<PathBuf>,
     pub log_level: slog::Level,
     pub log_format: LogFormat,
     /// Length of one tick of the consensus clock, in milliseconds.
@@ -113,6 +117,8 @@ struct Raw {
     join: Option<Spanned<Vec<String>>>,
     #[serde(default)]
     nodes: Vec<RawNode>,
+    zone: Option<Spanned<String>>,
+    zone_file: Option<PathBuf>,
     log_level: Option<Spanned<String>>,
     log_format: Option<LogFormat>,
     tick_ms: Option<Spanned<u64>>,
@@ -198,6 +204,7 @@ impl NodeConfig {
         let (tick_ms, election_ticks) = checker.ticks(&raw)?;
         let folder = file.parent().unwrap_or_else(|| Path::new(""));
         let tls = checker.tls(&raw, folder)?;
+        let zone = checker.zone(&raw)?;
         let TlsOptions { clients, nodes, .. } = tls.clone().unwrap_or_default();
         let needs = |setting, mode| (mode != TlsMode::Only && !raw.insecure_beyond_loopback).then_some(setting);
         let client = checker.listen("listen.client", &raw.listen.client, needs("tls", clients))?;
@@ -236,6 +243,8 @@ impl NodeConfig {
             node_id,
             join,
             me: me.expect("a node that does not join is an initial member"),
+            zone,
+            zone_file: raw.zone_file.map(|file| folder.join(file)),
             data_dir: folder.join(raw.data_dir.into_inner()),
             listen: Listen { client, peer },
             nodes,
@@ -425,6 +434,15 @@ impl Checker<'_> {
         is_within.then_some(Some(*number.get_ref())).ok_or_else(|| self.refuse(key, number, &problem, way_out))
     }
 
+    fn zone(&self, raw: &Raw) -> Result<Option<String>, ConfigError> {
+        let Some(zone) = &raw.zone else { return Ok(None) };
+        if raw.zone_file.is_some() {
+            return Err(self.refuse("zone", zone, "cannot be combined with zone_file", "remove one of them"));
+        }
+        validate_zone(zone.get_ref()).map_err(|rule| self.refuse("zone", zone, "is not valid", &rule))?;
+        Ok(Some(zone.get_ref().clone()))
+    }
+
     fn ticks(&self, raw: &Raw) -> Result<(u64, usize), ConfigError> {
         let tick_ms = self.within("tick_ms", &raw.tick_ms, 5..=1_000, "omit it: 100 suits most networks")?;
         // A follower must be able to miss a heartbeat, and to ask its leader, without calling an election.
@@ -492,6 +510,8 @@ pub struct ConfigFile {
     pub node_id: Option<u32>,
     /// Relative to the file's folder.
     pub data_dir: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub join: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -289,6 +289,7 @@ async fn start(
         leaving: BTreeMap::new(),
         omitted: Default::default(),
         me: registration(&config, node, incarnation),
+        zone: config.zone.as_deref().map(Into::into),
         dir,
         level: world.level,
         level_max: config.level_max,

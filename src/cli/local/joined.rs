@@ -23,11 +23,12 @@ pub(in crate::cli) fn write(
     servers: Vec<String>,
     tls: Option<TlsOptions>,
     beyond_loopback: bool,
+    zone: Option<String>,
 ) -> Result<PathBuf, Failure> {
     let ip = own_address(&servers)?;
     refuse_open(ip, &servers[0], tls.as_ref(), beyond_loopback)?;
     let (client, peer) = free_addresses(ip)?;
-    super::write_config(dir, &ConfigFile::joining(servers, client, peer).with_tls(tls))
+    super::write_config(dir, &ConfigFile { zone, ..ConfigFile::joining(servers, client, peer) }.with_tls(tls))
 }
 
 /// For clients, and for the other nodes.

@@ -13,6 +13,7 @@ pub(super) use nodes::Nodes;
 pub(super) use secure::{make_certificates, ADMINISTRATOR};
 
 use super::exit::Failure;
+use super::output::counted;
 use super::start::read_config;
 use crate::common::directories;
 use crate::common::limits::NODES_MAX;
@@ -22,6 +23,7 @@ use crate::node::identity::LOCK;
 use crate::server::tls::TlsOptions;
 use crate::state::catalog::SMALL_LEAP;
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -55,6 +57,18 @@ impl ClusterDir {
         nodes_default: u32,
         secure: bool,
     ) -> Result<ClusterDir, Failure> {
+        ClusterDir::open_in_zones(dir, nodes, port, nodes_default, secure, None)
+    }
+
+    /// The same for a cluster whose nodes take so many zones in turn.
+    pub(in crate::cli) fn open_in_zones(
+        dir: &Path,
+        nodes: Option<u32>,
+        port: Option<u16>,
+        nodes_default: u32,
+        secure: bool,
+        zones: Option<u32>,
+    ) -> Result<ClusterDir, Failure> {
         let there = (first_node(dir)..).take(NODES_MAX).take_while(|id| config_file(dir, *id).exists()).count() as u32;
         if there > 0 {
             let cluster = ClusterDir::reopen(dir, there, nodes, port)?;
@@ -65,6 +79,7 @@ impl ClusterDir {
                     dir.display()
                 )));
             }
+            cluster.check_zones(zones)?;
             return Ok(cluster);
         }
         if let Some(id) = node_folders(dir).filter(|id| u64::from(*id) > SMALL_LEAP).min() {
@@ -76,6 +91,11 @@ impl ClusterDir {
             )));
         }
         let (nodes, port) = (nodes.unwrap_or(nodes_default), port.unwrap_or(PORT_DEFAULT));
+        if let Some(zones) = zones.filter(|zones| *zones > nodes) {
+            return Err(Failure::usage(format!(
+                "--zones {zones} needs at least {zones} nodes, not {nodes}: raise --nodes"
+            )));
+        }
         let last = u32::from(port) + (nodes - 1) * 10 + 1;
         if last > u32::from(u16::MAX) {
             return Err(Failure::usage(format!(
@@ -87,9 +107,22 @@ impl ClusterDir {
             (1..=nodes).map(|id| ConfigFile::on_loopback(id, nodes, port).listen.client).collect();
         let tls = secure.then(|| secure::make_files(dir, &servers)).transpose()?;
         for id in 1..=nodes {
-            write_config(&node_dir(dir, id), &ConfigFile::on_loopback(id, nodes, port).with_tls(tls.clone()))?;
+            let zone = zones.map(|zones| format!("z{}", (id - 1) % zones + 1));
+            let config = ConfigFile { zone, ..ConfigFile::on_loopback(id, nodes, port) };
+            write_config(&node_dir(dir, id), &config.with_tls(tls.clone()))?;
         }
         ClusterDir::read(dir, nodes)
+    }
+
+    fn check_zones(&self, wanted: Option<u32>) -> Result<(), Failure> {
+        let there = BTreeSet::from_iter(self.ids().filter_map(|id| self.zone(id))).len() as u64;
+        let Some(wanted) = wanted.filter(|wanted| u64::from(*wanted) != there) else { return Ok(()) };
+        Err(Failure::usage(format!(
+            "{} contains a cluster with {}, not {wanted}: omit --zones, set `zone` in each node.toml, or choose \
+             another --dir",
+            self.dir.display(),
+            counted(there, "zone")
+        )))
     }
 
     fn reopen(dir: &Path, there: u32, nodes: Option<u32>, port: Option<u16>) -> Result<ClusterDir, Failure> {
@@ -189,6 +222,10 @@ impl ClusterDir {
 
     pub(in crate::cli) fn client_address(&self, id: u32) -> String {
         self.config(id).listen.client.to_string()
+    }
+
+    pub(in crate::cli) fn zone(&self, id: u32) -> Option<&str> {
+        self.config(id).zone.as_deref()
     }
 
     /// How a node speaks TLS.

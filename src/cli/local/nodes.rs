@@ -2,10 +2,12 @@
 
 use super::ClusterDir;
 use crate::cli::exit::Failure;
-use crate::cli::start::PARENT_ENV;
+use crate::cli::start::{PARENT_ENV, ZONE_ENV};
 use crate::cli::tls;
-use crate::client::{Client, ClientOptions, NodeState};
+use crate::client::{Client, ClientOptions};
 use crate::common::telemetry::listed;
+use crate::common::wire::{NodeState, StatusRequest};
+use crate::state::catalog::LEVEL_OF_SECTIONS;
 use futures::future::join_all;
 use rustix::process::{kill_process, Pid, Signal};
 use std::fs;
@@ -132,7 +134,7 @@ impl<'a> Nodes<'a> {
             log.map_err(|error| Failure::failed(format!("cannot open {}: {error}", log_file.display())))?;
         let mut command = Command::new(program);
         command.arg("start").arg("--config").arg(self.cluster.config_file(id));
-        command.env(PARENT_ENV, std::process::id().to_string());
+        command.env(PARENT_ENV, std::process::id().to_string()).env_remove(ZONE_ENV);
         command.stdin(Stdio::null()).stdout(out).stderr(err);
         // Ctrl-C reaches only this process, which then stops the nodes, in order, and says so.
         #[cfg(unix)]
@@ -140,15 +142,15 @@ impl<'a> Nodes<'a> {
         command.spawn().map_err(|error| Failure::failed(format!("cannot start node {id}: {error}")))
     }
 
-    /// Waits until each node serves and sees all others.
+    /// Waits until each node serves, and sees all others and their zones.
     pub(in crate::cli) async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let began = Instant::now();
         let mut waiting: Vec<u32> = self.cluster.ids().collect();
-        let clients = self.clients()?;
+        let (clients, zones) = (self.clients()?, self.zones());
         loop {
             let mut left = Vec::new();
             for id in waiting {
-                if !is_ready(&clients[(id - self.cluster.ids().start) as usize]).await {
+                if !is_ready(&clients[(id - self.cluster.ids().start) as usize], &zones).await {
                     left.push(id);
                 }
             }
@@ -172,8 +174,15 @@ impl<'a> Nodes<'a> {
 
     /// Those that don't serve now, or don't see all others.
     pub(in crate::cli) async fn unready(&self) -> Result<Vec<u32>, Failure> {
-        let ready = join_all(self.clients()?.iter().map(is_ready)).await;
+        let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &[]))).await;
         Ok(self.cluster.ids().zip(ready).filter(|(_, is_ready)| !is_ready).map(|(id, _)| id).collect())
+    }
+
+    /// The zones that the children will register.
+    fn zones(&self) -> Vec<(u32, &'a str)> {
+        let cluster = self.cluster;
+        let is_allowed = cluster.configs.iter().all(|config| config.level_max >= LEVEL_OF_SECTIONS);
+        self.pids().filter(|_| is_allowed).filter_map(|(id, _)| Some((id, cluster.zone(id)?))).collect()
     }
 
     /// One for each node.
@@ -227,9 +236,11 @@ impl Drop for Nodes<'_> {
     }
 }
 
-async fn is_ready(client: &Client) -> bool {
-    let answer = client.nodes().await;
-    answer.is_ok_and(|nodes| !nodes.is_empty() && nodes.iter().all(|node| node.state == NodeState::Up))
+async fn is_ready(client: &Client, zones: &[(u32, &str)]) -> bool {
+    let status = client.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await;
+    let nodes = status.map(|status| status.nodes).unwrap_or_default();
+    let has_zones = nodes.iter().all(|node| zones.iter().all(|(id, zone)| node.id != *id || node.zone() == *zone));
+    !nodes.is_empty() && has_zones && nodes.iter().all(|node| node.state() == NodeState::Up)
 }
 
 /// How a process ended, in words.

@@ -190,3 +190,20 @@ fn the_threads_option_overrides_the_file_and_has_the_same_range() {
         assert!(refusal.contains("expected an integer from 1 to 64"), "{refusal}");
     }
 }
+
+#[test]
+fn a_zone_file_must_name_a_zone_unless_the_option_does() {
+    let dir = TempDir::with_cluster("zone-file", 1, 9000);
+    let file = dir.0.join("node1/node.toml");
+    fs::write(&file, format!("zone_file = 'zone'\n{}", fs::read_to_string(&file).unwrap())).unwrap();
+    let zone_with = |options: &str| {
+        let (args, files) = parsed(&format!("--config {} {options}", file.display()));
+        config_of(&args, &files).map(|config| config.zone.unwrap())
+    };
+    assert!(dir.refusal(zone_with("")).contains("zone_file DIR/node1/zone"));
+    assert_eq!(zone_with("--zone b").unwrap(), "b");
+    for (text, expected) in [("\n", None), ("a b", None), ("a\n", Some("a"))] {
+        fs::write(file.with_file_name("zone"), text).unwrap();
+        assert_eq!(zone_with("").ok().as_deref(), expected);
+    }
+}

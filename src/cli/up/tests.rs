@@ -23,6 +23,8 @@ fn options_must_fit_the_folder_and_none_is_made_for_a_cluster_that_is_refused() 
     assert_eq!(refusal(&new, &format!("--port {port} --nodes 2 --faults kill")), too_few);
     let in_use = refusal(&new, &format!("--port {port} --faults kill"));
     assert!(in_use.starts_with(&format!("1: 127.0.0.1:{port}, needed by node 1, is in use")), "{in_use}");
+    let sparse = new.refusal(ClusterDir::open_in_zones(&new.0, None, None, 3, false, Some(4)));
+    assert!(sparse.starts_with("2: --zones 4 needs at least 4 nodes"), "{sparse}");
     assert!(!new.0.exists());
 
     let two = TempDir::with_cluster("up-two", 2, 9300);
@@ -30,6 +32,7 @@ fn options_must_fit_the_folder_and_none_is_made_for_a_cluster_that_is_refused() 
         ("--port 9300", "none"),
         ("--port 9300 --faults freeze", too_few),
         ("--port 9300 --nodes 3", "2: DIR contains a cluster of 2 nodes, not 3"),
+        ("--port 9300 --zones 2", "2: DIR contains a cluster with 0 zones, not 2"),
         ("--port 9310", "2: DIR contains a cluster whose first port is 9300, not 9310"),
         ("--port 9300 --secure", "2: DIR contains a cluster that was created without --secure"),
     ] {

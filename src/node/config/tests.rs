@@ -154,6 +154,8 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         tick_ms: 100,
         election_ticks: 8,
         threads: None,
+        zone: None,
+        zone_file: None,
         reserve_bytes: 268_435_456,
         segment_bytes: 134_217_728,
         level_max: Level(u32::MAX),
@@ -397,4 +399,12 @@ fn a_certificate_that_clients_must_show_is_not_written_as_optional() {
     assert_eq!(NodeConfig::from_toml(&text, Path::new("node.toml")).unwrap().tls, tls);
     let open = ConfigFile::joining(Vec::new(), ([0, 0, 0, 0], 1).into(), ([0, 0, 0, 0], 2).into());
     assert!(open.with_tls(tls).insecure_beyond_loopback, "clients may still come without TLS");
+}
+
+#[test]
+fn a_zone_has_a_valid_name_and_one_source() {
+    assert_eq!(read_with("zone = 'eu-1a'").unwrap().zone.as_deref(), Some("eu-1a"));
+    for lines in ["zone = ''", "zone = 'a b'", "zone = 'a'\nzone_file = 'z'"] {
+        assert!(read_with(lines).unwrap_err().contains("line 1: zone = "), "{lines}");
+    }
 }

@@ -2,8 +2,8 @@
 //!
 //! The catalog alone determines which groups exist. The reconciler watches it, and makes the driver host the replicas
 //! assigned to this node and drop the deleted ones. In the other direction it registers this node, its feature level,
-//! and the groups that it leads. All of its proposals are idempotent, so it repeats them until they appear in the
-//! catalog.
+//! its zone, and the groups that it leads. All of its proposals are idempotent, so it repeats them until they appear in
+//! the catalog.
 
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use super::partition_recovery::PartitionRecoveries;
@@ -20,7 +20,8 @@ use crate::server::service::{command_for, defaults_text};
 #[cfg(planted)]
 use crate::state::catalog::rehearsal;
 use crate::state::catalog::{
-    Bootstrap, Catalog, CatalogCommand, CatalogGroup, CatalogPartition, GroupStanding, NodeRegistration, TopicDefaults,
+    Bootstrap, Catalog, CatalogCommand, CatalogGroup, CatalogPartition, GroupStanding, NodeRegistration, SetZone,
+    TopicDefaults, LEVEL_OF_SECTIONS,
 };
 use crate::state::Machine;
 use crate::storage::journal::base::Base;
@@ -58,6 +59,7 @@ pub(in crate::node) struct Reconciler {
     pub omitted: BTreeSet<GroupId>,
     /// This node, but for its levels.
     pub me: NodeRegistration,
+    pub zone: Option<Arc<str>>,
     pub dir: Arc<Mutex<DataDir>>,
     /// The newest level that this program knows.
     pub level: Level,
@@ -280,7 +282,9 @@ impl Reconciler {
             }
             return !self.propose("cluster bootstrap", CatalogCommand::Bootstrap(self.bootstrap.clone())).await;
         }
-        let mut left = !self.keep_up(catalog).await;
+        // First, because replicas that are placed before the zone is known may have to move again.
+        let mut left = !self.register_zone(catalog).await;
+        left |= !self.keep_up(catalog).await;
         let me = self.registration().await;
         if !is_registered(catalog, &me) && self.router.leader(GroupId::CATALOG) != Leader::Nobody {
             left |= !self.propose("node registration", CatalogCommand::RegisterNode(me)).await;
@@ -305,6 +309,17 @@ impl Reconciler {
         let told = reports.into_iter().map(|report| self.propose("leader change", report));
         left |= futures::future::join_all(told).await.contains(&false);
         left
+    }
+
+    /// Sets or clears this node's zone in the catalog. Returns false if that is to be tried again.
+    async fn register_zone(&self, catalog: &Catalog) -> bool {
+        let (node, incarnation) = (self.me.id, self.me.incarnation);
+        let is_admitted = catalog.node(node).is_some_and(|known| known.incarnation == incarnation);
+        if catalog.zones().of(node) == self.zone.as_ref() || !is_admitted || catalog.level() < LEVEL_OF_SECTIONS {
+            return true;
+        }
+        let command = SetZone { node, incarnation, zone: self.zone.clone() }.change().command;
+        self.router.leader(GroupId::CATALOG) != Leader::Nobody && self.propose_encoded("node zone", command).await
     }
 
     /// Writes to this node's disk the level that all nodes' programs know, or that the cluster has already, and whom it
@@ -351,7 +366,11 @@ impl Reconciler {
     }
 
     async fn propose(&self, what: &str, command: CatalogCommand) -> bool {
-        match self.router.propose(GroupId::CATALOG, command.encode()).await {
+        self.propose_encoded(what, command.encode()).await
+    }
+
+    async fn propose_encoded(&self, what: &str, command: Bytes) -> bool {
+        match self.router.propose(GroupId::CATALOG, command).await {
             Ok(committed) => {
                 if let crate::common::results::CommandResult::Rejected(rejection) = committed.result {
                     warn!(self.log, "a cluster metadata update was rejected"; "what" => what, "reason" => %rejection,

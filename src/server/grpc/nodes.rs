@@ -84,12 +84,18 @@ fn entry(node: NodeEntry) -> wire::NodeEntry {
         coming: node.coming,
         going: node.going,
         votes: node.votes,
+        zone: node.zone,
     }
 }
 
 fn planned(moves: PlannedMoves) -> wire::PlannedMoves {
     let incarnation = moves.incarnation.map(|incarnation| incarnation.0.to_vec().into()).unwrap_or_default();
-    wire::PlannedMoves { moves: moves.moves.into_iter().map(planned_move).collect(), moving: moves.moving, incarnation }
+    wire::PlannedMoves {
+        moves: moves.moves.into_iter().map(planned_move).collect(),
+        moving: moves.moving,
+        warnings: moves.warnings,
+        incarnation,
+    }
 }
 
 fn planned_move(planned: PlannedMove) -> wire::PlannedMove {

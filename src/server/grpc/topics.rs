@@ -128,12 +128,22 @@ impl wire::topics_server::Topics for GrpcService {
     }
 
     async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
-        let wire::TopicDefaults { create_topics, topic_partitions } = request.into_inner();
+        let wire::TopicDefaults { create_topics, topic_partitions, leader_zones } = request.into_inner();
+        // Checked first, so that an invalid request changes nothing.
+        let zones = match leader_zones {
+            Some(zones) => Some(self.service.check_leader_zones(&zones.names).await?),
+            None => None,
+        };
         let said = TopicDefaults { create_topics, topic_partitions };
         let TopicDefaults { create_topics, topic_partitions } = match said == TopicDefaults::default() {
             true => self.service.topic_defaults().await?,
             false => self.service.set_topic_defaults(said).await?,
         };
-        Ok(Response::new(wire::TopicDefaults { create_topics, topic_partitions }))
+        if let Some(zones) = zones {
+            self.service.set_leader_zones(zones).await?;
+        }
+        let names = self.service.leader_zones();
+        let leader_zones = (!names.is_empty()).then_some(wire::ZoneList { names });
+        Ok(Response::new(wire::TopicDefaults { create_topics, topic_partitions, leader_zones }))
     }
 }

@@ -260,6 +260,9 @@ impl Table {
         self.gauge("balsa_partitions_without_majority", help, figures.without_majority);
         let help = "Partitions without a leader, or without a reachable majority that has disk space";
         self.gauge("balsa_partitions_unwritable", help, figures.unwritable);
+        let help = "Partitions that would have no majority without this zone; the cluster metadata counts as one";
+        let dependents = figures.zone_dependents.iter().map(|(zone, count)| (vec![("zone", zone.clone())], *count));
+        self.gauges("balsa_zone_dependent_partitions", help, dependents);
         self.gauge(
             "balsa_partitions_under_replicated",
             "Partitions with a replica that this node cannot reach",

@@ -1,10 +1,12 @@
 //! The cluster's topic defaults, and the nodes whose configuration files disagree with them.
 
+use super::status::zones::single_replica_note;
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::ids::NodeId;
 use crate::common::limits::TOPIC_PARTITIONS_MAX;
-use crate::state::catalog::{CatalogCommand, TopicDefaults};
+use crate::common::telemetry::listed;
+use crate::state::catalog::{validate_zone, CatalogCommand, SetLeaderZones, TopicDefaults, LEVEL_OF_SECTIONS};
 
 /// What an operator knows the thing as.
 const WHAT: &str = "the topic defaults";
@@ -40,6 +42,42 @@ impl Service {
         Ok(self.topic_defaults_known())
     }
 
+    /// The zones in which leaders are preferred, as this node knows them.
+    #[must_use]
+    pub fn leader_zones(&self) -> Vec<String> {
+        self.router.catalog().zones().leader_zones().iter().map(ToString::to_string).collect()
+    }
+
+    /// Prepares a change of the leader zones. No names remove the preference.
+    ///
+    /// # Errors
+    /// `Denied`; `Invalid` for a zone without nodes, or below feature level 4; or if the catalog has no majority.
+    pub async fn check_leader_zones(&self, names: &[String]) -> Result<SetLeaderZones, ServiceError> {
+        self.permit_cluster(Operation::AlterConfigs)?;
+        names.iter().try_for_each(|name| validate_zone(name)).map_err(Cause::Invalid)?;
+        let catalog = self.newest_catalog().await?;
+        if catalog.level() < LEVEL_OF_SECTIONS {
+            let what = "leader zones cannot be set until all nodes run 0.4.0 or later (feature level 4)";
+            return Err(Cause::Invalid(what.into()).into());
+        }
+        let change = SetLeaderZones(names.iter().map(|name| name.as_str().into()).collect());
+        let known = catalog.zones().names();
+        if let Some(zone) = change.0.iter().find(|zone| !known.contains(zone)) {
+            return Err(Cause::Invalid(format!("no node is in zone {zone}; `balsa node list` shows the zones")).into());
+        }
+        Ok(change)
+    }
+
+    /// Commits a change from [`Service::check_leader_zones`].
+    ///
+    /// # Errors
+    /// `Denied`; `Unknown` if it may have happened.
+    pub async fn set_leader_zones(&self, zones: SetLeaderZones) -> Result<(), ServiceError> {
+        self.permit_cluster(Operation::AlterConfigs)?;
+        let action = format!("set the leader zones to [{}]", listed(&zones.0));
+        self.audited(action, self.change_catalog("the leader zones", zones.change())).await
+    }
+
     /// What is worth knowing of the cluster, and no problem.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
@@ -51,7 +89,7 @@ impl Service {
                  remove it there, or apply it to the cluster with `{command}`"
             )
         });
-        self.unread_note().into_iter().chain(overruled).collect()
+        self.unread_note().into_iter().chain(overruled).chain(single_replica_note(&catalog)).collect()
     }
 }
 

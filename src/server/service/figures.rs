@@ -3,6 +3,7 @@
 //! There are no per-partition metrics, because a cluster may have 20,000 partitions; the status lists them instead.
 //! Metrics for topics and consumer groups are in `named_figures`.
 
+use super::status::zones;
 use super::{KeysSize, NamedFigures, PeerTiming, Service};
 use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
 use crate::common::level::Level;
@@ -71,6 +72,8 @@ pub struct PartitionFigures {
     pub compaction_stuck: u64,
     /// The age of the oldest transaction that holds back readers of one that is led here.
     pub oldest_transaction_ms: u64,
+    /// For each zone, those that have no majority without it. The catalog counts as one.
+    pub zone_dependents: Vec<(String, u64)>,
 }
 
 /// Partitions of a topic that have a replica on this node, with their bytes on its disk.
@@ -152,7 +155,9 @@ impl Service {
         reachable: &BTreeSet<NodeId>,
         with_room: &BTreeSet<NodeId>,
     ) -> PartitionFigures {
+        let dependents = zones::dependents(catalog).await;
         let mut figures = PartitionFigures {
+            zone_dependents: dependents.iter().map(|(zone, all)| (zone.to_string(), all.len() as u64)).collect(),
             moving: catalog.moving().count() as u64,
             compaction_stuck: self.stuck_compactions().len() as u64,
             ..PartitionFigures::default()

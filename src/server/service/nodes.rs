@@ -4,6 +4,7 @@
 //! nodes carry it out (`node::tasks::moves`).
 
 use super::error::at_most;
+use super::status::zones;
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::{self, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
 use crate::common::access::Operation;
@@ -148,6 +149,7 @@ impl Service {
                     coming: 0,
                     going: 0,
                     votes: group.members.voters.iter().any(|voter| voter.node() == node.id),
+                    zone: catalog.zones().of(node.id).map(ToString::to_string),
                 },
             );
         }
@@ -246,8 +248,9 @@ impl Service {
                 }
             }
         }
-        let planned =
-            PlannedMoves { incarnation: Some(known.incarnation), ..self.planned(&catalog.with_mark(node, mark)) };
+        let marked = catalog.with_mark(node, mark);
+        let mut planned = PlannedMoves { incarnation: Some(known.incarnation), ..self.planned(&marked) };
+        planned.warnings.extend(zones::last_node_warning(&catalog, &marked));
         if !dry_run && known.mark != mark {
             if mark == NodeMark::Lost {
                 if catalog.level() < LEVEL_OF_PLANS {
@@ -380,7 +383,12 @@ impl Service {
             self.audited(format!("move {target} to nodes {}", listed(to)), self.change(&target.to_string(), command))
                 .await?;
         }
-        Ok(PlannedMoves { moves, moving: 1, incarnation: None })
+        Ok(PlannedMoves {
+            moves,
+            moving: 1,
+            warnings: zones::manual_move_warnings(&catalog, partition, to),
+            incarnation: None,
+        })
     }
 
     /// Changes how many replicas each partition of a topic has.
@@ -425,8 +433,8 @@ impl Service {
         let changes = balance::needed_changes(catalog, &self.up());
         let moves =
             changes.iter().filter_map(|(group, nodes)| Some(move_of(catalog.partition(*group)?, nodes.clone())));
-        let moving = changes.len() as u32;
-        PlannedMoves { moves: moves.take(MOVES_TOLD_MAX).collect(), moving, incarnation: None }
+        let (moving, warnings) = (changes.len() as u32, zones::move_warnings(catalog, &changes));
+        PlannedMoves { moves: moves.take(MOVES_TOLD_MAX).collect(), moving, warnings, incarnation: None }
     }
 
     /// Partitions whose other voters that answer are no majority.

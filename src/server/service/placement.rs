@@ -51,6 +51,12 @@ impl Service {
         self.router.catalog().node(node).map(|node| node.mark).unwrap_or_default()
     }
 
+    /// The zone that a node has registered.
+    #[must_use]
+    pub fn registered_zone(&self, node: NodeId) -> Option<String> {
+        self.router.catalog().zones().of(node).map(ToString::to_string)
+    }
+
     /// Changes when a node comes or goes, a leader is elected, or the catalog changes in another way. It is cheap.
     #[must_use]
     pub fn placement_version(&self) -> (Revision, BTreeSet<NodeId>) {

@@ -2,6 +2,7 @@
 
 mod problems;
 mod transactions;
+pub(super) mod zones;
 
 use super::{Problem, Service};
 use crate::client::{ClusterStatus, Leader, NodeState, NodeStatus, PartitionStatus};
@@ -77,6 +78,7 @@ impl Service {
         if !nodes_only {
             reported.extend(self.replica_problems(catalog, &driver, &up));
             if asks {
+                reported.extend(zones::problems(catalog).await);
                 reported.extend(self.unplaceable(catalog).await);
             }
         }

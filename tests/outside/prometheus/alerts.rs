@@ -24,6 +24,7 @@ const STORIES: &[Story] = &[
     ("BalsaPartitionsWithoutLeader", &[("balsa_partitions_without_leader", UP_AND_DOWN)], [10, 12, 31]),
     ("BalsaPartitionsUnderReplicated", &[("balsa_partitions_under_replicated", UP_AND_DOWN)], [15, 21, 31]),
     ("BalsaFollowerBehind", &[("balsa_follower_lag_entries{peer='2'}", "9+0x9 20000+0x19 9+0x9")], [15, 21, 31]),
+    ("BalsaDependsOnZone", &[("balsa_zone_dependent_partitions{zone='a'}", "0+0x9 4+0x39 0+0x9")], [35, 41, 51]),
     ("BalsaDiskFull", &[("balsa_disk_full", UP_AND_DOWN)], [9, 10, 30]),
     (
         "BalsaDiskFillsUp",

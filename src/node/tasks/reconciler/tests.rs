@@ -44,6 +44,7 @@ impl Story {
             leaving: BTreeMap::new(),
             omitted: BTreeSet::new(),
             me,
+            zone: None,
             dir: Arc::new(Mutex::new(dir)),
             level: Level::NEWEST,
             level_max: Level::NEWEST,
@@ -469,4 +470,16 @@ async fn peers_are_dialled_at_their_ports_for_nodes_and_held_to_the_clusters_lev
         (NodeId(node.into()), PeerAddress { incarnation, address, level: Level::FIRST, known: Level(known) })
     };
     assert_eq!(peers_in(&node.catalog()), [peer(1, 1), peer(2, 2)].into());
+}
+
+#[tokio::test]
+async fn the_catalog_follows_the_nodes_zone_once_the_level_allows() {
+    let mut story = Story::on(StubNode::among(1, Level(3)).await).await;
+    for (level, zone, expected) in
+        [(3, Some("a"), None), (4, Some("a"), Some("a")), (4, Some("b"), Some("b")), (4, None, None)]
+    {
+        (story.reconciler.level_max, story.reconciler.zone) = (Level(level), zone.map(Into::into));
+        story.come_to_rest().await;
+        assert_eq!(story.node.catalog().zones().of(ME).map(|zone| &**zone), expected);
+    }
 }

@@ -129,6 +129,7 @@ impl Look {
         json!({
             "id": node.id.0, "address": node.address, "state": node.state.name(), "mark": mark.filter(|_| self.is_whole),
             "version": Program::registered(&node.version).version, "work": work,
+            "zone": service.registered_zone(node.id),
             "down": service.outage_of(node.id).map(|it| json!({"since_ms": it.since.0, "is_exact": it.is_exact})),
             "leads": partitions().filter(|partition| partition.leader == Some(node.id)).count(),
             "replicas": partitions().filter(|partition| partition.replicas.contains(&node.id)).count(),

@@ -50,6 +50,7 @@ function nodesTable(look) {
   const columns = [
     ["Node", (node) => nodeName(node.id, node.id)],
     ["Address", (node) => node.address, "wide"],
+    look.nodes.some((node) => node.zone) && ["Zone", (node) => node.zone ?? NOTHING],
     ["State", state],
     ["Leader of", (node) => [number(node.leads), h("span.dim", ` / ${number(node.replicas)}`)], "number"],
     look.is_whole && ["Appends/s", (node) => number(node.rates.appended), "number.wide"],

@@ -127,6 +127,19 @@ kinds! {
         text: "{log} needs another replica, but no other node has {bytes} bytes of disk space for it",
         advice: "Free disk space on another node, or add a node.",
     }
+    DependsOnZone = "depends_on_zone", WARNING => {
+        text: "{detail} would not survive the loss of zone {zone}",
+        advice: "The cluster spreads replicas by itself. If this lasts, add nodes in other zones, or use 3 or 5 \
+                 replicas. See docs/zones.md#checking-the-spread.",
+    }
+    TooFewZones = "too_few_zones", WARNING => {
+        text: "surviving the loss of a zone takes three zones, but replicas can be placed only in {detail}",
+        advice: "Add nodes in another zone. A cluster that is meant to run in one zone should set none.",
+    }
+    NodesWithoutZone = "nodes_without_zone", WARNING => {
+        text: "the cluster uses zones, but these nodes have none: {nodes}",
+        advice: "Set `zone` in their configuration files, and restart them one at a time.",
+    }
     CertificateUnusable = "certificate_unusable", WARNING => {
         text: "node {node} needs new certificate files before it is restarted: {detail}",
     }

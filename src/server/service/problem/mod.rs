@@ -22,6 +22,7 @@ pub struct Problem {
     /// The node that observes it, leads the Raft group, or disagrees.
     pub peer: Option<NodeId>,
     pub nodes: Vec<NodeId>,
+    pub zone: String,
     /// `None` also for a partition that was deleted.
     pub log: Option<AffectedLog>,
     pub count: Option<u64>,
@@ -31,7 +32,7 @@ pub struct Problem {
     pub end: Option<Offset>,
     pub index: Option<LogIndex>,
     pub age_ms: Option<u64>,
-    /// The underlying error or the owner of a transaction, as prose.
+    /// The underlying error, the owner of a transaction or a list of names, as prose.
     pub detail: String,
 }
 
@@ -65,6 +66,7 @@ impl Problem {
             node: None,
             peer: None,
             nodes: Vec::new(),
+            zone: String::new(),
             log: None,
             count: None,
             total: None,
@@ -110,6 +112,7 @@ impl Problem {
             ("node", _) => self.node?.to_string(),
             ("peer", _) => self.peer?.to_string(),
             ("nodes", _) => listed(&self.nodes),
+            ("zone", _) => self.zone.clone(),
             ("count", _) => self.count?.to_string(),
             ("total", _) => self.total?.to_string(),
             ("bytes", _) => self.bytes?.to_string(),

@@ -14,6 +14,7 @@ impl Problem {
             peer: Some(NodeId(2)),
             nodes: vec![NodeId(3), NodeId(4)],
             log: Some(AffectedLog::Partition { topic: "secret".into(), partition: 0 }),
+            zone: "a".into(),
             count: Some(5),
             total: Some(6),
             bytes: Some(7),
