@@ -188,7 +188,7 @@ pub(super) fn tell_endings(out: &mut Out, head: &str, endings: &[Ending]) -> Res
     Ok(())
 }
 
-fn ending_json(ending: &Ending) -> Value {
+pub(super) fn ending_json(ending: &Ending) -> Value {
     let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage, stable, is_cut } = ending;
     let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
     let mut json = json!({

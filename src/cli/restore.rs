@@ -1,30 +1,48 @@
-//! `balsa restore`: creates a new cluster from a backup.
+//! `balsa restore`: creates a new cluster from a backup, or restores one topic into a running cluster.
 
-use super::backup::backup_folder;
-use super::copying::{copier, shown};
+mod topic;
+
+use super::backup_location::{backup_folder, StoreArgs};
+use super::copying::shown;
 use super::exit::Failure;
 use super::new_cluster::NewClusterArgs;
 use super::{moment, Common};
 use crate::common::clock::Clock;
 use crate::node::backup::{remnant_of, Choice};
+use crate::node::recovery::Copier;
 use clap::Args;
 use std::path::PathBuf;
 
-/// Create a new cluster from a backup
+const NEW_CLUSTER: [&str; 4] = ["dir", "config", "nodes", "port"];
+
+/// Restore a cluster or one topic from a backup
 #[derive(Debug, Args)]
+#[command(mut_arg("dir", |dir| dir.required(false).required_unless_present("old_name")))]
 #[command(after_help = "\
-Works offline, leaves the backups unchanged, and reports where each partition
-ends. With --at, records are restored up to exactly that time. Topics, keys,
+--dir creates a new cluster offline. --topic adds a topic to a running cluster.
+Both leave the backups unchanged, and report where each partition ends.
+
+With --at, records are restored up to exactly that time. Topics, keys,
 committed offsets and users come from the last backup before it. So do
 transactions: a partition ends before its first commit after that backup.
 
 Examples:
   balsa restore /mnt/backups --dir new && balsa up --dir new
+  balsa restore s3://my-bucket/balsa --topic orders --at 2h
   balsa restore /mnt/backups --at '2026-12-21 14:00' --dir new --config node1.toml node2.toml node3.toml")]
 pub(super) struct RestoreArgs {
-    /// The backup directory
+    /// The backup directory, or s3://bucket/path
     #[arg(value_name = "BACKUPS", value_parser = backup_folder())]
     folder: PathBuf,
+    /// Restore one topic into a running cluster
+    ///
+    /// Uses the newest backup that has the topic. Offsets start at 0, and retention is off. Repeat the command to
+    /// resume an interrupted run.
+    #[arg(long = "topic", value_name = "NAME", conflicts_with_all = NEW_CLUSTER)]
+    old_name: Option<String>,
+    /// The new topic [default: NAME-restored]
+    #[arg(long = "as", value_name = "NEW", requires = "old_name", conflicts_with_all = NEW_CLUSTER)]
+    new_name: Option<String>,
     /// Restore to this time: '2026-12-21 14:00', 2h, @1797861600 [default: the newest backup]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
@@ -46,34 +64,43 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     #[command(flatten)]
-    new: NewClusterArgs,
+    new: Option<NewClusterArgs>,
+    #[command(flatten)]
+    store: StoreArgs,
 }
 
 pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failure> {
     let at = args.at.map(|at| moment::moment(&at, &Clock::default())).transpose();
     let at = at.map_err(|reason| Failure::usage(format!("--at: {reason}")))?;
-    args.new.check_dir()?;
-    let copier = copier()?;
+    let copier = args.store.copier(&args.folder)?;
     let choice = Choice {
         cluster: args.cluster.unwrap_or_default(),
         backup: args.backup,
         at,
         force: args.force,
         tears_transactions: args.tear_transactions,
+        topic: None,
     };
-    let advised = |failure: Failure| {
-        failure.advised_if_corruption(match choice.force {
-            true => {
-                "nothing was restored; `balsa backup verify` shows which backups are intact, and --backup names one"
-            }
-            false => {
-                "nothing was restored; --force restores what is intact. `balsa backup verify` checks all backups, and \
-                 --backup names one"
-            }
-        })
-    };
+    if let Some(name) = &args.old_name {
+        let new = args.new_name.unwrap_or_else(|| format!("{name}-restored"));
+        return Box::pin(topic::run(common, (&copier, args.folder.as_path()), (name.as_str(), new.as_str()), &choice))
+            .await;
+    }
+    let new = args.new.ok_or_else(|| Failure::usage("specify --dir or --topic"))?;
+    new.check_dir()?;
     let surviving_data = shown(&copier, "read", remnant_of(&copier, &args.folder, &choice)).await;
-    let surviving_data = surviving_data.map_err(|error| advised(error.into()))?;
-    let founded = args.new.found(&super::copying::copier()?, &surviving_data).await.map_err(advised)?;
-    args.new.tell(common, &surviving_data.head, &founded)
+    let surviving_data = surviving_data.map_err(|error| advised(&choice, error.into()))?;
+    let copier = Copier::new(copier.disk, copier.sizes); // the next bar starts at zero
+    let founded = new.found(&copier, &surviving_data).await.map_err(|failure| advised(&choice, failure))?;
+    new.tell(common, &surviving_data.head, &founded)
+}
+
+fn advised(choice: &Choice, failure: Failure) -> Failure {
+    failure.advised_if_corruption(match choice.force {
+        true => "nothing was restored; `balsa backup verify` shows which backups are intact, and --backup names one",
+        false => {
+            "nothing was restored; --force restores what is intact. `balsa backup verify` checks all backups, and \
+             --backup names one"
+        }
+    })
 }

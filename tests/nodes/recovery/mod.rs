@@ -6,6 +6,7 @@ mod histories;
 pub mod large;
 mod lost;
 mod released;
+mod topics;
 
 use crate::support::{balsa_with, expect, json_lines, printed, wait_for, Cluster};
 use std::path::{Path, PathBuf};

@@ -1,0 +1,325 @@
+//! `balsa restore --topic`: appends a topic's records from a backup to a new topic in a running cluster.
+//!
+//! Topics cannot be renamed, so an empty *marker* topic beside the new one shows that it is incomplete. The marker's name
+//! has a digest of the new topic's id and of the records to restore. So a run resumes only the same restore into the same
+//! topic. A named producer session in each partition deduplicates retries, and knows how far an earlier run got.
+//!
+//! Invariant: the marker exists from before the first append until all records and settings are restored.
+
+use crate::batch::{BatchBuilder, RecordRef};
+use crate::cli::copying::{shown, with_bar};
+use crate::cli::exit::Failure;
+use crate::cli::new_cluster::ending_json;
+use crate::cli::output::counted;
+use crate::cli::signals::unless_stopped;
+use crate::cli::Common;
+use crate::client::{AppendConditions, Client, ClientError, ClientOptions, CompactionSettings, NewTopic};
+use crate::client::{Reason, Session, Topic};
+use crate::common::clock::utc_text;
+use crate::common::ids::ProducerId;
+use crate::common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
+use crate::common::moment::duration_text;
+use crate::node::backup::{BackedUpTopic, Choice, PartitionReader};
+use crate::node::recovery::Copier;
+use crate::state::catalog::{validate_topic_name, Cleanup, TopicKind};
+use futures::{stream, StreamExt, TryStreamExt};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+const SESSION: &str = "balsa-restore";
+const MARKER: &str = ".incomplete-";
+const MARKER_DIGITS: usize = 12;
+const PARTITIONS_AT_ONCE: usize = 4;
+/// Attempts at a change whose response was lost.
+const TRIES: usize = 5;
+/// Long enough for the largest batch.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The Kafka settings that [`CompactionSettings`] covers.
+const COMPACTION_SETTINGS: [&str; 5] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+    "max.compaction.lag.ms",
+    "min.cleanable.dirty.ratio",
+];
+
+struct Restore<'a> {
+    client: Client,
+    copier: Copier,
+    source: &'a BackedUpTopic,
+    target: Topic,
+}
+
+/// The records of one partition, including those of earlier runs.
+#[derive(Default)]
+struct Copied {
+    records: u64,
+    /// From the first record through the last.
+    old_offsets: Range<u64>,
+    /// Header names that are not UTF-8, which only Kafka's protocol accepts.
+    escaped_headers: u64,
+}
+
+pub(super) async fn run(
+    common: &Common,
+    (copier, folder): (&Copier, &Path),
+    (name, new): (&str, &str),
+    choice: &Choice,
+) -> Result<(), Failure> {
+    if TopicKind::of(name) != TopicKind::Records {
+        return Err(Failure::usage(format!("{name} can only be restored into a new cluster, with --dir")));
+    }
+    validate_topic_name(new).map_err(|error| Failure::usage(format!("--as: {error}")))?;
+    let topics = common.client()?.list_topics().await?;
+    let existing = topics.iter().find(|topic| topic.name == new);
+    let markers = Vec::from_iter(topics.iter().map(|it| &it.name).filter(|it| it.starts_with(&marker_prefix(new))));
+    if existing.is_some() && markers.is_empty() {
+        return Err(Failure::precondition(format!("topic {new} already exists; choose another name with --as")));
+    }
+    let source = shown(copier, "verified", BackedUpTopic::open(copier, folder, name, choice)).await;
+    let source = source.map_err(|error| super::advised(choice, error.into()))?;
+    if existing.is_some_and(|topic| !markers.contains(&&marker_of(topic, &source))) {
+        return Err(Failure::precondition(format!(
+            "topic {new} already exists, and this restore did not create it; choose another name with --as. To resume \
+             the restore that left {}, use its --backup and --at",
+            markers[0]
+        )));
+    }
+    let at = choice.at.map(|at| format!(" --at @{}", at.0)).unwrap_or_default();
+    let point = format!("--backup {}{at}", source.backup.time.0);
+    let verb = if existing.is_some() { "resuming the restore of" } else { "restoring" };
+    eprintln!("{verb} {name} as {new} from the backup of {} ({point})", source.backup.taken());
+    if let Some(earlier) = &source.namesake {
+        let created = utc_text(source.topic.created);
+        eprintln!("{name} was created again at {created}; for the earlier topic, use --backup {}", earlier.time.0);
+    }
+
+    let client = common.client_with(ClientOptions {
+        timeout: common.timeout,
+        unreachable_timeout: common.timeout,
+        attempt_timeout: ATTEMPT_TIMEOUT,
+        ..ClientOptions::default()
+    })?;
+    let target = match existing {
+        Some(topic) => topic.clone(),
+        None => interruptible(create(&client, new, &source)).await.map_err(|failure| {
+            failure.advised(&format!("nothing was restored; if this left an empty topic {new}, delete it and retry"))
+        })?,
+    };
+    let marker = marker_of(&target, &source);
+    let restore = Restore { client, copier: Copier::new(copier.disk.clone(), copier.sizes), source: &source, target };
+    let total_bytes = async { Some(source.partitions.iter().map(|partition| partition.bytes).sum::<u64>()) };
+    let copied = with_bar(&restore.copier, "copied", total_bytes, interruptible(restore.fill(&marker))).await;
+    let copied = copied.map_err(|failure| {
+        failure.advised(&format!(
+            "{new} is incomplete while topic {marker} exists. To resume, repeat the command with {point}; to start \
+             again, delete both topics"
+        ))
+    })?;
+    restore.report(common, &copied)
+}
+
+async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    unless_stopped(work).await.unwrap_or_else(|| Err(Failure::failed("the restore was interrupted")))
+}
+
+fn marker_prefix(topic: &str) -> String {
+    String::from_iter(topic.chars().take(TOPIC_NAME_BYTES_MAX - MARKER.len() - MARKER_DIGITS)) + MARKER
+}
+
+fn marker_of(target: &Topic, source: &BackedUpTopic) -> String {
+    let digest = blake3::keyed_hash(source.fingerprint().as_bytes(), target.id.as_bytes()).to_string();
+    marker_prefix(&target.name) + &digest[..MARKER_DIGITS]
+}
+
+/// Creates the topic and its marker. Compaction and a low batch limit come last, because older records may violate them.
+async fn create(client: &Client, name: &str, source: &BackedUpTopic) -> Result<Topic, Failure> {
+    let new = NewTopic {
+        partitions: Some(source.partitions.len() as u32),
+        replication: Some(source.topic.replication.min(client.nodes().await?.len() as u32)),
+        batch_bytes_max: Some(source.topic.batch_bytes_max.max(BATCH_BYTES_DEFAULT as u32)),
+    };
+    // Not repeated: after a lost response, an existing topic may be somebody else's.
+    let topic = client.create_topic(name, &new).await?;
+    let (marker, plain) = (marker_of(&topic, source), NewTopic::default());
+    repeat(Some(Reason::TopicExists), || client.create_topic(&marker, &plain)).await?;
+    Ok(topic)
+}
+
+/// Repeats an idempotent change that the client does not retry. `done` is the refusal of a change that was already made.
+async fn repeat<T, F>(done: Option<Reason>, change: impl Fn() -> F) -> Result<(), ClientError>
+where
+    F: Future<Output = Result<T, ClientError>>,
+{
+    let mut tries = 1..TRIES;
+    loop {
+        match change().await {
+            Err(error) if done.is_some() && error.reason() == done => return Ok(()),
+            Err(error) if error.is_passing() && tries.next().is_some() => {}
+            result => return result.map(drop),
+        }
+    }
+}
+
+/// Only the values that differ from the defaults.
+fn compaction_of(cleanup: &Cleanup) -> CompactionSettings {
+    let default = Cleanup::default();
+    CompactionSettings {
+        enabled: cleanup.compacts.then_some(true),
+        tombstone_retention_ms: Some(cleanup.delete_retention_ms).filter(|ms| *ms != default.delete_retention_ms),
+        lag_ms_min: Some(cleanup.lag_ms_min).filter(|ms| *ms != default.lag_ms_min),
+        lag_ms_max: cleanup.lag_ms_max,
+        dirty_ratio_min: Some(cleanup.dirty_ratio_min).filter(|ratio| *ratio != default.dirty_ratio_min),
+    }
+}
+
+impl Restore<'_> {
+    async fn fill(&self, marker: &str) -> Result<BTreeMap<u32, Copied>, Failure> {
+        let (client, Topic { name, id, .. }) = (&self.client, &self.target);
+        let opened = (0..self.source.partitions.len() as u32).map(|number| client.open_session(name, number, SESSION));
+        let sessions: Vec<Session> = stream::iter(opened).buffered(PARTITIONS_AT_ONCE).try_collect().await?;
+        // From here on, a topic that is created again rejects these sessions.
+        client.check_topic_is(name, id).await?;
+        let copies = (0..).zip(&sessions).map(|(number, session)| self.copy(number, session));
+        let copied: BTreeMap<_, _> = stream::iter(copies).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
+
+        client.check_topic_is(name, id).await?;
+        client.alter_topic(name, None, Some(self.source.topic.batch_bytes_max)).await?;
+        let compaction = compaction_of(&Cleanup::of(&self.source.kept_settings));
+        if compaction != CompactionSettings::default() {
+            repeat(None, || client.set_compaction(name, compaction, None)).await?;
+        }
+        repeat(Some(Reason::UnknownTopic), || client.delete_topic(marker)).await?;
+        Ok(copied)
+    }
+
+    async fn copy(&self, number: u32, session: &Session) -> Result<(u32, Copied), Failure> {
+        let tail = self.client.tail(&self.target.name, number, false).await?;
+        if (tail.start.0, tail.tail.0) != (0, session.records) {
+            return Err(self.changed(number));
+        }
+        let partition = &self.source.partitions[number as usize];
+        let mut reader = PartitionReader::new(&self.copier, partition, self.source.topic.settings.has_log_time);
+        let (mut copied, mut batch, mut appended) = (Copied::default(), BatchBuilder::new(), session.records);
+        while let Some(record) = reader.next_record().await? {
+            let first = if copied.records == 0 { record.offset.0 } else { copied.old_offsets.start };
+            (copied.old_offsets, copied.records) = (first..record.offset.0 + 1, copied.records + 1);
+            let stored = Vec::from_iter(record.headers);
+            copied.escaped_headers += stored.iter().filter(|it| std::str::from_utf8(&it.key).is_err()).count() as u64;
+            if copied.records <= session.records {
+                continue;
+            }
+            let names = Vec::from_iter(stored.iter().map(|header| header.key_escaped()));
+            let headers = Vec::from_iter(names.iter().zip(&stored).map(|(name, it)| (&**name, it.value.as_deref())));
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let next = RecordRef { key, value, headers: &headers, timestamp: record.timestamp };
+            if batch.len() == BATCH_RECORDS_MAX || batch.bytes_with(&next) > BATCH_BYTES_DEFAULT {
+                appended = self.append(number, session, appended, std::mem::take(&mut batch)).await?;
+            }
+            batch.push(next).map_err(ClientError::Record)?;
+        }
+        self.append(number, session, appended, batch).await?;
+        Ok((number, copied))
+    }
+
+    /// Appends a batch at `offset`, which is also its sequence number. Returns the offset after it.
+    async fn append(
+        &self,
+        number: u32,
+        session: &Session,
+        offset: u64,
+        mut batch: BatchBuilder,
+    ) -> Result<u64, Failure> {
+        if batch.is_empty() {
+            return Ok(offset);
+        }
+        batch.producer(ProducerId(session.producer_id), session.epoch, offset as u32);
+        let (name, batch, conditions) = (&self.target.name, batch.build(), AppendConditions::default());
+        let mut tries = 1..TRIES;
+        loop {
+            match self.client.append(name, number, batch.clone(), &conditions).await {
+                Ok(receipt) if receipt.offset.0 == offset => return Ok(offset + u64::from(receipt.count)),
+                Ok(_) => return Err(self.changed(number)),
+                // The record was compressed, or is older than the topic's limit.
+                Err(error) if error.reason() == Some(Reason::TooLarge) && tries.next().is_some() => {
+                    self.client.check_topic_is(name, &self.target.id).await?;
+                    self.client.alter_topic(name, None, Some(BATCH_BYTES_MAX as u32)).await?;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    fn changed(&self, number: u32) -> Failure {
+        Failure::precondition(format!(
+            "another client has changed {}/{number}, or the restore's producer session has expired; it must start again",
+            self.target.name
+        ))
+    }
+
+    fn report(&self, common: &Common, copied: &BTreeMap<u32, Copied>) -> Result<(), Failure> {
+        let (source, new, mut out) = (self.source, &self.target.name, common.out());
+        out.print(json!({"what": "account", "text": source.head}), &source.head)?;
+        for (partition, (number, Copied { records, old_offsets, .. })) in source.partitions.iter().zip(copied) {
+            let Range { start, end } = *old_offsets;
+            let shift = (end - start == *records).then_some(start);
+            let offsets = match shift {
+                _ if *records == 0 => String::new(),
+                Some(0) => ", with the same offsets".to_owned(),
+                Some(shift) => format!(", with offsets lower by {shift}"),
+                None => format!(", renumbered from 0; the old offsets {start} to {} had gaps", end - 1),
+            };
+            let (mut line, count) = (ending_json(&partition.ending), counted(*records, "record"));
+            line["records"] = json!(records);
+            line["old_offsets"] = json!([start, end]);
+            line["offsets_lower_by"] = json!(shift);
+            out.print(line, &format!("  {}\n    {new}/{number} has {count}{offsets}", partition.ending))?;
+        }
+        let records: u64 = copied.values().map(|it| it.records).sum();
+        let notes = self.notes(copied.values().map(|it| it.escaped_headers).sum());
+        let summary = json!({
+            "what": "topic", "topic": new, "source": &*source.topic.name, "records": records, "notes": notes,
+            "backup_time_ms": source.backup.time.0,
+            "earlier_topic_backup_time_ms": source.namesake.as_ref().map(|backup| backup.time.0),
+        });
+        out.print(summary, &format!("topic {new} is complete, with {}", counted(records, "record")))?;
+        out.flush()?;
+        notes.iter().for_each(|note| eprintln!("{note}"));
+        Ok(())
+    }
+
+    /// How the new topic differs from the old one.
+    fn notes(&self, escaped_headers: u64) -> Vec<String> {
+        let (BackedUpTopic { topic: old, kept_settings, .. }, new) = (self.source, &self.target.name);
+        let mut notes = Vec::new();
+        let age = old.settings.retention_ms.map(|ms| format!(" --retention {}", duration_text(ms)));
+        let size = old.settings.retention_bytes.map(|bytes| format!(" --retention-bytes {bytes}B"));
+        let limits = String::from_iter(age.into_iter().chain(size));
+        if !limits.is_empty() && Cleanup::of(kept_settings).deletes {
+            notes
+                .push(format!("retention is off, to keep the records; to turn it on: balsa topic alter {new}{limits}"));
+        }
+        let others = kept_settings.iter().map(|(name, value)| (&**name, &**value));
+        let others = others.chain(old.settings.has_log_time.then_some(("message.timestamp.type", "LogAppendTime")));
+        let others = others.filter(|(name, _)| !COMPACTION_SETTINGS.contains(name));
+        let others = Vec::from_iter(others.map(|(name, value)| format!("{name}={value}")));
+        if !others.is_empty() {
+            notes.push(format!("these settings were not restored; add them with kafka-configs: {}", others.join(" ")));
+        }
+        if self.target.replication < old.replication {
+            let replicas = counted(self.target.replication.into(), "replica");
+            notes.push(format!("{new} has {replicas} instead of {}, for lack of nodes", old.replication));
+        }
+        if escaped_headers > 0 {
+            notes.push(format!(
+                "invalid UTF-8 was escaped, as in \\xff, in {}",
+                counted(escaped_headers, "header name")
+            ));
+        }
+        notes
+    }
+}

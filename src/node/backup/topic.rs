@@ -1,0 +1,159 @@
+//! Finds one topic in the backups, and verifies its logs, for `balsa restore --topic`.
+//!
+//! Each partition ends where it would in a full restore. `topic_reader` then reads its records.
+
+use super::list::{backups_in, Backup};
+use super::restore::{catalog_of, floor_among, of_one_cluster, remnant_of, Choice};
+use crate::common::ids::{LogIndex, Offset, ProducerId};
+use crate::group::machine::StateMachine;
+use crate::node::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
+use crate::state::catalog::{CatalogPartition, KeptSettings, Topic, TopicKind};
+use crate::state::consumers::Phase;
+use crate::state::loss::Ending;
+use crate::state::partition::{Abort, PartitionView};
+use crate::storage::disk::Disk;
+use crate::storage::segments::SegmentSource;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Backups that are searched for an earlier topic of the same name.
+const EARLIER_BACKUPS_MAX: usize = 50;
+
+/// A topic whose files are intact as far as they will be read.
+pub struct BackedUpTopic {
+    pub backup: Backup,
+    /// The newest backup with an earlier topic of the same name.
+    pub namesake: Option<Backup>,
+    pub topic: Arc<Topic>,
+    pub kept_settings: Arc<KeptSettings>,
+    /// The first line of the data-loss report.
+    pub head: String,
+    /// By number.
+    pub partitions: Vec<BackedUpPartition>,
+}
+
+pub struct BackedUpPartition {
+    pub ending: Ending,
+    pub(super) stored: StoredLog,
+    /// The entry before the files, and the last one that is restored.
+    pub(super) entries: (LogIndex, LogIndex),
+    /// The state at the end; `None` if damage has left nothing.
+    pub(super) view: Option<PartitionView>,
+    /// The transactions that are open at the end, and have not committed.
+    pub(super) interrupted: Vec<Abort>,
+    /// What a reader adds to [`Copier::bytes`].
+    pub bytes: u64,
+}
+
+impl BackedUpTopic {
+    /// Uses the backup that `choice` names, or else the newest one by its time that has the topic.
+    ///
+    /// # Errors
+    /// If there is none, and as [`remnant_of`]. Without `force` also if one of the topic's files is damaged.
+    pub async fn open(copier: &Copier, folder: &Path, name: &str, choice: &Choice) -> Result<Self, RecoveryError> {
+        let disk = &*copier.disk;
+        let backups = of_one_cluster(backups_in(disk, folder).await?, folder, choice)?;
+        let newest = floor_among(&backups, choice)?;
+        let oldest = if choice.backup.is_some() { newest } else { 0 };
+        let Some((backup, topic)) = newest_with(disk, &backups[oldest..=newest], name, None).await? else {
+            let which = match (&choice.backup, choice.at) {
+                (Some(_), _) => "that backup has no",
+                (None, Some(_)) => "no backup before that time has a",
+                (None, None) => "no backup has a",
+            };
+            return Err(RecoveryError::NotFound(format!("{which} topic {name:?}")));
+        };
+        // A backup copies the cluster metadata just before its time, so one more may have the earlier topic.
+        let end = (backups.partition_point(|it| it.time < topic.created) + 1).min(newest);
+        let earlier = &backups[end.saturating_sub(EARLIER_BACKUPS_MAX)..end];
+        let namesake = newest_with(disk, earlier, name, Some(&topic)).await.ok().flatten().map(|(backup, _)| backup);
+
+        let (cluster, floor) = (backup.cluster.clone(), Some(backup.time.0.to_string()));
+        let choice = Choice { cluster, backup: floor, topic: Some(name.to_owned()), ..choice.clone() };
+        let data = remnant_of(copier, folder, &choice).await?;
+        let mut partitions = Vec::new();
+        for partition in data.catalog.partitions_of(&topic) {
+            partitions.push(BackedUpPartition::verify(copier, &data, partition).await?);
+        }
+        if partitions.iter().filter_map(|it| it.view.as_ref()).any(|view| view.barrier().is_some()) {
+            let committing = committing(disk, &data).await?;
+            partitions.iter_mut().for_each(|partition| partition.interrupt_all_but(&committing));
+        }
+        let kept_settings = data.catalog.kept_settings(topic.id).cloned().unwrap_or_default();
+        Ok(BackedUpTopic { backup, namesake, topic, kept_settings, head: data.head, partitions })
+    }
+
+    /// Two restores with the same fingerprint read the same records.
+    #[must_use]
+    pub fn fingerprint(&self) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(self.backup.cluster.as_bytes()).update(&self.topic.id.0);
+        for it in &self.partitions {
+            let (start, tail) = it.view.as_ref().map_or((0, 0), |view| (view.start.0, view.tail.0));
+            let (before, last) = it.entries;
+            let numbers = [it.stored.group.0, before.0, last.0, start, tail, it.interrupted.len() as u64];
+            hasher.update(&numbers.map(u64::to_le_bytes).concat());
+        }
+        hasher.finalize()
+    }
+}
+
+impl BackedUpPartition {
+    async fn verify(copier: &Copier, data: &SurvivingData, of: &CatalogPartition) -> Result<Self, RecoveryError> {
+        let ending = Ending { damage: data.damage.get(&of.group).cloned(), ..Ending::of_nothing(of) };
+        let (stored, interrupted) = (data.logs.get(&of.group).cloned().unwrap_or_default(), Vec::new());
+        let Some((first, _)) = stored.files.first() else {
+            let entries = (LogIndex::ZERO, LogIndex::ZERO);
+            return Ok(BackedUpPartition { ending, stored, entries, view: None, interrupted, bytes: 0 });
+        };
+        let (begins, before) = (SegmentSource::open(&*copier.disk, first, stored.group).await?.base, copier.bytes());
+        let log = copier.of_stored((of.group, Vec::new()), &stored).await?;
+        let (tail, time) = (log.at().tail, Some(log.at().timestamp));
+        let lacking = log.machine().lacking(begins.index, begins.tail);
+        Ok(BackedUpPartition {
+            ending: Ending { tail, agreed: tail, time, lacking, is_cut: log.is_cut(), ..ending },
+            stored,
+            entries: (begins.index, log.at().index),
+            view: log.machine().view().partition(),
+            interrupted,
+            bytes: copier.bytes() - before + log.compaction().map_or(0, |compaction| compaction.bytes()),
+        })
+    }
+
+    fn interrupt_all_but(&mut self, committing: &BTreeSet<(ProducerId, u64)>) {
+        let Some(transactions) = self.view.as_ref().and_then(|view| view.transactions.as_ref()) else { return };
+        for (&producer, open) in transactions.open.iter() {
+            let first = open.first.filter(|_| !committing.contains(&(producer, open.number)));
+            self.interrupted.extend(first.map(|first| Abort { producer, first, marker: Offset(u64::MAX) }));
+        }
+    }
+}
+
+/// The producer and number of each transaction that has committed, but may still lack markers.
+async fn committing(disk: &dyn Disk, data: &SurvivingData) -> Result<BTreeSet<(ProducerId, u64)>, RecoveryError> {
+    let coordinator = data.catalog.partitions().find(|partition| partition.kind() == TopicKind::Consumers);
+    let Some(coordinator) = coordinator else { return Ok(BTreeSet::new()) };
+    let view = data.state_of(disk, coordinator).await?.1.view();
+    let active = view.consumers().into_iter().flat_map(|consumers| consumers.transactions.active());
+    let committed = active.filter(|(_, it)| matches!(it.phase, Phase::Ending { commit: Some(_) }));
+    Ok(committed.map(|(_, it)| (it.producer, it.number)).collect())
+}
+
+async fn newest_with(
+    disk: &dyn Disk,
+    backups: &[Backup],
+    name: &str,
+    except: Option<&Arc<Topic>>,
+) -> Result<Option<(Backup, Arc<Topic>)>, RecoveryError> {
+    for backup in backups.iter().rev() {
+        let list = backup.list(disk).await?;
+        if list.logs.iter().any(|log| log.name.split('/').next() == Some(name)) {
+            let (catalog, _) = catalog_of(disk, backup, &list).await?;
+            if let Some(topic) = catalog.topic(name).filter(|topic| except.is_none_or(|other| other.id != topic.id)) {
+                return Ok(Some((backup.clone(), topic.clone())));
+            }
+        }
+    }
+    Ok(None)
+}
