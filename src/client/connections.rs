@@ -19,6 +19,13 @@ use tokio::time::Instant;
 use tonic::transport::Endpoint;
 use tonic::{Response, Status};
 
+/// Selects the quotas of a request, together with the user.
+#[cfg_attr(madsim, allow(dead_code))]
+pub(crate) const CLIENT_ID_HEADER: &str = "balsa-client-id";
+/// Asks for empty responses while an `AppendStream` waits for its quota.
+#[cfg(not(madsim))]
+pub(crate) const THROTTLE_NOTICES_HEADER: &str = "balsa-throttle-notices";
+
 /// How long a server that could not be reached is passed over while there are others.
 const SHUNNED: Duration = Duration::from_millis(300);
 /// Flow-control windows: large enough that one stream can fill a fast link.
@@ -78,6 +85,7 @@ pub(super) struct Connections {
     /// `None`: servers are spoken with in clear.
     tls: Option<Connector>,
     authorization: Authorization,
+    client_id: Option<String>,
 }
 
 impl Connections {
@@ -98,6 +106,7 @@ impl Connections {
             connect_timeout,
             tls,
             authorization: Authorization::default(),
+            client_id: None,
         })
     }
 
@@ -105,6 +114,16 @@ impl Connections {
     #[cfg(not(madsim))]
     pub(super) fn authorized(self, authorization: Authorization) -> Connections {
         Connections { authorization, ..self }
+    }
+
+    pub(super) fn with_client_id(&self, client_id: &str) -> Connections {
+        Connections {
+            known: Mutex::new(Known { servers: self.servers(), ..Known::default() }),
+            connect_timeout: self.connect_timeout,
+            tls: self.tls.clone(),
+            authorization: self.authorization.clone(),
+            client_id: Some(client_id.to_owned()),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
@@ -153,9 +172,11 @@ impl Connections {
             return Ok(Err(attempt.clone()));
         }
         let (endpoint, to, tls) = (self.endpoint(address)?, address.to_string(), self.tls.clone());
-        let authorization = self.authorization.clone();
+        let (authorization, client_id) = (self.authorization.clone(), self.client_id.clone());
         let connected = async move {
-            let connected = connect(endpoint, tls.as_ref()).await.map(|connection| authorization.on(connection));
+            let connected = connect(endpoint, tls.as_ref())
+                .await
+                .map(|connection| authorization.on(connection, client_id.as_deref()));
             connected.map_err(|why| ClientError::Unreachable { tried: vec![(to, why)] })
         };
         let attempt = connected.boxed().shared();
@@ -177,6 +198,11 @@ impl Connections {
     /// Forgets the channel to a server that failed, and passes over it for a moment.
     pub(super) fn shun(&self, address: &str) {
         self.lock().shun(address);
+    }
+
+    /// Later calls to this server use a new connection. Calls in progress continue on the old one.
+    pub(super) fn forget_channel(&self, address: &str) {
+        self.lock().channels.remove(address);
     }
 
     pub(super) fn is_shunned(&self, address: &str) -> bool {

@@ -151,6 +151,11 @@ impl Driver {
     fn on_event(&mut self, event: Event) {
         match event {
             Event::Answers { answers } => answers.into_iter().for_each(|answer| self.on_answer(answer)),
+            Event::Throttled { link } => {
+                for lane in self.lanes.iter_mut().filter(|lane| lane.link == Some(link)) {
+                    lane.throttled(Instant::now(), self.shared.options.timeout);
+                }
+            }
             Event::LinkEnded { link, address, error } => self.on_link_ended(link, &address, &error),
             Event::SessionOpened { partition, result } => self.on_session(partition, result),
             Event::Described { result } => self.on_described(&result),
@@ -529,6 +534,10 @@ impl Driver {
 
     fn on_link_ended(&mut self, link: u64, address: &str, error: &ClientError) {
         self.links.remove(&link);
+        if error.reason() == Some(Reason::Overloaded) {
+            // A server lets only two streams of a connection wait.
+            self.client.shared.connections.forget_channel(address);
+        }
         self.client.shared.connections.turn_from(address, error);
         let now = Instant::now();
         let may_have = error.outcome() == Outcome::MayHaveHappened;

@@ -19,6 +19,8 @@ const TOGETHER_MAX: usize = 256;
 pub(super) enum Event {
     /// Batches were answered, in this order.
     Answers { answers: Vec<wire::AppendStreamResponse> },
+    /// The server is healthy, but delays this stream because of a quota.
+    Throttled { link: u64 },
     /// A stream ended, with what was on it.
     LinkEnded { link: u64, address: String, error: ClientError },
     /// A session was opened, or could not be.
@@ -42,7 +44,7 @@ impl Link {
         let (requests, queue) = mpsc::unbounded_channel();
         let (client, to) = (client.clone(), address.clone());
         tokio::spawn(async move {
-            let error = carry(&client, &to, queue, &events).await;
+            let error = carry(&client, &to, link, queue, &events).await;
             // The driver may be gone; then nobody needs to know.
             let _ = events.send(Event::LinkEnded { link, address: to, error }).await;
         });
@@ -60,6 +62,7 @@ impl Link {
 async fn carry(
     client: &Client,
     address: &str,
+    link: u64,
     queue: mpsc::UnboundedReceiver<Vec<wire::AppendStreamRequest>>,
     events: &mpsc::Sender<Event>,
 ) -> ClientError {
@@ -74,6 +77,9 @@ async fn carry(
         let ended = loop {
             match next {
                 None => break None,
+                Some(Ok(Some(wire::AppendStreamResponse { number: 0, outcome: None, .. }))) => {
+                    let _ = events.try_send(Event::Throttled { link });
+                }
                 Some(Ok(Some(answer))) => answers.push(answer),
                 Some(Ok(None)) => {
                     break Some(ClientError::broken(address, "the server closed the stream", Outcome::MayHaveHappened));

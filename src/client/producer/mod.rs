@@ -56,7 +56,7 @@ pub struct ProducerOptions {
     pub in_flight_batches: usize,
     /// Sessions.
     pub session: SessionChoice,
-    /// A batch that is not acknowledged after so long fails.
+    /// A batch that is not acknowledged after so long fails. The time restarts while the server reports a wait for a quota.
     pub timeout: Duration,
 }
 

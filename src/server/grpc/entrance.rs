@@ -1,6 +1,7 @@
 //! Registers the services of `balsa.v1` behind the shared gRPC entry point.
 
 use super::GrpcService;
+use crate::client::connections::CLIENT_ID_HEADER;
 use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
@@ -38,8 +39,9 @@ pub const SERVICES: [&str; 10] = [
 pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
     macro_rules! guarded {
         ($server:ident) => {
-            entrance
-                .before(port, &Grpc, |calls| $server::new(calls).max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX))
+            entrance.before(port, &Grpc(port), |calls| {
+                $server::new(calls).max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX)
+            })
         };
     }
     others
@@ -56,7 +58,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
 }
 
 #[derive(Clone)]
-struct Grpc;
+struct Grpc(Port);
 
 impl Protocol for Grpc {
     type Calls = GrpcService;
@@ -76,6 +78,10 @@ impl Protocol for Grpc {
         handler: fn(GrpcService) -> S,
         request: Request,
     ) -> Result<Answer, Failure> {
+        let service = match self.0 {
+            Port::Clients => service.metered(transport::header(&request, CLIENT_ID_HEADER)),
+            Port::Nodes => service,
+        };
         let calls = GrpcService { service };
         #[cfg(not(madsim))]
         if super::receiving::PATHS.contains(&request.uri().path()) {

@@ -4,19 +4,20 @@ use super::{encode, GrpcService};
 use crate::client::{Bookmark, ReadFrom};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
+use crate::common::limits::{READ_RESPONSE_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
 use crate::common::wire::{self, log_client::LogClient};
-use crate::server::hop::is_passed_on;
+use crate::server::hop::{is_passed_on, Hop};
 use crate::server::rpc::errors::stream_failure;
 use crate::server::rpc::Reply;
 use crate::server::service::{
     Acknowledgement, AppendRequest, BatchRange, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer,
-    ReadRequest, ServiceError,
+    ReadRequest, Service, ServiceError,
 };
+use crate::state::catalog::QuotaKind;
 use crate::storage::segments::ReadBatch;
 use futures::future::{ready, FutureExt};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
@@ -41,10 +42,12 @@ impl wire::log_server::Log for GrpcService {
         request: Request<Streaming<wire::AppendStreamRequest>>,
     ) -> Reply<Self::AppendStreamStream> {
         let (last_word, last_word_end) = oneshot::channel();
-        let outcomes = self.service.append_stream(numbered(messages_of(request), last_word));
+        let (notices, notices_end) = mpsc::channel(1);
+        let outcomes = self.service.append_stream(numbered(messages_of(request, notices), last_word));
         let answers = ReceiverStream::new(outcomes).flat_map(|outcomes| stream::iter(outcomes).map(stream_response));
         let last_word = last_word_end.into_stream().filter_map(|told| ready(told.ok().map(Err)));
-        Ok(Response::new(answers.chain(last_word).boxed()))
+        let notices = ReceiverStream::new(notices_end).map(|()| wire::AppendStreamResponse::default()).map(Ok);
+        Ok(Response::new(stream::select(answers, notices).chain(last_word).boxed()))
     }
 
     async fn read(&self, request: Request<wire::ReadRequest>) -> Reply<Self::ReadStream> {
@@ -53,12 +56,12 @@ impl wire::log_server::Log for GrpcService {
         if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
             let (service, topic) = (self.service.clone(), asked.topic.clone());
             let call = |channel, asked| async move { log_of(channel).read(asked).await };
-            let answers = hop.call(request.into_inner(), call).await??.into_inner();
-            // It ends with an error when the host is lost; the next one is served by another.
-            let answers = stream::try_unfold((hop, answers), |(hop, mut answers)| async move {
-                let answer = hop.next(answers.message()).await??;
-                Ok(answer.map(|answer| (answer, (hop, answers))))
-            });
+            service.await_quota_briefly(QuotaKind::Consume, 0).await?;
+            let asked = request.into_inner();
+            let asked = wire::ReadRequest { bytes_max: self.bytes_within_quota(asked.bytes_max), ..asked };
+            let answers = hop.call(asked, call).await??.into_inner();
+            let forwarded = ForwardedRead { service: service.clone(), hop, answers, idle: None };
+            let answers = stream::try_unfold(forwarded, ForwardedRead::next_response);
             // The host may be cut off from the catalog, and not hear that the right is gone.
             let answers = answers.map(move |answer| {
                 service.permit(Operation::Read, Kind::Topic, &topic)?;
@@ -152,6 +155,38 @@ impl wire::log_server::Log for GrpcService {
     }
 }
 
+impl GrpcService {
+    /// The `bytes_max` of a forwarded read. The other node does not apply the quota.
+    pub(super) fn bytes_within_quota(&self, bytes_max: u32) -> u32 {
+        match self.service.limit_to_quota(READ_RESPONSE_BYTES_MAX) {
+            READ_RESPONSE_BYTES_MAX => bytes_max,
+            limit if bytes_max == 0 => limit as u32,
+            limit => bytes_max.min(limit as u32),
+        }
+    }
+}
+
+/// A read that another node serves. It fails when that node is lost.
+struct ForwardedRead {
+    service: Service,
+    hop: Hop,
+    answers: Streaming<wire::ReadResponse>,
+    /// The last response without its batches. A throttled reader gets it, so that it does not take this node for stalled.
+    idle: Option<wire::ReadResponse>,
+}
+
+impl ForwardedRead {
+    async fn next_response(mut self) -> Result<Option<(wire::ReadResponse, ForwardedRead)>, Status> {
+        if self.idle.is_some() && self.service.await_quota_briefly(QuotaKind::Consume, 0).await.is_err() {
+            return Ok(self.idle.clone().map(|idle| (idle, self)));
+        }
+        let Some(answer) = self.hop.next(self.answers.message()).await?? else { return Ok(None) };
+        self.service.charge_consumed(answer.batches.iter().map(|read| read.batch.len()));
+        self.idle = Some(wire::ReadResponse { batches: Vec::new(), leader: None, bookmark: None, ..answer });
+        Ok(Some((answer, self)))
+    }
+}
+
 /// The same service of another node.
 fn log_of(channel: Channel) -> LogClient<Channel> {
     LogClient::new(channel).max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX)
@@ -162,11 +197,13 @@ fn append_request(append: wire::AppendRequest) -> AppendRequest {
     AppendRequest { topic, partition, batch, conditions: encode::conditions(expected_offset, fence) }
 }
 
+#[cfg_attr(madsim, allow(unused_variables))]
 fn messages_of(
     request: Request<Streaming<wire::AppendStreamRequest>>,
+    notices: mpsc::Sender<()>,
 ) -> BoxStream<'static, Result<wire::AppendStreamRequest, Status>> {
     #[cfg(not(madsim))]
-    if let Some(messages) = super::receiving::diverted(&request) {
+    if let Some(messages) = super::receiving::diverted(&request, notices) {
         return messages;
     }
     request.into_inner().boxed()

@@ -18,7 +18,7 @@ use crate::server::rpc::Reply;
 use crate::server::service::consumers::{check_name, ShareHeartbeat};
 use crate::server::service::queues::{AckOutcome, AcquireRequest, Acquired, QueueRoute};
 use crate::server::service::{Cause, ServiceError};
-use crate::state::catalog::{validate_topic_name, GROUP_SETTINGS};
+use crate::state::catalog::{validate_topic_name, QuotaKind, GROUP_SETTINGS};
 use crate::state::partition::{Ack, AckType, Holder};
 use futures::future::{select_all, BoxFuture, FutureExt};
 use std::sync::Arc;
@@ -43,7 +43,12 @@ impl wire::queues_server::Queues for GrpcService {
         loop {
             let routes = self.service.queue_routes(&asked.topic, &asked.partitions, may_forward).await?;
             if !asked.wait_only {
-                let response = self.acquire_from_any(&asked, &routes, began).await?;
+                let is_allowed = self.service.await_quota_briefly(QuotaKind::Consume, 0).await.is_ok();
+                let response = match is_allowed {
+                    true => self.acquire_from_any(&asked, &routes, began).await?,
+                    false => wire::AcquireResponse::default(),
+                };
+                self.service.charge_consumed(response.records.iter().map(prost::Message::encoded_len));
                 if !response.records.is_empty() || response.is_empty || Instant::now() >= until {
                     return Ok(Response::new(response));
                 }
@@ -169,7 +174,7 @@ impl GrpcService {
             holder: self.service.new_holder(),
             targets: route.targets.clone(),
             records_max: (asked.count_max as usize).clamp(1, QUEUE_RECORDS_MAX),
-            bytes_max: READ_RESPONSE_BYTES_MAX,
+            bytes_max: self.service.limit_to_quota(READ_RESPONSE_BYTES_MAX),
             wait: Duration::from_millis(asked.wait_ms.into()),
             is_native: true,
         };

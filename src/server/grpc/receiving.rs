@@ -1,8 +1,9 @@
-//! Receives the requests that carry records, and reserves memory for a large message before it arrives.
+//! Receives the requests that carry records, applies the produce quota, and reserves memory for a large message before it arrives.
 //!
 //! The transport's decoder cannot do that. It also keeps the buffer of a stream's largest message until the stream closes,
 //! so 100 idle producers would keep 1.6 GB. Simulated messages are values, and do not come through here.
 
+use crate::client::connections::THROTTLE_NOTICES_HEADER;
 use crate::common::limits::{RECORDS_MESSAGE_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::common::wire::AppendStreamRequest;
 use crate::server::arrival::{Arrival, Port};
@@ -10,12 +11,15 @@ use crate::server::rpc::request_size::{message_len, PREFIX_LEN};
 use crate::server::rpc::transport::{self, Answer, Failure, Request};
 use crate::server::rpc::Handler;
 use crate::server::service::{Cause, Reservation, Service, ServiceError};
+use crate::state::catalog::QuotaKind;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::{BodyExt, Full};
 use prost::Message;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{sleep_until, Instant};
 use tonic::body::Body;
 use tonic::Status;
 
@@ -26,6 +30,8 @@ pub(super) const PATHS: [&str; 4] =
 
 /// A client that stops in the middle of a large message must not keep its reservation.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Well below the second after which a producer takes its leader for stalled.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
 /// The first byte of a message's prefix. Compressed requests are not supported.
 const NOT_COMPRESSED: u8 = 0;
 
@@ -33,8 +39,9 @@ const NOT_COMPRESSED: u8 = 0;
 pub(super) async fn call(service: Service, mut handler: impl Handler, mut request: Request) -> Result<Answer, Failure> {
     let arrival = transport::arrival(&mut request, Port::Clients);
     let (mut head, body) = request.into_parts();
-    let incoming = Incoming { body, unread: Bytes::new(), service, arrival };
-    if head.uri.path() == APPEND_STREAM {
+    let is_stream = head.uri.path() == APPEND_STREAM;
+    let incoming = Incoming { body, unread: Bytes::new(), service, arrival, is_stream, notices: None };
+    if is_stream {
         head.extensions.insert(Diverted(Arc::new(Mutex::new(Some(incoming)))));
         return handler.call(Request::from_parts(head, Body::empty())).await;
     }
@@ -49,11 +56,14 @@ pub(super) async fn call(service: Service, mut handler: impl Handler, mut reques
 #[derive(Clone)]
 struct Diverted(Arc<Mutex<Option<Incoming>>>);
 
-/// The messages of an `AppendStream` that came through [`call`].
+/// The messages of an `AppendStream` that came through [`call`]. If the client asks for them, `notices` gets an item
+/// at intervals while the stream waits for its quota.
 pub(super) fn diverted<T>(
     request: &tonic::Request<T>,
+    notices: mpsc::Sender<()>,
 ) -> Option<BoxStream<'static, Result<AppendStreamRequest, Status>>> {
-    let incoming = request.extensions().get::<Diverted>()?.0.lock().ok()?.take()?;
+    let mut incoming = request.extensions().get::<Diverted>()?.0.lock().ok()?.take()?;
+    incoming.notices = request.metadata().contains_key(THROTTLE_NOTICES_HEADER).then(|| (notices, Instant::now()));
     Some(stream::try_unfold(incoming, Incoming::next_append).boxed())
 }
 
@@ -76,6 +86,9 @@ struct Incoming {
     unread: Bytes,
     service: Service,
     arrival: Arrival,
+    is_stream: bool,
+    /// With the time at which the next one is due.
+    notices: Option<(mpsc::Sender<()>, Instant)>,
 }
 
 impl Incoming {
@@ -111,10 +124,42 @@ impl Incoming {
                 None => return Err(truncated()),
             };
         };
+        if !self.service.try_quota(QuotaKind::Produce, len) {
+            if !self.is_stream && len <= SMALL_BYTES_MAX {
+                // Unread calls would fill the connection's window, and block its lease renewals.
+                let framed = self.take(len).await?;
+                self.service.await_quota_briefly(QuotaKind::Produce, len).await?;
+                return Ok(Some(Received { framed, room: None }));
+            }
+            Box::pin(self.throttle(len)).await?;
+        }
         if len > SMALL_BYTES_MAX {
             return Box::pin(self.take_large(len)).await.map(Some);
         }
         Ok(Some(Received { framed: self.take(len).await?, room: None }))
+    }
+
+    /// Leaves a message unread until the quota allows it. A stream waits without a limit: after a refusal, the client would
+    /// have to resend all later batches too.
+    async fn throttle(&mut self, len: usize) -> Result<(), ServiceError> {
+        let service = &self.service;
+        let _waiting = self.arrival.permit_to_wait().ok_or_else(|| service.over_quota(QuotaKind::Produce))?;
+        if !self.is_stream {
+            return service.await_quota_briefly(QuotaKind::Produce, len).await;
+        }
+        let mut allowed = std::pin::pin!(service.await_quota(QuotaKind::Produce, len));
+        while let Some((notices, due)) = &mut self.notices {
+            tokio::select! {
+                biased;
+                () = notices.closed() => return Err(service.over_quota(QuotaKind::Produce)),
+                () = sleep_until(*due) => {}
+                () = &mut allowed => return Ok(()),
+            }
+            let _ = notices.try_send(());
+            *due = Instant::now() + NOTICE_INTERVAL;
+        }
+        allowed.await;
+        Ok(())
     }
 
     async fn take_large(&mut self, len: usize) -> Result<Received, Status> {
@@ -169,7 +214,14 @@ mod tests {
     fn incoming(node: &ServingNode, arrival: &Arrival, bytes: &[u8], piece: usize) -> Incoming {
         let frames = bytes.chunks(piece).map(|piece| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece))));
         let body = Body::new(http_body_util::StreamBody::new(stream::iter(Vec::from_iter(frames))));
-        Incoming { body, unread: Bytes::new(), service: node.service.clone(), arrival: arrival.clone() }
+        Incoming {
+            body,
+            unread: Bytes::new(),
+            service: node.service.clone(),
+            arrival: arrival.clone(),
+            is_stream: false,
+            notices: None,
+        }
     }
 
     #[tokio::test]

@@ -13,6 +13,7 @@ use crate::server::rpc::Reply;
 #[cfg(not(madsim))]
 use crate::server::service::{Cause, ServiceError};
 use crate::server::service::{PlainRecord, ReadAnswer, SessionPosition};
+use crate::state::catalog::QuotaKind;
 use prost::Message;
 use std::time::Duration;
 use tonic::{Request, Response};
@@ -37,12 +38,19 @@ impl wire::records_server::Records for GrpcService {
     async fn read_records(&self, request: Request<wire::ReadRecordsRequest>) -> Reply<wire::ReadRecordsResponse> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
+        self.service.await_quota_briefly(QuotaKind::Consume, 0).await?;
+        let charged = |response: wire::ReadRecordsResponse| {
+            self.service.charge_consumed(response.records.iter().map(Message::encoded_len));
+            response
+        };
         if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
             let call = |channel, asked| async move {
                 let there = RecordsClient::new(channel).max_decoding_message_size(2 * RECORDS_MESSAGE_BYTES_MAX);
                 { there }.read_records(asked).await
             };
-            return hop.call(request.into_inner(), call).await?;
+            let asked = request.into_inner();
+            let asked = wire::ReadRecordsRequest { bytes_max: self.bytes_within_quota(asked.bytes_max), ..asked };
+            return Ok(hop.call(asked, call).await??.map(charged));
         }
         let bookmark = asked.bookmark.map(Bookmark::from);
         let from = match asked.from {
@@ -56,7 +64,7 @@ impl wire::records_server::Records for GrpcService {
             true => self.service.fetch_over_gaps(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
             false => self.service.fetch(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
         };
-        Ok(Response::new(taken_apart(found, asked.count_max, bytes_max)))
+        Ok(Response::new(charged(taken_apart(found, asked.count_max, bytes_max))))
     }
 }
 

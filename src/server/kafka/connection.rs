@@ -21,13 +21,14 @@ use crate::common::ids::{GroupId, Term};
 use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::server::arrival::Arrival;
 use crate::server::service::{Reservation, Service, ServiceError};
+use crate::state::catalog::QuotaKind;
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -64,6 +65,8 @@ pub(super) struct Caller {
     retries: Mutex<Retries>,
     pub delays: DelayGuard,
     pub is_librdkafka: AtomicBool,
+    /// Identifies the user whose quotas apply. Unset on the peer port.
+    pub charged: OnceLock<Service>,
 }
 
 impl Caller {
@@ -143,6 +146,9 @@ impl Kafka {
         if handlers.service.user().is_some() {
             arrival.mark_as_named();
         }
+        if !arrival.is_from_node() {
+            caller.charged.get_or_init(|| handlers.service.clone());
+        }
         let (incoming, mut outgoing) = tokio::io::split(stream);
         let (handlers, mut incoming) = (&handlers, AsyncReadExt::chain(&begun[..], incoming));
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
@@ -150,6 +156,8 @@ impl Kafka {
             while let Some(len) = next_len(&mut incoming).await? {
                 // As in Kafka: its clients know what it means that a connection ends here.
                 handlers.service.admit(Kind::Cluster).map_err(to_io)?;
+                let head = caller.throttle_produce(&mut incoming, len).await?;
+                let mut incoming = AsyncReadExt::chain(&head[..], &mut incoming);
                 let answer = if len > KAFKA_REQUEST_BYTES_MAX {
                     handlers.begin_in_parts(&mut incoming, len, caller).await?
                 } else {
@@ -297,6 +305,7 @@ impl Header {
     /// The answer to a request to produce, if one is wanted.
     pub(super) fn produced(&self, mut response: ProduceResponse, wants_answer: bool) -> Answer {
         self.caller.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
+        response.throttle_time_ms = self.throttle_time_ms(QuotaKind::Produce);
         match produce::refusal(&response).filter(|_| !wants_answer) {
             Some(refused) => Err(End::Unheard(refused.error_message.clone().unwrap_or_default())),
             None if wants_answer => self.answer(&response, Vec::new()),
@@ -390,7 +399,7 @@ impl Handlers {
         }
         match header.api.key {
             apis::FETCH => {
-                let (fetched, rooms) = self.fetch(header, header.body(body)?).await;
+                let (fetched, rooms) = self.fetch_within_quota(header, header.body(body)?).await;
                 header.answer(&fetched, rooms)
             }
             apis::SHARE_FETCH => {

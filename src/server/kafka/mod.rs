@@ -25,6 +25,7 @@ mod queues;
 mod retries;
 mod share_groups;
 mod subscribers;
+mod throttle;
 mod topic_ref;
 mod topics;
 mod transaction_admin;

@@ -98,9 +98,16 @@ impl Handlers {
             confirm(std::mem::take(&mut pending), outcomes).await;
         }
         if request.max_records > 0 && !request.is_renew_ack {
-            let fetch =
-                Fetch { handlers: self, header, request: &request, session: &session, outcomes: &mut *outcomes };
-            fetch.run(keys).await;
+            // The response has no throttle time, because clients would also delay their acknowledgements.
+            if let Some(max_bytes) = header.allowed_bytes(request.max_bytes).await {
+                request.max_bytes = max_bytes;
+                let fetch =
+                    Fetch { handlers: self, header, request: &request, session: &session, outcomes: &mut *outcomes };
+                fetch.run(keys).await;
+            }
+            if let Some(service) = header.metered() {
+                service.charge_consumed(outcomes.partitions.values().flat_map(|it| &it.records.0).map(|it| it.len()));
+            }
         }
         confirm(pending, outcomes).await;
         if request.share_session_epoch == CLOSE {
