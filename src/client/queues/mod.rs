@@ -7,9 +7,9 @@ mod job;
 pub use job::{Acknowledged, Job};
 
 use super::channel::Channel;
-use super::error::SERVES_NO_CLIENTS;
+use super::older::explained;
 use super::retry::Deadline;
-use super::{Client, ClientError, Outcome, Reason, Repeat};
+use super::{Client, ClientError, Outcome, Repeat};
 use crate::common::backoff::Backoff;
 use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::wire::{self, queues_client::QueuesClient};
@@ -106,12 +106,12 @@ impl Client {
     ) -> Result<wire::ConfigureResponse, ClientError> {
         let request = wire::ConfigureRequest { group: group.to_owned(), changes };
         let call = |channel, request| async move { queues(channel).configure(request).await };
-        self.call(None, Repeat::Harmless, request, call).await.map_err(explained)
+        self.call(None, Repeat::Harmless, request, call).await.map_err(explained("group settings"))
     }
 
     async fn send_heartbeat(&self, request: &wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, ClientError> {
         let call = |channel, request| async move { queues(channel).heartbeat(request).await };
-        self.ask(None, request.clone(), call).await.map_err(explained)
+        self.ask(None, request.clone(), call).await.map_err(explained("queues"))
     }
 
     async fn stay_member(&self, mut request: wire::HeartbeatRequest, mut last: wire::HeartbeatResponse) {
@@ -188,13 +188,4 @@ impl Worker {
         let response = client.attempt(&address, limit, call, std::future::pending()).await;
         response.inspect_err(|error| client.shared.connections.turn_from(&address, error))
     }
-}
-
-/// An older node does not know the service, and responds as a peer port would.
-fn explained(error: ClientError) -> ClientError {
-    let text = error.to_string();
-    let Some((address, _)) = text.split_once(SERVES_NO_CLIENTS) else { return error };
-    let message =
-        format!("{address} does not serve queues and group settings, which need Balsa 0.4.0 or later on every node");
-    ClientError::refusal(Reason::InvalidArgument, message, 0, 0)
 }

@@ -1,8 +1,8 @@
 //! Lists, describes and aborts the transactions of any client, including Kafka's.
 
 use super::transactions;
-use crate::client::error::SERVES_NO_CLIENTS;
-use crate::client::{Client, ClientError, Reason, Repeat};
+use crate::client::older::explained;
+use crate::client::{Client, ClientError, Repeat};
 use crate::common::wire;
 use std::time::Duration;
 
@@ -35,7 +35,10 @@ impl Client {
     /// If the coordinator is unavailable.
     pub async fn list_transactions(&self, include_idle: bool) -> Result<Vec<TransactionStatus>, ClientError> {
         let call = |channel, request| async move { transactions(channel).list_transactions(request).await };
-        let answer = self.ask(None, wire::ListTransactionsRequest { include_idle }, call).await.map_err(explained)?;
+        let answer = self
+            .ask(None, wire::ListTransactionsRequest { include_idle }, call)
+            .await
+            .map_err(explained("transactions"))?;
         Ok(answer.transactions.into_iter().map(TransactionStatus::from).collect())
     }
 
@@ -46,7 +49,12 @@ impl Client {
     pub async fn describe_transaction(&self, id: &str) -> Result<Option<TransactionStatus>, ClientError> {
         let request = wire::DescribeTransactionRequest { id: id.to_owned() };
         let call = |channel, request| async move { transactions(channel).describe_transaction(request).await };
-        Ok(self.ask(None, request, call).await.map_err(explained)?.transaction.map(TransactionStatus::from))
+        Ok(self
+            .ask(None, request, call)
+            .await
+            .map_err(explained("transactions"))?
+            .transaction
+            .map(TransactionStatus::from))
     }
 
     /// Aborts an id's open transaction, and fences its producer. False if none is open.
@@ -56,16 +64,8 @@ impl Client {
     pub async fn abort_transaction(&self, id: &str) -> Result<bool, ClientError> {
         let request = wire::AbortTransactionRequest { id: id.to_owned() };
         let call = |channel, request| async move { transactions(channel).abort_transaction(request).await };
-        Ok(self.call(None, Repeat::Harmful, request, call).await.map_err(explained)?.aborted)
+        Ok(self.call(None, Repeat::Harmful, request, call).await.map_err(explained("transactions"))?.aborted)
     }
-}
-
-/// An older node does not know the service, and responds as a peer port would.
-pub(super) fn explained(error: ClientError) -> ClientError {
-    let text = error.to_string();
-    let Some((address, _)) = text.split_once(SERVES_NO_CLIENTS) else { return error };
-    let message = format!("{address} does not serve transactions, which need Balsa 0.4.0 or later on every node");
-    ClientError::refusal(Reason::InvalidArgument, message, 0, 0)
 }
 
 impl From<wire::TransactionStatus> for TransactionStatus {

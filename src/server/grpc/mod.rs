@@ -13,6 +13,7 @@ mod log;
 mod nodes;
 mod producers;
 mod queues;
+mod quotas;
 #[cfg(not(madsim))]
 mod receiving;
 mod records;

@@ -63,6 +63,7 @@ pub const DELETE_GROUPS: i16 = 42;
 pub const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 pub const OFFSET_DELETE: i16 = 47;
 pub const DESCRIBE_CLIENT_QUOTAS: i16 = 48;
+pub const ALTER_CLIENT_QUOTAS: i16 = 49;
 pub const DESCRIBE_USER_SCRAM_CREDENTIALS: i16 = 50;
 pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
 pub const DESCRIBE_CLUSTER: i16 = 60;
@@ -119,7 +120,7 @@ pub const OF_TRANSACTIONS: [i16; 5] =
     [INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT];
 
 /// All that is served, by key.
-pub const SERVED: [Api; 53] = [
+pub const SERVED: [Api; 54] = [
     api(PRODUCE, 0, 9, 9).at_level_4(13),
     api(FETCH, 4, 12, 12).at_level_4(18),
     api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
@@ -157,6 +158,7 @@ pub const SERVED: [Api; 53] = [
     api(INCREMENTAL_ALTER_CONFIGS, 0, 1, 1),
     api(OFFSET_DELETE, 0, 0, NEVER),
     api(DESCRIBE_CLIENT_QUOTAS, 0, 1, 1),
+    api(ALTER_CLIENT_QUOTAS, 0, 1, 1).only_at_level_4(),
     api(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(ALTER_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(DESCRIBE_CLUSTER, 0, 1, 0).at_level_4(2),

@@ -64,6 +64,7 @@ const MESSAGES: [(i16, Check, Check); SERVED.len()] = messages! {
     INCREMENTAL_ALTER_CONFIGS IncrementalAlterConfigsRequest AlterConfigsResponse,
     OFFSET_DELETE OffsetDeleteRequest OffsetDeleteResponse,
     DESCRIBE_CLIENT_QUOTAS DescribeQuotasRequest DescribeQuotasResponse,
+    ALTER_CLIENT_QUOTAS AlterQuotasRequest AlterQuotasResponse,
     DESCRIBE_USER_SCRAM_CREDENTIALS DescribeCredentialsRequest DescribeCredentialsResponse,
     ALTER_USER_SCRAM_CREDENTIALS AlterCredentialsRequest AlterCredentialsResponse,
     DESCRIBE_CLUSTER DescribeClusterRequest DescribeClusterResponse,

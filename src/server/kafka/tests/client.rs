@@ -74,6 +74,7 @@ requests! {
     INCREMENTAL_ALTER_CONFIGS IncrementalAlterConfigsRequest AlterConfigsResponse,
     OFFSET_DELETE OffsetDeleteRequest OffsetDeleteResponse,
     DESCRIBE_CLIENT_QUOTAS DescribeQuotasRequest DescribeQuotasResponse,
+    ALTER_CLIENT_QUOTAS AlterQuotasRequest AlterQuotasResponse,
     DESCRIBE_USER_SCRAM_CREDENTIALS DescribeCredentialsRequest DescribeCredentialsResponse,
     ALTER_USER_SCRAM_CREDENTIALS AlterCredentialsRequest AlterCredentialsResponse,
     DESCRIBE_CLUSTER DescribeClusterRequest DescribeClusterResponse,

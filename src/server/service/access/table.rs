@@ -66,7 +66,6 @@ pub const TABLE: &[Row] = &[
             "/balsa.v1.Consumers/ListGroups",
             "ListGroups",
             "DescribeCluster",
-            "DescribeClientQuotas",
             "/overview",
         ],
     ),
@@ -115,6 +114,8 @@ pub const TABLE: &[Row] = &[
     row(REST, "describe-configs cluster; it sees the topics that it may describe", &["ListConfigResources"]),
     row(REST, "alter-configs group, or describe-configs group to read; to set up dead letters in any protocol, write their topic too", &["/balsa.v1.Queues/Configure"]),
     row(REST, "a user; to change them, alter-configs cluster", &["/balsa.v1.Topics/Defaults", "/balsa.v1.Cluster/KeysQuota"]),
+    row(REST, "a user; describe-configs cluster to see the quotas of other users", &["DescribeClientQuotas", "/balsa.v1.Quotas/ListQuotas"]),
+    row(REST, "alter-configs cluster", &["AlterClientQuotas", "/balsa.v1.Quotas/SetQuota"]),
     row(
         REST,
         "describe group; it sees offsets in the topics that it may describe",

@@ -144,6 +144,12 @@ fn cluster() -> Vec<Case> {
         grpc("/balsa.v1.Cluster/Ping", json!({})).needs(DESCRIBE_CLUSTER).shows("clock"),
         grpc("/balsa.v1.Cluster/KeysQuota", json!({})).needs(&[]),
         grpc("/balsa.v1.Cluster/KeysQuota", json!({"bytes": 1 << 30, "force": true})).needs(&["alter-configs cluster"]),
+        grpc(
+            "/balsa.v1.Quotas/SetQuota",
+            json!({"quota": {"user": {"name": "slowed"}, "consume_bytes_per_second": 1}}),
+        )
+        .needs(&["alter-configs cluster"]),
+        grpc("/balsa.v1.Quotas/ListQuotas", json!({})).needs(&["describe-configs cluster"]).lists("slowed"),
         grpc("/balsa.v1.Cluster/CopyLog", json!({})).needs(ALTER_CLUSTER).shows("piece"),
         grpc("/balsa.v1.Cluster/ListAccounts", json!({})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.v1.Nodes/RecoverPartition", json!({"topic": TOPIC}))

@@ -371,9 +371,15 @@ pub fn access() -> Vec<Case> {
         salted_password: vec![2; 32].into(),
     };
     let alter = of!(AlterCredentialsRequest { upsertions: vec![password] });
+    let entity = vec![QuotaEntity { entity_type: "user".into(), entity_name: Some("limited".into()) }];
+    let ops = vec![QuotaOp { key: "producer_byte_rate".into(), value: 1_f64.to_bits() as i64, remove: false }];
+    let limit = of!(AlterQuotasRequest { entries: vec![QuotaAlteration { entity, ops }] });
     vec![
         create.clone().needs(ALTER_CLUSTER),
-        ask::<DescribeQuotasResponse>("DescribeClientQuotas", DescribeQuotasRequest::default()).needs(&[]),
+        ask::<AlterQuotasResponse>("AlterClientQuotas", limit).needs(&["alter-configs cluster"]),
+        ask::<DescribeQuotasResponse>("DescribeClientQuotas", DescribeQuotasRequest::default())
+            .needs(&["describe-configs cluster"])
+            .lists("limited"),
         ask::<DescribeAclsResponse>("DescribeAcls", acls_of("User:bob")).needs(DESCRIBE_CLUSTER).shows("bobs."),
         ask::<DeleteAclsResponse>("DeleteAcls", DeleteAclsRequest { filters: vec![acls_of("User:bob")] })
             .needs(ALTER_CLUSTER)
