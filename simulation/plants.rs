@@ -1416,6 +1416,35 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::QUEUE_DRAINS,
     },
+    // Zones
+    Plant {
+        name: "placement-uses-local-zones",
+        what: "every second replica of the catalog places new partitions without zones",
+        incident: "a hazard in the design of zones: replicas create a partition on different nodes",
+        worlds: WHOLE,
+        found_by: rule::STATE_DIFFERS,
+    },
+    Plant {
+        name: "balance-worsens-the-spread",
+        what: "a move for balance ignores zones",
+        incident: "a hazard in the design of zones: one zone gains a majority",
+        worlds: WHOLE,
+        found_by: rule::ZONES_SPREAD,
+    },
+    Plant {
+        name: "follower-trusts-its-own-end",
+        what: "a follower reports an offset as out of range without a read index",
+        incident: "a hazard in the design of zones: a consumer that is ahead of it resets",
+        worlds: WHOLE,
+        found_by: rule::READER_GOES_ON,
+    },
+    Plant {
+        name: "leaderless-follower-serves",
+        what: "a follower keeps its consumers after it has lost its leader",
+        incident: "a hazard in the design of zones: they wait forever, and see no lag",
+        worlds: WHOLE,
+        found_by: rule::RACK_READS,
+    },
     // Snapshot files
     Plant {
         name: "snapshot-ahead-of-the-journal",
@@ -1536,4 +1565,6 @@ pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] = &[
     ("abort-forgotten-with-its-first-record", &[FaultClass::Delay]),
     ("aborts-read-after-the-batches", &[FaultClass::Delay]),
     ("marker-ends-any-transaction", &[FaultClass::Delay]),
+    ("former-holder-acknowledges", &[FaultClass::Delay]),
+    ("former-owner-commits", &[FaultClass::Delay]),
 ];

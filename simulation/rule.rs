@@ -260,6 +260,16 @@ rules! {
              is removed from the log; whole world only",
         QUEUE_DRAINS = "queue-drains" =>
             "once faults end, a worker that accepts every record empties the queue; whole world only",
+        ZONES_SPREAD = "zones-spread" =>
+            "with three zones, new Raft groups are spread, existing ones become so, and no move worsens the spread; \
+             whole world only",
+        ZONE_SURVIVED = "zone-survived" =>
+            "a spread Raft group acknowledges writes within 3 s of losing a zone, even while it moves; whole world only",
+        RACK_READS = "rack-reads" =>
+            "a consumer with a rack is sent only to replicas in its zone, and gets every record even if that zone is \
+             cut off from the others; whole world only",
+        QUOTA_HOLDS = "quota-holds" =>
+            "a client that ignores throttle times gets about its quota; whole world only",
         TABLE_KEPT = "table-kept" =>
             "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
              table of the raw history, on every replica and after every restore; whole world only",

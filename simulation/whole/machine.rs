@@ -218,6 +218,11 @@ impl Machine {
         self.state().program = known;
     }
 
+    /// Takes effect at the next start.
+    pub fn set_zone(&self, zone: &str) {
+        self.state().config.zone = Some(zone.to_owned());
+    }
+
     /// Starts the process, if it is down.
     pub fn start(self: &Arc<Self>, watch: &Arc<dyn Watch>) {
         let (stop, stopped) = oneshot::channel();
@@ -548,6 +553,7 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         topic_defaults: TopicDefaults { create_topics: Some(false), topic_partitions: Some(id) },
         one_address: options.one_address == Some(id),
         origins: Vec::new(),
+        zone: None,
         // Rights need it. Simulated nodes read no files for that.
         tls: options.rights.then(|| TlsOptions { nodes: TlsMode::Only, ..TlsOptions::default() }),
     }

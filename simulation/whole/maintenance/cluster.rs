@@ -5,6 +5,7 @@ use super::super::machine::{client_address, peer_address, End, Machine, Watch, D
 use super::super::options::Options;
 use super::super::stage::{now_us, Stage};
 use super::key_replicas::KeyReplicas;
+use super::zones::spread::Spread;
 use super::Judged;
 use crate::rule::{self, Rule};
 use balsa::client::{AppendConditions, Client, ClientError, NewTopic, Topic};
@@ -62,6 +63,8 @@ pub struct Seen {
     pub catalog_index: u64,
     /// Only for a task that uses the keys.
     pub keys: Option<KeyReplicas>,
+    /// Only for a task with zones.
+    pub spread: Option<Spread>,
 }
 
 impl Onlooker {
@@ -76,6 +79,10 @@ impl Watch for Onlooker {
         let keys = seen.keys.as_mut().filter(|_| group != GroupId::CATALOG);
         if let Some(Err(what)) = keys.map(|keys| keys.step(machine.id, group, observed)) {
             self.stage.broke(rule::SNAPSHOT_WHOLE, format!("machine {}: {what}", machine.id), &[machine.id]);
+        }
+        let spread = seen.spread.as_mut().filter(|_| group == GroupId::CATALOG);
+        if let Some(Err((rule, what))) = spread.map(|spread| spread.step(observed)) {
+            self.stage.broke(rule, format!("machine {}: {what}", machine.id), &[machine.id]);
         }
         match observed {
             Observed::Opened { replica, .. } => {
@@ -167,6 +174,12 @@ impl Cluster {
     pub fn start_joining(&self, spare: u32, disk: SimDisk) {
         self.machine(spare).becomes(NodeId::default(), Vec::new(), disk);
         self.machine(spare).joins(NodeId::default(), servers(&self.machines));
+        self.start(spare);
+    }
+
+    /// Starts an unused spare machine, whose number becomes its node id.
+    pub fn start_joining_as(&self, spare: u32) {
+        self.machine(spare).joins(NodeId(spare), servers(&self.machines));
         self.start(spare);
     }
 

@@ -12,6 +12,7 @@
 //! | `deleted` | topics are created and deleted |
 //! | `snapshots`, `key_replicas` | the keys' snapshot files are written, sent and damaged |
 //! | `verified` | a replica's files are damaged, and the replicas are verified |
+//! | `zones` | six nodes in three zones lose a zone; clients have racks and quotas |
 
 mod broken_off;
 mod cluster;
@@ -20,6 +21,7 @@ mod deleted;
 mod key_replicas;
 mod snapshots;
 mod verified;
+mod zones;
 
 use super::options::Options;
 use super::stage::Stage;
@@ -39,6 +41,7 @@ enum Task {
     Deleted,
     Verified,
     Snapshots,
+    Zones,
 }
 
 /// Each with the share of runs that have it.
@@ -52,8 +55,9 @@ type Judged<T = ()> = Result<T, (Rule, String)>;
 pub async fn run(options: &Options, stage: &Stage, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed ^ SALT);
     let drawn = TASKS.map(|(task, share)| (task, rng.gen_bool(share), rng.gen::<u64>()));
-    // The first seed has it, so that its planted bugs are found at once.
-    for (task, is_drawn, seed) in drawn.into_iter().chain([(Task::Snapshots, seed % 16 == 1, rng.gen())]) {
+    // The first seeds have these, so that their planted bugs are found at once.
+    let fixed = [(Task::Snapshots, seed % 16 == 1, rng.gen::<u64>()), (Task::Zones, seed % 16 == 2, rng.gen())];
+    for (task, is_drawn, seed) in drawn.into_iter().chain(fixed) {
         if !is_drawn || stage.is_broken() {
             continue;
         }
@@ -61,7 +65,8 @@ pub async fn run(options: &Options, stage: &Stage, seed: u64) {
         stage.event(0, "maintenance", &[task as u64], || format!("{task:?}"));
         let operator = Handle::current().create_node().name("operator").ip([10, 0, 3, 1 + task as u8].into()).build();
         let segment_bytes = if matches!(task, Task::Snapshots) { 2 << 10 } else { 8 << 10 };
-        let cluster = Cluster::new(&Options { segment_bytes, ..options.clone() }, stage, task as u32, seed);
+        let options = if matches!(task, Task::Zones) { zones::options(options) } else { options.clone() };
+        let cluster = Cluster::new(&Options { segment_bytes, ..options }, stage, task as u32, seed);
         let played = operator.spawn(async move {
             let playing = spawn_local(play(task, cluster));
             playing.await
@@ -80,6 +85,7 @@ async fn play(task: Task, mut cluster: Cluster) -> Judged {
         Task::Deleted => deleted::play(&mut cluster).await,
         Task::Verified => verified::play(&mut cluster).await,
         Task::Snapshots => snapshots::play(&mut cluster).await,
+        Task::Zones => zones::play(&mut cluster).await,
     };
     cluster.end();
     played

@@ -20,14 +20,14 @@ pub fn request(log: &Log) -> wire::AcquireRequest {
 }
 
 pub async fn run(mut client: Client) {
-    let mut epoch = 0;
+    let (mut epoch, mut former) = (0, None);
     while !client.stopped() {
         client.pause().await;
         let log = any_source(&mut client);
         if client.rng.gen_bool(0.2) {
             epoch = heartbeat(&mut client, &log, epoch).await.unwrap_or(0);
         }
-        take_jobs(&mut client, &log).await;
+        take_jobs(&mut client, &log, &mut former).await;
     }
 }
 
@@ -44,7 +44,7 @@ async fn heartbeat(client: &mut Client, log: &Log, epoch: i32) -> Option<i32> {
     Some(ask(client, stub.heartbeat(request)).await.ok()?.epoch.max(0))
 }
 
-async fn take_jobs(client: &mut Client, log: &Log) -> Option<()> {
+async fn take_jobs(client: &mut Client, log: &Log, former: &mut Option<Holder>) -> Option<()> {
     let request = wire::AcquireRequest {
         count_max: client.rng.gen_range(0..12),
         wait_ms: client.rng.gen_range(0..600),
@@ -53,6 +53,9 @@ async fn take_jobs(client: &mut Client, log: &Log) -> Option<()> {
         ..request(log)
     };
     let (holder, mut held) = acquire(client, log, request).await?;
+    if client.rng.gen_bool(0.5) {
+        use_former_token(client, log, former.replace(holder), held[0]).await;
+    }
     // It finishes the newest first, and may vanish with the rest.
     while !held.is_empty() && !client.stopped() && client.rng.gen_bool(0.93) {
         let first = if client.rng.gen_bool(0.5) { 0 } else { client.rng.gen_range(0..held.len()) };
@@ -64,6 +67,14 @@ async fn take_jobs(client: &mut Client, log: &Log) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Acknowledges a record that was just locked with the token of an earlier delivery. A stalled worker seldom hits that moment.
+async fn use_former_token(client: &mut Client, log: &Log, former: Option<Holder>, offset: u64) {
+    if let Some(former) = former {
+        let kind = any_ack(client);
+        acknowledge(client, log, former, &[offset], kind).await;
+    }
 }
 
 async fn acquire(client: &mut Client, log: &Log, request: wire::AcquireRequest) -> Option<(Holder, Vec<u64>)> {
@@ -105,6 +116,7 @@ async fn acknowledge(client: &mut Client, log: &Log, holder: Holder, offsets: &[
 
 /// Accepts records until every queue is empty.
 pub async fn drain(mut client: Client) {
+    let mut former = None;
     for log in sources(&client.shared) {
         let (mut reached, mut reached_us) = (0, now_us());
         loop {
@@ -117,6 +129,7 @@ pub async fn drain(mut client: Client) {
             }
             let request = wire::AcquireRequest { count_max: 100, ..request(&log) };
             if let Some((holder, offsets)) = acquire(&mut client, &log, request).await {
+                use_former_token(&mut client, &log, former.replace(holder), offsets[0]).await;
                 acknowledge(&mut client, &log, holder, &offsets, AckType::Accept).await;
             } else {
                 client.pause().await;

@@ -100,6 +100,9 @@ mod consumers;
 #[path = "../../../../src/server/kafka/messages/queues.rs"]
 mod queues;
 #[allow(unused_imports)]
+#[path = "../../../../src/server/kafka/messages/quotas.rs"]
+mod quotas;
+#[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/records.rs"]
 mod records;
 #[allow(unused_imports)]
@@ -158,6 +161,7 @@ requests! {
     INCREMENTAL_ALTER_CONFIGS: IncrementalAlterConfigsRequest => AlterConfigsResponse,
     OFFSET_DELETE: OffsetDeleteRequest => OffsetDeleteResponse,
     DESCRIBE_CLIENT_QUOTAS: DescribeQuotasRequest => DescribeQuotasResponse,
+    ALTER_CLIENT_QUOTAS: AlterQuotasRequest => AlterQuotasResponse,
     DESCRIBE_USER_SCRAM_CREDENTIALS: DescribeCredentialsRequest => DescribeCredentialsResponse,
     ALTER_USER_SCRAM_CREDENTIALS: AlterCredentialsRequest => AlterCredentialsResponse,
     DESCRIBE_CLUSTER: DescribeClusterRequest => DescribeClusterResponse,

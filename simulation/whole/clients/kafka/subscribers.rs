@@ -140,7 +140,7 @@ impl Consumer {
         self.held.retain(|partition, _| self.assigned.contains(partition));
     }
 
-    /// Sends a commit that the member made at `epoch`, when it held the partition.
+    /// Sends a commit that the member made at `epoch`.
     async fn commit(&self, client: &Client, at: &mut Connection, log: &Log, epoch: u32) -> Option<()> {
         let (partition, offset) = (partition_of(log), client.shared.moment());
         let (id, instance) = (self.id.clone(), self.instance.clone());
@@ -160,6 +160,13 @@ impl Consumer {
             self.expect(client, rule::OWNER_COMMITS, code != errors::STALE_MEMBER_EPOCH, what);
         }
         Some(())
+    }
+
+    /// Commits a partition that it does not hold with its previous epoch, as if it had just lost the partition.
+    async fn commit_as_former_owner(&self, client: &Client, at: &mut Connection) -> Option<()> {
+        let log = client.shared.logs.iter().find(|log| !self.held.contains_key(&partition_of(log)));
+        let Some(log) = log.filter(|_| self.epoch > 1) else { return Some(()) };
+        self.commit(client, at, log, self.epoch - 1).await
     }
 
     async fn leave(&self, client: &mut Client, at: &mut Connection, member_epoch: i32) {
@@ -274,6 +281,7 @@ async fn take_part(client: &mut Client, consumer: &mut Consumer, delayed: &mut D
                     consumer.commit(client, at, log, *epoch).await?;
                 }
             }
+            36..48 => consumer.commit_as_former_owner(client, at).await?,
             _ => {}
         }
     }
@@ -316,6 +324,9 @@ async fn settle(client: &mut Client, consumers: &mut [Consumer; 2]) -> Option<()
             break;
         }
         client.pause().await;
+    }
+    for consumer in consumers.iter() {
+        consumer.commit_as_former_owner(client, at).await?;
     }
     client.shared.stage.hit("kafka.subscribers-settled");
     for consumer in consumers.iter() {
