@@ -1,14 +1,11 @@
 #!/usr/bin/env bash
 # Builds a Debian package and a tar archive in target/dist, with whole-program optimisation. Another Cargo profile,
 # such as `release` or `dev`, builds faster and writes to that profile's directory: build.sh [PROFILE]
-# Requires the usual build tools, and dpkg-deb for the package.
+# Requires the usual build tools, and dpkg-deb for the package. BALSA_ARCH=aarch64 cross-compiles; see docs/running.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
-machine=$(uname -m)
-profile=${1:-dist}
-out=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
+. packaging/target.sh
 if [[ $profile == dev ]]; then
     cargo build --locked --bin balsa --example manual # together they share what the tests have built
 else
@@ -20,12 +17,12 @@ fi
 tree=$out/balsa-$version-$machine-linux
 rm -rf "$tree"
 install -D "$out/balsa" "$tree/bin/balsa"
-strip --strip-debug "$tree/bin/balsa"
-"${CARGO_TARGET_DIR:-target}/debug/examples/manual" "$tree/share/man/man1"
+"$strip" --strip-debug "$tree/bin/balsa"
+"${emulator[@]}" "$built/debug/examples/manual" "$tree/share/man/man1"
 gzip -9n "$tree"/share/man/man1/*
 complete() {
     mkdir -p "$(dirname "$tree/share/$2")"
-    "$tree/bin/balsa" completions "$1" > "$tree/share/$2"
+    "${emulator[@]}" "$tree/bin/balsa" completions "$1" > "$tree/share/$2"
 }
 complete bash bash-completion/completions/balsa
 complete zsh zsh/vendor-completions/_balsa
@@ -40,7 +37,7 @@ if ! command -v dpkg-deb > /dev/null; then
     echo "dpkg-deb is not installed, so no .deb was built" >&2
     exit 0
 fi
-architecture=$(dpkg --print-architecture)
+architecture=${architecture:-$(dpkg --print-architecture)}
 root=$out/deb
 rm -rf "$root"
 mkdir -p "$root/DEBIAN" "$root/etc/balsa"

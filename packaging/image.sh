@@ -2,6 +2,7 @@
 # Builds an OCI image as an archive in target/dist, without a container engine and without root. It holds the program,
 # linked statically, the authorities that browsers trust, and a user without rights; no shell. With another profile of
 # Cargo's, such as `release` or `dev`, it takes less time, and is in that one's folder: image.sh [PROFILE]
+# BALSA_ARCH=aarch64 cross-compiles; see docs/running.md.
 #
 # The same commit, built with the same tools at the same paths, gives the same bytes. Files have the time of the commit,
 # or SOURCE_DATE_EPOCH.
@@ -16,16 +17,10 @@ fail() {
     exit 1
 }
 
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
-profile=${1:-dist}
-out=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
+. packaging/target.sh
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2> /dev/null || echo 0)}
 user=65532
-case $(uname -sm) in
-    "Linux x86_64") architecture=amd64 ;;
-    "Linux aarch64") architecture=arm64 ;;
-    *) fail "an image is built on Linux, on x86_64 or aarch64; this is $(uname -sm)" ;;
-esac
+[[ $(uname -s) == Linux && -n $architecture ]] || fail "an image is built on Linux, on x86_64 or aarch64; this is $(uname -sm)"
 # Not the bundle in /etc/ssl, which also has the authorities that only this machine trusts.
 authorities=("${AUTHORITIES:-/usr/share/ca-certificates/mozilla}"/*.crt)
 [ -f "${authorities[0]}" ] || fail "there is no ${authorities[0]}: install ca-certificates, or name a folder in AUTHORITIES"
@@ -39,7 +34,7 @@ root=$scratch/root
 layout=$scratch/layout
 mkdir -p "$root"/{etc/ssl/certs,usr/local/bin,usr/share/doc/balsa,var/lib/balsa} "$layout/blobs/sha256"
 
-strip --strip-debug -o "$root/usr/local/bin/balsa" "$out/balsa"
+"$strip" --strip-debug -o "$root/usr/local/bin/balsa" "$out/balsa"
 [[ $(readelf --program-headers "$root/usr/local/bin/balsa") != *INTERP* ]] || fail "the program is not linked statically"
 awk 1 "${authorities[@]}" > "$root/etc/ssl/certs/ca-certificates.crt"
 echo "balsa:x:$user:$user::/var/lib/balsa:/sbin/nologin" > "$root/etc/passwd"

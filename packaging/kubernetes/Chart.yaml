@@ -1,5 +1,5 @@
 apiVersion: v2
 name: balsa
 description: A replicated log, for clients of Kafka, etcd and gRPC
-version: 0.1.0
+version: 0.2.0
 kubeVersion: ">=1.25.0-0"

@@ -6,7 +6,7 @@ imagePullSecrets: []
 
 # Three or more. Drain a node before you scale down.
 replicas: 3
-# The id of the first pod's node: 1001 in a cluster that was restored.
+# The id of the first pod's node: 1001 if you copied restored directories into the volumes yourself.
 firstNode: 1
 
 # `false` lets an upgrade restart nothing: you delete the pods yourself, one at a time.
@@ -39,6 +39,57 @@ resources:
 machineEach: true
 nodeSelector: {}
 tolerations: []
+
+zones:
+  # Gives each node its machine's topology.kubernetes.io/zone, so that replicas are spread over zones.
+  enabled: false
+  # Required before Kubernetes 1.35: an image with sh and kubectl, for an init container that reads that label.
+  kubectlImage: ""
+  # A pod waits unless the pods stay evenly spread over at least three zones.
+  strict: false
+
+# A service for each pod, for clients outside Kubernetes. %d stands for the pod's number.
+external:
+  # The name that nodes advertise to all clients, such as balsa-%d.example.org.
+  host: ""
+  # Required for load balancers: the networks that may connect.
+  sourceRanges: []
+  # Uses node ports instead of load balancers: this one for the first pod, and so on.
+  firstNodePort: 0
+  # For each service; values may contain %d.
+  annotations: {}
+
+backup:
+  # s3://bucket/path. Creates the CronJob.
+  to: ""
+  schedule: "17 * * * *"
+  suspend: false
+  # As `balsa backup --keep`, such as 30d. By default, all backups are kept.
+  keep: ""
+  # With permissions on: a secret with `username` and `password` of an administrator.
+  userSecret: ""
+
+  # The rest applies to a restore too.
+  # A secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secret: ""
+  # Without that secret, jobs use this service account's cloud role, and may contact the cloud's metadata address.
+  serviceAccount: ""
+  region: ""
+  # For stores other than Amazon's: the URL, and a secret with ca.crt if the store has a private CA.
+  endpoint: ""
+  caSecret: ""
+  # By default, those of a node.
+  resources: {}
+
+restore:
+  # s3://bucket/path. A new release then runs a restore job, and no nodes.
+  from: ""
+  # More arguments for `balsa restore`, such as [--at, "2026-12-21 14:00"].
+  options: []
+  # The first pod's volume, which must fit one copy of all data. By default, storage.size.
+  size: ""
+  # The node id that the job prints, such as 1001. Starts the nodes. Keep it for as long as the volumes exist.
+  node: 0
 
 metrics:
   # The annotations prometheus.io/* on each pod.

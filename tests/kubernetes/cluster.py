@@ -7,15 +7,16 @@ and knows nothing of Balsa. It applies neither limits of resources nor a seccomp
 import base64, contextlib, itertools, json, os, re, secrets, signal, ssl, subprocess, threading, time
 import urllib.error, urllib.request
 
-from sandbox import GATEWAY, NameServer, Network, inside, run, write
+from sandbox import GATEWAY, NameServer, Network, host_tools, inside, run, write
 
 NAMESPACE = "logs"
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
-PODS = f"/api/v1/namespaces/{NAMESPACE}/pods"
+OBJECTS = f"/api/v1/namespaces/{NAMESPACE}"
+PODS = f"{OBJECTS}/pods"
 STORAGE_CLASS = "quick"
 CONTROLLERS = [
     "statefulset", "disruption", "endpointslice", "serviceaccount", "garbage-collector", "persistentvolume-binder",
-    "persistentvolume-protection", "persistentvolumeclaim-protection",
+    "persistentvolume-protection", "persistentvolumeclaim-protection", "job", "root-ca-certificate-publisher",
 ]
 
 
@@ -30,6 +31,10 @@ def fetch(request, trust=None, timeout=30):
         return error.code, error.read().decode()
     except OSError as error:
         return 0, str(error)
+
+
+def expand(text, env):
+    return re.sub(r"\$\((\w+)\)", lambda found: env.get(found[1], found[0]), text)
 
 
 class ControlPlane:
@@ -59,7 +64,8 @@ class ControlPlane:
     def start_controllers(self):
         common = [f"--kubeconfig={self.kubeconfig}", "--leader-elect=false", "--secure-port=0"]
         controllers = ",".join(f"{name}-controller" for name in CONTROLLERS)
-        self.start("kube-controller-manager", *common, f"--controllers={controllers}", f"--flex-volume-plugin-dir={self.work}/api/flex")
+        self.start("kube-controller-manager", *common, f"--controllers={controllers}", f"--root-ca-file={self.authority}",
+                   f"--flex-volume-plugin-dir={self.work}/api/flex")
         self.start("kube-scheduler", *common)
 
     def is_ready(self):
@@ -90,37 +96,54 @@ class Pod(threading.Thread):
         self.dir, self.log = f"{machines.work}/pods/{self.uid}", f"{machines.work}/{self.name}.log"
         self.network, self.deleted = Network(f"{self.dir}/network", number), threading.Event()
         self.user = self.spec["securityContext"]["runAsUser"], self.spec["securityContext"]["runAsGroup"]
-        self.mounts = machines.resolver(self.dir, {f"{self.spec['hostname']}.{self.spec['subdomain']}.{DOMAIN}": self.network.address})
-        self.mounts += [(self.volume(mount["name"]), mount["mountPath"], not mount.get("readOnly")) for mount in self.container["volumeMounts"]]
-        self.env = {}
-        for variable in self.container["env"]:
-            if "value" in variable:
-                self.env[variable["name"]] = self.expand(variable["value"])
-            else:
-                section, field = variable["valueFrom"]["fieldRef"]["fieldPath"].split(".")
-                self.env[variable["name"]] = pod[section][field]
+        names = [f"{self.spec['hostname']}.{self.spec['subdomain']}.{DOMAIN}"] if "subdomain" in self.spec else []
+        self.mounts = machines.resolver(self.dir, dict.fromkeys(names, self.network.address)) + self.mounts_of(self.container)
+        self.env = self.env_of(self.container)
         self.process, self.is_ready, self.exit_codes, self.times_alive, self.was_killed = None, False, [], 0, False
 
-    def expand(self, text):
-        return re.sub(r"\$\((\w+)\)", lambda found: self.env.get(found[1], found[0]), text)
+    def mounts_of(self, container):
+        return [(self.volume(mount["name"]), mount["mountPath"], not mount.get("readOnly")) for mount in container["volumeMounts"]]
+
+    def env_of(self, container):
+        env = {"KUBERNETES_SERVICE_HOST": GATEWAY, "KUBERNETES_SERVICE_PORT": "6443"}
+        for source in container.get("envFrom", []):
+            env |= self.secret(source["secretRef"]["name"])
+        for variable in container["env"]:
+            if "value" in variable:
+                env[variable["name"]] = expand(variable["value"], env)
+            elif source := variable["valueFrom"].get("secretKeyRef"):
+                env[variable["name"]] = self.secret(source["name"])[source["key"]]
+            else:
+                section, field = variable["valueFrom"]["fieldRef"]["fieldPath"].split(".")
+                env[variable["name"]] = self.pod[section][field]
+        return env
+
+    def secret(self, name):
+        return {key: base64.b64decode(text).decode() for key, text in self.api.call("GET", f"{OBJECTS}/secrets/{name}")["data"].items()}
+
+    def files(self, kind, source):
+        if kind == "projected":
+            return {name: text for part in source["sources"] for one in part.items() for name, text in self.files(*one).items()}
+        if kind == "serviceAccountToken":
+            request = f"{OBJECTS}/serviceaccounts/{self.spec['serviceAccountName']}/token"
+            return {source["path"]: self.api.call("POST", request, {"spec": {}})["status"]["token"]}
+        files = self.secret(source["secretName"]) if kind == "secret" else self.api.call("GET", f"{OBJECTS}/configmaps/{source['name']}")["data"]
+        return {item["path"]: files[item["key"]] for item in source["items"]} if "items" in source else files
 
     def volume(self, name):
         """A volume's folder. It belongs to root, and to the pod's `fsGroup`."""
-        volume, at = next(volume for volume in self.spec["volumes"] if volume["name"] == name), f"/api/v1/namespaces/{NAMESPACE}"
+        volume = next(volume for volume in self.spec["volumes"] if volume["name"] == name)
         group, folder = self.spec["securityContext"].get("fsGroup", 0), f"{self.dir}/{name}"
         if claim := volume.get("persistentVolumeClaim"):
-            bound = self.api.call("GET", f"{at}/persistentvolumeclaims/{claim['claimName']}")["spec"]["volumeName"]
+            bound = self.api.call("GET", f"{OBJECTS}/persistentvolumeclaims/{claim['claimName']}")["spec"]["volumeName"]
             folder = self.api.call("GET", f"/api/v1/persistentvolumes/{bound}")["spec"]["hostPath"]["path"]
+        if claim or "emptyDir" in volume:
+            os.makedirs(folder, exist_ok=True)
             os.chown(folder, 0, group)
             os.chmod(folder, 0o2775)
             return folder
-        if source := volume.get("secret"):
-            data = self.api.call("GET", f"{at}/secrets/{source['secretName']}")["data"]
-            files = {key: base64.b64decode(text).decode() for key, text in data.items()}
-        else:
-            source = volume["configMap"]
-            files = self.api.call("GET", f"{at}/configmaps/{source['name']}")["data"]
-        for key, text in files.items():
+        kind, source = next(item for item in volume.items() if item[0] != "name")
+        for key, text in self.files(kind, source).items():
             os.chown(write(f"{folder}/{key}", text), 0, group)
             os.chmod(f"{folder}/{key}", source["defaultMode"])
         return folder
@@ -131,20 +154,27 @@ class Pod(threading.Thread):
 
     def run(self):
         self.report(False)
+        for init in self.spec.get("initContainers", []):
+            run(*host_tools(init["command"], self.mounts_of(init), self.env_of(init).items(), self.network.path, self.user))
         while not self.deleted.is_set():
-            words = self.image.config["Entrypoint"] + [self.expand(word) for word in self.container["args"]]
+            words = self.image.config["Entrypoint"] + [expand(word, self.env) for word in self.container["args"]]
             with open(self.log, "a") as log:
                 self.process = subprocess.Popen(self.command(*words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
             self.watch()
             self.exit_codes.append(self.stop())
-            self.report(False)
+            is_job = self.spec["restartPolicy"] == "Never"
+            self.report(False, "Running" if not is_job else "Failed" if self.exit_codes[0] else "Succeeded")
+            if is_job:
+                self.network.end()
+                self.deleted.set()
+                return
             self.deleted.wait(2)
         self.network.end()
         self.api.ask("DELETE", f"{PODS}/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
 
     def watch(self):
         """Returns when the container has ended, or is to end."""
-        due = {kind: time.monotonic() + 1 for kind in ("livenessProbe", "readinessProbe")}
+        due = {kind: time.monotonic() + 1 for kind in ("livenessProbe", "readinessProbe") if kind in self.container}
         failures = dict.fromkeys(due, 0)
         while self.process.poll() is None and not self.deleted.wait(0.1):
             for kind in [kind for kind in due if due[kind] < time.monotonic()]:
@@ -176,9 +206,9 @@ class Pod(threading.Thread):
             self.process.kill()
             return self.process.wait()
 
-    def report(self, is_ready):
+    def report(self, is_ready, phase="Running"):
         condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": time.strftime("%FT%TZ", time.gmtime())}
-        status = {"phase": "Running", "podIP": self.network.address, "podIPs": [{"ip": self.network.address}], "conditions": [condition]}
+        status = {"phase": phase, "podIP": self.network.address, "podIPs": [{"ip": self.network.address}], "conditions": [condition]}
         self.api.call("PATCH", f"{PODS}/{self.name}/status", {"metadata": {"uid": self.uid}, "status": status})
         self.is_ready = is_ready
 

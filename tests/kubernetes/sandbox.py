@@ -3,7 +3,7 @@
 Everything here expects to be root in namespaces of its own, which `run` makes. They end with it.
 """
 
-import json, os, socket, struct, subprocess, threading
+import json, os, shutil, socket, struct, subprocess, threading
 
 GATEWAY = "10.99.0.1"
 
@@ -50,6 +50,17 @@ class Image:
         for name, value in [pair.split("=", 1) for pair in self.config["Env"]] + list(env):
             command += ["--setenv", name, value]
         return command + ["--", *words]
+
+
+def host_tools(words, mounts, env, network, user):
+    """Like `Image.command`, for an image with sh and kubectl. This machine's programs stand in for it."""
+    command = ["nsenter", f"--net={network}", "bwrap", "--die-with-parent", "--dev", "/dev", "--proc", "/proc", "--clearenv"]
+    folders = [(folder, folder, False) for folder in ("/usr", "/bin", "/lib", "/lib64") if os.path.exists(folder)]
+    for outside, inside, is_writable in folders + [(shutil.which("kubectl"), "/tools/kubectl", False)] + mounts:
+        command += ["--dir", os.path.dirname(inside), "--bind" if is_writable else "--ro-bind", outside, inside]
+    for name, value in [("PATH", "/tools:/usr/bin:/bin"), *env]:
+        command += ["--setenv", name, value]
+    return command + ["--remount-ro", "/", "--", "setpriv", f"--reuid={user[0]}", f"--regid={user[1]}", "--clear-groups", *words]
 
 
 def inside(sandbox):

@@ -16,11 +16,28 @@
 {{- if and (int .Values.levelMax) (regexMatch `(?m)^\s*level_max\b` .Values.settings) }}
 {{- fail "set either levelMax or level_max in settings, not both" }}
 {{- end }}
+{{- if and (.Values.restore).node (not (regexMatch `^[0-9]+001$` (toString (int .Values.restore.node)))) }}
+{{- fail "restore.node must be the node id that the restore job prints, such as 1001" }}
+{{- end }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $dir := dig "metadata" "annotations" "balsa/data-dir" "/var/lib/balsa/data" $set }}
+{{- if and (dig "status" "readyReplicas" 0 $set) (ne $dir (include "balsa.dataDir" .)) }}
+{{- fail (printf "restore.node cannot change in a running cluster: its data is in %s" $dir) }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "balsa.labels" . | nindent 4 }}
 data:
+  {{- if not (or (.Values.restore).from (.Values.restore).node) }}
+  {{- /* Also beside the pods' own files, for a container that restarts before its pod is replaced. */}}
   nodes.toml: |
-    {{- include "balsa.config" . | nindent 4 }}
+    {{- include "balsa.config" (dict "root" (dict "Release" .Release "Values" (omit .Values "external"))) | nindent 4 }}
+  {{- end }}
+  {{- if include "balsa.hasPodConfigs" . }}
+  {{- range until (int .Values.replicas) }}
+  {{ $.Release.Name }}-{{ . }}.toml: |
+    {{- include "balsa.config" (dict "root" $ "pod" .) | nindent 4 }}
+  {{- end }}
+  {{- end }}

@@ -1,5 +1,6 @@
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
-{{- $pods := list .Chart.Version (omit .Values "replicas" "storage" "restartPods") | toJson | sha256sum }}
+{{- $zones := default dict .Values.zones }}
+{{- $pods := list .Chart.Version (omit .Values "replicas" "storage" "restartPods" "backup") | toJson | sha256sum }}
 {{- include "balsa.checkRestart" (dict "root" . "checksum" $pods) }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -8,8 +9,9 @@ metadata:
   labels: {{- include "balsa.labels" . | nindent 4 }}
   annotations:
     checksum/pods: {{ quote $pods }}
+    balsa/data-dir: {{ include "balsa.dataDir" . }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if include "balsa.isRestoring" . }}0{{ else }}{{ .Values.replicas }}{{ end }}
   serviceName: {{ .Release.Name }}-nodes
   # The first pod is not ready without the others.
   podManagementPolicy: Parallel
@@ -29,18 +31,14 @@ spec:
       labels: {{- include "balsa.labels" . | nindent 8 }}
       annotations:
         # A node reads its configuration once: a change has to restart it.
-        checksum/config: {{ include "balsa.config" . | sha256sum | quote }}
+        checksum/config: {{ include "balsa.config" (dict "root" .) | sha256sum | quote }}
         {{- if .Values.metrics.annotations }}
         prometheus.io/scrape: "true"
         prometheus.io/port: "7400"
         prometheus.io/scheme: {{ lower $scheme }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
+      {{- include "balsa.podSettings" . | nindent 6 }}
       {{- if .Values.machineEach }}
       affinity:
         podAntiAffinity:
@@ -53,22 +51,47 @@ spec:
         {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
         - topologyKey: {{ . }}
           maxSkew: 1
+          {{- if and $zones.strict (hasSuffix "zone" .) }}
+          whenUnsatisfiable: DoNotSchedule
+          {{- if semverCompare ">=1.28.0-0" $.Capabilities.KubeVersion.Version }}
+          minDomains: 3
+          nodeTaintsPolicy: Honor
+          {{- end }}
+          {{- else }}
           whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
           labelSelector:
             matchLabels: {{- include "balsa.labels" $ | nindent 14 }}
         {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      {{- if and $zones.enabled $zones.kubectlImage }}
+      serviceAccountName: {{ .Release.Name }}-zone
+      initContainers:
+        - name: zone
+          image: {{ quote $zones.kubectlImage }}
+          command:
+            - sh
+            - -c
+            - kubectl get node "$MACHINE" -o 'jsonpath={.metadata.labels.topology\.kubernetes\.io/zone}' > /etc/balsa/zone/name
+          env:
+            - name: MACHINE
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{ toJson .Values.resources }}
+          securityContext: {{- include "balsa.containerSecurity" . | nindent 12 }}
+          volumeMounts:
+            - {name: zone, mountPath: /etc/balsa/zone}
+            - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+      {{- end }}
       containers:
         # No hook drains: Kubernetes would run it at every restart. On SIGTERM a node transfers leadership.
         - name: balsa
           image: {{ required "set image to where the image of packaging/image.sh is pulled from" .Values.image | quote }}
+          {{- if include "balsa.hasPodConfigs" . }}
+          args: [start, --config, /etc/balsa/config/$(POD_NAME).toml]
+          {{- else }}
           args: [start, --config, /etc/balsa/config/nodes.toml, --host, $(POD_HOST)]
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -102,17 +125,33 @@ spec:
           # The last line of the log says why a node exited.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson .Values.resources }}
-          securityContext:
-            readOnlyRootFilesystem: true
-            allowPrivilegeEscalation: false
-            capabilities: {drop: [ALL]}
+          securityContext: {{- include "balsa.containerSecurity" . | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/balsa}
             - {name: config, mountPath: /etc/balsa/config, readOnly: true}
             {{- if .Values.tls.secret }}
             - {name: tls, mountPath: /etc/balsa/tls, readOnly: true}
             {{- end }}
+            {{- if $zones.enabled }}
+            - {name: zone, mountPath: /etc/balsa/zone, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if and $zones.enabled $zones.kubectlImage }}
+        - {name: zone, emptyDir: {}}
+        # Only the init container gets a token.
+        - name: token
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt}
+        {{- else if $zones.enabled }}
+        # Kubernetes copies this label from the machine when it schedules the pod.
+        - name: zone
+          downwardAPI:
+            items:
+              - path: name
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+        {{- end }}
         - name: config
           configMap: {name: {{ .Release.Name }}}
         {{- with .Values.tls.secret }}
