@@ -1,19 +1,21 @@
 //! `balsa backup`: takes, lists and verifies backups.
 
-use super::copying::{copier, shown, with_bar};
+use super::backup_location::{backup_folder, StoreArgs};
+use super::copying::{shown, with_bar};
 use super::exit::Failure;
-use super::local::folder;
 use super::output::{bytes_text, cell, counted, Table};
+use super::signals::unless_stopped;
 use super::{values, Common};
 use crate::client::{Client, ClientOptions};
 use crate::common::clock::{utc_text, Clock};
 use crate::common::ids::TimestampMs;
 use crate::node::backup::{self, Backup, List};
 use crate::node::recovery::{Copier, RecoveryError};
-use clap::builder::TypedValueParser;
+use crate::storage::s3::BUFFERED_SEGMENT_BYTES;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -33,19 +35,25 @@ A backup contains records, topics, keys, committed offsets, users and settings.
 Its files are immutable, so any tool can copy the directory elsewhere. `balsa
 restore` creates a new cluster from it.
 
+For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or
+AWS_ENDPOINT_URL.
+
 Examples:
   balsa backup /mnt/backups --keep 30d
+  balsa backup s3://my-bucket/balsa
   balsa backup list /mnt/backups
   balsa backup verify /mnt/backups")]
 pub(super) struct BackupArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// The backup directory; created if it does not exist
+    /// The backup directory, created if needed, or s3://bucket/path
     #[arg(value_name = "DIR", value_parser = backup_folder(), required = true)]
     folder: Option<PathBuf>,
     /// Delete backups that are not needed to restore to any time in this period: 36h, 30d [default: keep all]
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     keep: Option<Duration>,
+    #[command(flatten)]
+    store: StoreArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -53,41 +61,30 @@ enum Verb {
     /// List the backups in a directory and the time range of each
     #[command(after_help = "Example:\n  balsa backup list /mnt/backups")]
     List {
-        /// The backup directory
+        /// The backup directory, or s3://bucket/path
         #[arg(value_name = "DIR", value_parser = backup_folder())]
         folder: PathBuf,
+        #[command(flatten)]
+        store: StoreArgs,
     },
     /// Check the integrity of all backups in a directory, offline
     #[command(after_help = "Example:\n  balsa backup verify /mnt/backups")]
     Verify {
-        /// The backup directory
+        /// The backup directory, or s3://bucket/path
         #[arg(value_name = "DIR", value_parser = backup_folder())]
         folder: PathBuf,
+        #[command(flatten)]
+        store: StoreArgs,
     },
 }
 
 pub(super) async fn run(common: &Common, args: BackupArgs) -> Result<(), Failure> {
     match (args.verb, args.folder) {
-        (Some(Verb::List { folder }), _) => list(common, &folder).await,
-        (Some(Verb::Verify { folder }), _) => verify(common, &folder).await,
-        (None, Some(folder)) => take(common, &folder, args.keep).await,
+        (Some(Verb::List { folder, store }), _) => list(common, store.copier(&folder)?, &folder).await,
+        (Some(Verb::Verify { folder, store }), _) => verify(common, store.copier(&folder)?, &folder).await,
+        (None, Some(folder)) => lock_and_take(common, &args.store, &folder, args.keep).await,
         (None, None) => Err(Failure::usage("specify the backup directory")),
     }
-}
-
-/// Reads the name of a folder of backups.
-pub(super) fn backup_folder() -> impl TypedValueParser<Value = PathBuf> {
-    folder().try_map(|path| {
-        let is_scheme =
-            |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c));
-        match path.to_str().and_then(|text| text.split_once(":/")) {
-            Some((scheme, _)) if is_scheme(scheme) => {
-                Err("backups cannot be stored at a URL yet; use a local directory, and copy it \
-                 (docs/backup.md#to-another-store)")
-            }
-            _ => Ok(path),
-        }
-    })
 }
 
 /// Whether a folder's name is more likely a subcommand, or a typing error in one.
@@ -106,7 +103,34 @@ fn looks_like_command(folder: &Path) -> bool {
     COMMAND_WORDS.split(' ').any(|known| known == word) || ["list", "verify"].iter().any(is_mistyped)
 }
 
-async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<(), Failure> {
+/// A bucket stays locked from its first listing to the end of pruning. A directory is locked by each step.
+async fn lock_and_take(
+    common: &Common,
+    store: &StoreArgs,
+    folder: &Path,
+    keep: Option<Duration>,
+) -> Result<(), Failure> {
+    let (mut copier, bucket) = store.open(folder)?;
+    let Some(bucket) = bucket else { return Box::pin(take(common, copier, folder, keep)).await };
+    copier.sizes.segment_bytes = BUFFERED_SEGMENT_BYTES;
+    let taken = unless_stopped(async {
+        bucket.acquire(folder).await.map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => {
+                Failure::precondition(format!("another backup is writing to {}", folder.display()))
+            }
+            _ => Failure::failed(format!("{} cannot be written: {error}", folder.display())),
+        })?;
+        if keep.is_some() && !bucket.may_prune() {
+            eprintln!("--keep is paused for up to a day, because an interrupted backup may still complete");
+        }
+        Box::pin(take(common, copier, folder, keep.filter(|_| bucket.may_prune()))).await
+    })
+    .await;
+    bucket.release().await;
+    taken.unwrap_or_else(|| Err(Failure::failed("interrupted; the next run reuses the data copied so far")))
+}
+
+async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Duration>) -> Result<(), Failure> {
     if looks_like_command(folder) && !folder.is_dir() {
         let word = folder.display();
         return Err(Failure::usage(format!(
@@ -115,7 +139,7 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
         )));
     }
     let options = ClientOptions { timeout: common.timeout, attempt_timeout: PIECE_TIMEOUT, ..ClientOptions::default() };
-    let (client, copier, clock, began) = (common.client_with(options)?, copier()?, Clock::default(), Instant::now());
+    let (client, clock, began) = (common.client_with(options)?, Clock::default(), Instant::now());
     let take = || {
         with_bar(
             &copier,
@@ -130,6 +154,10 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
         if thin_out((&client, &copier), (folder, &cluster), keep, None).await? {
             taken = take().await;
         }
+    }
+    if let (Err(_), Some(error)) = (&taken, copier.disk.failure()) {
+        let failure = Failure::failed(format!("{} cannot be written: {error}", folder.display()));
+        return Err(failure.advised("the next run reuses the data copied so far"));
     }
     let (backup, list) = taken.map_err(advised)?;
     let (mut json, full_path) = (backup_json(&backup, &list), folder.canonicalize().unwrap_or(folder.to_owned()));
@@ -210,14 +238,15 @@ async fn thin_out(
     Ok(backups + files > 0)
 }
 
-async fn list(common: &Common, folder: &Path) -> Result<(), Failure> {
-    let (disk, mut lines) = (copier()?.disk, Vec::new());
+async fn list(common: &Common, copier: Copier, folder: &Path) -> Result<(), Failure> {
+    let (disk, mut lines) = (copier.disk, Vec::new());
     let (mut table, mut damage) =
         (Table::new(&["TAKEN", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "RECORDS FROM", "NAME"]), None);
     let backups = backup::backups_in(&*disk, folder).await?;
     for backup in &backups {
         let list = match backup.list(&*disk).await {
             Ok(list) => list,
+            Err(error) if disk.failure().is_some() => return Err(error.into()),
             Err(error) => {
                 damage.get_or_insert(error);
                 continue;
@@ -235,8 +264,8 @@ async fn list(common: &Common, folder: &Path) -> Result<(), Failure> {
     damage.map_or(Ok(()), |error| Err(error.into()))
 }
 
-async fn verify(common: &Common, folder: &Path) -> Result<(), Failure> {
-    let (copier, mut out) = (copier()?, common.out());
+async fn verify(common: &Common, copier: Copier, folder: &Path) -> Result<(), Failure> {
+    let mut out = common.out();
     let checked = shown(&copier, "read", backup::check(&copier, folder)).await?;
     for one in &checked {
         let (Backup { time, cluster, .. }, name) = (&one.backup, format!("the backup of {}", one.backup.taken()));

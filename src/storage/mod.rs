@@ -6,6 +6,8 @@ pub mod disk;
 #[cfg(not(madsim))]
 pub mod inspect;
 pub mod journal;
+#[cfg(all(feature = "server", not(madsim)))]
+pub mod s3;
 pub mod segments;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Verifies the hash chains of all backups in a directory, without a cluster. Each file is read once, even if several
 //! manifests list it. Large states are not loaded.
 
-use super::list::{backups_in, Backup, List, ListedLog, LogPosition};
+use super::list::{backups_in, check_store, Backup, List, ListedLog, LogPosition};
 use super::restore::catalog_of;
 use crate::common::ids::{GroupId, LogIndex};
 use crate::common::telemetry::chain;
@@ -31,6 +31,7 @@ pub async fn check(copier: &Copier, folder: &Path) -> Result<Vec<Checked>, Recov
             Ok(list) => damage_of(copier, &backup, &list, &mut known).await,
             Err(error) => vec![chain(&error)],
         };
+        check_store(&*copier.disk, folder)?;
         checked.push(Checked { backup, damage });
     }
     Ok(checked)

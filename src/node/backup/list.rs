@@ -283,6 +283,11 @@ pub async fn backups_in(disk: &dyn Disk, folder: &Path) -> Result<Vec<Backup>, R
     Ok(backups)
 }
 
+/// Fails if the store has, because files that seemed damaged may then be intact.
+pub(super) fn check_store(disk: &dyn Disk, folder: &Path) -> Result<(), RecoveryError> {
+    disk.failure().map(RecoveryError::disk(folder, "read")).map_or(Ok(()), Err)
+}
+
 /// The cluster whose backups a folder is named for.
 fn cluster_of(dir: &Path) -> Option<&str> {
     let is_id = |name: &&str| name.len() == 32 && name.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -360,6 +365,7 @@ pub async fn thin_out(
             disk.remove(path).await.map_err(RecoveryError::disk(path, "removed"))?;
         }
     }
+    disk.sync_dir(&dir).await.map_err(RecoveryError::disk(&dir, "synced"))?;
     Ok(thinned)
 }
 

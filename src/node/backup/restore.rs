@@ -11,7 +11,7 @@
 
 use super::check::{damage_in, Known};
 use super::intact::{is_complete_at, Intact, Reading};
-use super::list::{backups_in, holds_none, Backup, List, ListedLog, LogPosition};
+use super::list::{backups_in, check_store, holds_none, Backup, List, ListedLog, LogPosition};
 use crate::common::clock::utc_text;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::telemetry::{chain, listed, listed_up_to};
@@ -66,6 +66,11 @@ struct Lists<'a>(Vec<(&'a Backup, Option<Option<List>>)>);
 /// records and large states are then verified when they are copied. Without `force` also if no backup has a complete copy of a compacted
 /// partition by that time.
 pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Result<SurvivingData, RecoveryError> {
+    let chosen = choose(copier, folder, choice).await;
+    check_store(&*copier.disk, folder).and(chosen)
+}
+
+async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<SurvivingData, RecoveryError> {
     let (disk, at) = (&*copier.disk, choice.at);
     let backups = of_one_cluster(backups_in(disk, folder).await?, folder, choice)?;
     let (earlier, rest) = backups.split_at(floor_among(&backups, choice)?);

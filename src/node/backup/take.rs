@@ -483,7 +483,7 @@ impl Taking<'_> {
         self.copier.disk.list(dir).await.unwrap_or_default().iter().filter_map(entries).collect()
     }
 
-    /// What the list says of a log. The header of each file is read for it.
+    /// What the list says of a log. The header of each local file is read for it.
     async fn listed(
         &self,
         (group, name): (GroupId, String),
@@ -491,8 +491,12 @@ impl Taking<'_> {
         end: &Base,
         (start, compaction, transactions): Contents,
     ) -> Result<ListedLog, RecoveryError> {
-        let (dir, mut begins, mut since, mut bytes) = (group_dir(&self.dir, group), None, None, 0);
+        let (dir, mut begins, mut since, mut bytes) = (group_dir(&self.dir, group), None, None::<TimestampMs>, 0);
         for file in &files {
+            if since.is_some() && self.copier.disk.is_remote(&dir) {
+                bytes += self.bytes_of(&backup_file(&dir, *file)).await?;
+                continue;
+            }
             let source = SegmentSource::open(&*self.copier.disk, &backup_file(&dir, *file), group).await?;
             begins.get_or_insert(LogPosition::of(&source.base));
             bytes += source.file_bytes;

@@ -1,6 +1,6 @@
 //! The only code that touches files.
 //!
-//! The trait has two implementations. [`real`] runs operations on its own threads, off the event loop. [`sim`] tracks
+//! A node has two implementations. [`real`] runs operations on its own threads, off the event loop. [`sim`] tracks
 //! live and durable bytes separately and injects faults from a seed. This module knows nothing about journals or
 //! segments, and never retries: the caller must handle a failed write or sync.
 //!
@@ -79,6 +79,16 @@ pub trait Disk: Send + Sync + 'static {
     /// Takes an exclusive lock on a file, creating it; held until the guard is dropped or the process ends. Fails with
     /// `WouldBlock` while another process holds it.
     fn lock(&self, path: &Path) -> BoxFuture<io::Result<Box<dyn LockGuard>>>;
+    /// Whether `path` is in an object store, where each file that is read costs a request.
+    fn is_remote(&self, _path: &Path) -> bool {
+        false
+    }
+    /// Says to which path a file that is about to be created will be renamed, so that an object store need not buffer it.
+    fn announce(&self, _temporary: &Path, _path: &Path) {}
+    /// Why an object store has failed as a whole. Earlier errors then say nothing about its files.
+    fn failure(&self) -> Option<io::Error> {
+        None
+    }
 }
 
 pub trait LockGuard: Send + Sync {}

@@ -96,7 +96,9 @@ impl Taking<'_> {
 
     async fn fetch_snapshot(&self, source: &mut Source<'_>, base: &Base, path: &Path) -> Result<bool, RecoveryError> {
         let (disk, owner) = (&*self.copier.disk, source.at.clone());
-        let mut writer = SnapshotWriter::create(disk, &path.with_file_name("snapshot.part")).await?;
+        let temporary = path.with_file_name("snapshot.part");
+        disk.announce(&temporary, path);
+        let mut writer = SnapshotWriter::create(disk, &temporary).await?;
         let (mut check, mut misses) = (SnapshotCheck::new(base), 0);
         while !check.is_complete() {
             // Other replicas rarely have the same file, so its owner gets a second chance.
@@ -201,7 +203,7 @@ impl Taking<'_> {
         Ok((LogPosition::of(&first.base), snapshot_bytes, log_bytes))
     }
 
-    async fn bytes_of(&self, path: &Path) -> Result<u64, RecoveryError> {
+    pub(super) async fn bytes_of(&self, path: &Path) -> Result<u64, RecoveryError> {
         let bytes = async { self.copier.disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await?.len().await };
         bytes.await.map_err(RecoveryError::disk(path, "read"))
     }
