@@ -535,6 +535,7 @@ fn config(id: u32, options: &Options) -> NodeConfig {
     let founders = || (1..=options.nodes).map(addresses);
     let joins = id > options.nodes;
     NodeConfig {
+        zone_file: None,
         join: if joins { founders().map(|founder| founder.client).collect() } else { Vec::new() },
         me: addresses(id),
         node_id: NodeId(id),

@@ -165,7 +165,9 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let mut known = KnownEnds::new();
     for group @ ConsumerGroup { name, state, .. } in &groups {
         let (kind, partitions, lag) = if group.is_share_group {
-            ("share", group.queues.len(), Some(group.queues.iter().map(|queue| queue.lag()).sum::<u64>()))
+            // The list omits unreachable partitions, whereas describing one group fails on them.
+            let is_known = !group.queues.is_empty() && client.consumer_group(name).await.is_ok();
+            ("share", group.queues.len(), is_known.then(|| group.queues.iter().map(|queue| queue.lag()).sum::<u64>()))
         } else {
             let places = places(client, group, &mut known).await;
             ("consumer", places.len(), places.iter().map(PartitionLag::behind).sum::<Option<u64>>())

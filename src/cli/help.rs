@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Topics and records", &["topic", "append", "read", "work", "consumers", "transaction", "view"]),
     ("Keys and locks", &["kv", "lock", "elect"]),
-    ("Cluster", &["up", "start", "status", "node", "partition", "leaders"]),
+    ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "quota"]),
     ("Backup and recovery", &["backup", "restore", "recover", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "grant", "revoke", "rights"]),
     ("Tools", &["bench", "machine", "completions"]),

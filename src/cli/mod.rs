@@ -6,6 +6,7 @@
 mod access;
 mod append;
 mod backup;
+mod backup_location;
 mod bar;
 mod bench;
 mod certificate;
@@ -36,6 +37,7 @@ mod output;
 mod partition;
 mod place;
 mod progress;
+mod quota;
 mod read;
 mod recover;
 mod restore;
@@ -128,6 +130,7 @@ enum CliCommand {
     Lock(lock::LockArgs),
     Elect(lock::ElectArgs),
     Leaders(leaders::LeadersArgs),
+    Quota(quota::QuotaArgs),
     Verify(verify::VerifyArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
@@ -180,9 +183,13 @@ impl Common {
         let tls = self.login.add_to(self.tls.tls(&file)?, &file)?;
         let servers =
             servers::addresses(if self.servers.is_empty() { &file.servers } else { &self.servers }, tls.is_some())?;
-        Ok(match tls {
+        let client = match tls {
             Some(tls) => Client::connect_by_tls(servers, options, &tls)?,
             None => Client::connect(servers, options)?,
+        };
+        Ok(match std::env::var_os("BALSA_CLIENT_ID").filter(|id| !id.is_empty()) {
+            Some(id) => client.with_client_id(&id.to_string_lossy())?,
+            None => client,
         })
     }
 }
@@ -279,6 +286,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Lock(args) => lock::lock(common, args).await,
         CliCommand::Elect(args) => lock::elect(common, args).await,
         CliCommand::Leaders(args) => leaders::run(common, args).await,
+        CliCommand::Quota(args) => quota::run(common, args).await,
         CliCommand::Verify(args) => verify::run(common, args).await,
         CliCommand::Backup(args) => backup::run(common, args).await,
         CliCommand::Restore(args) => restore::run(common, args).await,

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use toml::Table;
 
 /// The settings that name a file, relative to the configuration's folder.
-const FILES: [&str; 4] = ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"];
+const FILES: [&str; 5] = ["zone_file", "tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"];
 
 #[derive(Debug, Args)]
 pub(super) struct NewClusterArgs {

@@ -127,6 +127,14 @@ impl Table {
         self.rows.push(cells.iter().map(ToString::to_string).collect());
     }
 
+    /// Inserts a column into the finished rows, unless none of them has a value for it.
+    pub(super) fn optional_column(&mut self, at: usize, head: &'static str, values: Vec<Option<String>>) {
+        if values.iter().any(Option::is_some) {
+            self.heads.insert(at, head);
+            self.rows.iter_mut().zip(values).for_each(|(row, value)| row.insert(at, cell(value, "-")));
+        }
+    }
+
     /// The table as lines: its heads, then one line per row.
     pub(super) fn lines(&self) -> Vec<String> {
         let column = |at: usize| self.rows.iter().map(move |row| row[at].as_str());

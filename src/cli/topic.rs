@@ -210,6 +210,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             }
             if let Some(replication) = replication {
                 let planned = client.set_replication(&topic, replication, dry_run).await?;
+                moves::warn(&planned);
                 if dry_run {
                     moves::print(common, &planned)?;
                     eprintln!("nothing was changed");

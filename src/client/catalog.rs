@@ -65,12 +65,17 @@ impl Client {
     /// If a number is not allowed, the cluster is being upgraded, or the outcome is unknown.
     pub async fn topic_defaults(&self, change: TopicDefaults) -> Result<TopicDefaults, ClientError> {
         let TopicDefaults { create_topics, topic_partitions } = change;
-        let request = wire::TopicDefaults { create_topics, topic_partitions };
+        let request = wire::TopicDefaults { create_topics, topic_partitions, leader_zones: None };
+        let wire::TopicDefaults { create_topics, topic_partitions, .. } = self.ask_defaults(request).await?;
+        Ok(TopicDefaults { create_topics, topic_partitions })
+    }
+
+    /// The same with the leader zones.
+    pub(crate) async fn ask_defaults(&self, request: wire::TopicDefaults) -> Result<wire::TopicDefaults, ClientError> {
         let call = |channel, request| async move { topics(channel).defaults(request).await };
         // A cluster that may yet come to the level of this takes a while to refuse it: asked again, it may have happened.
-        let repeat = if change == TopicDefaults::default() { Repeat::Harmless } else { Repeat::Harmful };
-        let wire::TopicDefaults { create_topics, topic_partitions } = self.call(None, repeat, request, call).await?;
-        Ok(TopicDefaults { create_topics, topic_partitions })
+        let repeat = if request == wire::TopicDefaults::default() { Repeat::Harmless } else { Repeat::Harmful };
+        self.call(None, repeat, request, call).await
     }
 
     /// Creates a topic and its partitions.

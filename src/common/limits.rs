@@ -102,6 +102,8 @@ pub const HTTP1_CONNECTION_MS_MAX: u64 = 30_000;
 pub const HTTP1_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Streams that a node sends over plain HTTP at a time. Each holds one answer of a read at most.
 pub const HTTP_STREAMS_MAX: usize = 256;
+/// Token buckets of one node, for each kind of client quota.
+pub const QUOTA_BUCKETS_MAX: usize = 10_000;
 /// Partitions in a stream of events: the id of an event names an offset of each, and comes back in a header.
 pub const EVENT_PARTITIONS_MAX: usize = 4_096;
 /// The most that such a stream finds as the first or the last records of a topic.
@@ -270,6 +272,12 @@ pub const TRANSACTION_STATE_BYTES_MAX: usize = 14 << 20;
 pub const CONSUMER_NAME_BYTES_MAX: usize = 512;
 /// The settings of all consumer groups, in the catalog's snapshot.
 pub const GROUP_SETTINGS_BYTES_MAX: usize = 192 << 10;
+/// All client quotas, as the catalog stores them.
+pub const CLIENT_QUOTAS_BYTES_MAX: usize = 64 << 10;
+/// A user name or client id in a quota.
+pub const QUOTA_NAME_BYTES_MAX: usize = USER_NAME_BYTES_MAX;
+/// The name of a zone, which is as long as a Kubernetes label value.
+pub const ZONE_BYTES_MAX: usize = 63;
 /// Longest regular expression that a consumer may subscribe to, in bytes.
 pub const TOPIC_PATTERN_BYTES_MAX: usize = 16 << 10;
 /// Longest text that a consumer may leave with a position, in bytes.

@@ -26,6 +26,13 @@ pub struct TransactionCounts {
     pub timed_out: Counter,
 }
 
+/// The waits for one kind of client quota.
+#[derive(Debug, Default)]
+pub struct ThrottleCounts {
+    pub waits: Counter,
+    pub waited_ms: Counter,
+}
+
 /// All that a node counts.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -38,6 +45,8 @@ pub struct Metrics {
     /// Bytes and records are those that went to readers.
     pub reads: Requests,
     pub keys: KeyRequests,
+    /// For producing and for consuming.
+    pub throttled: [ThrottleCounts; 2],
     pub compaction: CompactionCounts,
     pub transactions: TransactionCounts,
     /// Changes of leader that this node has observed, in all Raft groups of the cluster.

@@ -19,6 +19,7 @@ pub mod moment;
 #[cfg(planted)]
 #[macro_use]
 pub mod probe;
+pub mod quotas;
 pub mod random;
 pub mod results;
 pub mod shared_map;

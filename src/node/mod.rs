@@ -471,7 +471,9 @@ impl Starting<'_> {
                 founded => return Ok(founded?),
             }
         }
-        let genesis = match dir.genesis().filter(|_| dir.joined().is_some() && dir.former().is_none()) {
+        // An initial member may list its own cluster in `join`, so that an empty disk never bootstraps another one.
+        let is_member = dir.joined().is_some() || config.join.contains(&config.me.client);
+        let genesis = match dir.genesis().filter(|_| is_member && dir.former().is_none()) {
             Some(genesis) => genesis.clone(),
             None => match (join(dir, &options, log).await, wiped) {
                 (Err(JoinError::Refused(_) | JoinError::TooOld { .. }), Some(wiped)) => return Err(wiped.into()),

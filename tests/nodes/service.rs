@@ -497,6 +497,7 @@ async fn reflection_lists_what_is_served_and_nothing_else_in_both_its_versions()
         "balsa.v1.Nodes",
         "balsa.v1.Producers",
         "balsa.v1.Queues",
+        "balsa.v1.Quotas",
         "balsa.v1.Records",
         "balsa.v1.Topics",
         "balsa.v1.Transactions",

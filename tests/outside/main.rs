@@ -8,6 +8,7 @@ mod honest_sync;
 mod kafka;
 mod page;
 mod prometheus;
+mod s3;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;

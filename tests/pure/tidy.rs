@@ -113,8 +113,14 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
 ];
 
 /// Runs in no simulation: the command line, and what real processes start from.
-const OUTSIDE: &[&str] =
-    &["src/cli", "src/client/views", "src/machine/cluster.rs", "src/machine/folder.rs", "src/main.rs"];
+const OUTSIDE: &[&str] = &[
+    "src/cli",
+    "src/client/views",
+    "src/machine/cluster.rs",
+    "src/machine/folder.rs",
+    "src/main.rs",
+    "src/storage/s3",
+];
 
 /// Where wall-clock time or unseeded randomness may be asked for at all.
 const CLOCK_SOURCES: &[&str] = &["src/common/clock.rs"];

@@ -327,7 +327,8 @@ async fn look_at_cluster(client: &mut Client) {
     let status = sent(wire::StatusRequest { local_only, nodes_only, with_work: client.rng.gen() });
     let Ok(status) = ask(client, stubs::cluster(node).status(status)).await else { return };
     if client.rng.gen_bool(0.2) {
-        let defaults = wire::TopicDefaults { create_topics: Some(false), topic_partitions: Some(2) };
+        let defaults =
+            wire::TopicDefaults { create_topics: Some(false), topic_partitions: Some(2), leader_zones: None };
         let _ = ask(client, stubs::topics(node).defaults(sent(defaults))).await;
     }
     // A run without this fault knows no planned change of leaders.

@@ -1,6 +1,7 @@
 //! Begins and ends transactions. Each gets a new epoch of its transactional id, so a delayed request cannot reach the next one.
 
 use super::{transactions, LogTransaction};
+use crate::client::older::explained;
 use crate::client::{Client, ClientError, Reason, Repeat};
 use crate::common::wire::{self, TransactionHandle};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -97,7 +98,7 @@ impl Client {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let request = wire::BeginTransactionRequest { id: id.to_owned(), timeout_ms, previous };
         let call = |channel, request| async move { transactions(channel).begin_transaction(request).await };
-        self.ask(None, request, call).await.map_err(super::admin::explained)
+        self.ask(None, request, call).await.map_err(explained("transactions"))
     }
 }
 

@@ -17,6 +17,7 @@
 //! | `check` | verifies the hash chains of all backups |
 //! | `intact` | finds how far the files of one log are intact |
 //! | `restore` | chooses what a new cluster is created from |
+//! | `topic`, `topic_reader` | find one topic, and read its committed records |
 //!
 //! Invariant: a manifest is written after all its files are durable, and removed before any of them is.
 //! Invariant: the copy of a compacted log is complete at its end. At earlier entries it may lack pieces.
@@ -27,6 +28,8 @@ mod intact;
 mod list;
 mod restore;
 mod take;
+mod topic;
+mod topic_reader;
 mod window;
 
 pub use check::{check, Checked};
@@ -36,6 +39,8 @@ pub use list::{
 };
 pub use restore::{remnant_of, Choice};
 pub use take::take;
+pub use topic::{BackedUpPartition, BackedUpTopic};
+pub use topic_reader::PartitionReader;
 pub use window::window_start;
 
 #[cfg(test)]

@@ -40,6 +40,8 @@ pub struct Choice {
     pub force: bool,
     /// Partitions keep the commits, trims and queue changes that followed the floor's committed offsets.
     pub tears_transactions: bool,
+    /// Only this topic is read, and `:consumers` if transactions have written to it.
+    pub topic: Option<String>,
 }
 
 struct Restoring<'a> {
@@ -87,7 +89,15 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
     let has_transactions = list.has_transactions();
     let mut restoring = Restoring { copier, choice, floor, coordinator, has_transactions, earlier, later: extending };
     let mut short = Vec::new();
-    for partition in surviving_data.catalog.clone().partitions() {
+    let catalog = surviving_data.catalog.clone();
+    let topic = choice.topic.as_ref().and_then(|name| catalog.topic(name));
+    let is_written = |group: &GroupId| list.log(*group).is_some_and(|log| log.transactions.is_written);
+    let needs_coordinator = topic.is_some_and(|topic| topic.groups.iter().any(is_written));
+    for partition in catalog.partitions() {
+        let is_needed = needs_coordinator && partition.kind() == TopicKind::Consumers;
+        if !is_needed && topic.is_some_and(|topic| topic.id != partition.topic) {
+            continue;
+        }
         let log = log_of(floor, &list, partition.group)?;
         if partition.kind() != TopicKind::Records {
             restoring.take_state(log, &mut surviving_data).await?;
@@ -97,7 +107,7 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
             short.extend((is_before_floor || !later.is_empty()).then_some(&log.name));
         }
     }
-    surviving_data.head = head_of(floor, &list, at, !later.is_empty(), &short);
+    surviving_data.head = head_of(floor, &list, choice, !later.is_empty(), &short);
     if restoring.has_transactions && (choice.tears_transactions || !surviving_data.damage.is_empty()) {
         surviving_data.head = with_torn_transactions(&surviving_data.head);
     }
@@ -310,7 +320,7 @@ impl<'a> Lists<'a> {
 }
 
 /// The first line of the data-loss report. `short` are the partitions that end early.
-fn head_of(floor: &Backup, list: &List, at: Option<TimestampMs>, has_later: bool, short: &[&String]) -> String {
+fn head_of(floor: &Backup, list: &List, choice: &Choice, has_later: bool, short: &[&String]) -> String {
     let (cluster, mut taken) = (&floor.cluster, floor.taken());
     if !list.deleted.is_empty() {
         taken += &format!(" (without the topics that were deleted while it was taken: {})", named(&list.deleted));
@@ -318,16 +328,14 @@ fn head_of(floor: &Backup, list: &List, at: Option<TimestampMs>, has_later: bool
     if !has_later && !short.is_empty() {
         taken += &format!(" (but {} from an earlier backup, because of compaction)", named(short));
     }
-    match (at.map(utc_text), has_later) {
+    let rest = if choice.topic.is_some() { "settings" } else { "topics, keys, committed offsets and users" };
+    match (choice.at.map(utc_text), has_later) {
         (Some(at), true) => {
             let but = match short.is_empty() {
                 true => String::new(),
                 false => format!(", but {} only as far as intact backups have them", named(short)),
             };
-            format!(
-                "restored from cluster {cluster}: records up to {at}{but}; topics, keys, committed offsets and users as in \
-                 the backup of {taken}:"
-            )
+            format!("restored from cluster {cluster}: records up to {at}{but}; {rest} as in the backup of {taken}:")
         }
         (Some(at), false) => format!(
             "restored from the backup of cluster {cluster} of {taken}, which is the last one before {at}; later \
@@ -344,7 +352,7 @@ fn named(all: &[impl std::fmt::Display]) -> String {
 }
 
 /// The position of the floor.
-fn floor_among(backups: &[Backup], choice: &Choice) -> Result<usize, RecoveryError> {
+pub(super) fn floor_among(backups: &[Backup], choice: &Choice) -> Result<usize, RecoveryError> {
     let is_in_time = |backup: &Backup| choice.at.is_none_or(|at| backup.time <= at);
     let Some(name) = &choice.backup else {
         let first = backups[0].taken();
@@ -364,7 +372,11 @@ fn floor_among(backups: &[Backup], choice: &Choice) -> Result<usize, RecoveryErr
 }
 
 /// At least one backup, all of the same cluster.
-fn of_one_cluster(mut backups: Vec<Backup>, folder: &Path, choice: &Choice) -> Result<Vec<Backup>, RecoveryError> {
+pub(super) fn of_one_cluster(
+    mut backups: Vec<Backup>,
+    folder: &Path,
+    choice: &Choice,
+) -> Result<Vec<Backup>, RecoveryError> {
     if backups.is_empty() {
         return Err(RecoveryError::NotFound(holds_none(folder)));
     }

@@ -12,7 +12,7 @@
 
 use crate::common::ids::{LogIndex, Offset};
 use crate::group::entry::{self, Commands, Payload};
-use crate::state::partition::{Decision, PartitionCommand, QueueChange, TransactionCommand};
+use crate::state::partition::{CompactionCommand, Decision, PartitionCommand, QueueChange, TransactionCommand};
 use crate::storage::segments::{EntryKind, Frame};
 use bytes::Bytes;
 
@@ -36,10 +36,12 @@ impl Boundary {
     }
 
     /// The entry's data, if it has commands to undo. A trim that deletes nothing replaces each of them.
-    pub(super) fn undone(&self, frame: &Frame) -> Option<Bytes> {
+    pub(super) fn undone(&self, frame: &Frame, has_undone_trim: bool) -> Option<Bytes> {
         let is_undone = |command: &entry::Command| match PartitionCommand::decode(&command.bytes) {
             // A queue that is opened again at the latest offset would skip records.
             Ok(PartitionCommand::Queue(queue)) => !matches!(queue.change, QueueChange::Open { .. }),
+            // A pass omits trimmed records, so its piece would delete them again.
+            Ok(PartitionCommand::Compaction(CompactionCommand::Keep(_))) => has_undone_trim,
             other => self.undoes_trims && matches!(other, Ok(PartitionCommand::TrimTo { .. })),
         };
         let payload = self.unsettled(frame).filter(|it| it.commands.iter().any(is_undone))?;

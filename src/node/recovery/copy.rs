@@ -351,7 +351,9 @@ impl LogCopy {
     /// Applies a frame of the source. Returns the frame that takes its place, if a command was undone in it or before it.
     fn follow(&mut self, frame: &Frame, origin: &Path) -> Result<Option<StoredFrame>, RecoveryError> {
         let damaged = |what: String| RecoveryError::damaged(origin, what);
-        let undone = self.boundary.and_then(|boundary| boundary.undone(frame));
+        let start = |log: &Rebuilding<Machine>| log.machine().view().partition().map(|partition| partition.start);
+        let has_undone_trim = self.original.as_deref().is_some_and(|original| start(original) != start(&self.log));
+        let undone = self.boundary.and_then(|boundary| boundary.undone(frame, has_undone_trim));
         if undone.is_some() && self.original.is_none() {
             self.original = Some(Box::new(Rebuilding::begin(&self.base()).map_err(damaged)?));
         }

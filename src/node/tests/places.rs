@@ -241,6 +241,17 @@ async fn a_node_that_is_to_join_founds_nothing_and_a_start_goes_on_in_the_new_pl
 }
 
 #[tokio::test]
+async fn an_initial_member_starts_with_a_join_list_that_has_its_own_address() {
+    let (ports, world) = (Served::among(1).await, world());
+    open_journal(&mut founder(&world).await, &world, &ports.node.log).await.unwrap();
+    let mut dir = dir_in(&world).await;
+    let config = NodeConfig { join: vec![config("").me.client], nodes: Vec::new(), ..config("") };
+    let (log, random) = (&ports.node.log, StdRng::from_seed(world.seed));
+    let mut starting = Starting { config: &config, world: &world, log, random };
+    assert_eq!(starting.bootstrap_or_join(&ports.peer_server, &mut dir, &Tls::default()).await.unwrap(), genesis(3));
+}
+
+#[tokio::test]
 async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
     let (cluster, world) = (Served::among(3).await, world());
     cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));

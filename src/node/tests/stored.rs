@@ -90,14 +90,14 @@ pub fn one_record() -> Bytes {
     PartitionCommand::Append(AppendCommand { expected_offset: None, fence: None, batch: one_batch() }).encode()
 }
 
-fn begin_pass(through: u64) -> Bytes {
+pub fn begin_pass(through: u64) -> Bytes {
     let (as_of, planned_at, erasure) = (Revision::ZERO, LogIndex::ZERO, Erasure::default());
     let begin = Begin { as_of, planned_at, through: Offset(through), delete_retention_ms: 0, erasure };
     PartitionCommand::Compaction(CompactionCommand::Begin(begin)).encode()
 }
 
 /// Keeps only the last record of `from..to`.
-fn keep_last(pass: u64, from: u64, to: u64) -> Bytes {
+pub fn keep_last(pass: u64, from: u64, to: u64) -> Bytes {
     let mut kept = one_batch().to_vec();
     batch::stamp(&mut kept, Offset(to - 1), Term(2));
     let batches = vec![ReadBatch::of(kept.into(), TimestampMs(to * 10_000), 0).unwrap()];

@@ -22,7 +22,9 @@ impl wire::cluster_server::Cluster for GrpcService {
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::StatusResponse> {
         let request = request.into_inner();
-        Ok(Response::new(status(survey(&self.service, request, true).await?, request.local_only)))
+        let mut response = status(survey(&self.service, request, true).await?, request.local_only);
+        response.nodes.iter_mut().for_each(|node| node.zone = self.service.registered_zone(NodeId(node.id)));
+        Ok(Response::new(response))
     }
 
     async fn watch_catalog(&self, request: Request<wire::WatchCatalogRequest>) -> Reply<Self::WatchCatalogStream> {
@@ -154,6 +156,7 @@ fn node_status(node: NodeStatus) -> wire::NodeStatus {
         state: node.state.to_wire() as i32,
         version: node.version,
         leads: node.leads,
+        zone: None,
         usage,
     }
 }

@@ -6,7 +6,8 @@ use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
     log_server::LogServer, nodes_server::NodesServer, producers_server::ProducersServer, queues_server::QueuesServer,
-    records_server::RecordsServer, topics_server::TopicsServer, transactions_server::TransactionsServer,
+    quotas_server::QuotasServer, records_server::RecordsServer, topics_server::TopicsServer,
+    transactions_server::TransactionsServer,
 };
 use crate::server::arrival::Port;
 use crate::server::rpc::deadline::Expiry;
@@ -21,7 +22,7 @@ use tonic::Status;
 
 /// The services that [`routes`] adds.
 #[cfg(not(madsim))]
-pub const SERVICES: [&str; 10] = [
+pub const SERVICES: [&str; 11] = [
     <AccessServer<GrpcService> as NamedService>::NAME,
     <TopicsServer<GrpcService> as NamedService>::NAME,
     <LogServer<GrpcService> as NamedService>::NAME,
@@ -32,6 +33,7 @@ pub const SERVICES: [&str; 10] = [
     <ConsumersServer<GrpcService> as NamedService>::NAME,
     <TransactionsServer<GrpcService> as NamedService>::NAME,
     <QueuesServer<GrpcService> as NamedService>::NAME,
+    <QuotasServer<GrpcService> as NamedService>::NAME,
 ];
 
 /// Adds all services to what else is at a port.
@@ -54,6 +56,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(ConsumersServer))
         .add_service(guarded!(TransactionsServer))
         .add_service(guarded!(QueuesServer))
+        .add_service(guarded!(QuotasServer))
         .add_service(guarded!(AccessServer))
 }
 

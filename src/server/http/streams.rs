@@ -4,6 +4,7 @@
 //! disconnects, the user loses permission or the node stops. It has no time limit.
 
 use super::Shared;
+use crate::client::connections::CLIENT_ID_HEADER;
 use crate::common::limits::HTTP_STREAMS_MAX;
 use crate::server::arrival::Arrival;
 use crate::server::rpc::errors::http_status;
@@ -58,7 +59,7 @@ impl Shared {
         let authorization = head.headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
         let service = service.enter(arrival, None, authorization).await?;
         service.admit_request(path)?;
-        Ok(service)
+        Ok(service.metered(head.headers.get(CLIENT_ID_HEADER).map(|id| id.to_str().unwrap_or_default())))
     }
 }
 

@@ -75,6 +75,7 @@ pub(super) fn text(
     let help = "Time to write and sync a group commit to the journal (write-ahead log)";
     table.durations("balsa_journal_sync_duration_seconds", help, &metrics.journal_syncs);
     table.standstills(metrics);
+    table.throttling(metrics);
     table.compaction(metrics);
     table.transactions(metrics);
     table.process(started);
@@ -142,6 +143,17 @@ impl Table {
     fn failures(&mut self, name: &str, help: &str, failures: &[metrics::Counter]) {
         let reasons = Failure::ALL.iter().map(|(_, reason)| vec![("reason", (*reason).to_owned())]);
         self.counters(name, help, reasons.zip(failures.iter().map(|count| count.get())));
+    }
+
+    fn throttling(&mut self, metrics: &Metrics) {
+        let labels = ["produce", "consume"].map(|quota| vec![("quota", quota.to_owned())]);
+        let seconds = Family::<Labels, Counter<f64, AtomicU64>>::default();
+        for (labels, counts) in labels.iter().zip(&metrics.throttled) {
+            seconds.get_or_create(labels).inc_by(counts.waited_ms.get() as f64 / 1e3);
+        }
+        self.0.register("balsa_throttled_seconds", "Time that requests waited for a client quota", seconds);
+        let waits = labels.into_iter().zip(metrics.throttled.iter().map(|counts| counts.waits.get()));
+        self.counters("balsa_throttled_requests", "Requests that waited for a client quota", waits);
     }
 
     fn standstills(&mut self, metrics: &Metrics) {

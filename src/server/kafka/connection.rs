@@ -20,7 +20,7 @@ use crate::common::access::Kind;
 use crate::common::ids::{GroupId, Term};
 use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::server::arrival::Arrival;
-use crate::server::service::{Reservation, Service, ServiceError};
+use crate::server::service::{ReadRoutes, Reservation, Service, ServiceError};
 use crate::state::catalog::QuotaKind;
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -64,6 +64,7 @@ pub(super) struct Caller {
     leader_terms: Mutex<BTreeMap<GroupId, Term>>,
     retries: Mutex<Retries>,
     pub delays: DelayGuard,
+    pub read_routes: ReadRoutes,
     pub is_librdkafka: AtomicBool,
     /// Identifies the user whose quotas apply. Unset on the peer port.
     pub charged: OnceLock<Service>,
@@ -454,6 +455,7 @@ impl Handlers {
             apis::CREATE_ACLS => answer!(create_acls),
             apis::DELETE_ACLS => answer!(delete_acls),
             apis::DESCRIBE_CLIENT_QUOTAS => answer!(describe_quotas),
+            apis::ALTER_CLIENT_QUOTAS => answer!(alter_quotas),
             apis::DESCRIBE_USER_SCRAM_CREDENTIALS => answer!(describe_credentials),
             apis::ALTER_USER_SCRAM_CREDENTIALS => answer!(alter_credentials),
             _ => Err(Malformed("its API key is not supported").into()),

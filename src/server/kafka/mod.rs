@@ -22,6 +22,7 @@ mod one_address;
 mod parts;
 mod produce;
 mod queues;
+mod quotas;
 mod retries;
 mod share_groups;
 mod subscribers;

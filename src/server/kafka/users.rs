@@ -9,11 +9,6 @@ use crate::state::access::Access;
 use std::collections::BTreeMap;
 
 impl Handlers {
-    /// There are none. `kafka-configs` asks for them before it describes users, and gives up unless it is answered.
-    pub(super) async fn describe_quotas(&self, _: &Header, _: DescribeQuotasRequest) -> DescribeQuotasResponse {
-        DescribeQuotasResponse::default()
-    }
-
     pub(super) async fn describe_credentials(
         &self,
         _: &Header,

@@ -237,6 +237,7 @@ fn bound_text(which: u64) -> &'static str {
         Some(catalog::Bound::Producers) => "producer ids at once",
         None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka topic settings",
         None if which == catalog::BOUND_OF_GROUP_SETTINGS => "bytes of group settings",
+        None if which == catalog::BOUND_OF_QUOTAS => "bytes of client quotas",
         None if which == crate::state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
         None if which == crate::state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS => {
             "bytes of transactional ids used within an hour"
@@ -307,6 +308,7 @@ mod tests {
             (catalog::Bound::Nodes as u64, "nodes"),
             (catalog::BOUND_OF_KEPT, "bytes of Kafka topic settings"),
             (catalog::BOUND_OF_GROUP_SETTINGS, "bytes of group settings"),
+            (catalog::BOUND_OF_QUOTAS, "bytes of client quotas"),
             (consumers::machine::BOUND_OF_BYTES, "bytes of consumer group state"),
         ] {
             assert_eq!(

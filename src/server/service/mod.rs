@@ -28,6 +28,7 @@ mod defaults;
 mod epochs;
 mod error;
 mod figures;
+mod followers;
 mod group_settings;
 mod internal;
 mod key_figures;
@@ -43,6 +44,7 @@ mod placement;
 mod problem;
 mod produce;
 pub mod queues;
+mod quotas;
 mod read;
 mod recent_events;
 mod records;
@@ -54,6 +56,7 @@ mod stream;
 mod target;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod timestamps;
 mod topics;
 pub mod transactions;
@@ -70,6 +73,7 @@ pub use consume::{Found, Position, CONFIRMATIONS_AT_ONCE};
 pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
+pub use followers::ReadRoutes;
 pub use key_figures::KeysSize;
 pub use keys::{KeysAt, LocalKeys, Reserved, ResponseSize};
 pub use memory::Reservation;
@@ -115,6 +119,8 @@ use verify::VerifyPace;
 pub struct Service {
     shared: Arc<Shared>,
     caller: Arc<Caller>,
+    /// `None` if no quota applies to the caller.
+    client_id: Option<Arc<str>>,
 }
 
 impl std::ops::Deref for Service {
@@ -136,6 +142,8 @@ pub struct Shared {
     large: large::LargeBudgets,
     verify_pace: VerifyPace,
     copy_pace: CopyPace,
+    /// For producing and for consuming.
+    quota_buckets: [Mutex<throttle::Buckets>; 2],
     /// Draws secrets, topics' ids, and partitions for records without a key.
     random: Mutex<StdRng>,
     /// Dates plain records that come without a time.
@@ -184,6 +192,7 @@ impl Service {
             read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
             verify_pace: VerifyPace::default(),
             copy_pace: CopyPace::default(),
+            quota_buckets: Default::default(),
             random: Mutex::new(StdRng::from_seed(seed)),
             clock,
             metrics,
@@ -202,7 +211,7 @@ impl Service {
             started: Instant::now(),
             stopping,
         };
-        Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()) }
+        Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()), client_id: None }
     }
 
     /// Logs why a request was refused whose client shows only a code. Each client gets one line a minute.

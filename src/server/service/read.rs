@@ -16,6 +16,7 @@ use crate::common::limits::{PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX, SMA
 use crate::group::driver::{CommandError, ReadOutcome, TailPoint};
 use crate::server::router::RouteError;
 use crate::server::stable_reader::{is_committed, stable_of};
+use crate::state::catalog::QuotaKind;
 use crate::storage::segments::{ReadBatch, SegmentsError};
 use std::future::Future;
 use std::time::Duration;
@@ -407,7 +408,8 @@ impl Cursor {
         let mut is_large = self.target.expects_large();
         loop {
             let room = self.service.room_to_read(self.bytes_max, is_large).await?;
-            let outcome = self.service.router.read_stable(self.target.group(), self.next, self.bytes_max).await;
+            let bytes_max = self.service.limit_to_quota(self.bytes_max);
+            let outcome = self.service.router.read_stable(self.target.group(), self.next, bytes_max).await;
             let (mut outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
             if let ReadOutcome::Batches(batches) = &mut outcome {
                 let last = batches.last().map(|last| (last.end(), last.hash));
@@ -548,6 +550,11 @@ impl Reader {
             }
             return Ok(false);
         }
+        if self.cursor.service.await_quota_briefly(QuotaKind::Consume, 0).await.is_err() {
+            self.cursor.service.permit_at(Operation::Read, &self.cursor.target)?;
+            // A client would take a silent node for stalled.
+            return Ok(self.send(from, Vec::new(), None).await);
+        }
         let Some((mut batches, mut room)) = self.cursor.batches().await? else {
             // A reader that follows shall know that it is connected before the first record comes.
             if self.first && !self.send(from, Vec::new(), None).await {
@@ -576,6 +583,7 @@ impl Reader {
         self.cursor.tail = self.cursor.tail.max(self.cursor.next);
         let bytes: usize = batches.iter().map(|batch| batch.batch.len()).sum();
         room.shrink_to(bytes);
+        self.cursor.service.charge_consumed(std::iter::once(bytes));
         let is_sent = self.send(from, batches, Some(room)).await;
         // Nothing is read ahead of a large response, or a few stalled readers would use up the budget.
         Ok(is_sent && (bytes <= SMALL_BYTES_MAX || self.answers.reserve_many(ANSWERS_QUEUED_MAX).await.is_ok()))

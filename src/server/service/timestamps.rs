@@ -89,8 +89,14 @@ impl Service {
             if run.is_empty() {
                 return Ok(None);
             }
-            let position =
-                Position { target: target.clone(), offset: run.start, bytes_max, is_known, reads_committed: false };
+            let position = Position {
+                target: target.clone(),
+                offset: run.start,
+                bytes_max,
+                is_known,
+                reads_committed: false,
+                follower_term: None,
+            };
             let found = self.found_at(&position, bytes_max).await?;
             is_known = Some(found.term);
             for read in &found.batches {

@@ -22,6 +22,7 @@ impl From<Problem> for wire::Problem {
             text: problem.to_string(),
             advice: definition.advice.into(),
             is_local: definition.is_local,
+            zone: problem.zone,
             node: problem.node.map(|node| node.0),
             peer: problem.peer.map(|node| node.0),
             nodes: problem.nodes.iter().map(|node| node.0).collect(),
@@ -58,6 +59,7 @@ fn from_wire(problem: wire::Problem) -> Option<Problem> {
         problem.topic.zip(problem.partition).map(|(topic, partition)| AffectedLog::Partition { topic, partition });
     Some(Problem {
         kind,
+        zone: problem.zone,
         node: problem.node.map(NodeId),
         peer: problem.peer.map(NodeId),
         nodes: problem.nodes.into_iter().map(NodeId).collect(),

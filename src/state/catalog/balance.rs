@@ -2,14 +2,15 @@
 //!
 //! Its decisions are written into commands, so the algorithm may change between versions. Required moves come first: a
 //! node is draining or leaving, or a replication factor has changed (that of internal topics follows the number of
-//! nodes). After those it balances replicas across nodes, then leaders across machines. It prefers machines without a
-//! replica of the group, then the nodes with the fewest replicas.
+//! nodes). Next it spreads groups over zones. After those it balances replicas across nodes, then leaders across machines.
+//! It prefers the zone with the fewest replicas of the group, then machines without one, then the least loaded nodes.
 
 use super::command::CatalogCommand;
 pub use super::disk_space::DiskSpace;
 use super::kinds::TopicKind;
 use super::placement::{Load, Machines};
 use super::view::{Catalog, CatalogPartition, Node, NodeMark};
+use super::zones::Zones;
 use crate::common::ids::{GroupId, NodeId, ReplicaId};
 use crate::common::limits::CATALOG_VOTERS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,13 +37,19 @@ pub fn next_changes(catalog: &Catalog, nodes: &Standing, most: usize) -> Vec<Cat
     let mut changes: Vec<CatalogCommand> = catalog_group(catalog, nodes).into_iter().collect();
     changes.extend(leaves(catalog));
     let mut balance = Balance { gone: nodes.gone.clone(), room: nodes.room.clone(), ..Balance::of(catalog, &nodes.up) };
+    balance
+        .restarting
+        .extend(open_nodes(catalog).filter(|node| !nodes.up.contains(node) && !nodes.away.contains(node)));
     for partition in catalog.moving() {
         partition.newcomers().for_each(|replica| balance.room.take(partition.group, replica.node()));
     }
     let under_way = catalog.moving().filter(|partition| !is_stuck(partition, &nodes.away)).count();
     let room = most.saturating_sub(under_way);
-    let due: Vec<CatalogCommand> =
+    let mut due: Vec<CatalogCommand> =
         catalog.partitions().filter_map(|partition| balance.needed(partition)).take(room).collect();
+    if due.is_empty() && !catalog.zones().is_empty() {
+        due = catalog.partitions().filter_map(|partition| balance.spread(partition)).take(room).collect();
+    }
     if due.is_empty() && under_way < EVENED_AT_ONCE {
         changes.extend(balance.evened().or_else(|| balance.leaders_evened()));
     }
@@ -108,7 +115,7 @@ pub fn stuck_on(catalog: &Catalog, node: NodeId) -> Vec<&Arc<CatalogPartition>> 
 /// The catalog's group has up to five voters, an odd number if possible; all other nodes are learners. A draining or
 /// leaving node stays a voter until another can replace it, because two voters tolerate no failure.
 fn catalog_group(catalog: &Catalog, Standing { up, gone, .. }: &Standing) -> Option<CatalogCommand> {
-    let group = catalog.catalog_group();
+    let (group, zones) = (catalog.catalog_group(), catalog.zones());
     catalog.cluster()?;
     let is_open = |node: &&Arc<Node>| node.mark.takes_replicas() || node.mark == NodeMark::Lost;
     let open: Vec<NodeId> = catalog.nodes().filter(is_open).map(|node| node.id).collect();
@@ -120,16 +127,19 @@ fn catalog_group(catalog: &Catalog, Standing { up, gone, .. }: &Standing) -> Opt
         0 => return None,
         few @ 1..=2 => present.len().min(few),
         3..=4 => 3,
-        _ => CATALOG_VOTERS_MAX,
+        _ => zones.voter_count(&open, CATALOG_VOTERS_MAX),
     };
     let machines = machines(catalog);
     while voters.len() < wanted {
         let taken: BTreeSet<NodeId> = voters.iter().map(|node| machines.of_node(*node)).collect();
         let candidates = open.iter().filter(|node| up.contains(node) && !voters.contains(node));
-        let best = candidates.min_by_key(|node| (taken.contains(&machines.of_node(**node)), **node));
+        let best = candidates
+            .min_by_key(|node| (zones.crowding(**node, &voters), taken.contains(&machines.of_node(**node)), **node));
         let Some(best) = best else { break };
         voters.push(*best);
     }
+    let candidates = Vec::from_iter(open_nodes(catalog).filter(|node| up.contains(node)));
+    let mut voters = spread_voters(zones, voters, wanted, &candidates);
     let mark_of = |node: &NodeId| catalog.node(*node).map(|known| known.mark);
     let going: Vec<NodeId> = present.iter().copied().filter(|node| !voters.contains(node)).collect();
     for (mark, least) in [(NodeMark::Draining, wanted.max(present.len().min(3))), (NodeMark::Leaving, wanted)] {
@@ -152,6 +162,27 @@ fn catalog_group(catalog: &Catalog, Standing { up, gone, .. }: &Standing) -> Opt
         return None;
     }
     Some(CatalogCommand::PlaceReplicas { group: GroupId::CATALOG, voters, learners, as_of: catalog.as_of() })
+}
+
+/// Spreads the catalog's voters over the zones of the nodes that are `up`. Voters beyond `wanted` go only if the rest are
+/// up and would then survive the loss of a zone.
+fn spread_voters(zones: &Zones, mut voters: Vec<NodeId>, wanted: usize, up: &[NodeId]) -> Vec<NodeId> {
+    let most_crowded = |voters: &[NodeId]| {
+        (0..voters.len()).max_by_key(|at| (zones.neighbors(voters[*at], voters), !up.contains(&voters[*at])))
+    };
+    while let Some(at) = most_crowded(&voters) {
+        let better = up.iter().filter(|node| !voters.contains(node) && zones.improves(&voters, voters[at], **node));
+        let Some(best) = better.min_by_key(|node| zones.neighbors(**node, &voters)) else { break };
+        voters[at] = *best;
+    }
+    let mut fewer = voters.clone();
+    while let Some(at) = most_crowded(&fewer).filter(|_| fewer.len() > wanted) {
+        fewer.remove(at);
+    }
+    if !zones.fatal(&voters, |_| true).is_empty() && zones.fatal(&fewer, |node| up.contains(&node)).is_empty() {
+        return fewer;
+    }
+    voters
 }
 
 /// Whether no partition names a node.
@@ -201,6 +232,8 @@ struct Balance<'a> {
     loads: BTreeMap<NodeId, Load>,
     /// See [`Standing::gone`].
     gone: BTreeSet<NodeId>,
+    /// Nodes that are down, but not [away](Standing::away) yet.
+    restarting: Vec<NodeId>,
     /// What is left of it.
     room: DiskSpace,
 }
@@ -210,16 +243,18 @@ impl<'a> Balance<'a> {
         let open =
             |node: NodeId| catalog.node(node).is_some_and(|node| node.mark.takes_replicas()) && up.contains(&node);
         let loads = catalog.loads.iter().filter(|(node, _)| open(**node)).map(|(node, load)| (*node, *load)).collect();
-        Balance { catalog, machines: machines(catalog), loads, gone: BTreeSet::new(), room: DiskSpace::default() }
+        let (gone, restarting, room) = Default::default();
+        Balance { catalog, machines: machines(catalog), loads, gone, restarting, room }
     }
 
-    /// The best node for the next replica of a group that is hosted on these nodes.
-    fn best_beside(&self, group: GroupId, nodes: &[NodeId]) -> Option<NodeId> {
+    /// The best allowed node for the next replica of a group that is hosted on these nodes.
+    fn best_beside(&self, group: GroupId, nodes: &[NodeId], is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let taken: BTreeSet<NodeId> = nodes.iter().map(|node| self.machines.of_node(*node)).collect();
-        let candidates = self.loads.iter().filter(|(node, _)| !nodes.contains(node) && self.room.fits(group, **node));
-        let best = candidates
-            .min_by_key(|(node, load)| (taken.contains(&self.machines.of_node(**node)), load.replicas, **node));
-        best.map(|(node, _)| *node)
+        let is_candidate = |node: &NodeId| !nodes.contains(node) && is_allowed(*node) && self.room.fits(group, *node);
+        self.loads.keys().copied().filter(is_candidate).min_by_key(|node| {
+            let shares_machine = taken.contains(&self.machines.of_node(*node));
+            (self.catalog.zones().crowding(*node, nodes), shares_machine, self.loads[node].replicas)
+        })
     }
 
     /// A node that awaits its replacement is no reason to shrink. Two remaining nodes both keep their replicas: that
@@ -228,8 +263,16 @@ impl<'a> Balance<'a> {
         let (kind, level) = (partition.kind(), self.catalog.level());
         let lost = self.catalog.nodes().filter(|node| node.mark == NodeMark::Lost).map(|node| node.id);
         let remaining: Vec<NodeId> = open_nodes(self.catalog).chain(lost).collect();
-        let most = if remaining.len() == 2 { 2 } else { kind.replication(level, remaining) as usize };
-        partition.nodes().len().clamp(kind.replication(level, open_nodes(self.catalog)) as usize, most)
+        let usual = |nodes: &[NodeId]| kind.replication(level, nodes.iter().copied()) as usize;
+        let for_zones = |nodes: &[NodeId]| self.catalog.zones().voter_count(nodes, usual(nodes));
+        let present = partition.nodes();
+        let most = match remaining.len() {
+            2 => 2,
+            // Shrinking drops stopped replicas first, whatever their zone.
+            _ if present.iter().all(|node| self.loads.contains_key(node)) => for_zones(&remaining),
+            _ => usual(&remaining),
+        };
+        present.len().max(for_zones(&Vec::from_iter(open_nodes(self.catalog)))).min(most)
     }
 
     /// The change that a partition can't do without. Where it is on its way already that counts: a node that was to have
@@ -239,7 +282,7 @@ impl<'a> Balance<'a> {
             TopicKind::Records => self.catalog.topic_by_id(partition.topic)?.replication as usize,
             _ => self.internal_replication(partition),
         };
-        let present = partition.nodes();
+        let (present, zones) = (partition.nodes(), self.catalog.zones());
         let stays = |node: &NodeId| {
             let mark = self.catalog.node(*node).map(|node| node.mark);
             let comes = || partition.newcomers().any(|replica| replica.node() == *node);
@@ -252,21 +295,34 @@ impl<'a> Balance<'a> {
         let mut outgoing = if present.len() < wanted { partition.members.nodes() } else { Vec::new() };
         outgoing.retain(|node| !present.contains(node));
         while nodes.len() < wanted {
-            let Some(best) = self.best_beside(partition.group, &[&nodes[..], &outgoing].concat()) else { break };
+            let Some(best) = self.best_beside(partition.group, &nodes, |node| !outgoing.contains(&node)) else { break };
+            // Waiting for that removal, or for a restart, is better than copying the partition into the wrong zone first.
+            let crowding = |node: NodeId| zones.crowding(node, &nodes);
+            let mut awaited = outgoing.iter().filter(|node| self.loads.contains_key(node)).chain(&self.restarting);
+            if awaited.any(|node| !nodes.contains(node) && crowding(*node) < crowding(best)) {
+                break;
+            }
             nodes.push(best);
         }
         while nodes.len() > wanted {
-            // Those that are away first. Then of those on a shared machine the fullest, else the fullest of all; the
-            // preferred leader last.
+            // Those that are away first, then those in the fullest zone. Of those on a shared machine the fullest, else
+            // the fullest of all; the preferred leader last.
             let shares = |node: &NodeId| {
                 nodes.iter().any(|other| other != node && self.machines.of_node(*other) == self.machines.of_node(*node))
             };
             let load = |node: &NodeId| self.loads.get(node).map_or(u32::MAX, |load| load.replicas);
             let preferred = partition.preferred();
             let away = |node: &NodeId| !self.loads.contains_key(node);
-            let least = nodes
-                .iter()
-                .max_by_key(|node| (away(node), Some(**node) != preferred, shares(node), load(node), **node));
+            let least = nodes.iter().max_by_key(|node| {
+                (
+                    away(node),
+                    zones.neighbors(**node, &nodes),
+                    Some(**node) != preferred,
+                    shares(node),
+                    load(node),
+                    **node,
+                )
+            });
             let Some(least) = least.copied() else { break };
             nodes.retain(|node| *node != least);
         }
@@ -277,13 +333,38 @@ impl<'a> Balance<'a> {
         self.changed(partition, nodes)
     }
 
-    /// One replica less for the node that holds most, one more for the one that holds least.
+    /// Moves one replica out of a zone that has more of the partition than it must.
+    fn spread(&mut self, partition: &CatalogPartition) -> Option<CatalogCommand> {
+        let (nodes, zones) = (partition.nodes(), self.catalog.zones());
+        let is_up = |node: &NodeId| self.loads.contains_key(node);
+        if partition.plan.wanted.is_some() || nodes.iter().copied().filter(is_up).count() <= nodes.len() / 2 {
+            return None;
+        }
+        let load = |node: &NodeId| self.loads.get(node).map_or(u32::MAX, |load| load.replicas);
+        let crowded = nodes.iter().copied().filter(|node| zones.neighbors(*node, &nodes) > 0);
+        let from = crowded.max_by_key(|node| (zones.neighbors(*node, &nodes), load(node)))?;
+        let to = self.best_beside(partition.group, &nodes, |to| zones.improves(&nodes, from, to))?;
+        self.moved(partition, from, to)
+    }
+
+    /// Moves one replica from the fullest node of a zone to the emptiest of a zone, largest difference first.
     fn evened(&mut self) -> Option<CatalogCommand> {
-        let (full, most) = self.loads.iter().max_by_key(|(node, load)| (load.replicas, **node))?;
-        let (empty, least) = self.loads.iter().min_by_key(|(node, load)| (load.replicas, **node))?;
-        let (full, empty) = (*full, *empty);
+        let load = |node: &NodeId| self.loads[node].replicas;
+        let mut nodes = Vec::from_iter(self.loads.keys().copied());
+        nodes.sort_by_key(load);
+        let with_zone = |node: &NodeId| (self.catalog.zones().of(*node), *node);
+        let fullest = BTreeMap::from_iter(nodes.iter().map(with_zone));
+        let emptiest = BTreeMap::from_iter(nodes.iter().rev().map(with_zone));
+        let mut pairs =
+            Vec::from_iter(fullest.values().flat_map(|full| emptiest.values().map(|empty| (*full, *empty))));
+        pairs.sort_by_key(|(full, empty)| i64::from(load(empty)) - i64::from(load(full)));
+        pairs.into_iter().find_map(|(full, empty)| self.evened_between(full, empty))
+    }
+
+    fn evened_between(&mut self, full: NodeId, empty: NodeId) -> Option<CatalogCommand> {
+        let (most, least) = (self.loads[&full], self.loads[&empty]);
         // A difference that comes and goes with small topics is not worth copying records.
-        if most.replicas - least.replicas < 2.max(most.replicas / 8) {
+        if most.replicas < least.replicas + 2.max(most.replicas / 8) {
             return None;
         }
         let movable = |partition: &&Arc<CatalogPartition>| {
@@ -294,27 +375,37 @@ impl<'a> Balance<'a> {
                 others.clone().any(|other| self.machines.of_node(*other) == self.machines.of_node(one))
             };
             let may_go = nodes.contains(&full) && !nodes.contains(&empty) && (shares(full) || !shares(empty));
+            let may_go = may_go && !self.catalog.zones().worsens(&nodes, full, empty);
             partition.plan.wanted.is_none() && may_go && self.room.fits(partition.group, empty)
         };
         let partition = self.catalog.partitions().find(movable)?.clone();
-        let nodes = partition.nodes().into_iter().map(|node| if node == full { empty } else { node }).collect();
-        self.changed(&partition, nodes)
+        self.moved(&partition, full, empty)
     }
 
-    /// Moves one preferred leadership from the machine with the most to a node that already has a replica.
+    fn moved(&mut self, partition: &CatalogPartition, from: NodeId, to: NodeId) -> Option<CatalogCommand> {
+        let nodes = partition.nodes().into_iter().map(|node| if node == from { to } else { node }).collect();
+        self.changed(partition, nodes)
+    }
+
+    /// Moves one preferred leadership to another voter: into the leader zones, or off the machine with the most.
     fn leaders_evened(&self) -> Option<CatalogCommand> {
+        let mut eligible = self.loads.clone();
+        eligible.retain(|node, _| self.catalog.zones().is_in_leader_zone(*node));
+        let eligible = if eligible.is_empty() { &self.loads } else { &eligible };
         let mut leads: BTreeMap<NodeId, u32> = BTreeMap::new();
-        for (node, load) in &self.loads {
+        for (node, load) in eligible {
             *leads.entry(self.machines.of_node(*node)).or_default() += load.preferred;
         }
+        let most = *leads.values().max()?;
         let leads = |node: NodeId| leads[&self.machines.of_node(node)];
-        let most = self.loads.keys().map(|node| leads(*node)).max()?;
         self.catalog.partitions().filter(|partition| partition.plan.wanted.is_none()).find_map(|partition| {
-            let present = partition.preferred().filter(|node| self.loads.contains_key(node) && leads(*node) == most)?;
+            let present = partition.preferred().filter(|node| self.loads.contains_key(node))?;
             let voters = partition.members.voters.iter().map(|voter| voter.node());
-            let there = voters.clone().filter(|node| self.loads.contains_key(node));
-            let best =
-                there.min_by_key(|node| (leads(*node), *node)).filter(|node| leads(*node) + 2 <= leads(present))?;
+            let there = voters.clone().filter(|node| eligible.contains_key(node));
+            let best = there.min_by_key(|node| (leads(*node), *node))?;
+            if eligible.contains_key(&present) && (leads(present) < most || leads(best) + 2 > most) {
+                return None;
+            }
             let voters = std::iter::once(best).chain(voters.filter(|node| *node != best)).collect();
             Some(self.place(partition.group, voters))
         })
@@ -346,345 +437,6 @@ impl<'a> Balance<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::command::{Bootstrap, NodeRegistration};
-    use super::super::settings::TopicSettings;
-    use super::super::state::CatalogMachine;
-    use super::super::view::Members;
-    use super::*;
-    use crate::common::ids::{ClusterId, Incarnation, LogIndex, Term, TimestampMs, TopicId};
-    use crate::common::results::CommandResult;
-    use crate::group::machine::{EntryStamp, StateMachine};
-
-    /// A cluster that carries out whatever is proposed, at once.
-    struct Cluster {
-        machine: CatalogMachine,
-        index: u64,
-        down: BTreeSet<NodeId>,
-        /// For ten minutes.
-        gone: BTreeSet<NodeId>,
-        room: DiskSpace,
-    }
-
-    fn registration(id: u32, host: u32) -> NodeRegistration {
-        NodeRegistration {
-            id: NodeId(id),
-            incarnation: Incarnation([100 + id as u8; 16]),
-            client_address: format!("h{host}:{}", 7400 + 10 * id).into(),
-            peer_address: format!("h{host}:{}", 7401 + 10 * id).into(),
-            version: "1".into(),
-        }
-    }
-
-    impl Cluster {
-        /// Nodes 1, 2, ... on these hosts.
-        fn on(hosts: &[u32]) -> Cluster {
-            let founders = (1..).zip(hosts).map(|(id, host)| registration(id, *host)).collect();
-            let (down, gone, room) = Default::default();
-            let mut cluster = Cluster { machine: CatalogMachine::new(), index: 1, down, gone, room };
-            cluster.apply(CatalogCommand::Bootstrap(Bootstrap { cluster_id: ClusterId([1; 16]), founders }));
-            cluster
-        }
-
-        fn apply(&mut self, command: CatalogCommand) {
-            self.index += 1;
-            let place = EntryStamp { index: LogIndex(self.index), term: Term(1), timestamp: TimestampMs(5) };
-            let result = self.machine.apply(place, &command.encode()).result;
-            assert!(matches!(result, CommandResult::Done { .. }), "{command:?}: {result:?}");
-        }
-
-        fn topic(&mut self, name: &str, partitions: u32, replication: u32) {
-            let topic = TopicId([name.len() as u8; 16]);
-            let name = name.into();
-            self.apply(CatalogCommand::CreateTopic {
-                topic,
-                name,
-                partitions,
-                replication,
-                batch_bytes_max: 0,
-                settings: TopicSettings::default(),
-            });
-        }
-
-        /// Lets the cluster do what it proposes until it proposes nothing more. Returns how many partitions moved.
-        fn settle(&mut self) -> usize {
-            let mut moved = 0;
-            for _ in 0..10_000 {
-                let catalog = self.machine.view();
-                let changes = next_changes(&catalog, &self.standing(), 4);
-                if changes.is_empty() {
-                    return moved;
-                }
-                for change in changes {
-                    let group =
-                        if let CatalogCommand::PlaceReplicas { group, .. } = &change { Some(*group) } else { None };
-                    self.apply(change);
-                    if let Some(group) = group {
-                        moved += usize::from(group != GroupId::CATALOG);
-                        self.carry_out(group);
-                    }
-                }
-            }
-            panic!("it never comes to rest");
-        }
-
-        fn standing(&self) -> Standing {
-            let nodes = self.machine.catalog().nodes().map(|node| node.id);
-            let up = nodes.filter(|node| !self.down.contains(node)).collect();
-            Standing { up, away: self.gone.clone(), gone: self.gone.clone(), room: self.room.clone() }
-        }
-
-        fn carry_out(&mut self, group: GroupId) {
-            let catalog = self.machine.view();
-            let plan = match catalog.partition(group) {
-                Some(partition) => &partition.plan,
-                None => &catalog.catalog_group().plan,
-            };
-            let Some(wanted) = plan.wanted.clone() else { return };
-            if wanted.replicas().any(|replica| self.gone.contains(&replica.node())) {
-                return; // it waits for that node
-            }
-            let (voters, learners) = (wanted.voters, wanted.learners);
-            let members = Members { index: LogIndex(self.index), voters, learners, ..Members::default() };
-            self.apply(CatalogCommand::ReportMembers { group, members, as_of: None });
-        }
-
-        fn join(&mut self, id: u32, host: u32) {
-            let node = NodeRegistration { id: NodeId(0), ..registration(id, host) };
-            self.apply(CatalogCommand::Join { node, former: Incarnation::default() });
-            self.carry_out(GroupId::CATALOG);
-        }
-
-        fn replicas(&self) -> Vec<u32> {
-            self.machine.catalog().loads.values().map(|load| load.replicas).collect()
-        }
-
-        fn led(&self) -> Vec<u32> {
-            self.machine.catalog().loads.values().map(|load| load.preferred).collect()
-        }
-
-        fn catalog_voters(&self) -> Vec<u32> {
-            let group = self.machine.catalog().catalog_group();
-            group.members.voters.iter().map(|voter| voter.node().0).collect()
-        }
-    }
-
-    #[test]
-    fn a_cluster_at_rest_stays_at_rest() {
-        for hosts in [&[1][..], &[1, 2], &[1, 1, 1], &[1, 2, 3, 4], &[1, 2, 3, 4, 5, 6, 7]] {
-            let mut cluster = Cluster::on(hosts);
-            cluster.topic("a", 50, (hosts.len() as u32).min(3));
-            assert_eq!(cluster.settle(), 0, "{hosts:?}");
-        }
-    }
-
-    #[test]
-    fn one_node_grows_to_three_and_five_and_back() {
-        let mut cluster = Cluster::on(&[1]);
-        cluster.topic("a", 12, 1);
-        cluster.join(2, 2);
-        cluster.join(3, 3);
-        cluster.settle();
-        assert_eq!((cluster.replicas(), cluster.catalog_voters()), (vec![4, 4, 4], vec![1, 2, 3]));
-        cluster.apply(CatalogCommand::SetReplication { name: "a".into(), replication: 3 });
-        cluster.settle();
-        assert_eq!(cluster.replicas(), [12, 12, 12]);
-        assert_eq!(cluster.led(), [4, 4, 4]);
-        cluster.join(4, 4);
-        cluster.join(5, 5);
-        cluster.settle();
-        assert_eq!(cluster.catalog_voters(), [1, 2, 3, 4, 5]);
-        assert!(cluster.replicas().iter().all(|replicas| (7..=8).contains(replicas)), "{:?}", cluster.replicas());
-        for node in [1, 4] {
-            assert!(stuck_on(cluster.machine.catalog(), NodeId(node)).is_empty());
-            cluster.apply(CatalogCommand::MarkNode {
-                node: NodeId(node),
-                incarnation: Incarnation::default(),
-                mark: NodeMark::Leaving,
-            });
-            cluster.settle();
-        }
-        assert_eq!((cluster.replicas(), cluster.catalog_voters()), (vec![12, 12, 12], vec![2, 3, 5]));
-        assert_eq!(stuck_on(cluster.machine.catalog(), NodeId(2)).len(), 12, "three replicas need three nodes");
-    }
-
-    #[test]
-    fn a_node_that_leaves_hears_of_the_catalog_until_nothing_moves() {
-        let mut cluster = Cluster::on(&[1, 2, 3, 4]);
-        cluster.topic("a", 1, 3);
-        let partition = cluster.machine.catalog().partitions().next().unwrap().clone();
-        let nodes = partition.nodes();
-        let other =
-            *cluster.machine.catalog().nodes().find(|node| !nodes.contains(&node.id)).map(|node| &node.id).unwrap();
-        // It has no majority, and never comes to it.
-        let (voters, learners) = (nodes[..2].to_vec(), nodes[2..].to_vec());
-        cluster.apply(CatalogCommand::PlaceReplicas { group: partition.group, voters, learners, as_of: None });
-        cluster.apply(CatalogCommand::MarkNode {
-            node: other,
-            incarnation: Incarnation::default(),
-            mark: NodeMark::Leaving,
-        });
-        assert_eq!(cluster.settle(), 0);
-        assert!(cluster.machine.catalog().catalog_group().members.on(other), "the cluster's level waits for it");
-        cluster.carry_out(partition.group);
-        cluster.settle();
-        assert!(cluster.machine.catalog().node(other).is_none(), "it has left");
-    }
-
-    #[test]
-    fn a_drained_node_is_empty_and_stays_and_what_has_no_place_to_go_to_stays() {
-        let mut cluster = Cluster::on(&[1, 2, 3, 4]);
-        cluster.topic("a", 8, 3);
-        cluster.apply(CatalogCommand::MarkNode {
-            node: NodeId(2),
-            incarnation: Incarnation::default(),
-            mark: NodeMark::Draining,
-        });
-        cluster.settle();
-        assert_eq!((cluster.replicas(), cluster.catalog_voters()), (vec![8, 0, 8, 8], vec![1, 3, 4]));
-        cluster.apply(CatalogCommand::MarkNode {
-            node: NodeId(3),
-            incarnation: Incarnation::default(),
-            mark: NodeMark::Draining,
-        });
-        assert_eq!(cluster.settle(), 0);
-        cluster.apply(CatalogCommand::MarkNode {
-            node: NodeId(2),
-            incarnation: Incarnation::default(),
-            mark: NodeMark::None,
-        });
-        cluster.settle();
-        assert_eq!(cluster.replicas(), [8, 8, 0, 8]);
-    }
-
-    #[test]
-    fn whoever_drains_or_leaves_votes_on_until_another_can() {
-        let mark = |mark| CatalogCommand::MarkNode { node: NodeId(3), incarnation: Incarnation::default(), mark };
-        for going in [NodeMark::Draining, NodeMark::Leaving] {
-            let mut cluster = Cluster::on(&[1, 2, 3]);
-            cluster.down.insert(NodeId(4));
-            cluster.join(4, 4);
-            cluster.settle();
-            cluster.apply(mark(going));
-            cluster.settle();
-            assert_eq!(cluster.catalog_voters(), [1, 2, 3], "{going:?}: node 4 is away");
-            cluster.down.clear();
-            cluster.settle();
-            assert_eq!(cluster.catalog_voters(), [1, 2, 4], "{going:?}");
-        }
-        let mut cluster = Cluster::on(&[1, 2, 3]);
-        cluster.apply(mark(NodeMark::Draining));
-        cluster.settle();
-        assert_eq!(cluster.catalog_voters(), [1, 2, 3], "there is no fourth");
-        cluster.apply(mark(NodeMark::Leaving));
-        cluster.settle();
-        assert_eq!(cluster.catalog_voters(), [1, 2]);
-    }
-
-    #[test]
-    fn a_replica_on_its_way_to_a_node_that_leaves_as_well_goes_elsewhere() {
-        let mut cluster = Cluster::on(&[1, 2, 3, 4, 5]);
-        cluster.topic("a", 1, 3);
-        let group = cluster.machine.catalog().partitions().next().unwrap().group;
-        let voters = [1, 2, 4].map(NodeId).to_vec();
-        cluster.apply(CatalogCommand::PlaceReplicas { group, voters, learners: Vec::new(), as_of: None });
-        cluster.apply(CatalogCommand::MarkNode {
-            node: NodeId(4),
-            incarnation: Incarnation::default(),
-            mark: NodeMark::Leaving,
-        });
-        cluster.settle();
-        let partition = cluster.machine.catalog().partition(group).unwrap().clone();
-        assert!(partition.plan.wanted.is_none() && !partition.members.on(NodeId(4)), "{partition:?}");
-        assert!(cluster.machine.catalog().node(NodeId(4)).is_none(), "it has left");
-    }
-
-    #[test]
-    fn replicas_go_to_other_machines_first_and_never_to_a_node_that_is_away() {
-        let mut cluster = Cluster::on(&[1, 1, 2]);
-        cluster.topic("a", 6, 1);
-        cluster.apply(CatalogCommand::SetReplication { name: "a".into(), replication: 2 });
-        cluster.settle();
-        for partition in cluster.machine.catalog().partitions() {
-            assert!(partition.members.on(NodeId(3)), "{:?} is on one machine", partition.members);
-        }
-        cluster.down.insert(NodeId(4));
-        cluster.join(4, 3);
-        assert_eq!(cluster.settle(), 0);
-        cluster.down.clear();
-        assert!(cluster.settle() > 0);
-    }
-
-    #[test]
-    fn a_partition_goes_to_no_disk_that_is_too_small_for_it_nor_several_that_are_together() {
-        let mut cluster = Cluster::on(&[1, 2, 3]);
-        cluster.topic("a", 4, 1);
-        let groups: Vec<GroupId> = cluster.machine.catalog().partitions().map(|partition| partition.group).collect();
-        let on = |cluster: &Cluster, node: u32| cluster.machine.catalog().partitions_on(NodeId(node)).count();
-        cluster.join(4, 4);
-        cluster.room.sizes = groups.iter().map(|group| (*group, 60)).collect();
-        cluster.room.free = BTreeMap::from([(NodeId(2), 500), (NodeId(3), 50), (NodeId(4), 50)]);
-        let (incarnation, mark) = (Incarnation::default(), NodeMark::Draining);
-        cluster.apply(CatalogCommand::MarkNode { node: NodeId(1), incarnation, mark });
-        let (third, all) = (on(&cluster, 3), groups.len());
-        cluster.settle();
-        assert_eq!([1, 2, 3, 4].map(|node| on(&cluster, node)), [0, all - third, third, 0]);
-
-        let mut cluster = Cluster::on(&[1]);
-        cluster.topic("a", 3, 1);
-        cluster.join(2, 2);
-        cluster.room.sizes = cluster.machine.catalog().partitions().map(|partition| (partition.group, 60)).collect();
-        cluster.room.free = BTreeMap::from([(NodeId(2), 100)]);
-        cluster.apply(CatalogCommand::MarkNode { node: NodeId(1), incarnation, mark });
-        let changes = next_changes(&cluster.machine.view(), &cluster.standing(), 64);
-        let is_move = |change: &&CatalogCommand| matches!(change, CatalogCommand::PlaceReplicas { group, .. } if *group != GroupId::CATALOG);
-        assert_eq!(changes.iter().filter(is_move).count(), 1, "two take more than there is");
-    }
-
-    #[test]
-    fn a_plan_for_fewer_replicas_is_stuck_while_those_that_stay_are_no_majority() {
-        let mut cluster = Cluster::on(&[1, 2, 3]);
-        cluster.topic("a", 1, 3);
-        let group = cluster.machine.catalog().partitions().next().unwrap().group;
-        let voters = vec![NodeId(1), NodeId(2)];
-        cluster.apply(CatalogCommand::PlaceReplicas { group, voters, learners: Vec::new(), as_of: None });
-        let partition = cluster.machine.catalog().partition(group).unwrap();
-        assert_eq!([1, 2, 3].map(|away| is_stuck(partition, &BTreeSet::from([NodeId(away)]))), [true, true, false]);
-    }
-
-    #[test]
-    fn a_plan_that_waits_for_a_node_which_is_away_holds_up_nobody_and_goes_elsewhere_in_the_end() {
-        let mut cluster = Cluster::on(&[1, 2, 3, 4]);
-        cluster.topic("a", 8, 1);
-        let on = |cluster: &Cluster, node: u32| -> Vec<GroupId> {
-            let partitions = cluster.machine.catalog().partitions_on(NodeId(node));
-            partitions.map(|partition| partition.group).collect()
-        };
-        let waiting = on(&cluster, 1);
-        for group in &waiting {
-            let voters = vec![NodeId(4)];
-            cluster.apply(CatalogCommand::PlaceReplicas { group: *group, voters, learners: Vec::new(), as_of: None });
-        }
-        let catalog = cluster.machine.view();
-        let up = BTreeSet::from([1, 2, 3].map(NodeId));
-        let away = BTreeSet::from([NodeId(4)]);
-        let drained = catalog.with_mark(NodeId(2), NodeMark::Draining);
-        let is_partition = |change: &CatalogCommand| matches!(change, CatalogCommand::PlaceReplicas { group, .. } if *group != GroupId::CATALOG);
-        let moved = |standing: &Standing| {
-            next_changes(&drained, standing, waiting.len()).into_iter().filter(is_partition).count()
-        };
-        assert_eq!(moved(&Standing { up: up.clone(), ..Standing::default() }), 0, "all places are taken");
-        assert!(moved(&Standing { up: up.clone(), away: away.clone(), ..Standing::default() }) > 0);
-        cluster.gone = away;
-        cluster.down = cluster.gone.clone();
-        cluster.settle();
-        assert_eq!(cluster.machine.catalog().moving().count(), 0);
-        assert!(waiting.iter().all(|group| !cluster
-            .machine
-            .catalog()
-            .partition(*group)
-            .unwrap()
-            .nodes()
-            .contains(&NodeId(4))));
-    }
-}
+mod tests;
+#[cfg(test)]
+mod zone_tests;

@@ -258,7 +258,8 @@ impl Command for CatalogCommand {
             &super::rehearsal::KIND => Some(super::rehearsal::LEVEL),
             &super::kept::KIND => Some(super::kept::LEVEL_OF_KEPT),
             &super::kept::KIND_CREATE => Some(Level(4)),
-            &super::group_settings::KIND => Some(super::LEVEL_OF_SECTIONS),
+            &(super::group_settings::KIND | super::quotas::KIND) => Some(super::LEVEL_OF_SECTIONS),
+            &(super::zones::KIND | super::zones::KIND_LEADERS) => Some(super::LEVEL_OF_SECTIONS),
             &access::KIND => Some(access::AccessCommand::level(command)),
             &(super::recovery::KIND | super::recovery::KIND_READ) => Some(super::recovery::LEVEL_OF_RECOVERY),
             &super::recovery::KIND_EMPTY_LOST => Some(super::LEVEL_OF_SECTIONS),
@@ -278,7 +279,7 @@ impl Command for CatalogCommand {
 
     /// What frees room, or reports to the catalog what is so.
     fn is_vital(command: &Bytes) -> bool {
-        matches!(command.first(), Some(KIND_BOOTSTRAP..=KIND_SET_DEFAULTS | &KIND_REGISTER_TLS))
+        matches!(command.first(), Some(KIND_BOOTSTRAP..=KIND_SET_DEFAULTS | &(KIND_REGISTER_TLS | super::zones::KIND)))
             && !Self::adds_data(command)
     }
 }

@@ -7,6 +7,7 @@ use super::kept::ConfigureTopic;
 use super::kinds::TopicKind;
 use super::placement::Load;
 use super::plan::LEVEL_OF_REVISIONS;
+use super::quotas::{QuotaEntity, QuotaName, SetQuotas};
 use super::recovery::RecoveryCommand;
 use super::settings::{SettingsChange, TopicSettings};
 use super::state::CatalogMachine;
@@ -29,6 +30,11 @@ fn any_command(rng: &mut StdRng) -> Bytes {
     let group = |rng: &mut StdRng| GroupId(rng.gen_range(0..30));
     let command = match rng.gen_range(0..28) {
         0 => genesis(rng.gen_range(2..4)),
+        2 if rng.gen_bool(0.1) => return super::SetLeaderZones([name(rng)].into()).encode(),
+        2 if rng.gen_bool(0.5) => {
+            let NodeRegistration { id, incarnation, .. } = node(rng.gen_range(1..8));
+            return super::SetZone { node: id, incarnation, zone: rng.gen_bool(0.8).then(|| name(rng)) }.encode();
+        }
         1..=2 => CatalogCommand::RegisterNode(NodeRegistration {
             client_address: format!("h{}", rng.gen_range(0..2)).into(),
             ..node(rng.gen_range(1..8))
@@ -125,6 +131,12 @@ fn any_command(rng: &mut StdRng) -> Bytes {
         26 if rng.gen_bool(0.3) => {
             let change = if rng.gen() { AccessChange::AddUser } else { AccessChange::RemoveUser };
             return AccessCommand { secret: rng.gen(), changes: vec![change(name(rng))] }.change().command;
+        }
+        27 if rng.gen_bool(0.4) => {
+            let parts = [None, Some(QuotaName::Default), Some(QuotaName::Named(name(rng)))];
+            let [user, client_id] = [(); 2].map(|()| parts.choose(rng).cloned().flatten());
+            let rates = [(); 2].map(|()| rng.gen_range(0..4_u64).checked_sub(1));
+            return SetQuotas { entity: QuotaEntity { user, client_id }, rates }.encode();
         }
         27 if rng.gen_bool(0.6) => {
             let values = (0..3).map(|_| (name(rng), rng.gen_bool(0.3).then(|| name(rng)))).collect();

@@ -18,6 +18,8 @@
 //! - `proposals`: typed results of commands.
 //! - `kept`: Kafka settings that are stored but ignored.
 //! - `group_settings`: settings of consumer groups.
+//! - `zones`: availability zones.
+//! - `quotas`: client quotas.
 //! - `access`: users and permissions.
 //! - `recreated_keys`: how often the key-value store was recreated.
 //! - `counters`: where counters continue after a restore.
@@ -44,6 +46,7 @@ mod nodes;
 pub mod placement;
 pub mod plan;
 mod proposals;
+mod quotas;
 mod recovery;
 mod recreated_keys;
 #[cfg(planted)]
@@ -55,6 +58,7 @@ pub mod snapshot;
 pub mod state;
 mod tls;
 pub mod view;
+mod zones;
 
 #[cfg(test)]
 mod histories;
@@ -70,6 +74,7 @@ pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
 pub use names::{validate_topic_name, TopicNameError};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
+pub use quotas::{Quota, QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas, BOUND_OF_QUOTAS};
 pub use recovery::{Account, RecoveryCommand, Succession, LEVEL_OF_RECOVERY};
 pub use recreated_keys::LEVEL_OF_COUNTED;
 pub use sections::LEVEL_OF_SECTIONS;
@@ -80,3 +85,4 @@ pub use view::{
     Catalog, CatalogEvent, CatalogGroup, CatalogPartition, Change, Cluster, Compacted, GroupStanding, Leader, Members,
     Node, NodeMark, Topic,
 };
+pub use zones::{validate_zone, SetLeaderZones, SetZone, Zones};

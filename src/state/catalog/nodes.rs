@@ -200,6 +200,7 @@ impl Catalog {
         Arc::make_mut(&mut self.loads).remove(&id);
         self.forget_defaults_of(id);
         self.forget_lost(id);
+        self.sections_mut().zones.by_node.remove(&id);
         self.set_first_start_pending(id, false);
         self.set_tls(id, TlsMode::Off);
         self.record(Change::NodeSet { node: id });

@@ -1,12 +1,13 @@
 //! Chooses the nodes for a new partition's replicas.
 //!
-//! The choice depends only on the catalog, so all catalog replicas agree. It balances replicas per node, and preferred
-//! leaders (the first initial replica) per machine. It never moves existing replicas, and ignores disk space and
-//! liveness.
+//! The choice depends only on the catalog, so all catalog replicas agree. It spreads replicas over zones, and balances
+//! replicas per node and preferred leaders (the first initial replica) per machine. It never moves existing replicas,
+//! and ignores disk space and liveness.
 //!
 //! Nodes with the same host share a machine. A second leader there adds no CPU or disk, but halves the size of each
 //! group commit and message (`docs/decisions/0020-one-leader-on-one-machine.md`).
 
+use super::zones::Zones;
 use crate::common::ids::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -47,19 +48,27 @@ impl Machines {
 /// lowest number. Each other replica goes to the least loaded node. Of equals it goes to the one that is preferred more
 /// often, which leaves room on those that must lead next; then to the lowest number. Returns fewer than `replication`
 /// nodes only if there are fewer.
+///
+/// Zones come before all that: a leader zone for the leader, and the zone with the fewest replicas for each other.
 #[must_use]
-pub fn place(loads: &BTreeMap<NodeId, Load>, machines: &Machines, replication: usize) -> Vec<NodeId> {
+pub fn place(loads: &BTreeMap<NodeId, Load>, machines: &Machines, zones: &Zones, replication: usize) -> Vec<NodeId> {
     let mut preferred: BTreeMap<NodeId, u32> = BTreeMap::new();
     for (node, load) in loads {
         *preferred.entry(machines.of_node(*node)).or_default() += load.preferred;
     }
     let leads = |node: NodeId| preferred[&machines.of_node(node)];
-    let Some((leader, _)) = loads.iter().min_by_key(|(node, load)| (leads(**node), load.replicas, **node)) else {
+    let rank = |node: NodeId| (!zones.is_in_leader_zone(node), leads(node), loads[&node].replicas, node);
+    let Some(leader) = loads.keys().min_by_key(|node| rank(**node)) else {
         return Vec::new();
     };
     let mut others: Vec<(&NodeId, &Load)> = loads.iter().filter(|(node, _)| *node != leader).collect();
     others.sort_by_key(|(node, load)| (load.replicas, Reverse(load.preferred), **node));
-    std::iter::once(*leader).chain(others.into_iter().map(|(node, _)| *node)).take(replication).collect()
+    let mut placed = vec![*leader];
+    while placed.len() < replication {
+        let Some(best) = (0..others.len()).min_by_key(|at| zones.crowding(*others[*at].0, &placed)) else { break };
+        placed.push(*others.remove(best).0);
+    }
+    placed
 }
 
 /// Adds a partition's replicas to the loads.
@@ -94,7 +103,7 @@ mod tests {
             for replication in 1..=nodes.min(9) {
                 let mut loads: BTreeMap<NodeId, Load> = (1..=nodes).map(|id| (NodeId(id), Load::default())).collect();
                 for partition in 0..300 {
-                    let placed = place(&loads, &Machines::default(), replication as usize);
+                    let placed = place(&loads, &Machines::default(), &Zones::default(), replication as usize);
                     let mut distinct = placed.clone();
                     distinct.sort();
                     distinct.dedup();
@@ -115,7 +124,7 @@ mod tests {
         let machines = Machines::of(addresses.iter().map(|(node, address)| (*node, address.as_str())));
         let mut loads: BTreeMap<NodeId, Load> = addresses.iter().map(|(node, _)| (*node, Load::default())).collect();
         let mut place_next = || {
-            let placed = place(&loads, &machines, replication);
+            let placed = place(&loads, &machines, &Zones::default(), replication);
             add(&mut loads, placed.first().copied(), &placed);
             placed[0].0
         };
@@ -139,12 +148,15 @@ mod tests {
         let loaded = Load { replicas: 6, preferred: 2 };
         let mut loads: BTreeMap<NodeId, Load> = (1..=3).map(|id| (NodeId(id), loaded)).collect();
         loads.insert(NodeId(4), Load::default());
-        assert_eq!(place(&loads, &Machines::default(), 3), [NodeId(4), NodeId(1), NodeId(2)]);
+        assert_eq!(place(&loads, &Machines::default(), &Zones::default(), 3), [NodeId(4), NodeId(1), NodeId(2)]);
     }
 
     #[test]
     fn without_enough_nodes_there_are_fewer_replicas() {
-        assert!(place(&BTreeMap::new(), &Machines::default(), 3).is_empty());
-        assert_eq!(place(&BTreeMap::from([(NodeId(7), Load::default())]), &Machines::default(), 3), [NodeId(7)]);
+        assert!(place(&BTreeMap::new(), &Machines::default(), &Zones::default(), 3).is_empty());
+        assert_eq!(
+            place(&BTreeMap::from([(NodeId(7), Load::default())]), &Machines::default(), &Zones::default(), 3),
+            [NodeId(7)]
+        );
     }
 }

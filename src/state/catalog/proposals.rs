@@ -3,14 +3,20 @@
 use super::command::CatalogCommand;
 use super::group_settings::ConfigureGroup;
 use super::kept::ConfigureTopic;
+use super::quotas::SetQuotas;
+use super::zones::{SetLeaderZones, SetZone};
 use crate::common::ids::{ProducerId, ReplicaId, Revision};
 use crate::state::proposal::Proposal;
+
+fn change(command: bytes::Bytes) -> Proposal<Revision> {
+    Proposal { command, read: |revision, _, _| Some(Revision(revision)) }
+}
 
 impl CatalogCommand {
     /// For any change: the reply is the revision of a catalog that has it.
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {
-        Proposal { command: self.encode(), read: |revision, _, _| Some(Revision(revision)) }
+        change(self.encode())
     }
 
     /// For `Join` and `BeginAnew`: the reply has the node's replica of the catalog's group as well.
@@ -37,7 +43,7 @@ impl ConfigureTopic {
     /// See [`CatalogCommand::change`].
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {
-        Proposal { command: self.encode(), read: |revision, _, _| Some(Revision(revision)) }
+        change(self.encode())
     }
 }
 
@@ -45,6 +51,30 @@ impl ConfigureGroup {
     /// See [`CatalogCommand::change`].
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {
-        Proposal { command: self.encode(), read: |revision, _, _| Some(Revision(revision)) }
+        change(self.encode())
+    }
+}
+
+impl SetQuotas {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}
+
+impl SetZone {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}
+
+impl SetLeaderZones {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        change(self.encode())
     }
 }

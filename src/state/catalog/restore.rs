@@ -9,7 +9,7 @@ use super::placement::{self, Load, Machines};
 use super::plan::ReplicaPlan;
 use super::sections::Sections;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Cluster, Members, Node};
-use super::TopicKind;
+use super::{TopicKind, Zones};
 use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId, Revision, TimestampMs};
 use crate::common::shared_map::SharedMap;
 use crate::common::tls::TlsMode;
@@ -43,6 +43,8 @@ impl Catalog {
                 lost: Default::default(),
                 recovered: Default::default(),
                 group_settings: self.sections.group_settings.clone(),
+                zones: Zones { by_node: BTreeMap::new(), leaders: self.zones().leaders.clone() },
+                quotas: self.sections.quotas.clone(),
             }),
             // What users have stored. Only the cluster's clocks move the log's time.
             timestamp: self.timestamp,
@@ -75,7 +77,7 @@ impl Catalog {
                 TopicKind::Records => self.topic_by_id(partition.topic).map_or(1, |topic| topic.replication),
                 kind => kind.replication(new.level(), loads.keys().copied()),
             };
-            let nodes = placement::place(&loads, &machines, replication as usize);
+            let nodes = placement::place(&loads, &machines, new.zones(), replication as usize);
             placement::add(&mut loads, nodes.first().copied(), &nodes);
             let placed = CatalogPartition {
                 members: Arc::new(Members::taken_over(nodes.iter().copied().map(ReplicaId::founding).collect())),

@@ -7,13 +7,17 @@
 //! 2 lost nodes        node id u32 ...                                      ascending
 //! 3 recovered groups  group u64 ...                                        oldest first
 //! 4 group settings    see `group_settings`
+//! 5, 6 zones          see `zones`
+//! 7 client quotas     see `quotas`
 //! ```
 
 use super::group_settings::SettingsByGroup;
+use super::quotas::ClientQuotas;
 use super::view::Catalog;
+use super::zones::{self, Zones};
 use crate::common::ids::{GroupId, NodeId};
 use crate::common::level::Level;
-use crate::common::limits::{GROUP_SETTINGS_BYTES_MAX, NODES_MAX, SUCCESSIONS_MAX};
+use crate::common::limits::{CLIENT_QUOTAS_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX, NODES_MAX, SUCCESSIONS_MAX};
 use crate::state::codec::{ensure, DecodeError, Reader};
 use bytes::{BufMut, BytesMut};
 use std::collections::{BTreeSet, VecDeque};
@@ -27,12 +31,22 @@ const KEYS_FLOOR: u8 = 1;
 const LOST: u8 = 2;
 const RECOVERED: u8 = 3;
 const GROUP_SETTINGS: u8 = 4;
-const COUNT: usize = 4;
+const ZONES: u8 = 5;
+const LEADER_ZONES: u8 = 6;
+const QUOTAS: u8 = 7;
+const COUNT: usize = 7;
 const HEAD_LEN: usize = 1 + 4;
 
 /// The most that the sections take in a snapshot.
-pub(super) const LEN_MAX: usize =
-    1 + 4 + COUNT * HEAD_LEN + 8 + NODES_MAX * 4 + SUCCESSIONS_MAX * 8 + GROUP_SETTINGS_BYTES_MAX;
+pub(super) const LEN_MAX: usize = 1
+    + 4
+    + COUNT * HEAD_LEN
+    + 8
+    + NODES_MAX * 4
+    + SUCCESSIONS_MAX * 8
+    + GROUP_SETTINGS_BYTES_MAX
+    + zones::LEN_MAX
+    + CLIENT_QUOTAS_BYTES_MAX;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Sections {
@@ -43,17 +57,22 @@ pub(super) struct Sections {
     /// The last Raft groups that a recovery replaced, oldest first. Invariant: at most `SUCCESSIONS_MAX`.
     pub recovered: VecDeque<GroupId>,
     pub group_settings: SettingsByGroup,
+    pub zones: Zones,
+    pub quotas: ClientQuotas,
 }
 
 impl Sections {
     /// Each section's content, by tag.
     fn contents(&self) -> [(u8, Vec<u8>); COUNT] {
-        let Sections { keys_floor, lost, recovered, group_settings } = self;
+        let Sections { keys_floor, lost, recovered, group_settings, zones, quotas } = self;
         [
             (KEYS_FLOOR, if *keys_floor > 0 { keys_floor.to_le_bytes().to_vec() } else { Vec::new() }),
             (LOST, lost.iter().flat_map(|node| node.0.to_le_bytes()).collect()),
             (RECOVERED, recovered.iter().flat_map(|group| group.0.to_le_bytes()).collect()),
             (GROUP_SETTINGS, group_settings.encode()),
+            (ZONES, zones.encode_nodes()),
+            (LEADER_ZONES, zones::encode_names(&zones.leaders)),
+            (QUOTAS, quotas.encode()),
         ]
     }
 
@@ -64,6 +83,9 @@ impl Sections {
                 LOST => drop(self.lost.insert(NodeId(content.u32("lost node")?))),
                 RECOVERED => self.recovered.push_back(GroupId(content.u64("recovered group")?)),
                 GROUP_SETTINGS => self.group_settings = SettingsByGroup::decode(content)?,
+                ZONES => drop(self.zones.by_node.insert(NodeId(content.u32("node id")?), zones::read_name(content)?)),
+                LEADER_ZONES => self.zones.leaders = zones::read_names(content)?,
+                QUOTAS => self.quotas = ClientQuotas::decode(content)?,
                 tag => return Err(DecodeError::Forbidden { field: "section", value: tag.into() }),
             }
         }
@@ -107,9 +129,10 @@ impl Catalog {
     }
 
     pub(super) fn check_sections(&self) -> Result<(), DecodeError> {
-        let Sections { keys_floor, lost, recovered, group_settings: _ } = &*self.sections;
+        let Sections { keys_floor, lost, recovered, zones, group_settings: _, quotas: _ } = &*self.sections;
         ensure(*keys_floor <= 1 << 62, || format!("the keys never reached revision {keys_floor}"))?;
         ensure(lost.iter().all(|node| self.node(*node).is_some()), || "a lost node is not in the cluster".into())?;
+        ensure(zones.by_node.keys().all(|node| self.node(*node).is_some()), || "an unknown node has a zone".into())?;
         ensure(recovered.len() <= SUCCESSIONS_MAX, || format!("{} groups are listed as recovered", recovered.len()))
     }
 }
@@ -153,7 +176,8 @@ mod tests {
             ("out of order", vec![lost, floor.clone()]),
             ("repeated", vec![floor.clone(), floor]),
             ("empty", vec![section(2, &[])]),
-            ("unknown", vec![section(5, &[1])]),
+            ("unknown", vec![section(8, &[1])]),
+            ("the zone of no node", vec![section(5, &[3, 0, 0, 0, 1, 0, 97])]),
             ("a group without settings", vec![section(4, &[1, 0, 103, 0, 0, 0, 0])]),
             ("cut short", vec![section(3, &[1])]),
             ("no such node", vec![section(2, &[3, 0, 0, 0])]),

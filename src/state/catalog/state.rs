@@ -124,9 +124,14 @@ impl StateMachine for CatalogMachine {
         }
         let own = catalog.configure(command).or_else(|| catalog.recover(command));
         let decided = own.unwrap_or_else(|| match CatalogCommand::decode(command) {
-            Err(_) if command.first() == Some(&access::KIND) => catalog.change_access(command),
-            Err(_) if command.first() == Some(&super::group_settings::KIND) => catalog.configure_group(command),
-            Err(_) => Err(Rejection::Malformed),
+            Err(_) => match command.first().copied() {
+                Some(access::KIND) => catalog.change_access(command),
+                Some(super::group_settings::KIND) => catalog.configure_group(command),
+                Some(super::zones::KIND) => catalog.set_zone(command),
+                Some(super::zones::KIND_LEADERS) => catalog.set_leader_zones(command),
+                Some(super::quotas::KIND) => catalog.set_quotas(command),
+                _ => Err(Rejection::Malformed),
+            },
             Ok(command) => catalog.decide(command),
         });
         match decided {
@@ -427,16 +432,17 @@ impl Catalog {
         if self.nodes.len() >= closed.len() + coming.len() + topic.replication as usize {
             closed.extend(coming);
         }
-        let loads = Arc::make_mut(&mut self.loads);
+        let (loads, zones) = (Arc::make_mut(&mut self.loads), &self.sections.zones);
         for _ in 0..count {
             let group = self.next_group;
             self.next_group = group.next();
             let replicas = topic.replication as usize;
             let founding: Arc<[NodeId]> = match closed.is_empty() {
-                true => placement::place(loads, &machines, replicas).into(),
+                true => placement::place(loads, &machines, zones, replicas).into(),
                 false => {
                     let open = loads.iter().filter(|(node, _)| !closed.contains(node));
-                    placement::place(&open.map(|(node, load)| (*node, *load)).collect(), &machines, replicas).into()
+                    placement::place(&open.map(|(node, load)| (*node, *load)).collect(), &machines, zones, replicas)
+                        .into()
                 }
             };
             placement::add(loads, founding.first().copied(), &founding);

@@ -8,8 +8,8 @@ use super::header::{open_segment, segment_path, SegmentHeader};
 use super::scan::{write_index, FrameReader, SCAN_CHUNK_BYTES};
 use super::trim::remove;
 use super::writer::SegmentWriter;
-use super::{index, Frame, SegmentsError};
-use crate::common::ids::{GroupId, LogIndex, TimestampMs};
+use super::{index, Frame, ReadBatch, SegmentsError};
+use crate::common::ids::{GroupId, LogIndex, Offset, TimestampMs};
 use crate::common::kept_bytes::Room;
 use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::storage::journal::base::{Base, WITHOUT_STATE};
@@ -75,6 +75,11 @@ impl StoredFrame {
         (at.index, at.term, at.timestamp, at.chain) = (view.index, view.term, view.timestamp, view.chain());
         (at.tail, at.state) = (view.stated_tail(group).unwrap_or(at.tail), Bytes::from_static(WITHOUT_STATE));
         Ok(())
+    }
+
+    /// Adds the batches that it appended with offsets at or after `from`, as a reader gets them.
+    pub fn add_batches(&self, from: Offset, batches: &mut Vec<ReadBatch>) {
+        self.0.read_into(from, usize::MAX, &mut 0, batches);
     }
 
     /// As it was appended.

@@ -63,12 +63,18 @@ fn told(text: &str) -> Metrics {
 
 #[tokio::test]
 async fn the_page_names_every_metric() {
-    let cluster = Cluster::start("monitoring-names", 3).await;
+    let mut cluster = Cluster::laid_out("monitoring-names", 3);
+    for node in &mut cluster.nodes {
+        node.options = vec![format!("--zone=z{}", node.id)];
+        node.start();
+    }
+    cluster.wait_until_up().await;
     cluster.client().create_topic("t", &NewTopic::default()).await.expect("a topic");
     expect(&cluster.balsa(&["append", "t", "hello"]), 0, &[]);
     expect(&cluster.balsa(&["consumers", "reset", "readers", "t", "--to", "earliest"]), 0, &[]);
     let coordinates = |address: &SocketAddr| get(*address, "/metrics").1.contains("group=\"readers\"");
     let address = wait_for("the coordinator", || cluster.nodes.iter().map(|node| node.client).find(coordinates));
+    wait_for("a zone", || get(address, "/metrics").1.contains("{zone=").then_some(()));
     let text = wait_for("a ping", || Some(get(address, "/metrics").1).filter(|text| text.contains("skew_seconds{")));
     assert_eq!(told(&text), documented(), "what a node tells, and what docs/monitoring.md says");
     let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));

@@ -20,7 +20,7 @@ fn json_of(cluster: &Cluster, line: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_line_metrics_and_page_show_queues_from_all_nodes() {
-    let cluster = Cluster::start("queues-status", 3).await;
+    let mut cluster = Cluster::start("queues-status", 3).await;
     run(&cluster, "topic create jobs --partitions 3 --replication 1", "");
     run(&cluster, "append jobs -p 0", "a\n");
     work(&cluster);
@@ -44,6 +44,10 @@ async fn the_command_line_metrics_and_page_show_queues_from_all_nodes() {
     }
     let mut page = Stream::open(cluster.nodes[0].client, "/overview?group=g", "");
     wait_for("the page's queue", || (page.expect("cluster")["group"]["queues"][0]["locked"] == 1).then_some(()));
+
+    cluster.nodes[2].kill();
+    let listed = wait_for("the list", || json_lines(&cluster.balsa(&["consumers", "list", "-o", "json"])).pop());
+    assert_eq!(listed["behind"], Value::Null, "the lag of an unreachable partition is unknown");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -267,7 +267,7 @@ fn a_backup_goes_to_no_url_and_to_no_folder_that_looks_like_a_subcommand() {
             .output()
             .expect("it runs")
     };
-    expect(&backup("s3://bucket/x"), 2, &["URL"]);
+    expect(&backup("gs://bucket/x"), 2, &["URL"]);
     expect(&backup("ls"), 2, &["./ls"]);
     assert_eq!(fs::read_dir(&here).expect("it is there").count(), 0);
     let full_path = here.canonicalize().expect("it is there").join("ls");

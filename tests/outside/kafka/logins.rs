@@ -88,7 +88,11 @@ async fn kafka_acls_and_kafka_configs_make_and_show_users_and_rights() {
     };
     let ann = "--entity-type users --entity-name ann";
     administer(&format!("configs --alter {ann} --add-config SCRAM-SHA-256=[iterations=8192,password={PASSWORD}]"));
+    administer(&format!("configs --alter {ann} --add-config producer_byte_rate=1024,consumer_byte_rate=1"));
+    assert!(secure.administer("quota list").ends_with("1KiB/s     1B/s\n"));
+    secure.administer("quota set ann --consume none");
     let described = administer("configs --describe --entity-type users");
+    assert!(described.contains("'ann' are producer_byte_rate=1024.0\n"), "{described}");
     assert!(
         described.contains("'ann' are SCRAM-SHA-256=iterations=8192") && described.contains("'admin'"),
         "{described}"

@@ -20,7 +20,13 @@ async fn play_variant(name: &str, variant: Option<&str>) {
 async fn play_with(name: &str, variant: Option<&str>, settings: &str) {
     let settings = format!("create_topics = true\n{settings}");
     let _turn = TURNS.acquire().await.expect("it stays open");
-    let mut cluster = Cluster::start_with(&format!("kafka-{name}"), 3, &settings).await;
+    let mut cluster = Cluster::laid_out_with(&format!("kafka-{name}"), 3, &settings);
+    for node in &mut cluster.nodes {
+        let config = read_to_string(&node.config).expect("its configuration").replace("{node}", &node.id.to_string());
+        std::fs::write(&node.config, config).expect("its configuration");
+        node.start();
+    }
+    cluster.wait_until_up().await;
     let log = cluster.scratch.0.join("scenario.log");
     let mut script = Command::new(in_repository(&format!("tests/kafka/{name}/run")))
         .arg(cluster.servers().join(","))
@@ -82,6 +88,12 @@ async fn three_clients_share_a_group_with_the_consumer_protocol_through_kills() 
 #[ignore = "needs kcat, Go, Maven and Python; run: cargo test --test outside -- --ignored"]
 async fn three_clients_finish_every_record_of_a_queue_through_kills() {
     play("queues").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Go, Maven and Python; run: cargo test --test outside -- --ignored"]
+async fn three_clients_read_from_their_zone_through_kills() {
+    play_with("racks", None, "zone = 'z{node}'").await;
 }
 
 /// Only `cargo campaign --only tables` runs these.

@@ -5,7 +5,7 @@ use crate::batch;
 use crate::common::ids::{LogIndex, Offset, ProducerId, Term};
 use crate::group::machine::StateMachine;
 use crate::node::recovery::copy::LogCopy;
-use crate::node::tests::stored::{one_batch, one_record};
+use crate::node::tests::stored::{begin_pass, keep_last, one_batch, one_record};
 use crate::state::partition::{Ack, AckType, Acquire, Holder, QueueChange, QueueCommand, Run};
 use crate::state::partition::{Decision, Marker, PartitionCommand, TransactionCommand};
 use bytes::Bytes;
@@ -89,6 +89,39 @@ async fn later_trims_of_a_consumed_partition_are_undone_and_no_record_is_lost_fo
         story.alter_list(|list| list.logs[1].transactions = listed).await;
         let (copy, _) = restored(&story, Choice::default()).await;
         assert_eq!((copy.machine().log_start().0, copy.at().tail.0), (start, 5));
+    }
+}
+
+#[tokio::test]
+async fn a_compaction_pass_does_not_delete_the_records_of_a_trim_that_is_undone() {
+    let open = QueueCommand { group: "g".into(), change: QueueChange::Open { start: Offset::ZERO } }.encode();
+    let (trim, records) = (PartitionCommand::TrimTo { offset: Offset(3) }.encode(), vec![one_record(); 4]);
+    // The trim precedes the pass, or overtakes it.
+    for later in [[trim.clone(), begin_pass(4), keep_last(1, 3, 4)], [begin_pass(4), trim, keep_last(1, 0, 4)]] {
+        let [first, second, third] = later.map(|command| vec![command]);
+        let story = story_of(&[records.clone(), vec![open.clone()], first, second, third]).await;
+        story.back_up(CLUSTER, 45, (1, 7)).await;
+        let listed = ListedTransactions { settled: Some(4), is_written: false, is_consumed: true, has_queues: true };
+        story.alter_list(|list| list.logs[1].transactions = listed).await;
+        let (copy, _) = restored(&story, Choice::default()).await;
+        assert_eq!((copy.machine().log_start().0, copy.at().tail.0, copy.is_complete()), (0, 4, true));
+    }
+}
+
+#[tokio::test]
+async fn a_topic_is_read_with_its_compacted_records_at_any_point_of_a_pass() {
+    for (last, expected) in [(8, vec![1, 2, 3]), (12, vec![1, 3, 4]), (13, vec![1, 4])] {
+        let mut story = Story::of(&[]).await;
+        story.logs.orders[0] = Log::compacted(13);
+        story.back_up(CLUSTER, 120, (1, 13)).await;
+        story.back_up(CLUSTER, 35, (1, 5)).await;
+        let copier = copier(&story.disk);
+        let topic = BackedUpTopic::open(&copier, folder(), "orders", &at(10 * (last - 2))).await.unwrap();
+        let (mut reader, mut offsets) = (PartitionReader::new(&copier, &topic.partitions[0], false), Vec::new());
+        while let Some(record) = reader.next_record().await.unwrap() {
+            offsets.push(record.offset.0);
+        }
+        assert_eq!(offsets, expected, "through entry {last}");
     }
 }
 

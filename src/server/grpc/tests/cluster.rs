@@ -38,7 +38,7 @@ async fn a_status_tells_a_tail_that_is_not_known_from_an_empty_log() {
     let (version, state) = (registration(2, Level::NEWEST).version.to_string(), wire::NodeState::Down as i32);
     assert_eq!(
         status.nodes[1],
-        wire::NodeStatus { id: 2, address: "127.0.0.2:1".into(), state, version, leads: 0, usage: None }
+        wire::NodeStatus { id: 2, address: "127.0.0.2:1".into(), state, version, leads: 0, usage: None, zone: None }
     );
     assert_eq!((status.nodes[0].leads, status.answered_by, status.revision), (1, 1, node.catalog().revision().0));
     assert_eq!(status.cluster_id, node.catalog().cluster().unwrap().id.to_string());

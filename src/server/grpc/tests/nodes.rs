@@ -145,8 +145,12 @@ async fn a_drain_names_its_moves_and_needs_a_node_for_them() {
     let (_, calls) = (node.topic("t", 1, 2), calls(&node));
     node.reach(&[2, 3]);
     let ask = |request| calls.mark_node(Request::new(request));
-    let expected =
-        wire::PlannedMoves { moves: vec![moved(&[1, 2], &[1, 3])], moving: 1, incarnation: vec![2; 16].into() };
+    let expected = wire::PlannedMoves {
+        moves: vec![moved(&[1, 2], &[1, 3])],
+        moving: 1,
+        incarnation: vec![2; 16].into(),
+        warnings: Vec::new(),
+    };
     assert_eq!(answer(ask(wire::MarkNodeRequest { dry_run: true, ..mark(2, Draining) })).await, expected);
     assert_eq!(node.proposed(CATALOG).len(), 0);
     for (asked, kept) in [(Draining, NodeMark::Draining), (Leaving, NodeMark::Leaving)] {
@@ -259,6 +263,7 @@ async fn the_list_of_nodes_counts_what_each_has_leads_gets_and_loses() {
             coming,
             going,
             votes: id <= 5,
+            zone: None,
         }
     };
     let nodes = vec![

@@ -206,7 +206,8 @@ async fn the_topics_of_balsa_itself_are_deleted_by_force_alone() {
 async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
     let node = ServingNode::among(2).await;
     let calls = calls(&node);
-    let said = |create_topics, topic_partitions| wire::TopicDefaults { create_topics, topic_partitions };
+    let said =
+        |create_topics, topic_partitions| wire::TopicDefaults { create_topics, topic_partitions, leader_zones: None };
     let set = |create, partitions| calls.defaults(Request::new(said(create, partitions)));
     assert_eq!(answer(set(None, None)).await, said(None, None));
     assert_eq!(answer(set(None, Some(10_000))).await, said(None, Some(10_000)));

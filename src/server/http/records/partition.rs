@@ -10,6 +10,7 @@ use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::wire::{self, log_client::LogClient, records_client::RecordsClient};
 use crate::server::hop::Hop;
 use crate::server::service::{Service, Target};
+use crate::state::catalog::QuotaKind;
 use crate::storage::segments::ReadBatch;
 use std::sync::Arc;
 use std::time::Duration;
@@ -129,6 +130,13 @@ impl Partitions {
 
     /// Some batches from an offset on, as far as the replica has applied them. One that lags says *past the tail*.
     pub async fn fetch(&self, partition: u32, from: Offset) -> Result<Found, Status> {
+        self.service.await_quota(QuotaKind::Consume, 0).await;
+        let found = self.fetch_now(partition, from).await?;
+        self.service.charge_consumed(found.batches.iter().map(|read| read.batch.len()));
+        Ok(found)
+    }
+
+    async fn fetch_now(&self, partition: u32, from: Offset) -> Result<Found, Status> {
         let (target, hop) = self.find(partition).await?;
         let Some(hop) = hop else {
             let from = (ReadFrom::Offset(from), None);

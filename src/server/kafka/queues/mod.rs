@@ -194,7 +194,8 @@ impl Handlers {
                 let (node_id, (host, port)) = (number(leader.node), dialled(&leader.address));
                 let leader_epoch = leader.term.0.min(i32::MAX as u64) as i32;
                 partition.current_leader = LeaderIdAndEpoch { leader_id: node_id, leader_epoch };
-                endpoints.insert(node_id, Broker { node_id, host, port, rack: None });
+                let rack = self.service.rack_of(leader.node).as_deref().map(Into::into);
+                endpoints.insert(node_id, Broker { node_id, host, port, rack });
             }
         }
         endpoints.into_values().collect()

@@ -170,8 +170,13 @@ async fn another_leader_is_named_or_with_one_address_asked() {
 
 #[tokio::test]
 async fn with_one_address_a_new_cluster_advertises_the_newer_groups_at_once() {
-    for (level, count) in [(1, 9), (3, 0), (4, 9)] {
-        let node = ServingNode::at(1, Level(level)).await;
+    for (version, count) in
+        [(env!("CARGO_PKG_VERSION"), 9), ("0.1.0", 0), ("0.3.0 level 3/3", 0), ("9.0.0 level 4/4", 9)]
+    {
+        let node = ServingNode::at(1, Level::FIRST).await;
+        let mut registration = crate::server::stub::registration(1, Level::FIRST);
+        registration.version = version.into();
+        node.change(crate::state::catalog::CatalogCommand::RegisterNode(registration));
         let offered = through_one_address(&node).ask_in(2, ApiVersionsRequest::default()).await.api_keys;
         assert_eq!(offered.iter().filter(|api| matches!(api.api_key, 68 | 69 | 76..=79 | 90..=92)).count(), count);
     }

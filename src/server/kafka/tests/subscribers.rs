@@ -6,7 +6,8 @@ use crate::common::access::{Kind, Operation};
 use crate::common::ids::{NodeId, Term, TopicId};
 use crate::common::level::Level;
 use crate::server::stub::callers::grant;
-use crate::state::catalog::{CatalogCommand, RecoveryCommand};
+use crate::server::stub::registration;
+use crate::state::catalog::{CatalogCommand, NodeRegistration, RecoveryCommand};
 
 type Beat = ConsumerGroupHeartbeatRequest;
 
@@ -286,8 +287,14 @@ async fn invalid_requests_write_nothing() {
 
 #[tokio::test]
 async fn the_requests_are_advertised_unless_a_node_has_only_classic_groups() {
-    for (level, count) in [(1, 2), (2, 0), (3, 0), (4, 2)] {
-        let node = ServingNode::at(1, Level(level)).await;
+    let new = env!("CARGO_PKG_VERSION");
+    for (other, count) in
+        [(new, 2), ("0.1.0", 0), ("0.3.0 level 1/3", 0), ("0.3.0 level 3/3", 0), ("9.0.0 level 1/4", 2)]
+    {
+        let node = ServingNode::at(2, Level::FIRST).await;
+        for (id, version) in [(1, format!("{new} level 1/4").into()), (2, other.into())] {
+            node.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(id, Level::FIRST) }));
+        }
         let offered = Client::of(&node).ask_in(2, ApiVersionsRequest::default()).await.api_keys;
         assert_eq!(offered.iter().filter(|api| matches!(api.api_key, 68 | 69)).count(), count);
     }

@@ -125,7 +125,12 @@ impl Service {
     /// Whether the caller may describe the cluster, which shows the names of all topics.
     #[must_use]
     pub fn may_describe_cluster(&self) -> bool {
-        !self.rights_are_on(Kind::Cluster) || self.has(&Permission::cluster(Operation::Describe))
+        self.may_on_cluster(Operation::Describe)
+    }
+
+    /// Whether [`Service::permit_cluster`] would let it pass.
+    pub(in crate::server::service) fn may_on_cluster(&self, operation: Operation) -> bool {
+        !self.rights_are_on(Kind::Cluster) || self.has(&Permission::cluster(operation))
     }
 
     /// Whether the caller has a permission, whether rights are on or not.

@@ -270,8 +270,14 @@ impl Service {
         }
         let Some(offset) = outlook.first_available() else { return Ok(None) };
         let (bytes_max, reads_committed) = (turn.bytes_to_read(budget.records), request.reads_committed(settings));
-        let position =
-            Position { target: target.clone(), offset, bytes_max, is_known: Some(leadership.term), reads_committed };
+        let position = Position {
+            target: target.clone(),
+            offset,
+            bytes_max,
+            is_known: Some(leadership.term),
+            follower_term: None,
+            reads_committed,
+        };
         let found = match self.found_at(&position, bytes_max).await {
             // The trim has also moved the queue.
             Err(Cause::Trimmed { .. }) => return Ok(None),

@@ -107,8 +107,14 @@ impl Writer<'_> {
     /// Reads the records of the first letters, and returns how many letters that covers.
     async fn read_originals(&self, letters: &mut [Letter]) -> Result<usize, Cause> {
         let (target, offset, bytes_max) = (self.source.clone(), letters[0].offset, READ_RESPONSE_BYTES_MAX);
-        let position =
-            Position { target, offset, bytes_max, is_known: Some(self.leadership.term), reads_committed: false };
+        let position = Position {
+            target,
+            offset,
+            bytes_max,
+            is_known: Some(self.leadership.term),
+            reads_committed: false,
+            follower_term: None,
+        };
         let found = match self.service.found_at(&position, bytes_max).await {
             Err(Cause::Trimmed { start, .. }) => return Ok(letters.partition_point(|it| it.offset < start).max(1)),
             found => found?,

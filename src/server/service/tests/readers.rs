@@ -21,6 +21,7 @@ async fn reader_at(offset: u64) -> (ServingNode, GroupId, [Position; 1]) {
             offset: Offset(offset),
             bytes_max: 1 << 20,
             is_known: Some(Term(1)),
+            follower_term: None,
             reads_committed: false,
         }],
     )

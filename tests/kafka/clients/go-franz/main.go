@@ -112,6 +112,18 @@ func transact(servers []string, name string) {
 	}
 }
 
+// `racks/run` describes the output.
+func follow(servers []string, topic, rack string) {
+	client, err := connect(servers, kgo.ConsumeTopics(topic), kgo.Rack(rack), kgo.FetchMaxWait(500*time.Millisecond),
+		kgo.RecheckPreferredReplicaInterval(3*time.Second), kgo.MetadataMinAge(100*time.Millisecond))
+	check(err)
+	for {
+		client.PollFetches(context.Background()).EachRecord(func(record *kgo.Record) {
+			fmt.Println(record.Partition, record.Offset, string(record.Value))
+		})
+	}
+}
+
 func main() {
 	servers, arguments := strings.Split(os.Args[1], ","), os.Args[3:]
 	switch os.Args[2] {
@@ -129,6 +141,8 @@ func main() {
 		benchQueues(servers)
 	case "worker":
 		worker(servers, arguments[0], arguments[1], arguments[2])
+	case "follow":
+		follow(servers, arguments[0], arguments[1])
 	case "member":
 		member(servers, arguments[0], arguments[1], arguments[2], arguments[3])
 	default:

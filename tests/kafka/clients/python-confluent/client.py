@@ -65,6 +65,17 @@ def transact(servers, name):
         print(command)
 
 
+def follow(servers, topic, rack):
+    """`racks/run` describes the output."""
+    settings = {"bootstrap.servers": servers, "group.id": "unused", "enable.auto.commit": False, "client.rack": rack}
+    consumer = Consumer(settings | {"auto.offset.reset": "error", "reconnect.backoff.max.ms": 500})
+    consumer.assign([TopicPartition(topic, partition, 0) for partition in range(3)])
+    while True:
+        if (message := consumer.poll(0.2)) is not None:
+            assert message.error() is None, message.error()
+            print(message.partition(), message.offset(), message.value().decode())
+
+
 def report(*words):
     sys.stdout.write(" ".join(map(str, [time.time_ns() // 1000, *words])) + "\n")
 
@@ -131,4 +142,4 @@ def worker(servers, group, topic, name):
     consumer.close()
 
 
-{"produce": produce, "consume": consume, "transact": transact, "member": member, "worker": worker}[sys.argv[2]](sys.argv[1], *sys.argv[3:])
+{"produce": produce, "consume": consume, "transact": transact, "follow": follow, "member": member, "worker": worker}[sys.argv[2]](sys.argv[1], *sys.argv[3:])

@@ -71,7 +71,14 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
         ),
     );
     needs(read, ann.fetch(target.clone(), (from, None), true, 0, Duration::ZERO));
-    let positions = [Position { target, offset: Offset(0), bytes_max: 1, is_known: None, reads_committed: false }];
+    let positions = [Position {
+        target,
+        offset: Offset(0),
+        bytes_max: 1,
+        is_known: None,
+        follower_term: None,
+        reads_committed: false,
+    }];
     needs(read, async { ann.read_all(&positions, 1, 1, Duration::from_secs(60)).await.remove(0) });
 }
 

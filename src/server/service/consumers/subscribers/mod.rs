@@ -48,11 +48,14 @@ pub struct MemberAssignment {
 
 impl Service {
     /// Whether clients should be offered this protocol. librdkafka asks once, so a cluster that is about to reach its
-    /// feature level counts. A new cluster starts at the first level, which has no classic groups either.
+    /// feature level counts. A new cluster starts at the first level, like one that is being upgraded from 0.1.0, but
+    /// all its nodes run this release.
     #[must_use]
     pub fn offers_subscribers(&self) -> bool {
         let catalog = self.router.catalog();
-        catalog.level() == Level::FIRST || catalog.level_known() >= LEVEL_OF_SUBSCRIBERS
+        let is_new = catalog.level() == Level::FIRST
+            && catalog.nodes().all(|node| node.program().version == env!("CARGO_PKG_VERSION"));
+        is_new || catalog.level_known() >= LEVEL_OF_SUBSCRIBERS
     }
 
     /// Handles a heartbeat. Returns `None` if the member has left.

@@ -30,6 +30,8 @@ public class Client {
             produce(settings, arguments[2], arguments[3].split(","), Integer.parseInt(arguments[4]));
         } else if (arguments[1].equals("transact")) {
             transact(settings, arguments[2]);
+        } else if (arguments[1].equals("follow")) {
+            follow(settings, arguments[2], arguments[3]);
         } else if (arguments[1].equals("member")) {
             new Member().run(settings, arguments[2], arguments[3], arguments[4], arguments[5]);
         } else if (arguments[1].equals("worker")) {
@@ -85,6 +87,19 @@ public class Client {
                 }
                 System.out.println(command);
                 System.out.flush();
+            }
+        }
+    }
+
+    /** `racks/run` describes the output. */
+    static void follow(Properties settings, String topic, String rack) {
+        settings.put("client.rack", rack);
+        settings.put("auto.offset.reset", "earliest");
+        var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+        consumer.assign(List.of(new TopicPartition(topic, 0), new TopicPartition(topic, 1), new TopicPartition(topic, 2)));
+        while (true) {
+            for (var one : consumer.poll(Duration.ofMillis(200))) {
+                System.out.println(one.partition() + " " + one.offset() + " " + one.value());
             }
         }
     }
