@@ -67,7 +67,7 @@ pub const PROPOSALS_WAITING_MAX: usize = 65_536;
 pub const READS_WAITING_MAX: usize = 16_384;
 
 /// Largest snapshot of a state machine, in bytes. State machines bound what they hold so that they stay below.
-pub const SNAPSHOT_BYTES_MAX: usize = 19 << 20;
+pub const SNAPSHOT_BYTES_MAX: usize = 20 << 20;
 /// A state machine's snapshot is made aside if it is larger, in bytes: it takes milliseconds.
 pub const LARGE_SNAPSHOT_BYTES: usize = bound(256 << 10, 512);
 /// Keys and consumer groups move to snapshot files once they reach this size.
