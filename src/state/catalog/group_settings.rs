@@ -327,6 +327,16 @@ mod tests {
     }
 
     #[test]
+    fn stored_text_is_interpreted_by_the_type_of_its_setting() {
+        let with = |name: &str, value: &str| GroupSettings(Some(Arc::new([(name.into(), value.into())].into())));
+        assert!(with(GroupSettings::COPY_RECORDS, "true").is_enabled(GroupSettings::COPY_RECORDS));
+        assert!(with(GroupSettings::DEAD_LETTERS, "failed").dead_letter_topic().is_some());
+        assert!(with(GroupSettings::DEAD_LETTERS, "").dead_letter_topic().is_none());
+        assert!(with(HEARTBEAT, "44999").check().is_ok());
+        assert!(with(HEARTBEAT, "45000").check().is_err());
+    }
+
+    #[test]
     fn at_the_limit_only_growth_is_refused() {
         let (mut story, quarter) = (Story::of(1), "x".repeat(GROUP_SETTINGS_BYTES_MAX / 4 - 12));
         for group in ["a", "b", "c", "d", "a"] {

@@ -26,9 +26,13 @@ pub struct Settings {
 /// # Errors
 /// For any other URL.
 pub fn bucket_of(location: &Path) -> Result<Option<&str>, &'static str> {
-    let url = location.to_str().and_then(|text| text.split_once(":/"));
-    let Some((scheme, rest)) = url.filter(|(scheme, _)| is_name(scheme, "+-")) else { return Ok(None) };
-    let rest = rest.strip_prefix('/').filter(|_| scheme == "s3");
+    let text = location.to_str().unwrap_or_default();
+    // A mistyped URL must not become a local directory.
+    let is_url = |(scheme, rest): (&str, &str)| scheme == "s3" || (is_name(scheme, "+-") && rest.starts_with('/'));
+    if !text.trim_start().split_once(':').is_some_and(is_url) {
+        return Ok(None);
+    }
+    let rest = text.strip_prefix("s3://");
     let rest = rest.ok_or("this URL is not supported; use a directory or s3://bucket/path")?;
     let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
     if !is_name(bucket, "-._") || bucket.starts_with('.') {
@@ -97,7 +101,9 @@ mod tests {
         for (location, bucket) in [("s3://b", Some("b")), ("s3://b/x y/", Some("b")), ("./s3://b", None), ("a", None)] {
             assert_eq!(bucket_of(Path::new(location)), Ok(bucket));
         }
-        for location in ["gs://b/x", "file:///x", "S3://b", "s3:/b", "s3://", "s3://a:b@c/x", "s3://b/../x"] {
+        for location in
+            ["gs://b/x", "file:///x", "S3://b", "s3:/b", "s3:b/x", " s3://b", "s3://", "s3://a:b@c/x", "s3://b/../x"]
+        {
             assert!(bucket_of(Path::new(location)).is_err(), "{location}");
         }
     }

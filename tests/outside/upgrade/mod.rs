@@ -2,6 +2,7 @@
 
 mod compaction;
 mod full_keys;
+mod level_4;
 mod older_releases;
 mod problems;
 mod transactions;

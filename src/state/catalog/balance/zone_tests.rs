@@ -95,8 +95,8 @@ fn removals_and_new_replication_factors_keep_the_spread() {
     let mut cluster = Cluster::in_zones("aabbcc");
     for replication in [5, 3] {
         cluster.apply(CatalogCommand::SetReplication { name: "t".into(), replication });
-        let catalog = cluster.machine.view();
-        for (_, voters) in needed_changes(&catalog, &cluster.standing().up) {
+        let catalog = cluster.machine.catalog();
+        for (_, voters) in needed_changes(catalog, &cluster.standing().up) {
             assert!(catalog.zones().fatal(&voters, |_| true).is_empty(), "{voters:?}");
         }
         cluster.settle();
