@@ -121,7 +121,10 @@ async fn lock_and_take(
             _ => Failure::failed(format!("{} cannot be written: {error}", folder.display())),
         })?;
         if keep.is_some() && !bucket.may_prune() {
-            eprintln!("--keep is paused for up to a day, because an interrupted backup may still complete");
+            eprintln!(
+                "--keep is paused for up to a day, because a failed backup's last request may still take effect; to \
+                 resume sooner, delete the objects in locks/ while no backup runs"
+            );
         }
         Box::pin(take(common, copier, folder, keep.filter(|_| bucket.may_prune()))).await
     })

@@ -57,6 +57,9 @@ impl NewClusterArgs {
 
     /// Before anything is read.
     pub(super) fn check_dir(&self) -> Result<(), Failure> {
+        if self.dir.to_str().is_some_and(|dir| dir.starts_with("s3://")) {
+            return Err(Failure::usage("--dir must be a local directory: nodes cannot run from a bucket"));
+        }
         match self.entries().next().map(|entry| entry.file_name()) {
             Some(name) => Err(Failure::precondition(format!(
                 "{} is not empty: it contains {name:?}; choose another --dir",

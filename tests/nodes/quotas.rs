@@ -54,3 +54,14 @@ async fn appends_and_reads_stay_below_the_quota_of_their_client_id_and_keep_thei
     done(&cluster, "quota delete --client-id slow");
     assert_eq!(waiting.await.unwrap().unwrap().offset.0, RECORDS as u64 + 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttled_append_outlasts_its_timeout() {
+    let cluster = Cluster::start("quotas-slow", 1).await;
+    done(&cluster, "topic create t --batch-bytes-max 250000");
+    let set = ["quota", "set", "--client-id", "balsa", "--produce", "80KiB"];
+    wait_for("feature level 4", || cluster.balsa(&set).status.success().then_some(()));
+    let lines = ("x".repeat(RECORD_BYTES) + "\n").repeat(RECORDS);
+    expect(&cluster.balsa_fed(&["append", "t", "--timeout", "4s"], lines.as_bytes()), 0, &[]);
+    assert!(done(&cluster, "read t") == lines);
+}

@@ -225,15 +225,19 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
         () = &mut stop => End::Interrupted,
         end = feed.send_all(Input::open(form), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
     };
-    let grace = if matches!(end, End::Interrupted) { GRACE } else { common.timeout + GRACE };
+    let is_interrupted = matches!(end, End::Interrupted);
+    let expired = async {
+        match is_interrupted {
+            true => tokio::time::sleep(GRACE).await,
+            false => unthrottled_for(&producer, common.timeout + GRACE).await,
+        }
+    };
     let mut first_failure = None;
     let unresolved = tokio::select! {
         biased;
-        () = &mut stop, if !matches!(end, End::Interrupted) => { end = End::Interrupted; producer.unresolved() }
-        flushed = tokio::time::timeout(grace, producer.flush()) => match flushed {
-            Ok(flushed) => { first_failure = flushed.err(); 0 }
-            Err(_) => producer.unresolved(),
-        },
+        () = &mut stop, if !is_interrupted => { end = End::Interrupted; producer.unresolved() }
+        flushed = producer.flush() => { first_failure = flushed.err(); 0 }
+        () = expired => producer.unresolved(),
     };
     drop(producer);
     // What is still under way is not waited for any more: it counts as unknown.
@@ -249,6 +253,17 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
         tally.failure = Some(first);
     }
     conclude(args, &feed, tally, end, started.elapsed())
+}
+
+/// Returns after a whole period in which the producer did not wait for its quota.
+async fn unthrottled_for(producer: &Producer, period: Duration) {
+    loop {
+        let notices = producer.throttle_notices();
+        tokio::time::sleep(period).await;
+        if producer.throttle_notices() == notices {
+            return;
+        }
+    }
 }
 
 async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &str) -> Result<(), Failure> {

@@ -82,6 +82,13 @@ pub(super) async fn run(
     }
     let source = shown(copier, "verified", BackedUpTopic::open(copier, folder, name, choice)).await;
     let source = source.map_err(|error| super::advised(choice, error.into()))?;
+    if let Some(marker) = source.topic_names.iter().find(|it| it.starts_with(&marker_prefix(name))) {
+        let cause = format!("{name} was only partly restored when this backup was taken, as topic {marker} shows");
+        if !choice.force {
+            return Err(Failure::precondition(format!("{cause}; choose an earlier --backup, or add --force")));
+        }
+        eprintln!("{cause}");
+    }
     if existing.is_some_and(|topic| !markers.contains(&&marker_of(topic, &source))) {
         return Err(Failure::precondition(format!(
             "topic {new} already exists, and this restore did not create it; choose another name with --as. To resume \
@@ -187,6 +194,9 @@ impl Restore<'_> {
         let copies = (0..).zip(&sessions).map(|(number, session)| self.copy(number, session));
         let copied: BTreeMap<_, _> = stream::iter(copies).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
 
+        for (number, copied) in &copied {
+            self.check_unchanged(*number, copied.records).await?;
+        }
         client.check_topic_is(name, id).await?;
         client.alter_topic(name, None, Some(self.source.topic.batch_bytes_max)).await?;
         let compaction = compaction_of(&Cleanup::of(&self.source.kept_settings));
@@ -197,11 +207,16 @@ impl Restore<'_> {
         Ok(copied)
     }
 
-    async fn copy(&self, number: u32, session: &Session) -> Result<(u32, Copied), Failure> {
+    async fn check_unchanged(&self, number: u32, records: u64) -> Result<(), Failure> {
         let tail = self.client.tail(&self.target.name, number, false).await?;
-        if (tail.start.0, tail.tail.0) != (0, session.records) {
+        if (tail.start.0, tail.tail.0) != (0, records) {
             return Err(self.changed(number));
         }
+        Ok(())
+    }
+
+    async fn copy(&self, number: u32, session: &Session) -> Result<(u32, Copied), Failure> {
+        self.check_unchanged(number, session.records).await?;
         let partition = &self.source.partitions[number as usize];
         let mut reader = PartitionReader::new(&self.copier, partition, self.source.topic.settings.has_log_time);
         let (mut copied, mut batch, mut appended) = (Copied::default(), BatchBuilder::new(), session.records);
@@ -244,6 +259,8 @@ impl Restore<'_> {
             match self.client.append(name, number, batch.clone(), &conditions).await {
                 Ok(receipt) if receipt.offset.0 == offset => return Ok(offset + u64::from(receipt.count)),
                 Ok(_) => return Err(self.changed(number)),
+                // A quota only slows the restore down.
+                Err(error) if error.reason() == Some(Reason::Overloaded) => eprintln!("{error}; waiting"),
                 // The record was compressed, or is older than the topic's limit.
                 Err(error) if error.reason() == Some(Reason::TooLarge) && tries.next().is_some() => {
                     self.client.check_topic_is(name, &self.target.id).await?;

@@ -152,6 +152,7 @@ impl Driver {
         match event {
             Event::Answers { answers } => answers.into_iter().for_each(|answer| self.on_answer(answer)),
             Event::Throttled { link } => {
+                self.shared.throttle_notices.fetch_add(1, Ordering::Relaxed);
                 for lane in self.lanes.iter_mut().filter(|lane| lane.link == Some(link)) {
                     lane.throttled(Instant::now(), self.shared.options.timeout);
                 }

@@ -153,6 +153,7 @@ struct Shared {
     room: Semaphore,
     /// Records taken and not yet resolved.
     unresolved: AtomicU64,
+    throttle_notices: AtomicU64,
     /// The partition that records without a key go to until its batch is sealed.
     sticky: AtomicU32,
     failed: OnceLock<ClientError>,
@@ -210,6 +211,7 @@ impl Producer {
             lanes: described.partitions.iter().map(|_| Mutex::default()).collect(),
             room: Semaphore::new(buffer_bytes),
             unresolved: AtomicU64::new(0),
+            throttle_notices: AtomicU64::new(0),
             sticky: AtomicU32::new((client.shared.jitter.next() >> 33) as u32),
             failed: OnceLock::new(),
             options,
@@ -226,6 +228,12 @@ impl Producer {
     #[must_use]
     pub fn partitions(&self) -> u32 {
         self.shared.lanes.len() as u32
+    }
+
+    /// How often a server has reported that this producer waits for its quota.
+    #[must_use]
+    pub fn throttle_notices(&self) -> u64 {
+        self.shared.throttle_notices.load(Ordering::Relaxed)
     }
 
     /// Records taken and neither acknowledged nor failed yet.

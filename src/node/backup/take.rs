@@ -15,6 +15,7 @@
 //! contains.
 
 mod large;
+mod leftovers;
 mod rounds;
 
 use super::intact::Reading;
@@ -93,6 +94,7 @@ pub async fn take(
     let last = backups_in(disk, folder).await?.into_iter().rfind(|backup| backup.cluster == cluster);
     // A clock that went back must not put it among the older ones.
     let earliest = last.as_ref().map_or(TimestampMs::ZERO, |last| last.time.next());
+    let is_first = last.is_none();
     let previous = match last {
         Some(last) => last.list(disk).await.ok(), // without it, the files tell
         None => None,
@@ -101,6 +103,10 @@ pub async fn take(
     let (dir, overtaken) = (folder.join(&cluster), BTreeSet::new());
     let (large, consumers) = Default::default();
     let mut taking = Taking { client, copier, dir, up: up.collect(), previous, overtaken, large, consumers };
+    // Without the last manifest it is unknown which files earlier backups need.
+    if disk.is_remote(folder) && (is_first || taking.previous.is_some()) {
+        taking.discard_broken_uploads(&catalog).await?;
+    }
     let (mut catalog, mut states) = taking.states(catalog).await?;
     if !taking.large.is_empty() {
         // That may have taken minutes. A second pass copies only what is new, so all states are close to the backup's time.

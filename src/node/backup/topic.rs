@@ -27,6 +27,8 @@ pub struct BackedUpTopic {
     pub namesake: Option<Backup>,
     pub topic: Arc<Topic>,
     pub kept_settings: Arc<KeptSettings>,
+    /// The names of all topics in the backup.
+    pub topic_names: Vec<String>,
     /// The first line of the data-loss report.
     pub head: String,
     /// By number.
@@ -81,7 +83,8 @@ impl BackedUpTopic {
             partitions.iter_mut().for_each(|partition| partition.interrupt_all_but(&committing));
         }
         let kept_settings = data.catalog.kept_settings(topic.id).cloned().unwrap_or_default();
-        Ok(BackedUpTopic { backup, namesake, topic, kept_settings, head: data.head, partitions })
+        let topic_names = data.catalog.topics().map(|topic| topic.name.to_string()).collect();
+        Ok(BackedUpTopic { backup, namesake, topic, kept_settings, topic_names, head: data.head, partitions })
     }
 
     /// Two restores with the same fingerprint read the same records.

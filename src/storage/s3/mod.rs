@@ -135,8 +135,26 @@ impl S3Disk {
         Ok(())
     }
 
+    /// A reader holds no lock. A log's file is missing only if its manifests still exist: pruning deletes those first.
+    async fn check_not_pruned(&self, file: &Path) -> io::Result<()> {
+        let Some((dir, prefix)) = file.ancestors().nth(2).and_then(|dir| Some((dir, self.key(dir)?))) else {
+            return Ok(());
+        };
+        let now = BTreeSet::from_iter(self.bucket.list(&prefix).await?.objects.into_iter().map(|it| it.location));
+        let names = locked(&self.names);
+        let mut before = names.dirs.get(dir).into_iter().flatten().filter_map(|(path, _)| self.key(path));
+        match before.any(|key| key.extension() == Some("list") && !now.contains(&key)) {
+            true => Err(self.bucket.fail("`balsa backup --keep` pruned backups meanwhile; try again")),
+            false => Ok(()),
+        }
+    }
+
     async fn open_object(self, path: PathBuf, key: Key, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.load(path.parent().unwrap_or(&path)).await?;
+        let is_missing = !locked(&self.names).siblings(&path).contains_key(&path);
+        if is_missing && self.lock.get().is_none() {
+            self.check_not_pruned(&path).await?;
+        }
         let (mut names, bucket) = (locked(&self.names), self.bucket.clone());
         if mode == OpenMode::CreateNew {
             let upload = Arc::new(Upload::new(bucket, names.announced.remove(&path)).into());

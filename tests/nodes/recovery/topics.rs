@@ -2,7 +2,7 @@
 
 use super::backups::between;
 use super::{append, done, files_below, numbers, run};
-use crate::support::{expect, json_lines, wait_until, Cluster, BALSA};
+use crate::support::{expect, json_lines, wait_for, wait_until, Cluster, BALSA};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::AppendConditions;
 use balsa::ids::ProducerId;
@@ -76,6 +76,32 @@ async fn a_topic_comes_from_the_newest_backup_that_has_it_and_needs_only_its_own
     done(&cluster, "topic create other");
     done(&cluster, "topic create other.incomplete-000000000000");
     restore(&cluster, "orders --as other", 4, &["did not create it"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partly_restored_topic_is_never_called_complete() {
+    let cluster = Cluster::start("topic-partial", 1).await;
+    done(&cluster, "topic create orders");
+    let lines: String = (0..50).map(|number| format!("{number:050000}\n")).collect();
+    expect(&cluster.balsa_fed(&["append", "orders"], lines.as_bytes()), 0, &[]);
+    back_up(&cluster);
+    // The quota holds the restore after its first batch, beyond its timeout.
+    let set = "quota set --client-id slow --produce 1KiB";
+    wait_for("feature level 4", || run(&cluster, set).status.success().then_some(()));
+    let log = cluster.scratch.0.join("restore.log");
+    let mut command = Command::new(BALSA);
+    command.args(["restore", &folder(&cluster), "--topic", "orders", "--as", "copy", "--timeout", "5s"]);
+    command.env("BALSA_SERVERS", cluster.servers().join(",")).env("BALSA_CLIENT_ID", "slow");
+    let mut held = command.stderr(std::fs::File::create(&log).expect("a file")).spawn().expect("it starts");
+    wait_for("the restore to wait", || std::fs::read_to_string(&log).ok().filter(|text| text.contains("; waiting")));
+
+    back_up(&cluster);
+    restore(&cluster, "copy", 4, &["partly restored"]);
+    restore(&cluster, "copy --force", 0, &["partly restored"]);
+    done(&cluster, "topic trim copy -p 0 --before 1");
+    done(&cluster, "quota delete --client-id slow");
+    assert_eq!(held.wait().expect("it ends").code(), Some(4));
+    assert!(done(&cluster, "topic list").contains("copy.incomplete-"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -104,7 +104,38 @@ async fn a_backup_outlasts_a_killed_store_and_has_the_layout_of_a_directory() {
     story.resume(backup, 0);
     assert_eq!(story.intact_backups(), 2);
     story.balsa("backup verify buckets/bucket/a/b", 0, &[]);
+    story.balsa("restore s3://bucket/a/b --dir s3://bucket/new", 2, &["local directory"]);
     story.balsa("restore s3://bucket/a/b --dir new", 0, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone; run: cargo test --test outside s3:: -- --ignored"]
+async fn a_broken_upload_is_replaced_and_concurrent_pruning_is_not_damage() {
+    let story = Story::new(&[]).await;
+    story.balsa(BACKUP, 0, &[]);
+    let cluster = json_lines(&story.balsa(VERIFY, 0, &[])).remove(0)["cluster"].take();
+    let dir = story.server.file(&format!("a/b/{}", cluster.as_str().expect("an id")));
+    let files = || {
+        let entries = [dir.clone(), dir.join("1")].into_iter().flat_map(|dir| fs::read_dir(dir).expect("files"));
+        Vec::from_iter(entries.map(|entry| entry.expect("a file").path()).filter(|path| path.is_file()))
+    };
+    let before = files();
+    story.append();
+    story.balsa(BACKUP, 0, &[]);
+    for new in files().into_iter().filter(|file| !before.contains(file)) {
+        let bytes = fs::read(&new).expect("a file");
+        match new.extension().is_some_and(|extension| extension == "seg") {
+            true => fs::write(&new, &bytes[..bytes.len() / 2]).expect("it is truncated"),
+            false => fs::remove_file(&new).expect("the manifest is deleted"),
+        }
+    }
+    story.balsa(BACKUP, 0, &[]);
+    assert_eq!(story.intact_backups(), 2);
+
+    let reader = story.held(VERIFY, ["GET", "%2F1%2F"]);
+    story.append();
+    story.balsa(PRUNE, 0, &["removed"]);
+    story.resume(reader, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
