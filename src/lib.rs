@@ -63,6 +63,9 @@ pub mod node;
 #[cfg(all(feature = "replicas", not(planted)))]
 #[doc(hidden)]
 pub mod peers;
+#[cfg(all(feature = "server", not(madsim)))]
+#[doc(hidden)]
+pub mod schema;
 #[cfg(all(feature = "server", not(planted)))]
 #[doc(hidden)]
 pub mod server;
