@@ -88,6 +88,10 @@ impl fmt::Display for Ending {
                 write!(f, "committed offsets end at the last known commit{}", when(*time))?
             }
             (TopicKind::Consumers, None) => write!(f, "no committed offset is left")?,
+            (TopicKind::Schemas, Some(time)) => {
+                write!(f, "the schema registry ends at its last known change{}", when(*time))?
+            }
+            (TopicKind::Schemas, None) => write!(f, "no schema is left")?,
         }
         if agreed < tail && TopicKind::of(topic) == TopicKind::Records {
             write!(f, "; from offset {agreed} on, different records may have been acknowledged")?;

@@ -48,7 +48,9 @@ impl Machine {
     #[must_use]
     pub fn initial_partition(group: GroupId, kind: TopicKind, keys_floor: u64) -> Bytes {
         let machine = match kind {
-            TopicKind::Records => Machine::Partition(PartitionMachine::new(PartitionSettings::new(group))),
+            TopicKind::Records | TopicKind::Schemas => {
+                Machine::Partition(PartitionMachine::new(PartitionSettings::new(group)))
+            }
             TopicKind::Keys => Machine::Keys(Keys::above(keys_floor).into()),
             TopicKind::Consumers => Machine::Consumers(ConsumersMachine::default()),
         };

@@ -24,7 +24,7 @@ pub struct GrantArgs {
     who: Subject,
     /// Comma-separated: read, write, create, delete, alter, describe, describe-configs, alter-configs, all
     operations: String,
-    /// One or more of: topic NAME, group NAME, transactional-id NAME, keys NAME, cluster
+    /// One or more of: topic NAME, group NAME, transactional-id NAME, subject NAME, keys NAME, cluster
     #[arg(required = true)]
     things: Vec<String>,
     /// Deny the operations instead of allowing them
@@ -118,10 +118,11 @@ fn kind(word: &str) -> Result<Kind, String> {
         "topic" => Ok(Kind::Topic),
         "group" => Ok(Kind::Group),
         "transactional-id" => Ok(Kind::TransactionalId),
+        "subject" => Ok(Kind::Subject),
         "key" => Ok(Kind::Keys),
         "cluster" => Ok(Kind::Cluster),
         _ => Err(format!(
-            "expected topic, group, transactional-id, keys or cluster, found {word:?}; a name with * needs quotes in a shell"
+            "expected topic, group, transactional-id, subject, keys or cluster, found {word:?}; a name with * needs quotes in a shell"
         )),
     }
 }

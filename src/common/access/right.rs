@@ -88,7 +88,10 @@ impl Right {
     /// Whether it allows an operation on its names.
     #[must_use]
     pub fn allows(&self, operation: Operation) -> bool {
-        !self.denies && self.permission.operation.implies(operation)
+        let Permission { kind, operation: granted, .. } = self.permission;
+        // A serializer looks a schema up before it registers it.
+        let is_lookup = (kind, granted, operation) == (Kind::Subject, Operation::Write, Operation::Read);
+        !self.denies && (granted.implies(operation) || is_lookup)
     }
 
     /// Whether it denies one. As in Kafka, a denial implies no other.

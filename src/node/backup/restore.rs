@@ -27,6 +27,9 @@ use crate::storage::segments::SegmentSource;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+/// Schemas are restored this far beyond `--at`. Each log has its own time, so a schema may be stamped after its first record.
+const SCHEMAS_MARGIN_MS: u64 = 1_000;
+
 /// What the operator asks for. By default it is the newest backup of the folder's only cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Choice {
@@ -99,13 +102,16 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
             continue;
         }
         let log = log_of(floor, &list, partition.group)?;
-        if partition.kind() != TopicKind::Records {
+        if !partition.kind().has_records() {
             restoring.take_state(log, &mut surviving_data).await?;
         } else if !restoring.take_records(log, &mut surviving_data).await? {
             // Without a later backup all partitions end early. Only those that end before the floor stand out.
             let is_before_floor = at.is_some_and(|at| log.ends.time_ms > at.0);
             short.extend((is_before_floor || !later.is_empty()).then_some(&log.name));
         }
+    }
+    if choice.topic.is_none() && catalog.internal_group(TopicKind::Schemas).is_none() {
+        restoring.take_later_schemas(&mut surviving_data).await?;
     }
     surviving_data.head = head_of(floor, &list, choice, !later.is_empty(), &short);
     if restoring.has_transactions && (choice.tears_transactions || !surviving_data.damage.is_empty()) {
@@ -144,7 +150,11 @@ impl Restoring<'_> {
         let (group, boundary) = (GroupId(log.group), self.boundary_of(log));
         // If a leader's clock was ahead, part of a committed transaction may be stamped later than the backup.
         let may_tear = |at: &TimestampMs| boundary.is_some() && log.transactions.is_written && at.0 < log.ends.time_ms;
-        let until = self.choice.at.filter(|at| !may_tear(at));
+        let mut until = self.choice.at.filter(|at| !may_tear(at));
+        if surviving_data.catalog.internal_group(TopicKind::Schemas) == Some(group) {
+            // For that reason any of the floor's records may be restored, and they need their schemas.
+            until = until.map(|at| at.plus(SCHEMAS_MARGIN_MS).max(TimestampMs(log.ends.time_ms)));
+        }
         let (files, chain, term) = (log.paths(self.floor.cluster_dir()), log.ends.link(), log.ends.term.into());
         let mut stored = StoredLog { group, files, chain, until, boundary, term, ..StoredLog::default() };
         let reaches_time = match until {
@@ -152,6 +162,13 @@ impl Restoring<'_> {
             Some(_) if log.compaction.is_some() => self.keep_if_complete(log, &mut stored).await?,
             _ => true,
         };
+        self.keep(log, stored, surviving_data).await;
+        Ok(reaches_time)
+    }
+
+    /// Adds a log to the surviving data; with `force`, only as far as it is intact.
+    async fn keep(&mut self, log: &ListedLog, mut stored: StoredLog, surviving_data: &mut SurvivingData) {
+        let group = stored.group;
         if self.choice.force {
             let damage = self.end_at_damage(log, &mut stored).await;
             surviving_data.damage.extend(damage.map(|damage| (group, damage)));
@@ -159,7 +176,30 @@ impl Restoring<'_> {
         if !stored.files.is_empty() {
             surviving_data.logs.insert(group, stored);
         }
-        Ok(reaches_time)
+    }
+
+    /// Takes `:schemas` from a later backup, because the floor is older than the first schema.
+    async fn take_later_schemas(&mut self, surviving_data: &mut SurvivingData) -> Result<(), RecoveryError> {
+        let (disk, name) = (&*self.copier.disk, format!("{}/0", TopicKind::Schemas.name()));
+        let until = self.choice.at.map(|at| at.plus(SCHEMAS_MARGIN_MS));
+        for at in 0..self.later.0.len() {
+            let Some((backup, list)) = self.later.list(disk, at).await else { continue };
+            let Some(log) = list.logs.iter().find(|log| log.name == name).cloned() else { continue };
+            let later = match catalog_of(disk, backup, list).await {
+                Err(_) if self.choice.force => continue,
+                read => read?.0,
+            };
+            let existed = later.internal_topic(TopicKind::Schemas).is_some_and(|topic| Some(topic.created) <= until);
+            if !existed || !surviving_data.catalog.adopt_schemas(&later) {
+                continue;
+            }
+            let (group, files) = (GroupId(log.group), log.paths(backup.cluster_dir()));
+            let (chain, term) = (log.ends.link(), log.ends.term.into());
+            self.keep(&log, StoredLog { group, files, chain, until, term, ..StoredLog::default() }, surviving_data)
+                .await;
+            break;
+        }
+        Ok(())
     }
 
     fn boundary_of(&self, log: &ListedLog) -> Option<Boundary> {
@@ -211,7 +251,7 @@ impl Restoring<'_> {
         let (own, mut reached, mut useless) = (stored.files.clone(), floor.ends.index, BTreeSet::<PathBuf>::new());
         for at in 0..self.later.0.len() {
             let Some((backup, later)) = self.later.log(&*copier.disk, at, group).await else { continue };
-            let is_after_time = Some(backup.time) > until;
+            let is_after_time = Some(backup.time) > self.choice.at;
             if later.ends == floor.ends {
                 return is_after_time;
             }
@@ -310,12 +350,16 @@ impl<'a> Lists<'a> {
 
     /// What the backup at this position has of a group.
     async fn log(&mut self, disk: &dyn Disk, at: usize, group: GroupId) -> Option<(&'a Backup, ListedLog)> {
+        let (backup, list) = self.list(disk, at).await?;
+        Some((backup, list.log(group).filter(|log| !log.files.is_empty())?.clone()))
+    }
+
+    async fn list(&mut self, disk: &dyn Disk, at: usize) -> Option<(&'a Backup, &List)> {
         let (backup, list) = &mut self.0[at];
         if list.is_none() {
             *list = Some(backup.list(disk).await.ok());
         }
-        let log = list.as_ref()?.as_ref()?.log(group).filter(|log| !log.files.is_empty())?;
-        Some((backup, log.clone()))
+        Some((*backup, list.as_ref()?.as_ref()?))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The order matters: committed offsets first, then keys and catalog, then the records. So no committed offset points
 //! beyond the copied records. Each log is copied up to an end obtained by a linearizable read, so it contains
-//! everything that was acknowledged before the backup began.
+//! everything that was acknowledged before the backup began. Schemas come last, so every copied record has its schema.
 //!
 //! Existing files in the directory are reused, whether a manifest lists them or an interrupted backup left them. They
 //! may belong to another history of the same cluster, if all nodes were rolled back to older copies of their
@@ -233,6 +233,12 @@ impl Taking<'_> {
             let now = served.map_or_else(|| clock.now(), |served| served.end);
             let mut list = List { time_ms: now.0.max(empty.time_ms), ..empty.clone() };
             self.round((&catalog, &copied), &mut list).await?;
+            if !self.schemas(&catalog, &mut list).await? {
+                self.build_on(list);
+                (catalog, copied) = self.states(catalog).await?;
+                TopicKind::Schemas.name().clone_into(&mut name);
+                continue;
+            }
             match settled {
                 Some(settled) => {
                     let overtaken = self.align((&catalog, &copied), &settled, &mut list).await?;
@@ -281,6 +287,19 @@ impl Taking<'_> {
         list.logs.sort_by_key(|log| log.group);
         list.deleted = deleted.into_iter().collect();
         Ok(())
+    }
+
+    /// Copies `:schemas`. Returns false if it was created, replaced or deleted since `copied`, so that the round must be repeated.
+    async fn schemas(&self, copied: &Catalog, list: &mut List) -> Result<bool, RecoveryError> {
+        let group = copied.internal_group(TopicKind::Schemas);
+        if catalog(self.client).await?.0.internal_group(TopicKind::Schemas) != group {
+            return Ok(false);
+        }
+        if let Some(partition) = group.and_then(|group| copied.partition(group)) {
+            list.logs.push(self.partition(partition, false).boxed().await?);
+            list.logs.sort_by_key(|log| log.group);
+        }
+        Ok(true)
     }
 
     fn source_of(&self, partition: &CatalogPartition) -> Source<'_> {

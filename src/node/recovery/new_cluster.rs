@@ -16,7 +16,7 @@ use crate::group::machine::StateMachine;
 use crate::node::identity::{self, Genesis, InitialMember};
 use crate::node::tasks::first_base;
 use crate::node::{bootstrap, VERSION};
-use crate::state::catalog::{Catalog, CatalogPartition, Members, Restart, TopicKind};
+use crate::state::catalog::{Catalog, CatalogPartition, Members, Restart};
 use crate::state::consumers::Consumers;
 use crate::state::loss::{account, Ending};
 use crate::state::Machine;
@@ -98,7 +98,7 @@ pub async fn found(
     let restart = Restart { since: surviving_data.time, now, random: random.gen() };
     let (mut states, mut keys_revision) = (BTreeMap::new(), 0);
     for partition in surviving_data.catalog.partitions() {
-        if partition.kind() != TopicKind::Records {
+        if !partition.kind().has_records() {
             let (old, machine) = surviving_data.state_of(&*copier.disk, partition).await?;
             keys_revision = machine.view().keys().map_or(keys_revision, |keys| keys.revision() as u64);
             states.insert(partition.group, (old, machine));
@@ -110,7 +110,7 @@ pub async fn found(
     let mut journals = Journals::create(copier, nodes, &genesis).await?;
 
     let mut endings = founding.partitions(&catalog, &mut journals).await?;
-    for partition in catalog.clone().partitions().filter(|partition| partition.kind() != TopicKind::Records) {
+    for partition in catalog.clone().partitions().filter(|partition| !partition.kind().has_records()) {
         let (old, machine) = states.remove(&partition.group).expect("the new cluster has the same Raft groups");
         let machine = for_new_history(machine, |_| catalog.keys_floor(), |consumers| set_back(consumers, &mut endings));
         founding.state((partition.group, &partition.members), (&old, &machine), &mut journals).await?;
@@ -200,7 +200,7 @@ impl SurvivingData {
 impl ClusterWriter<'_> {
     /// Copies the logs of all partitions that hold records.
     async fn partitions(&self, catalog: &Catalog, journals: &mut Journals) -> Result<Endings, RecoveryError> {
-        let records = catalog.partitions().filter(|partition| partition.kind() == TopicKind::Records);
+        let records = catalog.partitions().filter(|partition| partition.kind().has_records());
         let copies: Vec<_> = records.map(|partition| self.partition(partition).boxed()).collect();
         let mut copies = futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE);
         let mut endings = Endings::new();

@@ -316,7 +316,7 @@ impl SurvivingData {
         (group, log): (GroupId, LeftoverLog),
     ) -> Result<(Ending, bool), RecoveryError> {
         let ending = Ending { time: Some(log.ends.timestamp), ..Ending::of_nothing(partition) };
-        if partition.kind() != TopicKind::Records {
+        if !partition.kind().has_records() {
             self.states.insert(partition.group, log.ends.clone());
             if !log.ends.has_state() {
                 self.large_states.insert(partition.group, StoredState::of_leftover(group, log));
@@ -339,7 +339,7 @@ impl SurvivingData {
         dirs: &BTreeMap<NodeId, PathBuf>,
     ) -> Result<(Ending, bool), RecoveryError> {
         let dir = dirs[&best.node].join("groups").join(dir_name(group, best.stored.generation));
-        if partition.kind() != TopicKind::Records {
+        if !partition.kind().has_records() {
             return Ok((self.take_state(disk, partition, (group, best), dir).await?, false));
         }
         let (end, agreed) = end_of(&best, dirs)?;

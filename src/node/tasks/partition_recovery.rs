@@ -128,7 +128,7 @@ impl PartitionRecoverer {
             let _turn = self.turns.acquire().await?;
             disk.remove_dir_all(&dir).await?;
             match partition.kind() {
-                TopicKind::Records => {
+                TopicKind::Records | TopicKind::Schemas => {
                     let HandedOver { base, lacking } =
                         self.copy(partition, succession, &dir).await?.hand_over(&handover).await?;
                     if !lacking.is_empty() {

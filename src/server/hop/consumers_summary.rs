@@ -62,10 +62,14 @@ impl ConsumersSummary {
 impl Hop {
     /// The summary of the other node's replica of `group`; `None` if the request fails.
     pub async fn consumers_summary(self, group: GroupId, cut: (GroupId, Offset)) -> Option<ConsumersSummary> {
+        ConsumersSummary::decode(self.log_piece(group, LogPiece::Consumers { cut: Some(cut) }).await?)
+    }
+
+    /// A piece of the other node's replica of `group`; `None` if the request fails.
+    pub(super) async fn log_piece(self, group: GroupId, piece: LogPiece) -> Option<Bytes> {
         let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).copy_log(request).await
         };
-        let request = LogPiece::Consumers { cut: Some(cut) }.to_wire(group);
-        ConsumersSummary::decode(self.call(request, call).await.ok()?.ok()?.into_inner().piece)
+        Some(self.call(piece.to_wire(group), call).await.ok()?.ok()?.into_inner().piece)
     }
 }

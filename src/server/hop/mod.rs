@@ -17,11 +17,15 @@ mod command;
 mod consumers_summary;
 mod figures;
 #[cfg(not(madsim))]
+mod schema_changes;
+#[cfg(not(madsim))]
 mod whole;
 
 pub use command::pass_on as forward_command;
 pub use consumers_summary::ConsumersSummary;
 pub use figures::{GroupOffsets, Holdings, Pong, QueueProgress, ReplicaQueues};
+#[cfg(not(madsim))]
+pub use schema_changes::SchemaChanges;
 
 use crate::client::connections::for_much;
 use crate::common::dial::{self, Channels, Stream};

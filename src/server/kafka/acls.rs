@@ -99,7 +99,10 @@ impl Handlers {
 }
 
 fn acls(access: &Access) -> impl Iterator<Item = (&Right, MatchingAcl)> {
-    access.rights().filter(|right| right.permission.kind != Kind::Keys).map(|right| (right, to_acl(right)))
+    access
+        .rights()
+        .filter(|right| !matches!(right.permission.kind, Kind::Keys | Kind::Subject))
+        .map(|right| (right, to_acl(right)))
 }
 
 fn to_acl(Right { subject, permission, denies }: &Right) -> MatchingAcl {

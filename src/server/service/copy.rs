@@ -12,7 +12,7 @@ use crate::common::access::Operation;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::group::driver::{CommandError, Frames};
 use crate::group::quarantine::DivergenceKind;
-use crate::state::catalog::{GroupStanding, TopicKind};
+use crate::state::catalog::GroupStanding;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{SegmentsError, StoredFrame};
 use bytes::{Bytes, BytesMut};
@@ -65,7 +65,7 @@ impl Service {
         let failed = |source| Cause::Command { what: what.clone(), source };
         let driver = self.router.driver();
         let compacts = catalog.partition(group).is_some_and(|partition| catalog.cleanup(partition.topic).compacts);
-        let is_state = catalog.partition(group).is_some_and(|partition| partition.kind() != TopicKind::Records);
+        let is_state = catalog.partition(group).is_some_and(|partition| !partition.kind().has_records());
         let holds_files = compacts
             || is_state
             || self.router.partition(group).is_some_and(|view| view.transactions.is_some() || view.queues.is_some());
@@ -108,6 +108,10 @@ impl Service {
                 }
                 Ok(self.consumers_summary(group, cut).await?.encode())
             }
+            #[cfg(not(madsim))]
+            LogPiece::Schemas { from } => Ok(Box::pin(self.local_schema_changes(group, from)).await?.encode()),
+            #[cfg(madsim)]
+            LogPiece::Schemas { .. } => Err(Cause::Invalid("this build has no schema registry".into()).into()),
             LogPiece::Frames { from, end } => match self.paced_frames(group, (from, end)).await.map_err(failed)? {
                 Ok(Frames::Stored(frames)) => {
                     // The last chunk needs no hold, and frequent small backups would renew it for ever.

@@ -49,6 +49,8 @@ mod read;
 mod recent_events;
 mod records;
 mod recovery;
+#[cfg(not(madsim))]
+pub mod schemas;
 mod sessions;
 mod space;
 mod status;
@@ -164,6 +166,8 @@ pub struct Shared {
     recent_events: Mutex<recent_events::RecentEvents>,
     last_backup: last_backup::LastBackup,
     stuck_compactions: Mutex<BTreeMap<GroupId, String>>,
+    #[cfg(not(madsim))]
+    schema_log: schemas::SchemaLog,
     started: Instant,
     /// True once the node is about to stop: long streams end.
     stopping: value::Receiver<bool>,
@@ -208,6 +212,8 @@ impl Service {
             recent_events: Default::default(),
             last_backup: Default::default(),
             stuck_compactions: Default::default(),
+            #[cfg(not(madsim))]
+            schema_log: Default::default(),
             started: Instant::now(),
             stopping,
         };

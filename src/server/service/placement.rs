@@ -32,7 +32,9 @@ impl Service {
         let (catalog, up, sees_all) = (self.router.catalog(), self.up(), self.may_describe_cluster());
         let topics =
             catalog.topics().filter(|topic| sees_all || self.may(Operation::Describe, Kind::Topic, &topic.name));
-        let own = [TopicKind::Consumers, TopicKind::Keys].into_iter().filter_map(|kind| catalog.internal_topic(kind));
+        let own = [TopicKind::Consumers, TopicKind::Keys, TopicKind::Schemas]
+            .into_iter()
+            .filter_map(|kind| catalog.internal_topic(kind));
         let placement = |topic: &Arc<Topic>| {
             let partitions = catalog.partitions_of(topic).map(|partition| PartitionPlacement {
                 leader: self.router.leader_node(partition.group).filter(|node| up.contains(node)),

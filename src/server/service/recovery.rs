@@ -67,7 +67,7 @@ impl Service {
             Some(Survivor { end: end @ LogEnd { base, agreed, .. }, .. }) => Ending {
                 tail: base.tail,
                 agreed: *agreed,
-                lacking: end.lacking().filter(|_| partition.kind() == TopicKind::Records).unwrap_or_default(),
+                lacking: end.lacking().filter(|_| partition.kind().has_records()).unwrap_or_default(),
                 stable: end.stable().filter(|_| partition.kind() == TopicKind::Records),
                 time: Some(base.timestamp),
                 ..Ending::of_nothing(&partition)
@@ -82,7 +82,8 @@ impl Service {
         });
         let may_tear = ending.stable.is_some()
             || consumers.is_some_and(|consumers| consumers.has_transactions)
-            || (partition.kind() != TopicKind::Keys && self.hosts_transactions(&catalog));
+            || (matches!(partition.kind(), TopicKind::Records | TopicKind::Consumers)
+                && self.hosts_transactions(&catalog));
         let survivor = best.as_ref().map(|best| best.end.replica.node());
         let node =
             survivor.or_else(|| open_nodes(&catalog).find(|node| self.up().contains(node))).unwrap_or(self.node());
@@ -167,7 +168,7 @@ impl Service {
             let end = answer.ok_or(Cause::Overloaded(silent))?;
             survivors.extend(end.map(|end| Survivor { group, end }));
         }
-        let is_complete = |end: &LogEnd| partition.kind() != TopicKind::Records || end.lacking().is_none();
+        let is_complete = |end: &LogEnd| !partition.kind().has_records() || end.lacking().is_none();
         let reach = |survivor: &Survivor| {
             (survivor.end.base.term, survivor.end.base.index, is_complete(&survivor.end), !survivor.end.is_leftover())
         };

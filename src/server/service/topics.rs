@@ -386,12 +386,15 @@ impl Service {
     pub async fn delete_topic(&self, name: &str, force: bool) -> Result<(), ServiceError> {
         match TopicKind::of(name) {
             TopicKind::Records => self.permit(Operation::Delete, Kind::Topic, name)?,
-            TopicKind::Keys | TopicKind::Consumers => self.permit_administration(Operation::Alter)?,
+            TopicKind::Keys | TopicKind::Consumers | TopicKind::Schemas => {
+                self.permit_administration(Operation::Alter)?
+            }
         }
         check_length(name)?;
         let goes = match TopicKind::of(name) {
             TopicKind::Keys => "all keys, leases and locks",
             TopicKind::Consumers => "all consumer groups and their committed offsets",
+            TopicKind::Schemas => "all schemas, without which their records cannot be decoded",
             TopicKind::Records => "",
         };
         if !goes.is_empty() && !force {

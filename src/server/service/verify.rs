@@ -133,14 +133,17 @@ impl Service {
         }
     }
 
-    /// The internal topics whose replicas on this node have a large state.
+    /// The internal topics whose replicas on this node have files to verify: a large state, or records.
     pub(crate) fn large_states(&self) -> Vec<String> {
         let is_large = |machine: &MachineView| match machine {
             MachineView::Keys(keys) => SteppedSnapshot::is_large(&**keys),
             MachineView::Consumers(consumers) => SteppedSnapshot::is_large(&**consumers),
-            MachineView::Partition(_) | MachineView::Catalog(_) => false,
+            MachineView::Partition(_) => true,
+            MachineView::Catalog(_) => false,
         };
-        let internal = [TopicKind::Keys, TopicKind::Consumers].into_iter().filter_map(|it| self.internal_partition(it));
+        let internal = [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas]
+            .into_iter()
+            .filter_map(|it| self.internal_partition(it));
         let large =
             internal.filter(|it| self.router.driver().look(it.group, |view| is_large(&view.machine)) == Some(true));
         large.map(|partition| partition.topic_name.to_string()).collect()

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A snapshot contains the changes that rebuild the state from scratch. The rest of the catalog's snapshot follows it.
-//! A permission on transactional ids needs level 4, in a command and in a snapshot, which then begins with 108.
+//! A permission on transactional ids or subjects needs level 4, in a command and in a snapshot, which then begins with 108.
 
 use super::Access;
 use crate::common::access::{AccessChange, Kind, Right};
@@ -30,7 +30,7 @@ pub const KIND: u8 = 100;
 /// Since when the catalog knows which of a user's verifiers is newer.
 pub const LEVEL_OF_ORDER: Level = Level(4);
 /// The first byte of a snapshot in which some user's SHA-512 verifier is newer than the other, or which has a permission on
-/// transactional ids.
+/// transactional ids or subjects.
 pub const KIND_WITH_ORDER: u8 = 108;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,8 +40,8 @@ pub struct AccessCommand {
     pub changes: Vec<AccessChange>,
 }
 
-fn is_on_transactional_ids(right: &Right) -> bool {
-    right.permission.kind == Kind::TransactionalId
+fn needs_level_4(right: &Right) -> bool {
+    matches!(right.permission.kind, Kind::TransactionalId | Kind::Subject)
 }
 
 impl AccessCommand {
@@ -49,7 +49,7 @@ impl AccessCommand {
     #[must_use]
     pub fn level(command: &Bytes) -> Level {
         let is_new = |change: &AccessChange| match change {
-            AccessChange::Grant(right) | AccessChange::Revoke(right) => is_on_transactional_ids(right),
+            AccessChange::Grant(right) | AccessChange::Revoke(right) => needs_level_4(right),
             _ => false,
         };
         match AccessCommand::decode(command) {
@@ -123,7 +123,7 @@ impl Access {
     }
 
     fn kind(&self) -> u8 {
-        match self.users.values().any(|user| user.is_sha512_newer) || self.rights().any(is_on_transactional_ids) {
+        match self.users.values().any(|user| user.is_sha512_newer) || self.rights().any(needs_level_4) {
             true => KIND_WITH_ORDER,
             false => KIND,
         }

@@ -321,7 +321,9 @@ fn rights_that_fill_their_room_to_the_last_byte_come_back_with_the_longest_names
 
 #[test]
 fn a_permission_on_transactional_ids_needs_level_4_in_commands_and_snapshots() {
-    for (kind, level, first_byte) in [(Kind::Group, 3, KIND), (Kind::TransactionalId, 4, KIND_WITH_ORDER)] {
+    for (kind, level, first_byte) in
+        [(Kind::Group, 3, KIND), (Kind::TransactionalId, 4, KIND_WITH_ORDER), (Kind::Subject, 4, KIND_WITH_ORDER)]
+    {
         let granted = right("User:ann", Permission { kind, ..topic(Operation::Write, "a") }, false);
         for one in [Grant(granted.clone()), Revoke(granted.clone())] {
             let command = AccessCommand { secret: [0; 32], changes: vec![AddUser("ann".into()), one] };

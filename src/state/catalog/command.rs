@@ -263,6 +263,12 @@ impl Command for CatalogCommand {
             &access::KIND => Some(access::AccessCommand::level(command)),
             &(super::recovery::KIND | super::recovery::KIND_READ) => Some(super::recovery::LEVEL_OF_RECOVERY),
             &super::recovery::KIND_EMPTY_LOST => Some(super::LEVEL_OF_SECTIONS),
+            // The topic's kind follows its id.
+            &(KIND_INTERNAL_TOPIC | KIND_INTERNAL_COUNTED)
+                if command.get(1 + 16) == Some(&(TopicKind::Schemas as u8)) =>
+            {
+                Some(super::LEVEL_OF_SECTIONS)
+            }
             KIND_BOOTSTRAP..=KIND_REPORT_MEMBERS => Some(Level::FIRST),
             KIND_JOIN..=KIND_GIVE_PRODUCERS => Some(Level(2)),
             KIND_PLACE_AS_OF..=KIND_INTERNAL_COUNTED | &KIND_REGISTER_TLS => Some(Level(3)),

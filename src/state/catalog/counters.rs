@@ -15,9 +15,9 @@ pub const LEAP: u64 = 1 << 44;
 /// A revision stands for a microsecond since 1970. JavaScript can count those until the year 2255.
 const REVISIONS_PER_MS: u64 = 1_000;
 /// A term stands for a second since 2020.
-const FIRST_SECOND_OF_TERMS: u64 = 1_577_836_800;
+pub(super) const FIRST_SECOND_OF_TERMS: u64 = 1_577_836_800;
 /// The year 2080. Later terms would leave too few in 31 bits.
-const TIME_MAX: TimestampMs = TimestampMs(3_471_292_800_000);
+pub(super) const TIME_MAX: TimestampMs = TimestampMs(3_471_292_800_000);
 
 /// The clock of a restore, and the random numbers that it drew.
 #[derive(Clone, Copy, Debug)]

@@ -15,6 +15,8 @@ pub enum TopicKind {
     Keys = 1,
     /// Consumers that share topics, and how far they have come: see `state::consumers`.
     Consumers = 2,
+    /// The schema registry's changes, stored as records.
+    Schemas = 3,
 }
 
 /// Replicas of a topic that is not a user's, at most.
@@ -26,7 +28,13 @@ const LEVEL_OF_FIVE: Level = Level(3);
 
 impl TopicKind {
     /// All but the users' own.
-    const OF_BALSA: [TopicKind; 2] = [TopicKind::Keys, TopicKind::Consumers];
+    const OF_BALSA: [TopicKind; 3] = [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas];
+
+    /// Whether its data is the log itself, and not a state that the log leads to.
+    #[must_use]
+    pub fn has_records(self) -> bool {
+        matches!(self, TopicKind::Records | TopicKind::Schemas)
+    }
 
     /// The kind of that number, if it is not that of users' topics.
     #[must_use]
@@ -47,6 +55,7 @@ impl TopicKind {
             TopicKind::Records => "",
             TopicKind::Keys => ":keys",
             TopicKind::Consumers => ":consumers",
+            TopicKind::Schemas => ":schemas",
         }
     }
 

@@ -22,7 +22,7 @@
 //! - `quotas`: client quotas.
 //! - `access`: users and permissions.
 //! - `recreated_keys`: how often the key-value store was recreated.
-//! - `counters`: where counters continue after a restore.
+//! - `counters`, `schemas`: where counters and schema ids continue after a restore.
 //! - `sections`: state added in feature level 4 or later.
 //! - `joining`: admitted nodes that have not started yet.
 //! - `tls`: each node's TLS mode for peers.
@@ -52,6 +52,7 @@ mod recreated_keys;
 #[cfg(planted)]
 pub mod rehearsal;
 mod restore;
+mod schemas;
 mod sections;
 mod settings;
 pub mod snapshot;
@@ -77,6 +78,7 @@ pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
 pub use quotas::{Quota, QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas, BOUND_OF_QUOTAS};
 pub use recovery::{Account, RecoveryCommand, Succession, LEVEL_OF_RECOVERY};
 pub use recreated_keys::LEVEL_OF_COUNTED;
+pub use schemas::{schema_id_at, SCHEMA_ID_GAP};
 pub use sections::LEVEL_OF_SECTIONS;
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};

@@ -297,6 +297,9 @@ impl Catalog {
             self.keys_recreated = self.keys_recreated.saturating_add(2);
             self.raise_keys_floor();
         }
+        if lost.kind() == TopicKind::Schemas {
+            self.skip_schema_ids();
+        }
         if self.level() >= LEVEL_OF_SECTIONS {
             let recovered = &mut self.sections_mut().recovered;
             recovered.push_back(group);

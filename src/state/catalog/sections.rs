@@ -9,6 +9,7 @@
 //! 4 group settings    see `group_settings`
 //! 5, 6 zones          see `zones`
 //! 7 client quotas     see `quotas`
+//! 8 first schema id   id u32
 //! ```
 
 use super::group_settings::SettingsByGroup;
@@ -34,7 +35,8 @@ const GROUP_SETTINGS: u8 = 4;
 const ZONES: u8 = 5;
 const LEADER_ZONES: u8 = 6;
 const QUOTAS: u8 = 7;
-const COUNT: usize = 7;
+const FIRST_SCHEMA_ID: u8 = 8;
+const COUNT: usize = 8;
 const HEAD_LEN: usize = 1 + 4;
 
 /// The most that the sections take in a snapshot.
@@ -46,7 +48,8 @@ pub(super) const LEN_MAX: usize = 1
     + SUCCESSIONS_MAX * 8
     + GROUP_SETTINGS_BYTES_MAX
     + zones::LEN_MAX
-    + CLIENT_QUOTAS_BYTES_MAX;
+    + CLIENT_QUOTAS_BYTES_MAX
+    + 4;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Sections {
@@ -59,12 +62,14 @@ pub(super) struct Sections {
     pub group_settings: SettingsByGroup,
     pub zones: Zones,
     pub quotas: ClientQuotas,
+    /// See `schemas`. Invariant: not zero if `:schemas` exists, so that the snapshot needs level 4.
+    pub first_schema_id: u32,
 }
 
 impl Sections {
     /// Each section's content, by tag.
     fn contents(&self) -> [(u8, Vec<u8>); COUNT] {
-        let Sections { keys_floor, lost, recovered, group_settings, zones, quotas } = self;
+        let Sections { keys_floor, lost, recovered, group_settings, zones, quotas, first_schema_id } = self;
         [
             (KEYS_FLOOR, if *keys_floor > 0 { keys_floor.to_le_bytes().to_vec() } else { Vec::new() }),
             (LOST, lost.iter().flat_map(|node| node.0.to_le_bytes()).collect()),
@@ -73,6 +78,7 @@ impl Sections {
             (ZONES, zones.encode_nodes()),
             (LEADER_ZONES, zones::encode_names(&zones.leaders)),
             (QUOTAS, quotas.encode()),
+            (FIRST_SCHEMA_ID, if *first_schema_id > 0 { first_schema_id.to_le_bytes().to_vec() } else { Vec::new() }),
         ]
     }
 
@@ -86,6 +92,7 @@ impl Sections {
                 ZONES => drop(self.zones.by_node.insert(NodeId(content.u32("node id")?), zones::read_name(content)?)),
                 LEADER_ZONES => self.zones.leaders = zones::read_names(content)?,
                 QUOTAS => self.quotas = ClientQuotas::decode(content)?,
+                FIRST_SCHEMA_ID => self.first_schema_id = content.u32("first schema id")?,
                 tag => return Err(DecodeError::Forbidden { field: "section", value: tag.into() }),
             }
         }
@@ -129,7 +136,8 @@ impl Catalog {
     }
 
     pub(super) fn check_sections(&self) -> Result<(), DecodeError> {
-        let Sections { keys_floor, lost, recovered, zones, group_settings: _, quotas: _ } = &*self.sections;
+        let Sections { keys_floor, lost, recovered, zones, group_settings: _, quotas: _, first_schema_id: _ } =
+            &*self.sections;
         ensure(*keys_floor <= 1 << 62, || format!("the keys never reached revision {keys_floor}"))?;
         ensure(lost.iter().all(|node| self.node(*node).is_some()), || "a lost node is not in the cluster".into())?;
         ensure(zones.by_node.keys().all(|node| self.node(*node).is_some()), || "an unknown node has a zone".into())?;
@@ -176,7 +184,7 @@ mod tests {
             ("out of order", vec![lost, floor.clone()]),
             ("repeated", vec![floor.clone(), floor]),
             ("empty", vec![section(2, &[])]),
-            ("unknown", vec![section(8, &[1])]),
+            ("unknown", vec![section(9, &[1])]),
             ("the zone of no node", vec![section(5, &[3, 0, 0, 0, 1, 0, 97])]),
             ("a group without settings", vec![section(4, &[1, 0, 103, 0, 0, 0, 0])]),
             ("cut short", vec![section(3, &[1])]),

@@ -346,6 +346,9 @@ impl Catalog {
         if kind == TopicKind::Keys && (count || counted > 0) {
             self.count_keys();
         }
+        if kind == TopicKind::Schemas {
+            self.sections_mut().first_schema_id = self.first_schema_id();
+        }
         let added = self.add_topic(id, kind.name().into(), [1, replication, 0], TopicSettings::default());
         if added.is_err() {
             (self.keys_recreated, self.sections) = (counted, sections);
@@ -472,6 +475,9 @@ impl Catalog {
         let topic = self.topics.remove(name).ok_or(Rejection::NotFound)?;
         self.topics_by_id.remove(&topic.id);
         self.kept.remove(&topic.id);
+        if topic.kind() == TopicKind::Schemas {
+            self.skip_schema_ids();
+        }
         topic.groups.iter().for_each(|group| self.end_succession(*group));
         let loads = Arc::make_mut(&mut self.loads);
         for group in topic.groups.iter() {

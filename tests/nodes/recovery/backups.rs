@@ -15,7 +15,7 @@ fn now_ms() -> u128 {
 }
 
 /// A moment behind all that was done so far, and before all that follows.
-pub(super) fn between() -> u128 {
+pub fn between() -> u128 {
     let moment = now_ms() + 100; // a log's time is a tick off at most
     wait_for("the moment to pass", || (now_ms() > moment + 100).then_some(()));
     moment

@@ -1,6 +1,6 @@
 //! Backups, restores and lost majorities: with real processes, and the commands as operators type them.
 
-mod backups;
+pub mod backups;
 mod directories;
 mod histories;
 pub mod large;

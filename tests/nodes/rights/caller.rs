@@ -122,6 +122,12 @@ impl Caller {
         (status, String::from_utf8_lossy(&text).into_owned())
     }
 
+    /// The status of a request with any method.
+    pub async fn status(&self, method: &str, path: &str, json: Option<&Value>) -> u16 {
+        let (method, body) = (method.parse().expect("a method"), json.map(Value::to_string).unwrap_or_default());
+        self.request(method, path, "application/json", body.into(), true).await.0.status().as_u16()
+    }
+
     /// The status of an overview, and its first look at the cluster.
     pub async fn first_look(&self, path: &str) -> (u16, String) {
         let (answer, _requests) = self.request(Method::GET, path, "application/json", Bytes::new(), true).await;

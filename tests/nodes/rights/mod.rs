@@ -3,7 +3,7 @@
 //! `table` sends every request of every protocol as callers with and without its rights. `keys_model` and `topics_model`
 //! send random ones under random rights. The other files tell one story a test.
 
-mod caller;
+pub mod caller;
 mod cases;
 mod changes;
 mod keys_model;

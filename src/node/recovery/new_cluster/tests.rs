@@ -6,7 +6,7 @@ use crate::node::identity::DataDir;
 use crate::node::recovery::Survivors;
 use crate::node::tests::stored::{copier, segment, Held, Logs, CONSUMERS, KEYS, ORDERS, TERM};
 use crate::node::verify::verify;
-use crate::state::catalog::{CatalogCommand, RecoveryCommand};
+use crate::state::catalog::{CatalogCommand, RecoveryCommand, TopicKind};
 use crate::state::MachineView;
 use crate::storage::disk::sim::{SimDisk, Survival};
 use crate::storage::disk::Disk;

@@ -63,6 +63,23 @@ impl Service {
         self.enforce(|access| access.is_on_for(Kind::Cluster), || Permission::cluster(operation))
     }
 
+    /// The same for a subject of the schema registry.
+    ///
+    /// # Errors
+    /// As [`Service::permit`].
+    pub fn permit_subject(&self, operation: Operation, subject: &str) -> Result<(), ServiceError> {
+        self.permit(operation, Kind::Subject, subject)
+    }
+
+    /// The same for the registry's global settings. They affect every subject, so they need the permission on all.
+    ///
+    /// # Errors
+    /// As [`Service::permit`].
+    pub fn permit_registry(&self, operation: Operation) -> Result<(), ServiceError> {
+        let kind = Kind::Subject;
+        self.enforce(|access| access.is_on_for(kind), || Permission { kind, names: Names::ALL, operation })
+    }
+
     /// The same for what reaches keys and topics alike, such as users and nodes: it is guarded as soon as any rights are on.
     ///
     /// # Errors
@@ -120,6 +137,12 @@ impl Service {
     #[must_use]
     pub fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
         !self.rights_are_on(kind) || self.has(&Permission { kind, names: Names::one(name), operation })
+    }
+
+    /// Whether [`Service::permit_subject`] would let it pass.
+    #[must_use]
+    pub fn may_on_subject(&self, operation: Operation, subject: &str) -> bool {
+        self.may(operation, Kind::Subject, subject)
     }
 
     /// Whether the caller may describe the cluster, which shows the names of all topics.

@@ -27,7 +27,9 @@ pub async fn dependents(catalog: &Catalog) -> BTreeMap<Arc<str>, Vec<GroupId>> {
         }
     };
     check(GroupId::CATALOG, &catalog.catalog_group().members);
-    let internal = [TopicKind::Keys, TopicKind::Consumers].into_iter().filter_map(|kind| catalog.internal_topic(kind));
+    let internal = [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas]
+        .into_iter()
+        .filter_map(|kind| catalog.internal_topic(kind));
     let topics = internal.chain(catalog.topics().filter(|topic| is_replicated(topic)));
     let raft_groups: Vec<GroupId> = topics.flat_map(|topic| topic.groups.iter().copied()).collect();
     for turn in raft_groups.chunks(PARTITIONS_PER_TURN) {

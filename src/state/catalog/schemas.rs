@@ -1,0 +1,86 @@
+//! Where schema ids continue after the registry's log has lost entries.
+//!
+//! An id has 31 bits, too few for the gaps in `counters`. It stands for a second since 2020, and is never assigned
+//! before that second. A restore or a recovery continues at the next second, which no earlier history has reached.
+
+use super::counters::{FIRST_SECOND_OF_TERMS, TIME_MAX};
+use super::{Catalog, TopicKind};
+use crate::common::ids::TimestampMs;
+use crate::common::limits::{PARTITIONS_MAX, TOPICS_MAX};
+
+/// More ids than fit in a registry.
+pub const SCHEMA_ID_GAP: u32 = 1_000_000;
+
+/// The highest schema id that may be assigned at this time.
+#[must_use]
+pub fn schema_id_at(time: TimestampMs) -> u32 {
+    ((time.min(TIME_MAX).0 / 1_000).saturating_sub(FIRST_SECOND_OF_TERMS) as u32).max(SCHEMA_ID_GAP)
+}
+
+impl Catalog {
+    /// The lowest id for a new schema.
+    #[must_use]
+    pub fn first_schema_id(&self) -> u32 {
+        self.sections.first_schema_id.max(1)
+    }
+
+    /// The same for a history that begins at `now`. If an earlier clock was ahead, only a gap is left to rely on.
+    pub(super) fn first_schema_id_after(&self, now: TimestampMs) -> u32 {
+        match schema_id_at(now) + 1 {
+            by_time if by_time >= self.first_schema_id() => by_time,
+            _ => self.first_schema_id().saturating_add(SCHEMA_ID_GAP),
+        }
+    }
+
+    /// Skips the ids that a deleted or replaced log may have assigned.
+    pub(super) fn skip_schema_ids(&mut self) {
+        self.sections_mut().first_schema_id = self.first_schema_id_after(self.timestamp);
+    }
+
+    /// Takes `:schemas` from a later catalog of this cluster, for a restore. Returns whether it did.
+    pub fn adopt_schemas(&mut self, later: &Catalog) -> bool {
+        let fits = self.topics.len() < TOPICS_MAX && self.partitions.len() < PARTITIONS_MAX;
+        let Some(topic) = later.internal_topic(TopicKind::Schemas).filter(|_| fits) else { return false };
+        for partition in later.partitions_of(topic) {
+            self.partitions.insert(partition.group, partition.clone());
+        }
+        self.topics.insert(topic.name.clone(), topic.clone());
+        self.topics_by_id.insert(topic.id, topic.clone());
+        self.next_group = self.next_group.max(later.next_group);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{topic_id, Story};
+    use super::super::{CatalogCommand, CatalogMachine};
+    use super::*;
+    use crate::common::level::Level;
+    use crate::group::machine::{Command, StateMachine};
+
+    #[test]
+    fn the_topic_needs_level_4_and_its_ids_outlive_it() {
+        let (mut story, kind) = (Story::of(1), TopicKind::Schemas);
+        let create = CatalogCommand::CreateInternalTopic { topic: topic_id(1), kind, replication: 1, is_counted: true };
+        assert_eq!(CatalogCommand::level_of(&create.encode()), Some(Level(4)));
+        story.apply(&create.encode());
+        assert_eq!(CatalogMachine::level_of_snapshot(&story.machine.snapshot()), Level(4));
+        assert_eq!(story.machine.catalog().first_schema_id(), 1);
+
+        story.apply(&CatalogCommand::DeleteTopic { name: kind.name().into() }.encode());
+        story.apply(&create.encode());
+        let restarted = CatalogMachine::restore(&story.machine.snapshot()).unwrap();
+        assert!(restarted.catalog().first_schema_id() > SCHEMA_ID_GAP);
+    }
+
+    #[test]
+    fn ids_continue_at_the_next_second_or_after_a_gap_if_the_clock_went_back() {
+        let (mut catalog, now) = (Catalog::default(), TimestampMs(1_800_000_000_000));
+        assert_eq!(catalog.first_schema_id_after(now), 222_163_201);
+        catalog.sections_mut().first_schema_id = 222_163_201;
+        assert_eq!(catalog.first_schema_id_after(now.plus(60_000)), 222_163_261);
+        assert_eq!(catalog.first_schema_id_after(TimestampMs::ZERO), 223_163_201);
+        assert!(catalog.first_schema_id_after(TimestampMs(u64::MAX)) < i32::MAX as u32 - 100 * SCHEMA_ID_GAP);
+    }
+}
