@@ -4,7 +4,7 @@ use crate::batch::{BatchBuilder, RecordRef};
 use crate::common::ids::{GroupId, Offset, TimestampMs};
 use crate::common::shared_map::SharedMap;
 use crate::server::hop::SchemaChanges;
-use crate::server::registry::state::{Change, Registry};
+use crate::server::registry::state::{Change, Registry, NUMBER_MAX};
 use crate::server::service::error::at_most;
 use crate::server::service::{Cause, ServiceError};
 use crate::state::catalog::{schema_id_at, SCHEMA_ID_GAP};
@@ -45,9 +45,11 @@ impl RegistrySnapshot {
     ///
     /// # Errors
     /// `Invalid` if none is left.
-    pub fn next_id(&self) -> Result<i32, ServiceError> {
-        i32::try_from(self.last_id.saturating_add(1))
-            .map_err(|_| Cause::Invalid("all schema ids are used".into()).into())
+    pub fn next_id(&self) -> Result<u32, ServiceError> {
+        match self.last_id < NUMBER_MAX {
+            true => Ok(self.last_id + 1),
+            false => Err(Cause::Invalid("all schema ids are used".into()).into()),
+        }
     }
 
     /// The snapshot after the chunk that follows it.
@@ -136,9 +138,9 @@ mod tests {
     fn new_ids_follow_imported_ones_unless_those_are_ahead_of_the_clock() {
         let (mut snapshot, clock) = (RegistrySnapshot::empty(GroupId(1), 1), schema_id_at(NOW));
         assert_eq!(snapshot.next_id().unwrap(), 1);
-        for (id, next) in [(100, 101), (7, 101), (i32::MAX as u32, 101), (clock + 1, 101), (clock, clock + 2)] {
+        for (id, next) in [(100, 101), (7, 101), (NUMBER_MAX, 101), (clock + 1, 101), (clock, clock + 2)] {
             snapshot = after(snapshot, register(id));
-            assert_eq!(snapshot.next_id().unwrap() as u32, next, "after {id}");
+            assert_eq!(snapshot.next_id().unwrap(), next, "after {id}");
         }
         assert!(RegistrySnapshot::empty(GroupId(1), 1 << 31).next_id().is_err());
     }
