@@ -23,12 +23,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let descriptors = out.join("all.bin");
     let etcd = ["proto/etcd/rpc.proto", "proto/etcd/lock.proto", "proto/etcd/election.proto"];
-    let files = [&["proto/balsa/v1/balsa.proto", "proto/balsa/peers/peers.proto"], &etcd[..]].concat();
+    let internal = ["proto/balsa/internal/internal.proto"];
+    let files = [&["proto/balsa/v1/balsa.proto", "proto/balsa/peers/peers.proto"], &etcd[..], &internal[..]].concat();
     fs::write(&descriptors, protox::compile(&files, ["proto", "proto/raft"])?.encode_to_vec())?;
     // What reflection tells clients of: not what nodes say to each other.
     fs::write(out.join("balsa.v1.bin"), protox::compile(&files[..1], ["proto"])?.encode_to_vec())?;
     fs::write(out.join("etcd.bin"), protox::compile(etcd, ["proto"])?.encode_to_vec())?;
-    fs::write(out.join("calls.rs"), format!("&{:?}", calls(&[&files[..1], &etcd].concat())?))?;
+    fs::write(out.join("balsa.internal.bin"), protox::compile(internal, ["proto"])?.encode_to_vec())?;
+    fs::write(out.join("calls.rs"), format!("&{:?}", calls(&[&files[..1], &etcd, &internal].concat())?))?;
     tonic_build::configure()
         .bytes(["."])
         // Queues of messages move and grow, and a message is more than 150 bytes.

@@ -38,7 +38,7 @@ Exit codes:
   0  success
   1  failure
   2  invalid usage or argument
-  3  not found: topic, partition or offset
+  3  not found: topic, partition, offset or schema
   4  precondition failed: the topic exists, the expected offset is wrong, ...
   5  unavailable, and nothing was done: safe to run again
   6  outcome unknown: the operation may have happened

@@ -46,6 +46,8 @@ const COMMAND_TIPS: &[(&str, &str, &str)] = &[
     ("topic add-partitions|topic alter-config", "topic alter TOPIC", ""),
     ("delete-records|topic trim-prefix", "topic trim TOPIC --before OFFSET", ""),
     ("consumer-groups", "consumers list", ""),
+    ("registry schema create|schema create|schema add", "schema register SUBJECT FILE", ""),
+    ("registry|subjects", "schema list", ""),
     ("group seek", "consumers reset GROUP TOPIC --to OFFSET", ""),
 ];
 

@@ -41,6 +41,7 @@ mod quota;
 mod read;
 mod recover;
 mod restore;
+mod schema;
 mod servers;
 mod signals;
 mod similar_topic;
@@ -125,6 +126,7 @@ enum CliCommand {
     Consumers(consumers::ConsumersArgs),
     Transaction(transaction::TransactionArgs),
     View(view::ViewArgs),
+    Schema(schema::SchemaArgs),
     Machine(machine::MachineArgs),
     Kv(kv::KvArgs),
     Lock(lock::LockArgs),
@@ -281,6 +283,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Consumers(args) => consumers::run(common, args).await,
         CliCommand::Transaction(args) => transaction::run(common, args).await,
         CliCommand::View(args) => view::run(common, args).await,
+        CliCommand::Schema(args) => schema::run(common, args).await,
         CliCommand::Machine(args) => machine::run(common, args).await,
         CliCommand::Kv(args) => kv::run(common, args).await,
         CliCommand::Lock(args) => lock::lock(common, args).await,

@@ -6,7 +6,9 @@ use super::newest::{ends, newest};
 use super::output::Out;
 use super::place::OffsetArgument;
 use super::progress::Progress;
+use super::schema::Decoder;
 use super::{signals, Common};
+use crate::batch::Record;
 use crate::client::{Chunk, Client, ClientError, ReadFrom, Reason, Subscription, SubscriptionOptions};
 use clap::Args;
 use futures::stream::{self, BoxStream};
@@ -38,6 +40,7 @@ Examples:
   balsa read access --last 20 --follow
   balsa read access --partition 2 --from 1000 --count 10 -o json
   balsa read access --as billing --follow
+  balsa read orders --decode
   balsa read access --from 15m")]
 pub(super) struct ReadArgs {
     /// The topic
@@ -76,6 +79,12 @@ pub(super) struct ReadArgs {
     /// They precede each value, separated by tabs.
     #[arg(long, short)]
     verbose: bool,
+    /// Print records that have a schema as JSON
+    ///
+    /// Other keys and values are printed unchanged. So is a value that cannot be decoded, but with a warning, and the
+    /// command finally exits with code 1. See `balsa schema`.
+    #[arg(long)]
+    decode: bool,
     /// Allow a stale read, which needs no majority
     #[arg(long)]
     stale: bool,
@@ -92,11 +101,13 @@ pub(super) async fn run(common: &Common, args: ReadArgs) -> Result<(), Failure> 
         Some(group) => Some(Progress::of(&client, group, &args.topic, &partitions, from.at).await?),
         None => None,
     };
-    let ended = signals::while_wanted(read(common, &client, &args, (&from, partitions), &mut progress)).await;
+    let mut decoder = args.decode.then(|| Decoder::new(&client));
+    let reading = read(common, &client, &args, (&from, partitions), &mut progress, &mut decoder);
+    let ended = signals::while_wanted(reading).await;
     if let Some(progress) = &mut progress {
         progress.commit(&client).await?;
     }
-    ended
+    ended.and(decoder.map_or(Ok(()), Decoder::finish))
 }
 
 async fn read(
@@ -105,6 +116,7 @@ async fn read(
     args: &ReadArgs,
     (from, partitions): (&OffsetArgument, Vec<u32>),
     progress: &mut Option<Progress>,
+    decoder: &mut Option<Decoder>,
 ) -> Result<(), Failure> {
     let mut records = match (args.last, &progress) {
         (Some(last), _) => open_last(client, args, &partitions, last).await?,
@@ -137,7 +149,10 @@ async fn read(
             Some(Ok(mut chunk)) => {
                 chunk.count = chunk.count.min(left);
                 left -= chunk.count;
-                print(&mut out, args, &chunk)?;
+                match decoder {
+                    Some(decoder) => print_decoded(&mut out, args, &chunk, decoder).await?,
+                    None => print(&mut out, args, &chunk)?,
+                }
                 if let Some(progress) = progress {
                     progress.wrote(&chunk);
                 }
@@ -198,18 +213,41 @@ async fn open_last(client: &Client, args: &ReadArgs, partitions: &[u32], last: u
 
 fn print(out: &mut Out, args: &ReadArgs, chunk: &Chunk) -> Result<(), Failure> {
     for record in chunk.records() {
-        let (key, value) = (record.key.as_ref(), record.value.as_ref());
-        if out.is_json() {
-            out.json(&JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, &record))?;
-            continue;
+        match out.is_json() {
+            true => out.json(&JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, &record))?,
+            false => print_line(out, args, chunk, &record, [record.key.as_deref(), record.value.as_deref()])?,
         }
-        if args.verbose {
-            out.bytes(format!("{}\t{}\t{}\t", chunk.partition, record.offset, chunk.timestamp).as_bytes())?;
-            out.bytes(key.map_or(&[], |key| key))?;
-            out.bytes(b"\t")?;
-        }
-        out.bytes(value.map_or(&[], |value| value))?;
-        out.bytes(b"\n")?;
     }
     Ok(())
+}
+
+async fn print_decoded(out: &mut Out, args: &ReadArgs, chunk: &Chunk, decoder: &mut Decoder) -> Result<(), Failure> {
+    for record in chunk.records() {
+        let key = record.key.as_deref().filter(|_| args.verbose || out.is_json());
+        let place = || format!("{}/{} at offset {}", args.topic, chunk.partition, record.offset);
+        let decoded = decoder.decode(key, record.value.as_deref(), place).await?;
+        match out.is_json() {
+            true => {
+                out.json(&decoded.to_json(JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, &record)))?
+            }
+            false => print_line(out, args, chunk, &record, [decoded.key.bytes(), decoded.value.bytes()])?,
+        }
+    }
+    Ok(())
+}
+
+fn print_line(
+    out: &mut Out,
+    args: &ReadArgs,
+    chunk: &Chunk,
+    record: &Record,
+    [key, value]: [Option<&[u8]>; 2],
+) -> std::io::Result<()> {
+    if args.verbose {
+        out.bytes(format!("{}\t{}\t{}\t", chunk.partition, record.offset, chunk.timestamp).as_bytes())?;
+        out.bytes(key.unwrap_or_default())?;
+        out.bytes(b"\t")?;
+    }
+    out.bytes(value.unwrap_or_default())?;
+    out.bytes(b"\n")
 }

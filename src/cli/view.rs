@@ -5,18 +5,23 @@
 use super::exit::Failure;
 use super::json_record::JsonRecord;
 use super::output::{counted, grouped, stderr_is_terminal, Out, Table};
+use super::schema::{Decoder, Writer};
 use super::{signals, Common};
 use crate::client::views::{Change, Changes, Newest, Standing, View, ViewError, ViewOptions};
+use crate::client::Client;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a view may take to write what it has seen.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often progress is shown.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
+/// Listed entries that wait to be decoded. The listing blocks while there are this many.
+const ENTRIES_AHEAD: usize = 64;
 
 /// Query a topic as a table of the latest value of each key
 #[derive(Debug, Args)]
@@ -36,6 +41,9 @@ pub(super) struct ViewArgs {
     /// Use the cached view without catching up first
     #[arg(long, global = true)]
     now: bool,
+    /// Print keys and values that have a schema as JSON
+    #[arg(long, global = true)]
+    decode: bool,
     #[command(subcommand)]
     action: Action,
 }
@@ -47,6 +55,9 @@ enum Action {
     Get {
         /// The key
         key: String,
+        /// Encode the JSON key with this subject's latest schema
+        #[arg(long, value_name = "SUBJECT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        key_schema: Option<String>,
     },
     /// Print tab-separated keys and values, sorted by key
     #[command(after_help = "Example:\n  balsa view users list --prefix user --follow -o json")]
@@ -70,55 +81,90 @@ pub(super) async fn run(common: &Common, args: ViewArgs) -> Result<(), Failure> 
     be_silent_about_damage();
     let mut options = ViewOptions::new(&args.dir);
     options.anew = matches!(args.action, Action::Rebuild);
-    let view = View::open(&common.client()?, &args.topic, Newest, options).await?;
+    let client = common.client()?;
+    let view = Arc::new(View::open(&client, &args.topic, Newest, options).await?);
     if let Some(reason) = view.built_anew() {
         eprintln!("balsa: rebuilding the view: {reason}");
     }
-    let answered = answer(common, &view, &args).await;
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, view.close()).await; // what is not written is read again
+    let answered = answer(common, &client, &view, &args).await;
+    if let Some(view) = Arc::into_inner(view) {
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, view.close()).await; // what is not written is read again
+    }
     answered
 }
 
-async fn answer(common: &Common, view: &View, args: &ViewArgs) -> Result<(), Failure> {
+async fn answer(common: &Common, client: &Client, view: &Arc<View>, args: &ViewArgs) -> Result<(), Failure> {
     // What was just begun has nothing to say yet.
     if !args.now || view.built_anew().is_some() || matches!(args.action, Action::Rebuild) {
         reach_end(view).await?;
     }
-    let mut out = common.out();
+    let mut printer = Printer {
+        out: common.out(),
+        topic: &args.topic,
+        shows_keys: matches!(args.action, Action::List { .. }),
+        decoder: args.decode.then(|| Decoder::new(client)),
+    };
     match &args.action {
-        Action::Get { key } => {
-            let entry = view.get(key.as_bytes())?;
+        Action::Get { key, key_schema } => {
+            let stored = stored_key(client, key, key_schema.as_deref()).await?;
+            let entry = view.get(&stored)?;
             let entry = entry.ok_or_else(|| Failure::not_found(format!("{} has no key {key:?}", args.topic)))?;
-            match out.is_json() {
-                true => out.json(&JsonRecord::of_entry(&args.topic, key.as_bytes(), Some(&entry)))?,
-                false => out.cells(&[&entry.value])?,
-            }
+            printer.print(&(stored.into(), Some(entry))).await?;
         }
         Action::List { prefix, follow } => {
-            let mut written = Ok(());
-            let changes = view.list(prefix.as_bytes(), |key, entry| {
-                written = print(&mut out, &args.topic, &(key, Some(entry)));
-                written.is_ok()
-            })?;
-            written?;
+            let changes = match args.decode {
+                true => list_decoded(&mut printer, view.clone(), prefix.clone()).await?,
+                false => list(&mut printer, view, prefix)?,
+            };
             if *follow {
-                signals::while_wanted(go_on(&mut out, view, changes, &args.topic)).await?;
+                signals::while_wanted(go_on(&mut printer, view, changes)).await?;
             }
         }
-        Action::Describe | Action::Rebuild => describe(&mut out, &args.topic, &view.standing())?,
+        Action::Describe | Action::Rebuild => describe(&mut printer.out, &args.topic, &view.standing())?,
     }
-    Ok(out.flush()?)
+    printer.out.flush()?;
+    printer.decoder.map_or(Ok(()), Decoder::finish)
+}
+
+async fn stored_key(client: &Client, key: &str, subject: Option<&str>) -> Result<Vec<u8>, Failure> {
+    let Some(subject) = subject else { return Ok(key.into()) };
+    let writer = Writer::fetch(client, subject, None, None).await?;
+    writer.encode(key.as_bytes()).map_err(|problem| Failure::usage(format!("the key {problem}")))
+}
+
+fn list(printer: &mut Printer<'_>, view: &View, prefix: &str) -> Result<Changes, Failure> {
+    let mut written = Ok(());
+    let changes = view.list(prefix.as_bytes(), |key, entry| {
+        written = printer.print_stored(&(key, Some(entry)));
+        written.is_ok()
+    })?;
+    written?;
+    Ok(changes)
+}
+
+/// Lists on another thread, because this one has to fetch schemas meanwhile.
+async fn list_decoded(printer: &mut Printer<'_>, view: Arc<View>, prefix: String) -> Result<Changes, Failure> {
+    let (sender, mut entries) = tokio::sync::mpsc::channel::<Change>(ENTRIES_AHEAD);
+    let listing = tokio::task::spawn_blocking(move || {
+        view.list(prefix.as_bytes(), |key, entry| sender.blocking_send((key, Some(entry))).is_ok())
+    });
+    while let Some(entry) = entries.recv().await {
+        printer.print(&entry).await?;
+    }
+    Ok(listing.await.map_err(|error| Failure::failed(format!("cannot list the view: {error}")))??)
 }
 
 /// Prints what changes.
-async fn go_on(out: &mut Out, view: &View, mut changes: Changes, topic: &str) -> Result<(), Failure> {
+async fn go_on(printer: &mut Printer<'_>, view: &View, mut changes: Changes) -> Result<(), Failure> {
     loop {
-        out.flush()?;
+        printer.out.flush()?;
         let Some(batch) = changes.next().await else {
             view.reach_end().await?; // says why it is written no more
             return Err(Failure::failed("the output fell too far behind the changes; run the command again"));
         };
-        batch.iter().try_for_each(|change| print(out, topic, change))?;
+        for change in &batch {
+            printer.print(change).await?;
+        }
     }
 }
 
@@ -146,11 +192,40 @@ async fn reach_end(view: &View) -> Result<(), Failure> {
     }
 }
 
-fn print(out: &mut Out, topic: &str, (key, entry): &Change) -> io::Result<()> {
-    match entry {
-        _ if out.is_json() => out.json(&JsonRecord::of_entry(topic, key, entry.as_ref())),
-        Some(entry) => out.cells(&[key, &entry.value]),
-        None => out.cells(&[key]),
+struct Printer<'a> {
+    out: Out,
+    topic: &'a str,
+    /// JSON always has the keys.
+    shows_keys: bool,
+    decoder: Option<Decoder>,
+}
+
+impl Printer<'_> {
+    async fn print(&mut self, change: &Change) -> Result<(), Failure> {
+        let Some(decoder) = &mut self.decoder else { return Ok(self.print_stored(change)?) };
+        let (key, entry) = (&*change.0, change.1.as_ref());
+        let place = || format!("the value of key {}", key.escape_ascii());
+        let decoded = decoder.decode(Some(key), entry.map(|entry| &*entry.value), place).await?;
+        match self.out.is_json() {
+            true => self.out.json(&decoded.to_json(JsonRecord::of_entry(self.topic, key, entry)))?,
+            false => self.line(decoded.key.bytes().unwrap_or_default(), decoded.value.bytes())?,
+        }
+        Ok(())
+    }
+
+    fn print_stored(&mut self, (key, entry): &Change) -> io::Result<()> {
+        match self.out.is_json() {
+            true => self.out.json(&JsonRecord::of_entry(self.topic, key, entry.as_ref())),
+            false => self.line(key, entry.as_ref().map(|entry| &*entry.value)),
+        }
+    }
+
+    fn line(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+        match value {
+            Some(value) if self.shows_keys => self.out.cells(&[key, value]),
+            Some(value) => self.out.cells(&[value]),
+            None => self.out.cells(&[key]),
+        }
     }
 }
 

@@ -32,6 +32,8 @@ mod queues;
 mod quotas;
 mod recovery;
 mod retry;
+#[cfg(all(feature = "server", not(madsim)))]
+mod schemas;
 mod silence;
 mod subscription;
 #[cfg(all(test, not(madsim)))]
@@ -64,6 +66,8 @@ pub use producer::{Deliveries, Delivery, Outgoing, Producer, ProducerOptions, Se
 pub use queues::{Acknowledged, Job, Worker};
 pub use quotas::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
 pub(crate) use recovery::LogPiece;
+#[cfg(all(feature = "server", not(madsim)))]
+pub(crate) use schemas::RegistryVerb;
 pub use subscription::{Chunk, ReadFrom, Subscription, SubscriptionOptions};
 #[cfg(not(madsim))]
 pub use tls::{Tls, TlsError};

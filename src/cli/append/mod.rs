@@ -15,6 +15,7 @@ mod report;
 use super::exit::Failure;
 use super::fence::{self, Fence};
 use super::input::{self, Form, Input, Item, JsonRules, LineKey, LineRules, Traces};
+use super::schema::{Encoder, EncodingArgs};
 use super::{signals, values, Common};
 use crate::batch::{BatchBuilder, RecordRef};
 use crate::client::{
@@ -58,6 +59,8 @@ Examples:
                        may be run again: nothing is appended twice
   balsa append orders --atomic < batch.jsonl
                        all lines or none, over all partitions
+  balsa append orders --schema orders-value < orders.jsonl
+                       encodes JSON lines; see `balsa schema`
   balsa read users -o json | balsa append copy --json --keep-partitions
                        copies a topic: keys, headers, nulls and all bytes
   balsa append users --json '{\"key\":\"anna\",\"value\":null}'
@@ -90,6 +93,11 @@ pub(super) struct AppendArgs {
     /// With --json, keep each record's partition
     #[arg(long, requires = "json", conflicts_with_all = ["partition", "expected_offset"])]
     keep_partitions: bool,
+    #[command(flatten)]
+    encoding: EncodingArgs,
+    /// The schemas that `encoding` names, once they are fetched.
+    #[arg(skip)]
+    encoder: Option<Arc<Encoder>>,
     /// Strip a byte-order mark and the \r of CRLF
     #[arg(long, conflicts_with = "record")]
     text: bool,
@@ -141,8 +149,13 @@ pub(super) struct AppendArgs {
     verbose: bool,
 }
 
-pub(super) async fn run(common: &Common, args: AppendArgs) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, mut args: AppendArgs) -> Result<(), Failure> {
+    if args.session.is_some() && args.encoding.keys_may_change() {
+        return Err(Failure::usage("--session with --key-schema needs --key-schema-version")
+            .advised("with a newer version, a resumed run would route the keys to other partitions"));
+    }
     let client = common.client()?;
+    args.encoder = args.encoding.encoder(&client, args.key.as_deref()).await?.map(Arc::new);
     match (&args.record, args.expected_offset) {
         (Some(record), _) => append_one(common, &args, &client, record).await,
         (None, Some(expected)) => append_expecting(common, &args, &client, Offset(expected)).await,
@@ -174,6 +187,14 @@ impl AppendArgs {
 
     /// How the bytes of standard input become records.
     fn form(&self, partitions: u32) -> Result<Form, Failure> {
+        let form = self.syntax(partitions)?;
+        Ok(match &self.encoder {
+            Some(encoder) => Form::Encoded(Box::new(form), encoder.clone()),
+            None => form,
+        })
+    }
+
+    fn syntax(&self, partitions: u32) -> Result<Form, Failure> {
         if self.json {
             return Ok(Form::Json(self.json_rules(partitions)));
         }
@@ -186,7 +207,8 @@ impl AppendArgs {
             (None, Some(separator)) => LineKey::Before(separator),
             (None, None) => LineKey::None,
         };
-        let traces = match (self.text, self.raw) {
+        let is_json = self.encoder.as_ref().is_some_and(|encoder| encoder.value.is_some());
+        let traces = match (self.text || is_json, self.raw) {
             (true, _) => Traces::Dropped,
             (_, true) => Traces::Meant,
             _ => Traces::Told,
@@ -268,7 +290,11 @@ async fn unthrottled_for(producer: &Producer, period: Duration) {
 
 async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &str) -> Result<(), Failure> {
     let partitions = client.describe_topic(&args.topic).await?.partitions.len() as u32;
-    let block = if args.json { Some(input::json_record(text, args.json_rules(partitions))?) } else { None };
+    let rules = args.json.then(|| args.json_rules(partitions));
+    let block = match &args.encoder {
+        Some(encoder) => Some(input::encoded_record(text, rules, encoder)?),
+        None => rules.map(|rules| input::json_record(text, rules)).transpose()?,
+    };
     let plain =
         Item { line: 1, key: args.key.as_deref().map(str::as_bytes), value: Some(text.as_bytes()), extra: None };
     let item = block.as_ref().and_then(|block| block.items().next()).unwrap_or(plain);

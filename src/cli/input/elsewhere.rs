@@ -4,7 +4,7 @@
 //! JSON text.
 
 use crate::cli::json_record::{Encoding, JsonHeader, JsonRecord};
-use serde::de::IgnoredAny;
+use serde::de::{Error, IgnoredAny};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -24,6 +24,11 @@ struct Elsewhere<'a> {
     encoding: Option<Encoding>,
     #[serde(borrow, default)]
     headers: Option<&'a RawValue>,
+    // From `read --decode`.
+    key_schema_id: Option<u32>,
+    value_schema_id: Option<u32>,
+    key_error: Option<IgnoredAny>,
+    value_error: Option<IgnoredAny>,
     // Where it lay and how it was dated means nothing here.
     #[serde(rename = "topic", default)]
     _topic: IgnoredAny,
@@ -35,19 +40,45 @@ struct Elsewhere<'a> {
     _broker: IgnoredAny,
 }
 
-/// The record that a text is; `None` if it is none.
-pub(super) fn record(text: &[u8]) -> Option<JsonRecord<'static>> {
-    let record: Elsewhere<'_> = serde_json::from_slice(text).ok()?;
-    Some(JsonRecord {
+/// Which parts will be encoded with a schema. They keep their JSON text, so that the string "1" differs from the number.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Schemas {
+    pub key: bool,
+    pub value: bool,
+}
+
+pub(super) enum Rejection {
+    Invalid(serde_json::Error),
+    Unfit { part: &'static str, problem: &'static str },
+}
+
+pub(super) fn record(text: &[u8], schemas: Schemas) -> Result<JsonRecord<'static>, Rejection> {
+    let record: Elsewhere<'_> = serde_json::from_slice(text).map_err(Rejection::Invalid)?;
+    let invalid = |name: &str| Rejection::Invalid(Error::custom(format!("invalid {name}")));
+    let take = |name: &'static str, json: &RawValue, has_schema: bool, id: Option<u32>, has_error: bool| {
+        let unfit = |problem| Err(Rejection::Unfit { part: name, problem });
+        match (has_schema, id) {
+            (false, None) => part(json).ok_or_else(|| invalid(name)),
+            (false, Some(_)) => unfit("was decoded: encode values with --schema and keys with --key-schema"),
+            // With a schema id, null is a decoded value and not a tombstone.
+            (true, None) if json.get() == "null" => Ok(None),
+            (true, None) if has_error || (record.encoding.is_some() && json.get().starts_with('"')) => {
+                unfit("is undecoded bytes, but a schema takes JSON")
+            }
+            (true, _) => Ok(Some(Cow::Owned(json.get().to_owned()))),
+        }
+    };
+    let key = record.key.unwrap_or(RawValue::NULL);
+    Ok(JsonRecord {
         topic: None,
         partition: record.partition,
         offset: None,
         timestamp: record.timestamp,
         create_time: record.create_time,
-        key: record.key.map_or(Some(None), part)?,
-        value: part(record.value)?,
+        key: take("key", key, schemas.key, record.key_schema_id, record.key_error.is_some())?,
+        value: take("value", record.value, schemas.value, record.value_schema_id, record.value_error.is_some())?,
         encoding: record.encoding,
-        headers: record.headers.map_or(Some(Vec::new()), headers)?,
+        headers: record.headers.map_or(Some(Vec::new()), headers).ok_or_else(|| invalid("headers"))?,
     })
 }
 

@@ -3,8 +3,9 @@
 //! The parser buffers only one record at a time, even in an array on a single line. Errors include line and column.
 
 use super::block::{Block, Extra, Header, RecordSpans, Span};
+use super::elsewhere::{self, Rejection, Schemas};
 use super::head::BYTE_ORDER_MARK;
-use super::{elsewhere, InputError};
+use super::InputError;
 use crate::cli::json_record::{bytes_of, Encoding, JsonRecord};
 use crate::common::ids::TimestampMs;
 use crate::common::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
@@ -38,6 +39,7 @@ struct At {
 #[derive(Debug)]
 pub(super) struct Json {
     rules: JsonRules,
+    pub(super) schemas: Schemas,
     /// How far the buffer was looked through.
     looked: usize,
     line: u64,
@@ -69,7 +71,16 @@ struct Open {
 
 impl Json {
     pub(super) fn new(rules: JsonRules) -> Json {
-        Json { rules, looked: 0, line: 1, column: 0, list: List::Outside, open: None, source: None }
+        Json {
+            rules,
+            schemas: Schemas::default(),
+            looked: 0,
+            line: 1,
+            column: 0,
+            list: List::Outside,
+            open: None,
+            source: None,
+        }
     }
 
     pub(super) fn begin(rest: &mut BytesMut) {
@@ -143,24 +154,36 @@ impl Json {
         problem.map_or(Ok(()), |problem| Err(wrong(at, problem)))
     }
 
+    fn parse(&self, text: &[u8], at: At) -> Result<JsonRecord<'static>, InputError> {
+        let has_schema = self.schemas.key || self.schemas.value;
+        let strict_error = match (!has_schema).then(|| serde_json::from_slice(text)) {
+            Some(Ok(record)) => return Ok(record),
+            Some(Err(error)) => Some(error),
+            None => None,
+        };
+        elsewhere::record(text, self.schemas).map_err(|rejection| match rejection {
+            Rejection::Invalid(error) => misread(text, at, &strict_error.unwrap_or(error)),
+            Rejection::Unfit { part, problem } => InputError::Unfit { line: at.line, part, problem: problem.into() },
+        })
+    }
+
     fn record(&mut self, text: &[u8], at: At, bytes: &mut Vec<u8>, block: &mut Block) -> Result<(), InputError> {
-        let record: Result<JsonRecord<'_>, _> = serde_json::from_slice(text);
-        let record = record.or_else(|error| elsewhere::record(text).ok_or(error));
-        let record = record.map_err(|error| misread(text, at, &error))?;
+        let record = self.parse(text, at)?;
         if let List::Begun(begun) | List::BehindComma(begun) = self.list {
             self.list = List::BehindRecord(begun);
         }
         let partition_kept =
             self.partition_of(&record).map_err(|problem| InputError::Misplaced { line: at.line, problem })?;
         let begun = bytes.len();
-        let mut put = |name: &str, part: Option<Cow<'_, str>>| -> Result<Option<Span>, InputError> {
+        let mut put = |name: &str, part: Option<Cow<'_, str>>, is_json: bool| -> Result<Option<Span>, InputError> {
             let Some(part) = part else { return Ok(None) };
             let start = bytes.len();
-            bytes.extend(decoded(name, part, record.encoding).map_err(|problem| wrong(at, problem))?);
+            let encoding = record.encoding.filter(|_| !is_json);
+            bytes.extend(decoded(name, part, encoding).map_err(|problem| wrong(at, problem))?);
             Ok(Some(Span::from(start..bytes.len())))
         };
-        let key = put("key", record.key)?;
-        let value = put("value", record.value)?;
+        let key = put("key", record.key, self.schemas.key)?;
+        let value = put("value", record.value, self.schemas.value)?;
         if let Some(len) = key.map(Span::len).filter(|len| *len > RECORD_KEY_BYTES_MAX) {
             return Err(InputError::KeyTooLong { line: at.line, len, max: RECORD_KEY_BYTES_MAX });
         }

@@ -69,6 +69,10 @@ impl Lines {
         Lines { key, traces, line: 0, told_of_cr: false, told_of_quotes: false, warnings: Vec::new() }
     }
 
+    pub(super) fn expect_quoted_keys(&mut self) {
+        self.told_of_quotes = true;
+    }
+
     pub(super) fn is_keyed(&self) -> bool {
         !matches!(self.key, LineKey::None)
     }

@@ -5,6 +5,7 @@
 
 mod block;
 mod elsewhere;
+mod encoded;
 mod head;
 mod json;
 mod lines;
@@ -16,11 +17,15 @@ pub(super) use lines::{separator, LineKey, LineRules, Traces};
 pub(super) use stdin::file_bytes;
 
 use super::exit::Failure;
+use super::schema::Encoder;
+use block::RecordSpans;
 use bytes::BytesMut;
+use elsewhere::Schemas;
 use json::Json;
 use lines::Lines;
 use std::collections::VecDeque;
 use std::io::{self, Read};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use stdin::Stdin;
 use tokio::sync::mpsc;
@@ -41,6 +46,8 @@ const HELD_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) enum Form {
     Lines(LineRules),
     Json(JsonRules),
+    /// One of the other forms, whose keys or values are JSON to encode with a schema.
+    Encoded(Box<Form>, Arc<Encoder>),
 }
 
 /// Why the input can't be appended.
@@ -62,6 +69,8 @@ pub(super) enum InputError {
     NoField { line: u64, field: usize, text: String },
     #[error("line {line}: {problem}")]
     Misplaced { line: u64, problem: String },
+    #[error("line {line}: the {part} {problem}")]
+    Unfit { line: u64, part: &'static str, problem: String },
     #[error("line {line}, column {column}: {problem}")]
     Json { line: u64, column: u64, problem: String },
 }
@@ -84,6 +93,7 @@ impl InputError {
             InputError::Unreadable(_)
             | InputError::LineTooLong { .. }
             | InputError::KeyTooLong { .. }
+            | InputError::Unfit { .. }
             | InputError::Misplaced { .. } => None,
         }
     }
@@ -116,7 +126,7 @@ impl Input {
     /// Reads standard input on a thread of its own, since such reads cannot be called off.
     pub(super) fn open(mut form: Form) -> Input {
         let Stdin { name, ahead } = Stdin::new();
-        if let (Form::Json(rules), Some(_)) = (&mut form, &ahead) {
+        if let (Form::Json(rules), Some(_)) = (form.syntax(), &ahead) {
             rules.repeatable = false; // a file is the same at the next run
         }
         let (is_file, ahead) = (ahead.is_some(), ahead.filter(|_| form.can_be_wrong()));
@@ -167,10 +177,30 @@ impl Input {
 
 /// The one record that a text in JSON is.
 pub(super) fn json_record(text: &str, rules: JsonRules) -> Result<Block, Failure> {
-    let mut reader = Reader::new(&Form::Json(rules));
-    let fail = |error: InputError| Failure::usage(format!("RECORD: {error}"));
-    match reader.next(&mut text.as_bytes()).map_err(fail)? {
-        Some(block) if block.items().count() == 1 => Ok(block),
+    only_record(text, &Form::Json(rules))
+}
+
+/// The record that a command-line argument is: its value, or with `rules` the whole record.
+pub(super) fn encoded_record(text: &str, rules: Option<JsonRules>, encoder: &Arc<Encoder>) -> Result<Block, Failure> {
+    if let Some(rules) = rules {
+        return only_record(text, &Form::Encoded(Box::new(Form::Json(rules)), encoder.clone()));
+    }
+    let places = vec![RecordSpans { line: 1, key: None, value: Some((0..text.len()).into()) }];
+    let mut plain = Block { bytes: text.to_owned().into(), places, ..Block::default() };
+    match encoded::take(encoder, &mut plain).map_err(bad_argument)? {
+        block if block.places.is_empty() => Err(Failure::usage("RECORD is empty, but --schema takes JSON")),
+        block => Ok(block),
+    }
+}
+
+fn bad_argument(error: InputError) -> Failure {
+    Failure::usage(format!("RECORD: {error}"))
+}
+
+fn only_record(text: &str, form: &Form) -> Result<Block, Failure> {
+    let mut reader = Reader::new(form);
+    match reader.next(&mut text.as_bytes()).map_err(bad_argument)? {
+        Some(block) if block.items().count() == 1 && reader.unencoded.places.is_empty() => Ok(block),
         _ => Err(Failure::usage("RECORD: --json takes one record here; pass several on standard input")),
     }
 }
@@ -206,11 +236,19 @@ fn check(input: &mut impl Read, form: &Form) -> Result<(), InputError> {
 }
 
 impl Form {
+    /// The form that cuts the input into records.
+    fn syntax(&mut self) -> &mut Form {
+        match self {
+            Form::Encoded(form, _) => form,
+            form => form,
+        }
+    }
+
     /// Whether a record in the middle may be wrong. Plain lines are right as they are, and not read twice.
     fn can_be_wrong(&self) -> bool {
         match self {
             Form::Lines(rules) => !matches!(rules.key, LineKey::None),
-            Form::Json(_) => true,
+            Form::Json(_) | Form::Encoded(..) => true,
         }
     }
 
@@ -225,6 +263,9 @@ struct Reader {
     rest: BytesMut,
     read_bytes: u64,
     parser: Parser,
+    encoder: Option<Arc<Encoder>>,
+    /// Parsed records that wait for the encoder.
+    unencoded: Block,
     raw: bool,
     begun: bool,
     ended: bool,
@@ -240,12 +281,41 @@ impl Reader {
         let parser = match form {
             Form::Lines(rules) => Parser::Lines(Lines::new(rules)),
             Form::Json(rules) => Parser::Json(Json::new(*rules)),
+            Form::Encoded(form, encoder) => return Reader::new(form).encoding_with(encoder),
         };
-        Reader { rest: BytesMut::new(), read_bytes: 0, parser, raw: form.is_raw(), begun: false, ended: false }
+        Reader {
+            rest: BytesMut::new(),
+            read_bytes: 0,
+            parser,
+            encoder: None,
+            unencoded: Block::default(),
+            raw: form.is_raw(),
+            begun: false,
+            ended: false,
+        }
+    }
+
+    fn encoding_with(mut self, encoder: &Arc<Encoder>) -> Reader {
+        let schemas = Schemas { key: encoder.key.is_some(), value: encoder.value.is_some() };
+        match &mut self.parser {
+            Parser::Lines(lines) if schemas.key => lines.expect_quoted_keys(),
+            Parser::Lines(_) => {}
+            Parser::Json(json) => json.schemas = schemas,
+        }
+        Reader { encoder: Some(encoder.clone()), ..self }
     }
 
     /// The next whole records; `None` at the end.
     fn next(&mut self, input: &mut impl Read) -> Result<Option<Block>, InputError> {
+        let Some(encoder) = self.encoder.clone() else { return self.parse(input) };
+        if self.unencoded.places.is_empty() {
+            let Some(block) = self.parse(input)? else { return Ok(None) };
+            self.unencoded = block;
+        }
+        encoded::take(&encoder, &mut self.unencoded).map(Some)
+    }
+
+    fn parse(&mut self, input: &mut impl Read) -> Result<Option<Block>, InputError> {
         while !self.ended {
             self.ended = self.read(input)? == 0;
             if !self.begun {

@@ -3,6 +3,8 @@
 use super::GrpcService;
 use crate::client::connections::CLIENT_ID_HEADER;
 use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
+#[cfg(not(madsim))]
+use crate::common::wire::internal::schemas_server::SchemasServer;
 use crate::common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
     log_server::LogServer, nodes_server::NodesServer, producers_server::ProducersServer, queues_server::QueuesServer,
@@ -20,7 +22,7 @@ use crate::server::service::{Service, ServiceError};
 use std::time::Duration;
 use tonic::Status;
 
-/// The services that [`routes`] adds.
+/// The public services that [`routes`] adds.
 #[cfg(not(madsim))]
 pub const SERVICES: [&str; 11] = [
     <AccessServer<GrpcService> as NamedService>::NAME,
@@ -38,6 +40,7 @@ pub const SERVICES: [&str; 11] = [
 
 /// Adds all services to what else is at a port.
 #[cfg_attr(not(madsim), allow(unused_mut))]
+#[cfg_attr(madsim, allow(clippy::let_and_return))]
 pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
     macro_rules! guarded {
         ($server:ident) => {
@@ -46,7 +49,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
             })
         };
     }
-    others
+    let routes = others
         .add_service(guarded!(TopicsServer))
         .add_service(guarded!(LogServer))
         .add_service(guarded!(RecordsServer))
@@ -57,7 +60,10 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(TransactionsServer))
         .add_service(guarded!(QueuesServer))
         .add_service(guarded!(QuotasServer))
-        .add_service(guarded!(AccessServer))
+        .add_service(guarded!(AccessServer));
+    #[cfg(not(madsim))]
+    let routes = routes.add_service(guarded!(SchemasServer));
+    routes
 }
 
 #[derive(Clone)]

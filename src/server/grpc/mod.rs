@@ -17,6 +17,8 @@ mod quotas;
 #[cfg(not(madsim))]
 mod receiving;
 mod records;
+#[cfg(not(madsim))]
+mod schemas;
 mod topics;
 mod transactions;
 

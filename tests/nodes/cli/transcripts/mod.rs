@@ -31,11 +31,11 @@ use std::process::{Child, Command, Stdio};
 
 const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nodes/cli/transcripts");
 
-/// The calls that change nothing, or only what ends by itself.
+/// The calls that change nothing, or only what ends by itself. `CallRegistry` carries both kinds.
 const READS: &str =
     "DescribeTopic ListTopics MeasureTopics Tail OffsetForTime Read Status WatchCatalog Verify ListNodes \
     ListGroups DescribeGroup DescribeAccess ListRefusals Range Watch OpenSession CloseSession LeaseKeepAlive \
-    DescribeCompaction ListTransactions DescribeTransaction Acquire Heartbeat ListQuotas";
+    DescribeCompaction ListTransactions DescribeTransaction Acquire Heartbeat ListQuotas CallRegistry";
 
 macro_rules! transcripts {
     ($($name:ident),*) => {$(
@@ -64,6 +64,7 @@ transcripts!(
     quotas,
     read,
     recovery,
+    schemas,
     shell,
     status,
     terminal,

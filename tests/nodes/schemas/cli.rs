@@ -1,0 +1,119 @@
+//! `balsa schema`, `append --schema` and `--decode` against a real registry.
+
+use crate::support::{expect, printed, wait_for, Cluster, Scratch};
+use serde_json::{json, Value};
+
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"amount","type":"int"}]}"#;
+
+struct Shell(Cluster);
+
+impl Shell {
+    /// One node with the topic `t`, and the subject `orders` with id 1.
+    async fn start(name: &str) -> Shell {
+        let shell = Shell(Cluster::start(name, 1).await);
+        shell.run("topic create t --partitions 1", "");
+        wait_for("the latest feature level", || {
+            let status = shell.json("status").remove(0);
+            (status["level"] == status["nodes"][0]["level_known"]).then_some(())
+        });
+        shell.run("schema register orders --format avro", ORDER);
+        shell
+    }
+
+    /// Returns standard output.
+    fn exits(&self, code: i32, line: &str, input: &str, says: &[&str]) -> String {
+        let output = self.0.balsa_fed(&Vec::from_iter(line.split(' ')), input.as_bytes());
+        expect(&output, code, says);
+        printed(&output)
+    }
+
+    fn run(&self, line: &str, input: &str) -> String {
+        self.exits(0, line, input, &[])
+    }
+
+    fn json(&self, line: &str) -> Vec<Value> {
+        self.run(&format!("{line} -o json"), "").lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+}
+
+#[tokio::test]
+async fn exit_codes_tell_invalid_missing_and_incompatible_schemas_apart() {
+    let (shell, changed) = (Shell::start("schema-commands").await, ORDER.replace("int", "string"));
+    shell.exits(2, "schema register orders", ORDER, &["--format"]);
+    shell.exits(2, "schema check orders --format avro", "{", &["standard input"]);
+    shell.exits(3, "schema register orders missing.avsc", "", &["missing.avsc"]);
+    shell.exits(3, "schema get orders 2", "", &[]);
+    shell.exits(0, "schema check odrers --format avro", &changed, &["has no versions"]);
+    assert!(shell.exits(4, "schema check orders --format avro", &changed, &[]).contains("amount"));
+    shell.exits(4, "schema register orders --format avro", &changed, &["amount"]);
+    shell.run("schema compatibility orders --set NONE", "");
+    shell.run("schema register orders --format avro", &changed);
+    shell.run(r#"append t --schema orders --schema-version 1 {"amount":1}"#, "");
+
+    assert_eq!(shell.json("schema delete orders all")[0]["versions"], json!([1, 2]));
+    assert_eq!(shell.run("schema list", ""), "");
+    assert_eq!(shell.json("schema list orders --deleted").len(), 2);
+    assert_eq!(shell.json("read t --decode")[0]["value"], json!({"amount": 1}));
+    shell.run("schema delete orders all --permanent", "");
+    shell.exits(3, "schema get --id 1", "", &[]);
+}
+
+#[tokio::test]
+async fn every_way_to_append_encodes_and_a_bad_line_appends_nothing() {
+    let shell = Shell::start("schema-append").await;
+    let bad = "{\"amount\":1}\n\n{\"amount\":\"many\"}\n";
+    shell.exits(1, "append t --schema orders", bad, &["line 3", "amount"]);
+    shell.exits(2, "append t --schema orders --message M", "", &["Protobuf"]);
+    shell.exits(2, "append t --key-schema orders --session s", "", &["--key-schema-version"]);
+    for (options, input) in [
+        ("--expected-offset 0", "\u{feff}{\"amount\":0}\r\n\r\n"),
+        ("--session s", r#"{"amount":1}"#),
+        ("--session s", "{\"amount\":1}\n{\"amount\":2}"),
+        ("--atomic", r#"{"amount":3}"#),
+        ("--key-separator =", r#"k={"amount":4}"#),
+        ("--json", r#"{"value":{"amount":5}}"#),
+        ("--key k {\n\"amount\":6}", ""),
+        (r#"--json {"value":{"amount":7}}"#, ""),
+    ] {
+        shell.run(&format!("append t --schema orders {options}"), input);
+    }
+    let values = shell.json("read t --decode --follow --count 8").into_iter().map(|record| record["value"].clone());
+    assert_eq!(Vec::from_iter(values), Vec::from_iter((0..8).map(|amount| json!({"amount": amount}))));
+}
+
+#[tokio::test]
+async fn keys_tombstones_and_indirect_references_survive_a_decoded_copy_and_a_view() {
+    let (shell, views) = (Shell::start("schema-copy").await, Scratch::new("schema-views"));
+    for (subject, text) in [
+        ("lib/a.proto", "message A { int32 n = 1; }"),
+        ("b --reference a.proto=lib/a.proto:1", r#"import "a.proto"; message B { A a = 1; }"#),
+        ("c --reference b.proto=b", r#"import "b.proto"; message First {} message C { B b = 1; }"#),
+    ] {
+        shell.run(&format!("schema register {subject} --format protobuf"), &format!("syntax = \"proto3\"; {text}"));
+    }
+    shell.exits(4, "schema delete b 1", "", &[]);
+    shell.run("schema register keys --format json", r#"{"type":"string"}"#);
+    let (append, value) = ("append t --json --key-schema keys --schema c --message C", json!({"b": {"a": {"n": 200}}}));
+    shell.run(append, &json!([{"key": "1", "value": value}, {"key": "2", "value": null}]).to_string());
+
+    let decoded = shell.run("read t --decode -o json", "");
+    shell.exits(1, "append t --json", &decoded, &["--key-schema"]);
+    shell.run(append, &decoded);
+    let stored = Vec::from_iter(shell.json("read t").iter().map(|record| json!([record["key"], record["value"]])));
+    assert_eq!(stored[..2], stored[2..]);
+
+    let view = format!("view t --dir {} --decode", views.0.display());
+    assert_eq!(shell.run(&format!("{view} list"), ""), format!("\"1\"\t{value}\n"));
+    assert_eq!(shell.json(&format!("{view} get \"1\" --key-schema keys"))[0]["value"], value);
+}
+
+#[tokio::test]
+async fn an_undecodable_value_is_reported_and_does_not_block_a_consumer_group() {
+    let shell = Shell::start("schema-undecodable").await;
+    let unchanged = "plain\n\0\0\0\0\x63?\n\0\0\0\0\x01\n";
+    shell.run("append t --raw", &format!("{unchanged}\0\0\0\0\x01\x02\n"));
+    let says = ["offset 1: schema 99", "offset 2: does not fit", "2 undecodable values"];
+    assert_eq!(shell.exits(1, "read t --decode --as g", "", &says), format!("{unchanged}{{\"amount\":1}}\n"));
+    assert_eq!(shell.run("read t --decode --as g", ""), "");
+    assert_eq!(shell.exits(1, "read t --decode -o json", "", &[]).matches("value_error").count(), 2);
+}
