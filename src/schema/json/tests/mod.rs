@@ -1,0 +1,146 @@
+//! The rules of JSON schemas, by example.
+
+mod generated;
+
+use super::*;
+use serde_json::{json, Value};
+
+const DRAFT_7: &str = "http://json-schema.org/draft-07/schema#";
+const DRAFT_2020: &str = "https://json-schema.org/draft/2020-12/schema";
+
+fn schema(value: &Value) -> JsonSchema {
+    JsonSchema::parse(&value.to_string(), &[]).unwrap_or_else(|error| panic!("{value}: {error}"))
+}
+
+/// Definitions that each refer `width` times to the next one.
+fn chain(length: usize, width: usize, last: Value) -> JsonSchema {
+    let link = |index: usize| json!({"anyOf": vec![json!({"$ref": format!("#/x/{index}")}); width]});
+    schema(&json!({"$ref": "#/x/0", "x": (1..=length).map(link).chain([last]).collect::<Value>()}))
+}
+
+#[test]
+fn a_reader_may_be_wider_than_the_writer_but_not_narrower() {
+    for line in include_str!("changes.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let cells: Vec<_> = line.split('|').map(str::trim).collect();
+        for draft in [DRAFT_7, DRAFT_2020].into_iter().filter(|draft| cells[0] == "both" || draft.contains(cells[0])) {
+            let [narrow, wide] = [cells[1], cells[2]].map(|text| {
+                let mut value: Value = serde_json::from_str(text).unwrap();
+                value["$schema"] = json!(draft);
+                schema(&value)
+            });
+            assert_eq!(wide.incompatibilities(&narrow), [], "{line}");
+            let found = narrow.incompatibilities(&wide);
+            let expected = match cells[3..] {
+                [field, rule] => found.first().is_some_and(|first| first.field == field && first.rule.contains(rule)),
+                _ => found.is_empty(),
+            };
+            assert!(expected, "{line}: {found:?}");
+        }
+    }
+}
+
+#[test]
+fn a_large_union_of_events_can_grow() {
+    let event = |kind| json!({"type": "object", "properties": {"kind": {"const": kind}, "at": {"type": "string"}}});
+    let union = |count| schema(&json!({"oneOf": (0..count).map(event).collect::<Value>()}));
+    assert_eq!(union(101).incompatibilities(&union(100)), []);
+}
+
+#[test]
+fn references_are_found_by_name_or_id_and_are_compared() {
+    for target in ["price.json", "https://example.invalid/price"] {
+        let [narrow, wide] = ["integer", "number"].map(|name| {
+            let price = json!({"$id": "https://example.invalid/price", "type": name}).to_string();
+            let root = json!({"$id": "urn:order", "properties": {"price": {"$ref": target}}}).to_string();
+            JsonSchema::parse(&root, &[Referenced { name: "price.json", text: &price }]).unwrap()
+        });
+        assert_eq!(wide.incompatibilities(&narrow), []);
+        assert_eq!(narrow.incompatibilities(&wide)[0].field, "price");
+        assert_eq!(narrow.encode(r#"{"price":1.5}"#).unwrap_err().field, "price");
+    }
+}
+
+#[test]
+fn a_reference_is_never_loaded() {
+    let path = std::env::temp_dir().join(format!("balsa-json-schema-{}.json", std::process::id()));
+    std::fs::write(&path, "{}").unwrap();
+    let parsed = JsonSchema::parse(&json!({"$ref": format!("file://{}", path.display())}).to_string(), &[]);
+    std::fs::remove_file(path).unwrap();
+    assert!(parsed.is_err_and(|error| error.rule.contains("among its references")));
+}
+
+#[test]
+fn invalid_and_oversized_schemas_are_refused() {
+    for (value, message) in [
+        (json!(1), "an object or a boolean"),
+        (json!({"properties": {"a": {"type": "text"}}}), "properties.a.type: must be"),
+        (json!({"anyOf": [{"minLength": -1}]}), "anyOf[0].minLength: must be"),
+        (json!({"multipleOf": 0}), "positive"),
+        (json!({"allOf": [{"$ref": "#"}]}), "cycle"),
+        (json!({"$serde_json::private::RawValue": "{}"}), "reserved"),
+        (json!({"pattern": "a".repeat(4097)}), "the limit is 4096"),
+        (json!({"allOf": vec![true; 20_000]}), "the limit is 20000"),
+        ((0..NESTING_MAX).fold(json!({}), |inner, _| json!({"not": inner})), "nesting"),
+    ] {
+        let error = JsonSchema::parse(&value.to_string(), &[]).err().expect(message);
+        assert!(error.to_string().contains(message), "{error}");
+    }
+}
+
+#[test]
+fn deep_and_exponential_checks_are_refused() {
+    for (length, width) in [(150, 1), (40, 2)] {
+        let [narrow, wide] = [1, 2].map(|maximum| chain(length, width, json!({"maximum": maximum})));
+        assert!(narrow.encode("3").unwrap_err().rule.contains("too complex"));
+        assert!(narrow.incompatibilities(&wide)[0].rule.contains("too complex"));
+    }
+}
+
+#[test]
+fn the_deepest_allowed_input_fits_the_stack() {
+    assert!(chain(99, 1, json!({"maximum": 1})).encode("3").unwrap_err().rule.contains("<=1"));
+    let nested =
+        |maximum| schema(&(1..NESTING_MAX).fold(json!({"maximum": maximum}), |inner, _| json!({"items": inner})));
+    assert_eq!(nested(2).incompatibilities(&nested(1)), []);
+    let tree = schema(&json!({"anyOf": [{"type": "null"}, {"type": "object", "properties": {"a": {"$ref": "#"}}}]}));
+    let record = (0..NESTING_MAX).fold(json!(1), |inner, _| json!({"a": inner}));
+    assert_eq!(tree.encode(&record.to_string()).unwrap_err().field, ["a"; NESTING_MAX].join("."));
+}
+
+#[test]
+fn only_normalization_reorders_keys_and_nothing_changes_numbers() {
+    let text = "{ \"z\": \"\\u0061 \\\" \\\\\",\n \"a\": [ 1.10, 123456789012345678901234567890 ] }";
+    let compact = r#"{"z":"\u0061 \" \\","a":[1.10,123456789012345678901234567890]}"#;
+    let schema = JsonSchema::parse(text, &[]).unwrap();
+    assert_eq!(schema.canonical(false), compact);
+    assert_eq!(schema.canonical(true), r#"{"a":[1.10,123456789012345678901234567890],"z":"a \" \\"}"#);
+    assert_eq!(schema.decode(text.as_bytes()).unwrap(), compact);
+    assert_eq!(schema.encode(text).unwrap(), compact.as_bytes());
+    for invalid in [&b""[..], b"1 2", b"]", b"\"\xff\"", b"\"\n\"", &[b'['; 10_000]] {
+        assert!(schema.decode(invalid).is_err());
+    }
+}
+
+#[test]
+fn a_record_that_does_not_fit_is_refused_by_field() {
+    let line =
+        json!({"properties": {"price": {"multipleOf": 0.01}}, "required": ["price"], "additionalProperties": false});
+    let order = schema(&json!({"properties": {"lines": {"items": line}}}));
+    let encode = |line| order.encode(&json!({"lines": [{"price": 19.99}, line]}).to_string());
+    assert!(encode(json!({"price": 0.07})).is_ok());
+    assert_eq!(encode(json!({"price": 0.001})).unwrap_err().field, "lines[1].price");
+    assert_eq!(encode(json!({})).unwrap_err().field, "lines[1].price");
+    assert_eq!(encode(json!({"price": 1, "tax": 1})).unwrap_err().field, "lines[1].tax");
+}
+
+#[test]
+fn draft_4_has_boolean_exclusive_bounds() {
+    let positive = schema(&json!({"$schema": DRAFT_7.replace('7', "4"), "minimum": 0, "exclusiveMinimum": true}));
+    assert!(positive.encode("0").is_err() && positive.encode("1").is_ok());
+}
+
+#[test]
+fn an_unsupported_pattern_prevents_only_encoding() {
+    let error = schema(&json!({"pattern": "^(?!a)"})).encode("1").unwrap_err();
+    assert!(error.rule.contains("^(?!a)"), "{error}");
+}
