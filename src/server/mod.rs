@@ -10,6 +10,8 @@ pub mod kafka;
 pub mod listener;
 mod log_reader;
 mod once_a_minute;
+#[cfg(not(madsim))]
+pub mod registry;
 pub mod router;
 mod rpc;
 pub mod service;

@@ -29,6 +29,7 @@ mod records;
 mod recovery;
 mod rights;
 mod ring;
+mod schemas;
 mod service;
 mod shell;
 #[path = "../support/stand_in/mod.rs"]

@@ -1,7 +1,7 @@
 //! HTTP routes, health checks and `/metrics`. An HTTP/1 connection closes after one response, so it needs no idle
-//! timeout.
+//! timeout. Only the schema registry and etcd's gateway keep theirs open.
 
-use super::{files, origins, overview, records, table, Http, Shared};
+use super::{files, origins, overview, records, schemas, table, Http, Shared};
 use crate::common::access::Kind;
 use crate::server::service::table::{judged, open};
 use axum::extract::{Path, Request, State};
@@ -30,6 +30,7 @@ HTTP endpoints:
   /metrics   Prometheus metrics
   /healthz   200 while the process is running
   /v3/...    etcd's API as JSON
+  /subjects  the schema registry, with Confluent's REST API
   /readyz    200 while the node is ready, otherwise 503 with the reasons
 "
 );
@@ -58,7 +59,7 @@ impl Http {
             .route(const { judged("/topics/{topic}/records") }, get(records::answer))
             .fallback(nothing_here)
             .layer(middleware::from_fn(last_on_its_connection));
-        let router = router.with_state(self.0.clone()).merge(others);
+        let router = router.merge(schemas::router()).with_state(self.0.clone()).merge(others);
         Routes::from(router.layer(middleware::from_fn_with_state(self.0.clone(), origins::guard)))
     }
 }

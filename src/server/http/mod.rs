@@ -1,8 +1,7 @@
-//! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), and the web
-//! page (`files`, `overview`). `origins` rejects cross-origin requests.
+//! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), the web page
+//! (`files`, `overview`), and the schema registry (`schemas`). `origins` rejects cross-origin requests.
 //!
-//! This module is read-only, and only formats data from the service and from [`Metrics`]. The simulator does not run
-//! it.
+//! This module only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
 
 #[cfg(not(madsim))]
 mod answers;
@@ -16,6 +15,8 @@ mod overview;
 mod query;
 #[cfg(not(madsim))]
 mod records;
+#[cfg(not(madsim))]
+mod schemas;
 #[cfg(not(madsim))]
 mod streams;
 #[cfg(not(madsim))]

@@ -1,0 +1,53 @@
+//! Performs a write: takes a snapshot, decides, and commits unless the log has grown meanwhile.
+//!
+//! The writers of one node queue for their turn. Writers on different nodes race, and the losers try again.
+
+use super::error::Result;
+use super::request::{Options, Write};
+use super::state::Registry;
+use super::{compute, rules};
+use crate::server::service::schemas::Commit;
+use crate::server::service::Service;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The leader learns of commits first, so its writers could win every race. Each node therefore pauses regularly, long
+/// enough for another node to finish a failing attempt and make a new one.
+const COMMITS_PER_PAUSE: u32 = 32;
+const PAUSE_IN_ATTEMPTS: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+static COMMITS: AtomicU32 = AtomicU32::new(1);
+
+/// Returns the response's body. The caller limits the time.
+pub(super) async fn write(service: &Service, write: Write, options: Options) -> Result<String> {
+    let request = Arc::new((write, options));
+    let decide = |registry: Arc<Registry>| {
+        let request = request.clone();
+        compute(move || rules::decide(&registry, &request.0, &request.1))
+    };
+    let _turn = service.schema_write_turn().await;
+    let mut attempt_started = Instant::now();
+    let mut seen = service.schemas().await?;
+    let mut decision = decide(seen.registry.clone()).await?;
+    loop {
+        let (changes, response) = decision.clone().complete(&seen.registry, || Ok(seen.next_id()?))?;
+        if changes.is_empty() {
+            return Ok(response.to_string());
+        }
+        if matches!(service.commit_schemas(&seen, changes).await?, Commit::Done) {
+            if COMMITS.fetch_add(1, Ordering::Relaxed).is_multiple_of(COMMITS_PER_PAUSE) {
+                tokio::time::sleep(PAUSE_MAX.min(attempt_started.elapsed() * PAUSE_IN_ATTEMPTS)).await;
+            }
+            return Ok(response.to_string());
+        }
+        attempt_started = Instant::now();
+        let now = service.schemas().await?;
+        if now.history != seen.history || !decision.survives(&seen.registry, &now.registry) {
+            decision = decide(now.registry.clone()).await?;
+        }
+        seen = now;
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides which changes a write makes to one snapshot. `commit` stores them.
+//!
+//! Invariants: an id never stands for two definitions, and every reference of a stored schema resolves.
+
+use super::body::Submitted;
+use super::candidate::Candidate;
+use super::error::{Code, Result};
+use super::request::{Options, Selector, Write};
+use super::state::{Change, Config, Definition, Mode, Reference, Registry, Version, NUMBER_MAX};
+use super::{parsed, reads};
+use serde_json::{json, Value};
+
+#[derive(Clone)]
+pub(super) enum Decision {
+    /// The changes, if any, and the response.
+    Complete(Vec<Change>, Value),
+    /// It gets its id last, because only that depends on unrelated subjects.
+    NewVersion { subject: String, version: u32, definition: Definition },
+}
+
+impl Decision {
+    /// The changes and the response.
+    pub fn complete(self, registry: &Registry, next_id: impl FnOnce() -> Result<u32>) -> Result<(Vec<Change>, Value)> {
+        match self {
+            Decision::Complete(changes, response) => Ok((changes, response)),
+            Decision::NewVersion { subject, version, definition } => {
+                let id = registry.ids_of(&definition).next().map_or_else(next_id, Ok)?;
+                Ok((vec![Change::Register { subject, version, id, definition }], json!({"id": id})))
+            }
+        }
+    }
+
+    /// Whether a decision that was made on `before` is certainly valid for `now`. Without this shortcut, a slow
+    /// compatibility check would always lose against quick writes to other subjects.
+    pub fn survives(&self, before: &Registry, now: &Registry) -> bool {
+        let Decision::NewVersion { subject, definition, .. } = self else { return false };
+        let mut inputs = definition.references.iter().map(|reference| &reference.subject).chain([subject]);
+        let key = |version: &Version| (version.number, version.id, version.deleted);
+        let scope = Some(subject.as_str());
+        before.config(scope) == now.config(scope)
+            && before.mode(scope) == now.mode(scope)
+            && inputs.all(|input| before.versions(input, true).map(key).eq(now.versions(input, true).map(key)))
+    }
+}
+
+pub(super) fn decide(registry: &Registry, write: &Write, options: &Options) -> Result<Decision> {
+    match write {
+        Write::Register(subject, submitted) => register(registry, subject, submitted, options.normalize),
+        Write::DeleteSubject(subject) => delete_subject(registry, subject, options.permanent),
+        Write::DeleteVersion(subject, selector) => delete_version(registry, subject, *selector, options.permanent),
+        Write::Config(subject, config) => set_config(registry, subject.as_deref(), *config),
+        Write::Mode(subject, mode) => set_mode(registry, subject.as_deref(), *mode, options.force),
+    }
+}
+
+fn register(registry: &Registry, subject: &str, submitted: &Submitted, normalize: bool) -> Result<Decision> {
+    let candidate = Candidate::new(registry, subject, submitted, normalize)?;
+    // Producers register their schema at every start, so that must succeed in every mode.
+    let existing = candidate.matches().into_iter().rfind(|version| {
+        !version.deleted
+            && submitted.id.is_none_or(|id| id == version.id)
+            && submitted.version.is_none_or(|number| number == version.number)
+    });
+    if let Some(existing) = existing {
+        return Ok(Decision::Complete(Vec::new(), json!({"id": existing.id})));
+    }
+    require_writable(registry, Some(subject))?;
+    // The stored form can be longer than the submitted one, and must be within the limits too.
+    parsed::parse(registry, &candidate.definition)?;
+    let next = registry.latest(subject, true).map_or(1, |latest| latest.number + 1);
+    let version = submitted.version.unwrap_or(next);
+    if version > NUMBER_MAX {
+        return Err(Code::InvalidVersion.because(format!("subject '{subject}' has reached version {NUMBER_MAX}")));
+    }
+    match (registry.mode(Some(subject)), submitted.id) {
+        (Mode::Import, Some(id)) => import(registry, subject, version, id, candidate.definition),
+        (Mode::Import, None) => Err(Code::NotPermitted.because("in IMPORT mode, a new schema needs an id")),
+        (_, Some(_)) => Err(Code::NotPermitted.because("an id can be chosen only in IMPORT mode")),
+        _ if version != next => Err(Code::InvalidSchema.because(format!("the next version is {next}, not {version}"))),
+        _ => evolve(registry, subject, version, candidate),
+    }
+}
+
+fn evolve(registry: &Registry, subject: &str, version: u32, candidate: Candidate<'_>) -> Result<Decision> {
+    for Reference { name, subject, version } in &candidate.definition.references {
+        reads::version(registry, subject, Selector::Number(*version), false)
+            .map_err(|error| Code::InvalidSchema.because(format!("reference '{name}': {error}")))?;
+    }
+    let conflicts = candidate.conflicts()?.join("; ");
+    if !conflicts.is_empty() {
+        let level = json!(candidate.level());
+        let why = format!("the schema is incompatible with subject '{subject}' at level {level}: {conflicts}");
+        return Err(Code::Incompatible.because(why));
+    }
+    Ok(Decision::NewVersion { subject: subject.into(), version, definition: candidate.definition })
+}
+
+/// Skips the compatibility check: the other registry may have had another level at the time.
+fn import(registry: &Registry, subject: &str, version: u32, id: u32, definition: Definition) -> Result<Decision> {
+    if registry.is_taken(id, &definition) {
+        return Err(Code::NotPermitted.because(format!("id {id} has already been used for another schema")));
+    }
+    if let Some(other) = registry.version(subject, version).filter(|other| other.id != id) {
+        return Err(Code::NotPermitted.because(format!("version {version} of subject '{subject}' has id {}", other.id)));
+    }
+    let change = Change::Register { subject: subject.into(), version, id, definition };
+    Ok(Decision::Complete(vec![change], json!({"id": id})))
+}
+
+fn delete_subject(registry: &Registry, subject: &str, permanent: bool) -> Result<Decision> {
+    reads::version(registry, subject, Selector::Latest, true)?;
+    let is_deleted = registry.latest(subject, false).is_none();
+    if is_deleted != permanent {
+        let code = if is_deleted { Code::SubjectSoftDeleted } else { Code::SubjectNotSoftDeleted };
+        return Err(code.because(format!("subject '{subject}' {}", deletion_order(is_deleted))));
+    }
+    let versions: Vec<&Version> = registry.versions(subject, permanent).collect();
+    let numbers = versions.iter().map(|version| version.number).collect();
+    Ok(Decision::Complete(delete(registry, subject, &versions, permanent)?, numbers))
+}
+
+fn delete_version(registry: &Registry, subject: &str, selector: Selector, permanent: bool) -> Result<Decision> {
+    let version = reads::version(registry, subject, selector, permanent || selector != Selector::Latest)?;
+    let Version { number, deleted, .. } = *version;
+    if deleted != permanent {
+        let code = if deleted { Code::VersionSoftDeleted } else { Code::VersionNotSoftDeleted };
+        return Err(code.because(format!("version {number} of subject '{subject}' {}", deletion_order(deleted))));
+    }
+    Ok(Decision::Complete(delete(registry, subject, &[version], permanent)?, json!(number)))
+}
+
+fn deletion_order(is_deleted: bool) -> &'static str {
+    match is_deleted {
+        true => "is already soft-deleted; it can now be deleted permanently",
+        false => "must be soft-deleted before it is deleted permanently",
+    }
+}
+
+fn delete(registry: &Registry, subject: &str, versions: &[&Version], permanent: bool) -> Result<Vec<Change>> {
+    require_writable(registry, Some(subject))?;
+    for version in versions {
+        // A soft-deleted schema still decodes records, so it needs its references.
+        if let Some(id) = registry.referrers(version, permanent).first() {
+            let why = format!("version {} of subject '{subject}' is referenced by schema {id}", version.number);
+            return Err(Code::Referenced.because(why));
+        }
+    }
+    let numbers = versions.iter().map(|version| version.number).collect();
+    let mut changes = vec![Change::Delete { subject: subject.into(), versions: numbers, permanent }];
+    // As in Confluent's registry, a subject loses its settings with its last version.
+    if registry.versions(subject, permanent).nth(versions.len()).is_none() {
+        if registry.own_config(Some(subject)).is_some() {
+            changes.push(Change::SetConfig { subject: Some(subject.into()), config: None });
+        }
+        if registry.own_mode(Some(subject)).is_some() {
+            changes.push(Change::SetMode { subject: Some(subject.into()), mode: None });
+        }
+    }
+    Ok(changes)
+}
+
+fn set_config(registry: &Registry, subject: Option<&str>, update: Option<Config>) -> Result<Decision> {
+    require_writable(registry, subject)?;
+    let old = registry.own_config(subject);
+    let response = match (update, subject) {
+        (Some(update), _) => json!(update),
+        (None, Some(subject)) if old.is_none() => return Err(reads::unknown_subject(subject)),
+        (None, _) => reads::config_object(registry.config(subject)),
+    };
+    let config = update.map(|update| update.or(old.unwrap_or_default()));
+    let change = (config != old).then(|| Change::SetConfig { subject: subject.map(String::from), config });
+    Ok(Decision::Complete(Vec::from_iter(change), response))
+}
+
+fn set_mode(registry: &Registry, subject: Option<&str>, mode: Option<Mode>, force: bool) -> Result<Decision> {
+    let old = registry.own_mode(subject);
+    if let (Some(subject), None, None) = (subject, old, mode) {
+        return Err(reads::unknown_subject(subject));
+    }
+    if mode == Some(Mode::Import) && registry.mode(subject) != Mode::Import && !force {
+        let has_versions = |subject: &str| registry.latest(subject, false).is_some();
+        if subject.map_or_else(|| registry.subjects("").any(has_versions), has_versions) {
+            return Err(Code::NotPermitted.because("schemas already exist; add force=true to import beside them"));
+        }
+    }
+    let change = (mode != old).then(|| Change::SetMode { subject: subject.map(String::from), mode });
+    Ok(Decision::Complete(Vec::from_iter(change), json!({"mode": mode.or(old).unwrap_or_default()})))
+}
+
+fn require_writable(registry: &Registry, subject: Option<&str>) -> Result<()> {
+    match (registry.mode(subject), subject) {
+        (Mode::ReadWrite | Mode::Import, _) => Ok(()),
+        (_, Some(subject)) => Err(Code::NotPermitted.because(format!("subject '{subject}' is in read-only mode"))),
+        (_, None) => Err(Code::NotPermitted.because("the registry is in read-only mode")),
+    }
+}
