@@ -10,6 +10,8 @@ use super::{Violation, VIOLATIONS_MAX};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const STEPS_MAX: usize = 2_000_000;
+/// Fits a stack of 2 MiB in an unoptimised build.
+const DEPTH_MAX: usize = 128;
 
 /// The incompatibilities, with paths relative to the compared value. An error means that the budget is spent.
 type Findings = Result<Vec<Violation>, Violation>;
@@ -56,7 +58,7 @@ struct Comparison<'a> {
 }
 
 pub fn incompatibilities(reader: &Graph, writer: &Graph) -> Vec<Violation> {
-    let mut budget = Budget::new(STEPS_MAX);
+    let mut budget = Budget::new(STEPS_MAX, DEPTH_MAX);
     Comparison::new(reader, writer, &mut budget)
         .compare_ids(reader.root, vec![writer.root])
         .unwrap_or_else(|spent| vec![spent])

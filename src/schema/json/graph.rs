@@ -13,8 +13,6 @@ pub type Id = usize;
 pub const ANYTHING: Id = 0;
 /// The schema `false`.
 pub const NOTHING: Id = 1;
-/// Subschemas that a comparison or a validation enters one within another.
-const DEPTH_MAX: usize = 200;
 const MATCHED_NAME_BYTES_MAX: usize = 1024;
 
 pub struct Graph {
@@ -145,11 +143,12 @@ pub struct Budget {
     steps: usize,
     steps_max: usize,
     depth: usize,
+    depth_max: usize,
 }
 
 impl Budget {
-    pub fn new(steps_max: usize) -> Budget {
-        Budget { steps: 0, steps_max, depth: 0 }
+    pub fn new(steps_max: usize, depth_max: usize) -> Budget {
+        Budget { steps: 0, steps_max, depth: 0, depth_max }
     }
 
     pub fn spend(&mut self, steps: usize) -> Result<(), Violation> {
@@ -159,7 +158,7 @@ impl Budget {
 
     pub fn enter(&mut self) -> Result<(), Violation> {
         self.depth += 1;
-        check_limit("the check is too complex: its depth in subschemas", self.depth, DEPTH_MAX)
+        check_limit("the check is too complex: its depth in subschemas", self.depth, self.depth_max)
     }
 
     pub fn leave(&mut self) {

@@ -13,6 +13,8 @@ use serde_json::{json, Value};
 
 const STEPS_PER_RECORD: usize = 100_000;
 const STEPS_PER_BYTE: usize = 8;
+/// The validator has large frames; this many fit a stack of 2 MiB in an unoptimised build.
+const DEPTH_MAX: usize = 72;
 
 pub struct Validator {
     schemas: Schemas,
@@ -113,7 +115,7 @@ fn to_schema(node: &Node) -> Value {
 
 /// Refuses a record whose validation could take too long or overflow the stack.
 pub fn check_cost(graph: &Graph, record: &Value, record_bytes: usize) -> Result<(), Violation> {
-    visit(graph, graph.root, record, &mut Budget::new(STEPS_PER_RECORD + STEPS_PER_BYTE * record_bytes))
+    visit(graph, graph.root, record, &mut Budget::new(STEPS_PER_RECORD + STEPS_PER_BYTE * record_bytes, DEPTH_MAX))
 }
 
 /// Visits every pair of subschema and value that the validator might.

@@ -89,22 +89,25 @@ fn invalid_and_oversized_schemas_are_refused() {
 
 #[test]
 fn deep_and_exponential_checks_are_refused() {
-    for (length, width) in [(150, 1), (40, 2)] {
-        let [narrow, wide] = [1, 2].map(|maximum| chain(length, width, json!({"maximum": maximum})));
-        assert!(narrow.encode("3").unwrap_err().rule.contains("too complex"));
-        assert!(narrow.incompatibilities(&wide)[0].rule.contains("too complex"));
-    }
+    let [narrow, wide] = [1, 2].map(|maximum| chain(150, 1, json!({"maximum": maximum})));
+    assert!(narrow.encode("3").unwrap_err().rule.contains("depth"));
+    assert!(narrow.incompatibilities(&wide)[0].rule.contains("depth"));
+    assert!(chain(30, 2, json!(false)).encode("3").unwrap_err().rule.contains("steps"));
+    let union = json!({"anyOf": [{"pattern": "a".repeat(4000)}, {"pattern": "b".repeat(4000)}]});
+    let cases = schema(&json!({"allOf": vec![union; 30]}));
+    assert!(schema(&json!({"maxLength": 1})).incompatibilities(&cases)[0].rule.contains("steps"));
 }
 
 #[test]
 fn the_deepest_allowed_input_fits_the_stack() {
-    assert!(chain(99, 1, json!({"maximum": 1})).encode("3").unwrap_err().rule.contains("<=1"));
-    let nested =
-        |maximum| schema(&(1..NESTING_MAX).fold(json!({"maximum": maximum}), |inner, _| json!({"items": inner})));
-    assert_eq!(nested(2).incompatibilities(&nested(1)), []);
-    let tree = schema(&json!({"anyOf": [{"type": "null"}, {"type": "object", "properties": {"a": {"$ref": "#"}}}]}));
-    let record = (0..NESTING_MAX).fold(json!(1), |inner, _| json!({"a": inner}));
-    assert_eq!(tree.encode(&record.to_string()).unwrap_err().field, ["a"; NESTING_MAX].join("."));
+    let nested = |last| schema(&(1..NESTING_MAX).fold(last, |inner, _| json!({"additionalProperties": inner})));
+    let [narrow, wide] = [1, 2].map(|maximum| nested(json!({"maximum": maximum})));
+    assert_eq!(wide.incompatibilities(&narrow), []);
+    let record = |depth| (0..depth).fold(json!(2), |inner, _| json!({"a": inner})).to_string();
+    assert_eq!(narrow.encode(&record(63)).unwrap_err().field, ["a"; 63].join("."));
+    let tree = schema(&json!({"type": "object", "properties": {"a": {"$ref": "#"}}}));
+    assert_eq!(tree.encode(&record(36)).unwrap_err().field, ["a"; 36].join("."));
+    assert!(tree.encode(&record(37)).unwrap_err().rule.contains("depth"));
 }
 
 #[test]
