@@ -1,0 +1,102 @@
+//! Avro schemas, with the rules of the Java library, which Confluent's registry uses.
+//!
+//! `apache-avro` handles logical types, and the tests compare encodings with it. It never sees a whole schema from a user:
+//! its parser copies a type for each alias, searches unions for defaults without a bound, and refuses names and defaults
+//! that registries contain.
+
+mod canonical;
+mod compatibility;
+mod decode;
+mod encode;
+mod logical;
+mod model;
+mod parse;
+#[cfg(test)]
+mod tests;
+
+use super::{check_limit, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, SCHEMA_BYTES_MAX, VIOLATIONS_MAX};
+use model::{TypeId, Types};
+
+/// A valid Avro schema with the types of its references.
+pub struct AvroSchema {
+    types: Types,
+    root: TypeId,
+    canonical: String,
+    normalized: String,
+}
+
+impl AvroSchema {
+    pub(super) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<AvroSchema, Violation> {
+        let mut parser = parse::Parser::default();
+        for Referenced { name, text } in references {
+            parse::read_json(text)
+                .and_then(|json| parser.add_schema(&json))
+                .map_err(|violation| Violation::new("", format!("the reference {name} is invalid: {violation}")))?;
+        }
+        let json = parse::read_json(text)?;
+        let root = parser.add_schema(&json)?;
+        let [canonical, normalized] = [false, true].map(|normalize| canonical::print(&json, normalize));
+        // The stored text can be longer than the original, and must parse too.
+        check_limit("the canonical schema's size in bytes", canonical.len().max(normalized.len()), SCHEMA_BYTES_MAX)?;
+        Ok(AvroSchema { types: parser.into_types(), root, canonical, normalized })
+    }
+
+    pub(super) fn canonical(&self, normalize: bool) -> String {
+        match normalize {
+            true => self.normalized.clone(),
+            false => self.canonical.clone(),
+        }
+    }
+
+    pub(super) fn incompatibilities(&self, writer: &AvroSchema) -> Vec<Violation> {
+        compatibility::check(self, writer).unwrap_or_else(|limit| vec![limit])
+    }
+
+    pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Violation> {
+        decode::decode(self, payload)
+    }
+
+    pub(super) fn encode(&self, json: &str) -> Result<Vec<u8>, Violation> {
+        encode::encode(self, json)
+    }
+}
+
+/// A violation without a path. Callers add the path with [`within`] as they return.
+fn refuse(rule: impl Into<String>) -> Violation {
+    Violation::new("", rule)
+}
+
+/// Prepends a field's name, or an index in brackets, to the path.
+fn within(step: &str, Violation { field, rule }: Violation) -> Violation {
+    let dot = if field.is_empty() || field.starts_with('[') { "" } else { "." };
+    Violation::new(format!("{}{dot}{field}", excerpt(step)), rule)
+}
+
+/// As much of a user's text as a message repeats.
+fn excerpt(text: &str) -> &str {
+    &text[..text.floor_char_boundary(128)]
+}
+
+/// Bounds work that the input's size does not, because a named type or a default can be used many times.
+struct Budget {
+    spent: usize,
+    limit: usize,
+}
+
+impl Budget {
+    fn new(limit: usize) -> Budget {
+        Budget { spent: 0, limit }
+    }
+
+    fn for_record(bytes: usize) -> Budget {
+        Budget::new(bytes.saturating_mul(16).saturating_add(100_000))
+    }
+
+    fn spend(&mut self, steps: usize) -> Result<(), Violation> {
+        self.spent = self.spent.saturating_add(steps);
+        match self.spent > self.limit {
+            true => Err(refuse(format!("too complex to process; the limit is {} steps", self.limit))),
+            false => Ok(()),
+        }
+    }
+}
