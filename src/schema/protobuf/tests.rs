@@ -237,7 +237,7 @@ fn schemas_are_accepted_up_to_the_limits() {
         extend google.protobuf.FileOptions { optional R r = 5000; } option (r)";
     parse(&parse(&nested("message M {", "", "}", NESTING_MAX)).serialized());
     parse(&parse(&format!("{option} = {};", nested("{ r ", "{}", "}", NESTING_MAX - 1))).serialized());
-    parse(&format!("{option} = {{ s: '{0}' }}; // {0}", "aé".repeat(20_000)));
+    parse(&format!("{option} = {{ s: '{0}' }}; // {0}", "aé€😀".repeat(8000)));
     let fields: String = (1..2200).map(|number| format!("optional M f{number} = {number};")).collect();
     for text in [
         nested("message M {", "", "}", NESTING_MAX + 1),
@@ -301,5 +301,16 @@ fn damaged_input_is_refused_or_round_trips() {
         if let Ok(json) = schema.decode(&damage(&record)) {
             assert!(serde_json::from_str::<serde_json::Value>(&json).is_ok(), "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn uninterpreted_options_in_a_descriptor_are_bounded_too() {
+    let file =
+        protox::file::File::from_source("a", "import 'confluent/meta.proto'; option (confluent.file_meta) = {};");
+    let mut file = file.unwrap().file_descriptor_proto().clone();
+    for (value, reason) in [("a {".repeat(5000), "nesting"), (format!("doc: '{}'", "é".repeat(9000)), "non-ASCII")] {
+        file.options.as_mut().unwrap().uninterpreted_option[0].aggregate_value = Some(value);
+        assert_refused(ProtobufSchema::parse(&BASE64_STANDARD.encode(file.encode_to_vec()), &[]), reason);
     }
 }

@@ -126,6 +126,8 @@ fn check_options(options: &[UninterpretedOption]) -> Result<(), Violation> {
     for option in options {
         check_limit("the number of parts in an option's name", option.name.len(), OPTION_PARTS_MAX)?;
         let value = option.aggregate_value();
+        // The linker recurses for each non-ASCII character. `protox` has escaped those that come from text.
+        require(value.is_ascii(), "", "an uninterpreted option must escape non-ASCII characters")?;
         require(source::check(value)? == value, "", "an option's value contains a comment")?;
     }
     Ok(())
