@@ -2,6 +2,7 @@
 //! releases of Balsa. All are ignored by default, and fail if a program is missing. `docs/testing.md` lists what they need.
 #![cfg(not(madsim))]
 
+mod avro_verdicts;
 mod etcd;
 mod full_disks;
 mod honest_sync;

@@ -18,7 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["group"],
     &["storage", "client"],
     &["peers"],
-    &["batch"],
+    &["batch", "schema"],
     &["common"],
 ];
 
@@ -37,6 +37,7 @@ const PURE: &[&str] = &[
     "src/machine/sessions.rs",
     "src/machine/snapshot.rs",
     "src/peers/outbox.rs",
+    "src/schema",
     "src/state",
     "src/storage/journal/base.rs",
     "src/storage/segments/frame.rs",
@@ -119,6 +120,8 @@ const OUTSIDE: &[&str] = &[
     "src/machine/cluster.rs",
     "src/machine/folder.rs",
     "src/main.rs",
+    "src/schema",
+    "src/server/registry",
     "src/storage/s3",
 ];
 

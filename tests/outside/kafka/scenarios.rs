@@ -1,4 +1,4 @@
-//! Programs that use transactions or keep their state in compacted topics, clients that read over gaps, groups and queues.
+//! Programs that use transactions or keep their state in compacted topics, clients that read over gaps, groups, queues and schemas.
 //!
 //! Each scenario is a script below `tests/kafka`, built on `scenario.py`. This file gives it three nodes, and kills and
 //! starts them on its request.
@@ -64,6 +64,12 @@ async fn play_with(name: &str, variant: Option<&str>, settings: &str) {
 #[ignore = "needs kcat, Maven and Python; run: cargo test --test outside -- --ignored"]
 async fn kafka_streams_counts_and_joins_exactly_once_through_kills_and_compaction() {
     play("streams").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Go, Node, protoc and Python; run: cargo test --test outside -- --ignored"]
+async fn clients_evolve_schemas_and_read_each_others_records_through_kills() {
+    play("schemas").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -155,6 +155,17 @@ async fn records_keys_and_names_are_looked_through_by_keyboard_and_stay_text() {
     browser.shows(&[&format!("Group {group}"), &markup("client"), "Stable"]);
     nothing_was_planted(&mut browser);
 
+    let schema = json!({"type": "record", "name": "Note", "fields": [{"name": "text", "type": "string"}]});
+    let request = json!({"schema": schema.to_string()}).to_string();
+    assert_eq!(http::post(cluster.nodes[0].client, "/subjects/t-value/versions", &request).0, 200);
+    let note = json!({"text": value}).to_string();
+    run(&cluster, "append t --schema t-value", &note);
+    browser.go(&format!("{page}#/topics/t"));
+    browser.shows(&[&note]);
+    browser.value("document.querySelector('summary').click()");
+    browser.shows(&["value schema: 1", &format!(r#""text": "{value}""#)]);
+    nothing_was_planted(&mut browser);
+
     // No topic can have such a name, but a link can.
     browser.value(&format!("location.hash = '#/topics/' + encodeURIComponent({topic:?})"));
     browser.shows(&[&topic]);

@@ -58,10 +58,10 @@ function partitionsCard(topic, { partitions, nodes }) {
 }
 
 /** A search scans all records from `from`. Otherwise the list shows the first records after `from`, or the newest ones. */
-function queryOf(topic, { from, until, key, contains, partition, paused }) {
+function queryOf(topic, { from, until, key, contains, partition, paused, as }) {
   const follow = !paused && !until && (!!key || !!contains || !from);
   const pick = key || contains ? {} : from ? { first: RECORDS_MAX } : { last: RECORDS_MAX, skip: true };
-  const query = { topic, from, until, key, contains, partition, ...pick, follow, stale: true };
+  const query = { topic, from, until, key, contains, partition, ...pick, follow, decode: !as, stale: true };
   return Object.fromEntries(Object.entries(query).filter(([, value]) => value != null && value !== ""));
 }
 
@@ -125,14 +125,20 @@ function recordsCard(name, parameters) {
   return { element: card("Records", state, controls("topics", name, parameters, fields), columns, list, foot), query, hear, setCompacted };
 }
 
+const schemaNote = (part, decoded) =>
+  decoded && h("span.dim", `${part} schema: ${decoded.schema_id}${decoded.error ? `, not decoded: ${decoded.error}` : ""}\n`);
+
 function line(record, as) {
   const bytes = (text, encoding) => (text == null ? null : encoding ? fromBase64(text) : fromText(text));
-  const [key, value] = [record.key, record.value].map((text) => bytes(text, record.encoding));
+  const { decoded_key, decoded_value, ...stored } = record;
+  const shown = (text, decoded) => bytes(decoded?.json) ?? bytes(text, record.encoding);
+  const [key, value] = [shown(record.key, decoded_key), shown(record.value, decoded_value)];
+  const schemas = () => [schemaNote("key", decoded_key), schemaNote("value", decoded_value)];
   const labelled = (label, content) => [h("span.dim", `${label}:${as === "bytes" ? "\n" : " "}`), whole(content, as === "bytes" ? as : "text"), "\n"];
   const headers = () => (record.headers ?? []).map((header) => labelled(`header ${header.key}`, bytes(header.value, header.encoding)));
   const created = h("span.dim", `created: ${moment(record.create_time ?? record.timestamp)}\n`);
   const place = [h("span.dim", moment(record.timestamp)), h("span.dim", `${record.partition}/${record.offset}`)];
-  const contents = () => [created, key && labelled("key", key), headers(), as === "bytes" ? labelled("value", value) : whole(value, as)];
-  const buttons = () => [value && copyValueButton(value, record.value), copyButton("Copy record as JSON", JSON.stringify({ ...record, element: undefined }))];
+  const contents = () => [created, schemas(), key && labelled("key", key), headers(), as === "bytes" ? labelled("value", value) : whole(value, as)];
+  const buttons = () => [value && copyValueButton(value, record.value), copyButton("Copy record as JSON", JSON.stringify(stored))];
   return entry([...place, key && brief(key, as), brief(value, as)], contents, buttons);
 }

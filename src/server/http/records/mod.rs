@@ -1,8 +1,9 @@
 //! `GET /topics/NAME/records`: a topic as server-sent events or JSON lines, in the format of `balsa read -o json`.
 //!
 //! `wanted` parses the request, `spans` finds each partition's offset range, `reader` iterates over the ranges, and
-//! `partition` fetches from a replica.
+//! `partition` fetches from a replica. `decode` applies schemas on request.
 
+mod decode;
 mod mark;
 mod partition;
 mod reader;

@@ -5,6 +5,7 @@
 //!
 //! Invariant: an event id contains the offsets after the last records that were sent or deliberately skipped.
 
+use super::decode::{DecodedFields, Decoder};
 use super::mark::{Hashes, Mark};
 use super::partition::{Found, Partitions};
 use super::spans::{self, Span};
@@ -16,6 +17,7 @@ use crate::server::http::streams::{event, is_passing, Format, Sink};
 use crate::server::service::Service;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
+use serde::Serialize;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -42,9 +44,18 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const GLANCE_RECORDS: usize = 100;
 const GLANCE_PARTITIONS: usize = 20;
 
+#[derive(Serialize)]
+struct DecodedRecord<'a> {
+    #[serde(flatten)]
+    record: JsonRecord<'a>,
+    #[serde(flatten)]
+    decoded: DecodedFields,
+}
+
 pub(in crate::server::http) struct Reader {
     partitions: Partitions,
     wanted: Wanted,
+    decoder: Decoder,
     spans: Vec<Span>,
     /// Places in `spans`. Each one that is not at its end is in one of the two.
     ready: VecDeque<usize>,
@@ -64,7 +75,20 @@ impl Reader {
         let spans = spans::find(&partitions, &wanted).await?;
         let (ready, waiting, chunk) = Default::default();
         let (elsewhere, has_moved, skipped, progressed) = (0, false, 0, Instant::now());
-        Ok(Reader { partitions, wanted, spans, ready, waiting, elsewhere, chunk, has_moved, skipped, progressed })
+        let decoder = Decoder::new(service.clone());
+        Ok(Reader {
+            partitions,
+            wanted,
+            decoder,
+            spans,
+            ready,
+            waiting,
+            elsewhere,
+            chunk,
+            has_moved,
+            skipped,
+            progressed,
+        })
     }
 
     pub async fn run(mut self, sink: &Sink) -> Result<(), Status> {
@@ -235,13 +259,21 @@ impl Reader {
                 (span.next, span.hash) = (record.offset.plus(1), Some(read.hash));
                 (span.may_start_later, self.has_moved) = (false, true);
                 if self.wanted.matches(record.key.as_deref(), record.value.as_deref()) {
-                    self.push(&JsonRecord::of(&self.partitions.topic.clone(), partition, read.timestamp, &record));
+                    let topic = self.partitions.topic.clone();
+                    let json = JsonRecord::of(&topic, partition, read.timestamp, &record);
+                    if self.wanted.decodes {
+                        let decoded = self.decoder.decode(&record).await;
+                        self.push(&DecodedRecord { record: json, decoded });
+                    } else {
+                        self.push(&json);
+                    }
                 }
                 if self.chunk.len() >= CHUNK_BYTES {
                     self.flush(sink).await;
                 }
             }
         }
+        self.decoder.finish_fetch();
         let (span, covered) = (&mut self.spans[place], found.next.min(end));
         if covered > span.next {
             // The rest is a gap, and the stream's end may be inside it.
@@ -250,7 +282,7 @@ impl Reader {
         found.tail
     }
 
-    fn push(&mut self, record: &JsonRecord<'_>) {
+    fn push(&mut self, record: &impl Serialize) {
         let is_event = self.wanted.format == Format::Events;
         if is_event && self.spans.len() <= ID_ON_EACH_EVENT_MAX {
             self.push_id();

@@ -13,7 +13,7 @@ use memchr::memmem::Finder;
 use std::ops::RangeInclusive;
 use tonic::Status;
 
-const PARAMETERS: &str = "from, until, first, last, partition, key, contains, follow, skip and stale";
+const PARAMETERS: &str = "from, until, first, last, partition, key, contains, decode, follow, skip and stale";
 
 #[derive(Clone)]
 pub(in crate::server::http) struct Wanted {
@@ -29,6 +29,8 @@ pub(in crate::server::http) struct Wanted {
     pub(super) key: Option<Vec<u8>>,
     /// Searches the value.
     pub(super) contains: Option<Finder<'static>>,
+    /// Adds the JSON form of keys and values that have a schema.
+    pub(super) decodes: bool,
     /// Records that come faster than a person can look at them are left out.
     pub(super) skips: bool,
     pub(super) stale: bool,
@@ -83,6 +85,7 @@ impl Wanted {
             pick,
             key: query.bytes("key"),
             contains: query.bytes("contains").map(|bytes| Finder::new(&bytes).into_owned()),
+            decodes: query.flag("decode")?.unwrap_or(false),
             skips: query.flag("skip")?.unwrap_or(false),
             stale: query.flag("stale")?.unwrap_or(false),
         };
