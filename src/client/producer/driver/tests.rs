@@ -70,6 +70,7 @@ impl Bench {
             lanes: vec![Mutex::default(), Mutex::default()],
             room: Semaphore::new(0),
             unresolved: AtomicU64::new(0),
+            throttle_notices: 0.into(),
             sticky: AtomicU32::new(0),
             failed: OnceLock::new(),
             fence: None,
