@@ -59,7 +59,7 @@ Examples:
   balsa partition recover orders/3
   balsa partition recover --force")]
     Recover {
-        /// The partitions, or :keys or :consumers [default: all lost partitions]
+        /// The partitions, or :keys, :consumers or :schemas [default: all lost partitions]
         #[arg(value_name = "TOPIC/N", value_parser = recover::partition_named)]
         partitions: Vec<(String, u32)>,
         /// Perform the unsafe recovery

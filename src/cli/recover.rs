@@ -174,7 +174,7 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
         return Err(Failure::not_found("no partition can be recovered now"));
     }
     for (topic, partition, plan) in &plans {
-        if plan.survivor != 0 && TopicKind::of(topic) == TopicKind::Records {
+        if plan.survivor != 0 && TopicKind::of(topic).has_records() {
             check_survivor(&client, (topic, *partition), NodeId(plan.survivor)).await?;
         }
     }

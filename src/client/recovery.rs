@@ -30,6 +30,10 @@ pub(crate) enum LogPiece {
     Consumers {
         cut: Option<(GroupId, Offset)>,
     },
+    /// The registry's `SchemaChanges` from an offset on.
+    Schemas {
+        from: Offset,
+    },
 }
 
 impl LogPiece {
@@ -43,6 +47,7 @@ impl LogPiece {
             LogPiece::Snapshot { index, position } => {
                 request.snapshot = Some(wire::SnapshotPosition { index: index.0, position });
             }
+            LogPiece::Schemas { from } => request.schemas = Some(wire::SchemasQuery { offset: from.0 }),
             LogPiece::Consumers { cut } => {
                 let (group, end) = cut.unwrap_or_default();
                 request.consumers = Some(wire::ConsumersQuery { group: group.0, end: end.0 });
@@ -59,6 +64,9 @@ impl From<&wire::CopyLogRequest> for LogPiece {
         }
         if let Some(wire::ConsumersQuery { group, end }) = request.consumers {
             return LogPiece::Consumers { cut: (group != 0).then_some((GroupId(group), Offset(end))) };
+        }
+        if let Some(wire::SchemasQuery { offset }) = request.schemas {
+            return LogPiece::Schemas { from: Offset(offset) };
         }
         match request.frames {
             Some(wire::IndexRange { from, end }) => LogPiece::Frames { from: LogIndex(from), end: LogIndex(end) },

@@ -12,6 +12,15 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/balsa.v
 /// The paths of all calls that clients can make, etcd's too.
 pub const CALLS: &[&str] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
+/// The command line's own calls, from `proto/balsa/internal/`.
+#[cfg(not(madsim))]
+pub mod internal {
+    tonic::include_proto!("balsa.internal");
+
+    /// Their descriptors, which reflection does not serve.
+    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/balsa.internal.bin"));
+}
+
 /// etcd's API, from `proto/etcd/`.
 pub mod etcd {
     /// Keys and their changes.

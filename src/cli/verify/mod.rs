@@ -132,7 +132,7 @@ fn lines(partition: &VerifiedPartition) -> Vec<String> {
             let verb = if nodes.len() == 1 { "intact" } else { "equal" };
             let what = match partition.replicas.iter().any(|replica| replica.is_compacted) {
                 true if end.0 > 0 => format!("compacted, through offset {}", end.0 - 1),
-                _ if partition.topic.starts_with(':') => "snapshot and log".to_owned(),
+                _ if matches!(&*partition.topic, ":keys" | ":consumers") => "snapshot and log".to_owned(),
                 _ if start == end => "no records".to_owned(),
                 _ => format!("offsets {start} to {}", end.0 - 1),
             };

@@ -154,7 +154,7 @@ impl Client {
     pub async fn verify(&self, topic: Option<&str>) -> Result<Verification, ClientError> {
         let nodes = self.nodes().await?;
         let mut internal = None;
-        if let Some(name @ (":keys" | ":consumers")) = topic {
+        if let Some(name @ (":keys" | ":consumers" | ":schemas")) = topic {
             let found = self.status(false).await?.partitions.into_iter().find(|partition| partition.topic == name);
             internal = found.map(|found| Waiting { topic: found.topic, partition: 0, nodes: found.replicas });
         }

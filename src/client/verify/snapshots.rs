@@ -30,7 +30,10 @@ impl Snapshots {
 impl Verification {
     /// Verifies the next range on each node. Returns false if the present partition has none left.
     pub(super) async fn verify_snapshots(&mut self) -> bool {
-        let Some(waiting) = self.waiting.front().filter(|waiting| waiting.topic.starts_with(':')) else { return false };
+        let Some(waiting) = self.waiting.front().filter(|waiting| matches!(&*waiting.topic, ":keys" | ":consumers"))
+        else {
+            return false;
+        };
         let mut snapshots = self.snapshots.clone().unwrap_or_else(|| {
             let next = waiting.nodes.iter().map(|node| (*node, SnapshotPosition::default())).collect();
             Snapshots { next, ..Snapshots::default() }

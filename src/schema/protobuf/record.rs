@@ -14,7 +14,13 @@ use super::decoder::{self, Required};
 use super::{check_limit, join, Violation, DECODED_BYTES_MAX};
 
 pub(super) fn decode(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, Violation> {
+    let whole = payload;
     let descriptor = read_indexes(file, &mut payload)
+        .or_else(|| {
+            // The KafkaJS client omits the indexes. Its payload starts with a field's tag, which is at least 8.
+            payload = whole;
+            file.messages().next().filter(|_| matches!(whole, [8..=u8::MAX, ..]))
+        })
         .ok_or_else(|| Violation::new("", "the record's message indexes match no message in the schema"))?;
     let message = decoder::decode(&descriptor, payload, Required::Ignore)?;
     let mut json = BoundedJson(Vec::new());

@@ -191,6 +191,7 @@ fn message_indexes_count_map_entries_and_survive_normalization() {
             assert_eq!(schema.decode(payload).unwrap(), json);
         }
         assert_eq!(schema.decode(&[2, 0]).unwrap(), "{}");
+        assert_eq!(schema.decode(&[8, 1]).unwrap(), r#"{"orderId":"1"}"#, "as KafkaJS writes it");
         for payload in [&[][..], &[1], &[2, 4], &[4, 0]] {
             assert_refused(schema.decode(payload), "indexes");
         }

@@ -89,6 +89,12 @@ pub fn in_other_words(error: &ServiceError, code: Code, message: String) -> Stat
     to_status(code, message, to_wire(error).1)
 }
 
+/// A failure that has only a message left. As everywhere, `DeadlineExceeded` means that it may have happened.
+#[cfg(not(madsim))]
+pub fn with_reason(code: Code, reason: Reason, message: &str) -> Status {
+    to_status(code, text(&message), to_detail((code, reason, 0, 0), code == Code::DeadlineExceeded, None))
+}
+
 /// The error of one append in a stream. The stream stays open.
 pub fn stream_failure(error: &ServiceError) -> wire::StreamFailure {
     let (code, detail) = to_wire(error);

@@ -37,8 +37,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-static DESCRIPTORS: LazyLock<[DescriptorPool; 2]> = LazyLock::new(|| {
-    [wire::DESCRIPTORS, wire::etcd::DESCRIPTORS].map(|set| DescriptorPool::decode(set).expect("descriptors"))
+static DESCRIPTORS: LazyLock<[DescriptorPool; 3]> = LazyLock::new(|| {
+    [wire::DESCRIPTORS, wire::etcd::DESCRIPTORS, wire::internal::DESCRIPTORS]
+        .map(|set| DescriptorPool::decode(set).expect("descriptors"))
 });
 
 /// The first byte of TLS.

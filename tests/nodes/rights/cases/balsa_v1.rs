@@ -149,6 +149,7 @@ fn cluster() -> Vec<Case> {
             json!({"quota": {"user": {"name": "slowed"}, "consume_bytes_per_second": 1}}),
         )
         .needs(&["alter-configs cluster"]),
+        grpc("/balsa.internal.Schemas/CallRegistry", json!({"method": "GET", "path": "/schemas/types"})).needs(&[]),
         grpc("/balsa.v1.Quotas/ListQuotas", json!({})).needs(&["describe-configs cluster"]).lists("slowed"),
         grpc("/balsa.v1.Cluster/CopyLog", json!({})).needs(ALTER_CLUSTER).shows("piece"),
         grpc("/balsa.v1.Cluster/ListAccounts", json!({})).needs(DESCRIBE_CLUSTER),
