@@ -35,6 +35,7 @@ Examples:
   balsa quota set shop --produce 10MiB --consume 20MiB
   balsa quota set --default-user --produce 1MiB
   balsa quota set shop --client-id import --produce none")]
+    #[command(override_usage = "balsa quota set [OPTIONS] [USER] <--produce <RATE>|--consume <RATE>>")]
     Set {
         #[command(flatten)]
         entity: EntityArgs,
@@ -50,6 +51,7 @@ Example:
     List,
     /// Delete the quotas of a user, a client id or a pair of both
     #[command(after_help = "Example:\n  balsa quota delete shop --client-id import")]
+    #[command(override_usage = "balsa quota delete [OPTIONS] [USER]")]
     Delete {
         #[command(flatten)]
         entity: EntityArgs,

@@ -88,11 +88,10 @@ impl Zones {
 
     /// Ranks a node for the next replica, lowest first. Without a zone it counts as being in the fullest one.
     pub(super) fn crowding(&self, node: NodeId, replicas: &[NodeId]) -> usize {
-        if self.of(node).is_some() {
+        if self.is_empty() || self.of(node).is_some() {
             return self.neighbors(node, replicas);
         }
-        let known = replicas.iter().filter(|other| self.of(**other).is_some());
-        known.map(|other| self.neighbors(*other, replicas) + 1).max().unwrap_or(0)
+        replicas.iter().map(|other| self.neighbors(*other, replicas) + 1).max().unwrap_or(0)
     }
 
     /// Whether moving one of the `replicas` spreads them more evenly.

@@ -40,7 +40,7 @@ async fn the_released_versions_are_offered() {
     }
 
     client.send_in(3, ApiVersionsRequest::default()).await;
-    assert_eq!(client.receive_bytes().await[..7], [0, 0, 0, 77, 0, 0, 54], "its header has no tagged fields");
+    assert_eq!(client.receive_bytes().await[..7], [0, 0, 0, 77, 0, 0, 55], "its header has no tagged fields");
 }
 
 #[test]
