@@ -25,8 +25,11 @@ user=65532
 authorities=("${AUTHORITIES:-/usr/share/ca-certificates/mozilla}"/*.crt)
 [ -f "${authorities[0]}" ] || fail "there is no ${authorities[0]}: install ca-certificates, or name a folder in AUTHORITIES"
 
-# The option is for the program alone, so the libraries are those of any other build.
-cargo rustc --locked --profile "$profile" --bin balsa -- -C target-feature=+crt-static
+options=(-C target-feature=+crt-static)
+# On ARM, GNU ld cannot fit an unoptimised program into the small global offset table that the static C library needs.
+[[ $machine/$profile != aarch64/dev ]] || options+=(-C link-arg=-fuse-ld=gold)
+# The options are for the program alone, so the libraries are those of any other build.
+cargo rustc --locked --profile "$profile" --bin balsa -- "${options[@]}"
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
