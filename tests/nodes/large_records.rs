@@ -7,6 +7,7 @@ use balsa::client::{Outgoing, Producer, ProducerOptions};
 use balsa::common::limits::{BATCH_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
 use balsa::common::wire::{self, records_client::RecordsClient};
 use futures::future::join_all;
+use tonic::Code;
 
 /// With a key of one byte, it fills the largest batch exactly.
 fn value(letter: char) -> String {
@@ -39,7 +40,16 @@ async fn the_largest_records_survive_kills_a_transaction_compaction_and_a_restor
     };
     let refused = follower.append_records(of(value('a') + "x")).await.unwrap_err();
     assert!(refused.message().contains("batch is 16777217 bytes"), "{refused}");
-    follower.append_records(of(value('a'))).await.expect("it is forwarded");
+    // On a starved machine, peers may drop their connection meanwhile. The expected offset makes a retry safe.
+    let first = wire::AppendRecordsRequest { expected_offset: Some(0), ..of(value('a')) };
+    for attempt in 0.. {
+        let Err(status) = follower.append_records(first.clone()).await else { break };
+        match status.code() {
+            Code::FailedPrecondition if attempt > 0 => break,
+            Code::DeadlineExceeded | Code::Unavailable if attempt < 3 => cluster.wait_until_up().await,
+            _ => panic!("it is not forwarded: {status}"),
+        }
+    }
     let read = follower.read_records(wire::ReadRecordsRequest { topic: "t".into(), ..Default::default() }).await;
     assert!(read.unwrap().into_inner().records[0].value.as_deref() == Some(value('a').as_bytes()));
 
