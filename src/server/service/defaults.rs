@@ -55,7 +55,7 @@ impl Service {
     pub async fn check_leader_zones(&self, names: &[String]) -> Result<SetLeaderZones, ServiceError> {
         self.permit_cluster(Operation::AlterConfigs)?;
         names.iter().try_for_each(|name| validate_zone(name)).map_err(Cause::Invalid)?;
-        let catalog = self.newest_catalog().await?;
+        let catalog = self.catalog_with_level().await?;
         if catalog.level() < LEVEL_OF_SECTIONS {
             let what = "leader zones cannot be set until all nodes run 0.4.0 or later (feature level 4)";
             return Err(Cause::Invalid(what.into()).into());

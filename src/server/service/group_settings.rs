@@ -56,7 +56,7 @@ impl Service {
     ) -> Result<(), ServiceError> {
         self.permit_group_settings(Operation::AlterConfigs, group)?;
         let configure = parse(group, values).map_err(Cause::Invalid)?;
-        let catalog = self.newest_catalog().await?;
+        let catalog = self.catalog_with_level().await?;
         if catalog.level() < LEVEL_OF_SECTIONS {
             let what = "group settings cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
             return Err(Cause::Invalid(what.into()).into());

@@ -36,6 +36,7 @@ mod keys;
 mod large;
 mod last_backup;
 mod leaders;
+mod level;
 mod memory;
 mod named_figures;
 mod nodes;
@@ -220,12 +221,6 @@ impl Service {
             warn!(self.log, "refused a request from a Kafka client"; "client" => client, "host" => host, "request" => request,
                 "reason" => %reason, "advice" => "change that client or its settings; see docs/kafka.md#what-differs-from-kafka");
         }
-    }
-
-    /// Whether all nodes run 0.4.0 or later.
-    #[must_use]
-    pub fn is_at_level_4(&self) -> bool {
-        self.router.catalog().level() >= crate::common::level::Level(4)
     }
 
     /// Completes when the node is about to stop.

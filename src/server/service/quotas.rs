@@ -43,7 +43,7 @@ impl Service {
     ) -> Result<(), ServiceError> {
         self.permit_cluster(Operation::AlterConfigs)?;
         let set = validated(entity, changes).map_err(Cause::Invalid)?;
-        let catalog = self.newest_catalog().await?;
+        let catalog = self.catalog_with_level().await?;
         if catalog.level() < LEVEL_OF_SECTIONS {
             let what = "client quotas cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
             return Err(Cause::Invalid(what.into()).into());

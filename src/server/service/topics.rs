@@ -71,6 +71,7 @@ impl Service {
         };
         let configure = ConfigureTopic { name: name.into(), kept, ..ConfigureTopic::default() };
         self.check_cleanup(&KeptSettings::new(), &configure).await?;
+        self.await_level_for(&configure).await?;
         let (creation, afterwards) = match configure.kept.is_empty() {
             true => (command.change(), None),
             false if self.is_at_level_4() => (configure.with_creation(&command), None),
@@ -310,6 +311,7 @@ impl Service {
         check_length(&name)?;
         self.check_batch_limit(configure.batch_bytes_max).await?;
         self.check_cleanup(&self.kept_settings(&name), &configure).await?;
+        self.await_level_for(&configure).await?;
         if self.router.catalog().level() >= LEVEL_OF_KEPT {
             return self.change_settings(&name, configure.change, &configure.kept, configure.change()).await;
         }
@@ -320,6 +322,14 @@ impl Service {
             Some(limit) => self.alter_topic(&name, None, Some(limit)).await.map(drop),
             None => self.find_topic(&name).await.map(drop),
         }
+    }
+
+    /// Kafka's settings are dropped at a low feature level, so a stale or preliminary level must not decide.
+    async fn await_level_for(&self, configure: &ConfigureTopic) -> Result<(), Cause> {
+        if !configure.kept.is_empty() && !self.is_at_level_4() {
+            Box::pin(self.catalog_with_level()).await?;
+        }
+        Ok(())
     }
 
     /// Stores the Kafka settings of a topic that the caller has just created. Below feature level 4 that is a second step.

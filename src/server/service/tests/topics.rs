@@ -1,7 +1,9 @@
 //! Settings of a topic that come together, in clusters of each level.
 
 use super::*;
-use crate::state::catalog::{ConfigureTopic, SettingsChange};
+use crate::common::level::Program;
+use crate::server::stub::registration;
+use crate::state::catalog::{ConfigureTopic, NodeRegistration, SettingsChange};
 
 fn configure(name: &str, batch_bytes_max: Option<u32>) -> ConfigureTopic {
     ConfigureTopic { name: name.into(), batch_bytes_max, ..ConfigureTopic::default() }
@@ -44,4 +46,23 @@ async fn a_change_of_a_retention_that_partitions_could_not_be_told_names_the_nod
          and may still delete records under the old retention: 1; repeat the change once they have a leader); it may \
          have happened; cannot reach node 2";
     assert_eq!(refusal(stub.service.set_topic("t", change)).await, expected);
+}
+
+#[tokio::test]
+async fn a_new_cluster_keeps_settings_that_arrive_before_its_feature_level() {
+    let running = |level| {
+        let version = Program { version: env!("CARGO_PKG_VERSION"), written: level, known: Level::NEWEST };
+        NodeRegistration { version: version.to_string().into(), ..registration(1, level) }
+    };
+    let stub = ServingNode::at(1, Level::FIRST).await;
+    stub.change(CatalogCommand::RegisterNode(running(Level::FIRST)));
+    stub.topic("t", 1, 1);
+    let kept = [("flush.ms".into(), Some("7".into()))].into();
+    let raise = async {
+        crate::server::stub::settle().await;
+        stub.change(CatalogCommand::RegisterNode(running(Level::NEWEST)));
+    };
+    let configure = stub.service.configure_topic(ConfigureTopic { kept, ..configure("t", None) });
+    tokio::join!(configure, raise).0.unwrap();
+    assert!(stub.service.kept_settings("t").contains_key("flush.ms"));
 }

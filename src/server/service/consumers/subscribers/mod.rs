@@ -20,7 +20,6 @@ use super::events::{Event, Who};
 use super::shard::Here;
 use super::{check_name, Claim, GroupError};
 use crate::common::access::{Kind, Operation};
-use crate::common::level::Level;
 use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use crate::server::service::Service;
 use crate::state::consumers::{ConsumerGroup, Consumers, ConsumersCommand, Subscriber};
@@ -48,14 +47,10 @@ pub struct MemberAssignment {
 
 impl Service {
     /// Whether clients should be offered this protocol. librdkafka asks once, so a cluster that is about to reach its
-    /// feature level counts. A new cluster starts at the first level, like one that is being upgraded from 0.1.0, but
-    /// all its nodes run this release.
+    /// feature level counts.
     #[must_use]
     pub fn offers_subscribers(&self) -> bool {
-        let catalog = self.router.catalog();
-        let is_new = catalog.level() == Level::FIRST
-            && catalog.nodes().all(|node| node.program().version == env!("CARGO_PKG_VERSION"));
-        is_new || catalog.level_known() >= LEVEL_OF_SUBSCRIBERS
+        self.is_new_cluster() || self.router.catalog().level_known() >= LEVEL_OF_SUBSCRIBERS
     }
 
     /// Handles a heartbeat. Returns `None` if the member has left.
