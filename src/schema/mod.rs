@@ -7,6 +7,7 @@ mod json;
 mod protobuf;
 mod types;
 
+pub use avro::AvroOutline;
 pub use types::*;
 
 /// A valid schema with its references resolved.

@@ -10,9 +10,12 @@ mod decode;
 mod encode;
 mod logical;
 mod model;
+mod outline;
 mod parse;
 #[cfg(test)]
 mod tests;
+
+pub use outline::AvroOutline;
 
 use super::{check_limit, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, SCHEMA_BYTES_MAX, VIOLATIONS_MAX};
 use model::{TypeId, Types};

@@ -1,84 +1,119 @@
-//! The files that Confluent's clients import without registering them, apart from `google/protobuf`, which `protox` has.
+//! Generates the files that Confluent's clients import without registering them. `protox` has `google/protobuf`.
 //!
-//! Names, types and numbers must equal those in Google's `googleapis` and Confluent's clients (both Apache-2.0).
+//! Only names, numbers and types are listed, which a reader needs to decode records. They are defined by Google
+//! (`google/type` in googleapis/googleapis) and Confluent (`protobuf-types` in confluentinc/schema-registry), both under
+//! Apache-2.0.
+
+pub(super) const META_PATH: &str = "confluent/meta.proto";
+/// The options that [`META_PATH`] declares, and what each applies to.
+pub(super) const META_OPTIONS: [(&str, &str); 5] = [
+    ("file_meta", "File"),
+    ("message_meta", "Message"),
+    ("field_meta", "Field"),
+    ("enum_meta", "Enum"),
+    ("enum_value_meta", "EnumValue"),
+];
+const META_NUMBER: u32 = 1088;
+
+/// A type, and the names of consecutive fields that have it.
+type Run<'a> = (&'a str, &'a str);
 
 pub(super) fn text(path: &str) -> Option<String> {
-    let declarations = declarations(path)?;
-    let package = path.rsplit_once('/')?.0.replace('/', ".");
-    Some(format!("syntax = 'proto3'; package {package}; {declarations}"))
+    let (folder, file) = path.strip_suffix(".proto")?.rsplit_once('/')?;
+    let declarations = match (folder, file) {
+        ("google/type", _) => google_type(file)?,
+        ("confluent", "meta") => meta(),
+        ("confluent/type", "decimal") => {
+            message("Decimal", &[("bytes", "value"), ("uint32", "precision"), ("int32", "scale")])
+        }
+        ("confluent/type", "variant") => message("Variant", &[("bytes", "metadata value")]),
+        // The path that Confluent's Python client has used.
+        ("confluent/types", "decimal") => "import public 'confluent/type/decimal.proto';".to_owned(),
+        _ => return None,
+    };
+    Some(format!("syntax = 'proto3'; package {}; {declarations}", folder.replace('/', ".")))
 }
 
-fn declarations(path: &str) -> Option<&'static str> {
-    Some(match path {
-        "google/type/calendar_period.proto" => {
-            "enum CalendarPeriod { CALENDAR_PERIOD_UNSPECIFIED = 0; DAY = 1; WEEK = 2;
-            FORTNIGHT = 3; MONTH = 4; QUARTER = 5; HALF = 6; YEAR = 7; }"
+fn google_type(file: &str) -> Option<String> {
+    Some(match file {
+        "calendar_period" => {
+            enumeration("CalendarPeriod", "CALENDAR_PERIOD", "DAY WEEK FORTNIGHT MONTH QUARTER HALF YEAR")
         }
-        "google/type/color.proto" => {
-            r#"import "google/protobuf/wrappers.proto"; message Color { float red = 1; float green = 2;
-            float blue = 3; google.protobuf.FloatValue alpha = 4; }"#
+        "color" => [
+            import("wrappers"),
+            message("Color", &[("float", "red green blue"), ("google.protobuf.FloatValue", "alpha")]),
+        ]
+        .concat(),
+        "date" => message("Date", &[("int32", "year month day")]),
+        "datetime" => {
+            let local = fields(1, &[("int32", "year month day hours minutes seconds nanos")]);
+            let offset = fields(8, &[("google.protobuf.Duration", "utc_offset"), ("TimeZone", "time_zone")]);
+            let zone = message("TimeZone", &[("string", "id version")]);
+            format!("{} message DateTime {{ {local} oneof time_offset {{ {offset} }} }} {zone}", import("duration"))
         }
-        "google/type/date.proto" => "message Date { int32 year = 1; int32 month = 2; int32 day = 3; }",
-        "google/type/datetime.proto" => {
-            r#"import "google/protobuf/duration.proto"; message DateTime { int32 year = 1; int32
-            month = 2; int32 day = 3; int32 hours = 4; int32 minutes = 5; int32 seconds = 6; int32 nanos = 7;
-            oneof time_offset { google.protobuf.Duration utc_offset = 8; TimeZone time_zone = 9; } } message
-            TimeZone { string id = 1; string version = 2; }"#
+        "dayofweek" => {
+            enumeration("DayOfWeek", "DAY_OF_WEEK", "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY")
         }
-        "google/type/dayofweek.proto" => {
-            "enum DayOfWeek { DAY_OF_WEEK_UNSPECIFIED = 0; MONDAY = 1; TUESDAY = 2; WEDNESDAY = 3;
-            THURSDAY = 4; FRIDAY = 5; SATURDAY = 6; SUNDAY = 7; }"
+        "decimal" => message("Decimal", &[("string", "value")]),
+        "expr" => message("Expr", &[("string", "expression title description location")]),
+        "fraction" => message("Fraction", &[("int64", "numerator denominator")]),
+        "interval" => {
+            [import("timestamp"), message("Interval", &[("google.protobuf.Timestamp", "start_time end_time")])].concat()
         }
-        "google/type/decimal.proto" => "message Decimal { string value = 1; }",
-        "google/type/expr.proto" => {
-            "message Expr { string expression = 1; string title = 2; string description = 3; string
-            location = 4; }"
+        "latlng" => message("LatLng", &[("double", "latitude longitude")]),
+        "localized_text" => message("LocalizedText", &[("string", "text language_code")]),
+        "money" => message("Money", &[("string", "currency_code"), ("int64", "units"), ("int32", "nanos")]),
+        "month" => enumeration(
+            "Month",
+            "MONTH",
+            "JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER",
+        ),
+        "phone_number" => {
+            let short_code = message("ShortCode", &[("string", "region_code number")]);
+            let kind = fields(1, &[("string", "e164_number"), ("ShortCode", "short_code")]);
+            let extension = fields(3, &[("string", "extension")]);
+            format!("message PhoneNumber {{ {short_code} oneof kind {{ {kind} }} {extension} }}")
         }
-        "google/type/fraction.proto" => "message Fraction { int64 numerator = 1; int64 denominator = 2; }",
-        "google/type/interval.proto" => {
-            r#"import "google/protobuf/timestamp.proto"; message Interval { google.protobuf.Timestamp
-            start_time = 1; google.protobuf.Timestamp end_time = 2; }"#
-        }
-        "google/type/latlng.proto" => "message LatLng { double latitude = 1; double longitude = 2; }",
-        "google/type/localized_text.proto" => "message LocalizedText { string text = 1; string language_code = 2; }",
-        "google/type/money.proto" => "message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }",
-        "google/type/month.proto" => {
-            "enum Month { MONTH_UNSPECIFIED = 0; JANUARY = 1; FEBRUARY = 2; MARCH = 3; APRIL = 4;
-            MAY = 5; JUNE = 6; JULY = 7; AUGUST = 8; SEPTEMBER = 9; OCTOBER = 10; NOVEMBER = 11; DECEMBER = 12;
-            }"
-        }
-        "google/type/phone_number.proto" => {
-            "message PhoneNumber { message ShortCode { string region_code = 1; string number = 2;
-            } oneof kind { string e164_number = 1; ShortCode short_code = 2; } string extension = 3; }"
-        }
-        "google/type/postal_address.proto" => {
-            "message PostalAddress { int32 revision = 1; string region_code = 2; string
-            language_code = 3; string postal_code = 4; string sorting_code = 5; string administrative_area = 6;
-            string locality = 7; string sublocality = 8; repeated string address_lines = 9; repeated string
-            recipients = 10; string organization = 11; }"
-        }
-        "google/type/quaternion.proto" => {
-            "message Quaternion { double x = 1; double y = 2; double z = 3; double w = 4; }"
-        }
-        "google/type/timeofday.proto" => {
-            "message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32
-            nanos = 4; }"
-        }
-        "confluent/meta.proto" => {
-            r#"import "google/protobuf/descriptor.proto";
-            message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3;
-            repeated Rule rules = 4; }
-            message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
-            extend google.protobuf.FileOptions { Meta file_meta = 1088; }
-            extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
-            extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
-            extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
-            extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }"#
-        }
-        "confluent/type/decimal.proto" => "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
-        "confluent/type/variant.proto" => "message Variant { bytes metadata = 1; bytes value = 2; }",
-        // The path that Confluent's Python client has used.
-        "confluent/types/decimal.proto" => r#"import public "confluent/type/decimal.proto";"#,
+        "postal_address" => message(
+            "PostalAddress",
+            &[
+                ("int32", "revision"),
+                ("string", "region_code language_code postal_code sorting_code"),
+                ("string", "administrative_area locality sublocality"),
+                ("repeated string", "address_lines recipients"),
+                ("string", "organization"),
+            ],
+        ),
+        "quaternion" => message("Quaternion", &[("double", "x y z w")]),
+        "timeofday" => message("TimeOfDay", &[("int32", "hours minutes seconds nanos")]),
         _ => return None,
     })
+}
+
+fn meta() -> String {
+    let runs =
+        [("string", "doc"), ("map<string, string>", "params"), ("repeated string", "tags"), ("repeated Rule", "rules")];
+    let rule = message("Rule", &[("string", "name doc expr sql")]);
+    let options = META_OPTIONS
+        .map(|(name, target)| format!("extend google.protobuf.{target}Options {{ Meta {name} = {META_NUMBER}; }}"));
+    [import("descriptor"), message("Meta", &runs), rule, options.concat()].concat()
+}
+
+fn import(well_known: &str) -> String {
+    format!("import 'google/protobuf/{well_known}.proto';")
+}
+
+fn message(name: &str, runs: &[Run<'_>]) -> String {
+    format!("message {name} {{ {} }}", fields(1, runs))
+}
+
+/// Zero is the unspecified value, and `values` count from 1.
+fn enumeration(name: &str, prefix: &str, values: &str) -> String {
+    format!("enum {name} {{ {prefix}_UNSPECIFIED = 0; {} }}", fields(1, &[("", values)]))
+}
+
+fn fields(first_number: u32, runs: &[Run<'_>]) -> String {
+    let all = runs.iter().flat_map(|&(kind, names)| names.split(' ').map(move |name| (kind, name)));
+    let numbered = all.zip(first_number..).map(|((kind, name), number)| format!("{kind} {name} = {number};"));
+    numbered.collect::<Vec<_>>().join(" ")
 }

@@ -58,7 +58,7 @@ impl Linker {
         let file = match encoded.as_deref() {
             Some([]) => return Err(Violation::new("", "the schema is empty")),
             Some(bytes) => FileDescriptorProto::decode(bytes).map_err(not_a_descriptor)?,
-            None => File::from_source(name, &source::check(text)?).map_err(|error| located(name, &error))?.into(),
+            None => self.parse(name, text)?,
         };
         // Some clients register descriptor.proto itself. The linker can interpret options only with its own version.
         if file.package() == "google.protobuf" && file.message_type.iter().any(|one| one.name() == "FileDescriptorSet")
@@ -74,6 +74,18 @@ impl Linker {
         file.set_field_by_name("name", Value::String(name.to_owned()));
         file.clear_field_by_name("source_code_info");
         self.pool.decode_file_descriptor_proto(&file.encode_to_vec()[..]).map_err(|error| located(name, &error))
+    }
+
+    /// Kafka Connect's converter uses Confluent's options, for a decimal's scale for example, without importing them.
+    fn parse(&self, name: &str, text: &str) -> Result<FileDescriptorProto, Violation> {
+        let (text, meta) = (source::check(text)?, built_in::META_PATH.to_owned());
+        let mut file: FileDescriptorProto =
+            File::from_source(name, &text).map_err(|error| located(name, &error))?.into();
+        let has_other_path = !self.contains(&meta) && self.pool.get_message_by_name("confluent.Meta").is_some();
+        if source::has_meta_option(&text) && !file.dependency.contains(&meta) && !has_other_path {
+            file.dependency.push(meta);
+        }
+        Ok(file)
     }
 
     fn add_parsed(&mut self, name: &str, mut file: FileDescriptorProto) -> Result<(), Violation> {

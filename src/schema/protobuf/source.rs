@@ -1,11 +1,14 @@
-//! Bounds the nesting of `.proto` text before the recursive parser sees it.
+//! Bounds the nesting of `.proto` text before the recursive parser sees it, and finds Confluent's options in it.
 
+use super::built_in::META_OPTIONS;
 use super::{check_limit, Violation, NESTING_MAX};
 
 /// The lexer recurses for each digit of some numbers.
 const WORD_BYTES_MAX: usize = 512;
 
 /// Returns `text` with spaces in place of comments, so that the parser cannot disagree about where one ends.
+///
+/// Confluent's options get a leading dot. Its clients write them without one even in a package such as `io.confluent`.
 pub(super) fn check(text: &str) -> Result<String, Violation> {
     let mut checked = String::with_capacity(text.len());
     let mut open = Vec::new();
@@ -31,9 +34,22 @@ pub(super) fn check(text: &str) -> Result<String, Violation> {
             true => checked.extend(token.chars().map(|c| if c == '\n' { c } else { ' ' })),
             false => checked.push_str(token),
         }
+        if token == "(" && starts_with_meta_option(after) {
+            checked.push('.');
+        }
         rest = after;
     }
     Ok(checked)
+}
+
+/// Whether the result of [`check`] mentions one of Confluent's options.
+pub(super) fn has_meta_option(checked: &str) -> bool {
+    checked.split("(.").skip(1).any(starts_with_meta_option)
+}
+
+fn starts_with_meta_option(text: &str) -> bool {
+    let Some(text) = text.strip_prefix("confluent.") else { return false };
+    META_OPTIONS.iter().any(|&(name, _)| text.strip_prefix(name).is_some_and(|rest| rest.starts_with(')')))
 }
 
 fn string_length(text: &str, quote: char) -> Option<usize> {

@@ -111,6 +111,25 @@ fn built_in_files_need_no_reference_and_can_be_registered() {
 }
 
 #[test]
+fn built_in_fields_are_numbered_across_types() {
+    let schema = parse("import 'google/type/postal_address.proto';");
+    let address = schema.file.parent_pool().get_message_by_name("google.type.PostalAddress").unwrap();
+    assert_eq!(address.get_field(1).unwrap().name(), "revision");
+    assert_eq!(address.get_field(11).unwrap().name(), "organization");
+}
+
+#[test]
+fn confluents_options_need_no_import_in_any_package() {
+    let row = "message Row { int32 n = 1 [(confluent.field_meta) = { params: [{ key: 'k', value: 'int16' }] }]; }";
+    for package in ["shop", "io.confluent.shop"] {
+        let stored = proto3(&format!("package {package}; {row}")).canonical(false);
+        assert!(stored.contains("int16"), "{stored}");
+        let imported = proto3(&format!("package {package}; import 'confluent/meta.proto'; {row}"));
+        assert_eq!(stored, imported.canonical(false));
+    }
+}
+
+#[test]
 fn changes_are_compatible_or_name_the_field_and_rule() {
     // The writer's fields, the reader's, and the violation.
     let proto3 = "

@@ -5,7 +5,7 @@ use super::error::{Code, Result};
 use super::request::Selector;
 use super::state::{Compatibility, Definition, Reference, Registry, Version};
 use super::{parsed, reads};
-use crate::schema::Schema;
+use crate::schema::{AvroOutline, Format, Schema};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -40,10 +40,36 @@ impl<'a> Candidate<'a> {
     }
 
     /// The subject's versions that have this schema, including the soft-deleted.
-    pub fn matches(&self) -> Vec<&'a Version> {
+    pub fn matches(&self) -> Result<Vec<&'a Version>> {
         let registry = self.registry;
         let ids = self.unnormalized.iter().chain([&self.definition]).flat_map(|form| registry.ids_of(form));
-        ids.flat_map(|id| registry.uses(id, Some(self.subject))).collect()
+        let mut matches: Vec<&Version> = ids.flat_map(|id| registry.uses(id, Some(self.subject))).collect();
+        let may_embed = self.definition.format == Format::Avro && self.definition.references.is_empty();
+        if may_embed && matches.iter().all(|version| version.deleted) {
+            matches.extend(self.matches_with_references()?);
+        }
+        Ok(matches)
+    }
+
+    /// The versions that refer to Avro types which this schema defines in place.
+    fn matches_with_references(&self) -> Result<Vec<&'a Version>> {
+        let (registry, started, mut matches) = (self.registry, Instant::now(), Vec::new());
+        let Some(own) = AvroOutline::of(&self.definition.text, &[]) else { return Ok(matches) };
+        for version in registry.versions(self.subject, true) {
+            let stored = &version.definition;
+            if stored.format != Format::Avro || stored.references.is_empty() {
+                continue;
+            }
+            if started.elapsed() > CHECK_TIMEOUT {
+                let why = "searching all versions takes too long; delete old ones permanently";
+                return Err(Code::NotPermitted.because(why));
+            }
+            let outline = AvroOutline::of(&stored.text, &parsed::resolve(registry, stored)?);
+            if outline.is_some_and(|outline| own.expands(&outline)) {
+                matches.push(version);
+            }
+        }
+        Ok(matches)
     }
 
     pub fn level(&self) -> Compatibility {

@@ -8,16 +8,19 @@ use super::state::Registry;
 use super::{compute, rules};
 use crate::server::service::schemas::Commit;
 use crate::server::service::Service;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::MutexGuard;
+use tokio::time::{timeout, Instant};
 
 /// The leader learns of commits first, so its writers could win every race. Each node therefore pauses regularly, long
 /// enough for another node to finish a failing attempt and make a new one.
 const COMMITS_PER_PAUSE: u32 = 32;
 const PAUSE_IN_ATTEMPTS: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 static COMMITS: AtomicU32 = AtomicU32::new(1);
 
@@ -28,7 +31,7 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
         let request = request.clone();
         compute(move || rules::decide(&registry, &request.0, &request.1))
     };
-    let _turn = service.schema_write_turn().await;
+    let _turn = wait_for_turn(service).await?;
     let mut attempt_started = Instant::now();
     let mut seen = service.schemas().await?;
     let mut decision = decide(seen.registry.clone()).await?;
@@ -49,5 +52,17 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
             decision = decide(now.registry.clone()).await?;
         }
         seen = now;
+    }
+}
+
+/// Fails if the log has no majority. Otherwise queued writers would discover that one by one, and the last would time
+/// out without a cause.
+async fn wait_for_turn(service: &Service) -> Result<MutexGuard<'_, ()>> {
+    let mut queued = pin!(service.schema_write_turn());
+    loop {
+        if let Ok(turn) = timeout(QUORUM_CHECK_INTERVAL, queued.as_mut()).await {
+            return Ok(turn);
+        }
+        service.schemas().await?;
     }
 }

@@ -61,6 +61,14 @@ impl Code {
 }
 
 impl RegistryError {
+    /// For a write. The message of `TimedOut` already says that it may have happened.
+    pub(super) fn with_outcome(mut self) -> RegistryError {
+        if self.code == Code::Unavailable {
+            self.message.push_str("; this attempt changed nothing");
+        }
+        self
+    }
+
     /// The HTTP status.
     #[must_use]
     pub fn status(&self) -> u16 {

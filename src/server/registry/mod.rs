@@ -88,7 +88,7 @@ async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[
     permissions::permit(service, &request)?;
     match request {
         Request::Read(read) => answer(service.clone(), read, options).await,
-        Request::Write(write) => commit::write(service, write, options).await,
+        Request::Write(write) => commit::write(service, write, options).await.map_err(RegistryError::with_outcome),
     }
 }
 

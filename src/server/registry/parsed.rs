@@ -62,7 +62,7 @@ pub(super) fn parse(registry: &Registry, definition: &Definition) -> Result<Sche
 }
 
 /// The direct and indirect references, each after those that it depends on.
-fn resolve<'a>(registry: &'a Registry, root: &'a Definition) -> Result<Vec<Referenced<'a>>> {
+pub(super) fn resolve<'a>(registry: &'a Registry, root: &'a Definition) -> Result<Vec<Referenced<'a>>> {
     let mut resolver = Resolver { registry, root, seen: BTreeSet::new(), resolved: Vec::new() };
     resolver.visit(&root.references)?;
     Ok(resolver.resolved)

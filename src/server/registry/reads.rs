@@ -107,7 +107,7 @@ impl Reader<'_> {
 
     fn lookup(&self, subject: &str, submitted: &Submitted) -> Result<Value> {
         version(self.registry, subject, Selector::Latest, self.options.deleted)?;
-        let matches = Candidate::new(self.registry, subject, submitted, self.options.normalize)?.matches();
+        let matches = Candidate::new(self.registry, subject, submitted, self.options.normalize)?.matches()?;
         let listed = matches.into_iter().filter(|version| self.options.lists(version.deleted));
         match listed.max_by_key(|version| (!version.deleted, version.number)) {
             Some(version) => self.version_object(version),

@@ -56,7 +56,7 @@ pub(super) fn decide(registry: &Registry, write: &Write, options: &Options) -> R
 fn register(registry: &Registry, subject: &str, submitted: &Submitted, normalize: bool) -> Result<Decision> {
     let candidate = Candidate::new(registry, subject, submitted, normalize)?;
     // Producers register their schema at every start, so that must succeed in every mode.
-    let existing = candidate.matches().into_iter().rfind(|version| {
+    let existing = candidate.matches()?.into_iter().rfind(|version| {
         !version.deleted
             && submitted.id.is_none_or(|id| id == version.id)
             && submitted.version.is_none_or(|number| number == version.number)
@@ -136,18 +136,24 @@ fn deletion_order(is_deleted: bool) -> &'static str {
     }
 }
 
+/// `versions` is in ascending order.
 fn delete(registry: &Registry, subject: &str, versions: &[&Version], permanent: bool) -> Result<Vec<Change>> {
     require_writable(registry, Some(subject))?;
+    let numbers: Vec<u32> = versions.iter().map(|version| version.number).collect();
+    // A soft-deleted schema still decodes records, so it needs its references.
+    let remains = |referrer: &Version| {
+        let is_included = &*referrer.subject == subject && numbers.binary_search(&referrer.number).is_ok();
+        !is_included && (permanent || !referrer.deleted)
+    };
     for version in versions {
-        // A soft-deleted schema still decodes records, so it needs its references.
-        if let Some(id) = registry.referrers(version, permanent).first() {
+        let referrers = registry.referrers(version, true);
+        if let Some(id) = referrers.into_iter().find(|id| registry.uses(*id, None).any(remains)) {
             let why = format!("version {} of subject '{subject}' is referenced by schema {id}", version.number);
             return Err(Code::Referenced.because(why));
         }
     }
-    let numbers = versions.iter().map(|version| version.number).collect();
     let mut changes = vec![Change::Delete { subject: subject.into(), versions: numbers, permanent }];
-    // As in Confluent's registry, a subject loses its settings with its last version.
+    // As in Confluent's registry up to 8.0, a subject loses its settings with its last version.
     if registry.versions(subject, permanent).nth(versions.len()).is_none() {
         if registry.own_config(Some(subject)).is_some() {
             changes.push(Change::SetConfig { subject: Some(subject.into()), config: None });

@@ -4,8 +4,10 @@ use super::reads::Reader;
 use super::request::{self, Request};
 use super::rules;
 use super::state::{Change, Registry};
-use super::Result;
+use super::{Code, RegistryError, Result};
+use crate::common::ids::NodeId;
 use crate::schema::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use crate::server::service::{Cause, ServiceError};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -177,6 +179,52 @@ fn a_referenced_version_outlives_its_referrers() {
     assert_eq!(api.ask("DELETE /subjects/A?permanent=true"), 42206);
     api.ask("DELETE /subjects/B?permanent=true");
     assert_eq!(api.ask("DELETE /subjects/A?permanent=true"), json!([1]));
+}
+
+#[test]
+fn references_within_a_subject_do_not_prevent_its_deletion() {
+    let mut api = Api::default();
+    api.send("PUT /config", &json!({"compatibility": "NONE"}));
+    api.register("A", &record("A", "int"));
+    assert_eq!(api.register("A", &wrapper("B", "A")), 2);
+    assert_eq!(api.ask("DELETE /subjects/A/versions/1"), 42206);
+    let mut shared = api.clone();
+    assert_eq!(shared.register("B", &api.ask("GET /schemas/ids/2")), 2);
+    assert_eq!(shared.ask("DELETE /subjects/A"), 42206);
+    assert_eq!(api.ask("DELETE /subjects/A"), json!([1, 2]));
+    assert_eq!(api.ask("DELETE /subjects/A?permanent=true"), json!([1, 2]));
+}
+
+#[test]
+fn an_avro_schema_that_embeds_its_references_is_the_registered_one() {
+    let embedding = |name: &str, kind: &str| {
+        let inner = json!({"type": "record", "name": name, "fields": [{"name": "amount", "type": kind}]});
+        let fields = json!([{"name": "amount", "type": inner}]);
+        json!({"schema": json!({"type": "record", "name": "B", "namespace": "shop", "fields": fields}).to_string()})
+    };
+    let mut api = Api::default();
+    api.register("shop.A", &record("shop.A", "int"));
+    assert_eq!(api.register("b", &wrapper("shop.B", "shop.A")), 2);
+    assert_eq!(api.send("POST /subjects/b", &embedding("A", "int"))["id"], 2);
+    assert_eq!(api.register("b", &embedding("A", "int")), 2);
+    for other in [embedding("A", "long"), embedding("bank.A", "int"), record("shop.A", "int")] {
+        assert_eq!(api.send("POST /subjects/b", &other), 40403, "{other}");
+    }
+}
+
+#[test]
+fn a_failed_write_names_the_missing_nodes_and_its_outcome() {
+    let (what, missing) = (String::from("the registry"), vec![NodeId(2), NodeId(3)]);
+    let refused = Cause::NoQuorum { what: what.clone(), missing: missing.clone() };
+    let unknown = Cause::Unknown { what, reason: "timed out".into(), missing };
+    for (cause, code, outcome) in [
+        (refused, Code::Unavailable, "no majority; this attempt changed nothing"),
+        (unknown, Code::TimedOut, "may have happened"),
+    ] {
+        let error = RegistryError::from(ServiceError::from(cause)).with_outcome();
+        assert_eq!(error.code, code);
+        assert!(error.message.contains("nodes 2, 3") && error.message.contains(outcome), "{error}");
+    }
 }
 
 #[test]
