@@ -132,8 +132,9 @@ impl Service {
         if from > point.tail {
             return Err(Cause::PastTail { what: REGISTRY.into(), wanted: from, tail: point.tail }.into());
         }
-        // A forced restore or a recovery may have lost the beginning.
-        let from = from.max(point.start);
+        // A forced restore or a recovery may have lost the beginning, on all replicas alike. `point.start` would also
+        // skip changes that only this replica's files lack.
+        let from = self.router.partition(group).map_or(from, |agreed| from.max(agreed.start));
         let mut chunk = SchemaChanges { changes: Vec::new(), next: from, tail: point.tail };
         if from < point.tail {
             let read = self.of_node().fetch(target, (ReadFrom::Offset(from), None), false, 0, Duration::ZERO).await?;
