@@ -2,6 +2,7 @@
 
 const { SchemaRegistry } = require("@kafkajs/confluent-schema-registry");
 const { Kafka, logLevel } = require("kafkajs");
+const { randomUUID } = require("node:crypto");
 const { createInterface } = require("node:readline");
 
 const kafka = (brokers) => new Kafka({ brokers, logLevel: logLevel.NOTHING });
@@ -20,17 +21,19 @@ async function produce(registry, { live, topic, id, value }) {
   const producer = kafka(live).producer();
   await producer.connect();
   await producer.send({ topic, messages: [{ value: await registry.encode(id, value) }] });
-  await producer.disconnect();
+  producer.disconnect().catch(() => {}); // Not awaited; see `consume`.
   return {};
 }
 
 /** Leaves the consumer running, because `disconnect` can hang after a broker has left. */
 async function consume(registry, { live, topic, count }) {
-  const [consumer, values] = [kafka(live).consumer({ groupId: topic }), []];
+  const [consumer, values] = [kafka(live).consumer({ groupId: randomUUID(), sessionTimeout: 10_000 }), new Map()];
   await consumer.connect();
   await consumer.subscribe({ topic, fromBeginning: true });
-  await new Promise((done) => consumer.run({ eachMessage: async ({ message }) => values.push(message.value) === count && done() }));
-  return Promise.all(values.map((value) => registry.decode(value)));
+  // A consumer that rejoins its group can get an offset again.
+  const add = ({ offset, value }) => values.set(offset, value).size;
+  await new Promise((done) => consumer.run({ eachMessage: async ({ message }) => add(message) === count && done() }));
+  return Promise.all([...values.values()].map((value) => registry.decode(value)));
 }
 
 async function main() {
