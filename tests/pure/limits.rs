@@ -1,6 +1,8 @@
 //! Holds `docs/limits.md` against the bounds in the source: each has its row with its value there, or is one that no
 //! user meets.
 
+use balsa::schema;
+use balsa::server::service::schemas as registry;
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -11,7 +13,7 @@ mod source;
 
 /// Names and values.
 macro_rules! bounds {
-    ($($name:ident)*) => { [$((stringify!($name), source::$name as u64)),*] };
+    ($module:ident: $($name:ident)*) => { [$((stringify!($name), $module::$name as u64)),*] };
 }
 
 /// Bounds that no user meets.
@@ -24,7 +26,7 @@ const INTERNAL: &str = "
 
 #[test]
 fn the_page_has_the_value_of_every_bound_that_a_user_can_meet() {
-    let told = bounds![
+    let told = bounds![source:
         CONNECTION_STREAMS_MAX HTTP1_CONNECTIONS_MAX HTTP1_CONNECTION_MS_MAX HTTP1_REQUEST_BYTES_MAX BATCH_BYTES_MAX UNPACKED_BYTES_MAX BATCH_RECORDS_MAX RECORD_HEADERS_MAX RECORD_KEY_BYTES_MAX REQUEST_BYTES_MAX KAFKA_REQUEST_BYTES_MAX KAFKA_PRODUCE_BYTES_MAX REQUEST_BATCHES_MAX
         BATCH_BYTES_DEFAULT SMALL_BYTES_MAX RECORDS_MESSAGE_BYTES_MAX LARGE_REQUESTS_HELD_BYTES_MAX LARGE_APPENDS_INFLIGHT_BYTES LARGE_READS_HELD_BYTES_MAX
         QUOTA_BUCKETS_MAX HTTP_STREAMS_MAX EVENT_PARTITIONS_MAX PICKED_RECORDS_MAX
@@ -47,13 +49,17 @@ fn the_page_has_the_value_of_every_bound_that_a_user_can_meet() {
         READS_WAITING_MAX FORWARD_HELD_BYTES_MAX PEER_OUTBOX_BYTES_MAX JOURNAL_UNSYNCED_BYTES_MAX JOURNAL_RESTATED_BYTES_MAX
         TAIL_CACHE_BYTES TAIL_CACHES_BYTES JOURNAL_FIRST_FILE_BYTES JOURNAL_FILE_BYTES SEGMENT_BYTES
     ];
+    let of_schemas =
+        bounds![schema: SCHEMA_BYTES_MAX REFERENCES_MAX REFERENCED_BYTES_MAX NESTING_MAX DECODED_BYTES_MAX];
+    let of_registry = bounds![registry: REGISTRY_BYTES_MAX REGISTRY_RESERVE_BYTES];
+    let documented = [&told[..], &of_schemas[..], &of_registry[..]].concat();
     let page = read("docs/limits.md");
     let rows: Vec<(&str, Option<u64>)> = page.lines().filter_map(row).collect();
-    for (name, value) in told {
+    for &(name, value) in &documented {
         let values: Vec<_> = rows.iter().filter(|(named, _)| *named == name).map(|(_, value)| *value).collect();
         assert_eq!(values, [Some(value)], "the rows of docs/limits.md for {name}");
     }
-    assert_eq!(rows.len(), told.len(), "a row of docs/limits.md names no bound that this test knows");
+    assert_eq!(rows.len(), documented.len(), "a row of docs/limits.md names no bound that this test knows");
 
     let source = read("src/common/limits.rs");
     let defined: BTreeSet<&str> =

@@ -4,6 +4,7 @@ use super::Shared;
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::server::arrival::Arrival;
 use crate::server::registry::{self, Code, RegistryError};
+use crate::server::service::table::judged;
 use crate::server::service::{Reservation, Service};
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
@@ -19,7 +20,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Associations are not supported, but serializers ask for them and need the 404 in the registry's format.
-const ROOTS: [&str; 7] = ["/subjects", "/schemas", "/compatibility", "/config", "/mode", "/contexts", "/associations"];
+const ROOTS: [&str; 7] = [
+    judged("/subjects"),
+    judged("/schemas"),
+    judged("/compatibility"),
+    judged("/config"),
+    judged("/mode"),
+    judged("/contexts"),
+    judged("/associations"),
+];
 /// In order of preference.
 const CONTENT_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
@@ -58,6 +67,7 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
 }
 
 async fn call(shared: &Shared, head: &Parts, body: Body) -> Result<Response, RegistryError> {
+    // All roots have the same gate.
     let service = shared.enter(head, "/subjects").await?;
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(&service, body)).await;
     let received = received.map_err(|_| Code::RequestTimeout.because("the body did not arrive in time"))??;

@@ -1,6 +1,6 @@
 //! Kafka's protocol, spoken directly. `tests/outside/kafka` has Kafka's own clients, and a real Kafka to compare with.
 
-mod connections;
+pub mod connections;
 mod defaults;
 mod groups;
 mod layouts;

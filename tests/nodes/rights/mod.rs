@@ -4,7 +4,7 @@
 //! send random ones under random rights. The other files tell one story a test.
 
 pub mod caller;
-mod cases;
+pub mod cases;
 mod changes;
 mod keys_model;
 mod logins;

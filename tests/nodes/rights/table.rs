@@ -19,6 +19,7 @@ const WITHOUT_RIGHTS: &str = "no-rights";
 const ALL_RIGHTS: &[&str] = &[
     "all topic *",
     "all group *",
+    "all subject *",
     "all transactional-id *",
     "read keys *",
     "write keys *",

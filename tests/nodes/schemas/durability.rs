@@ -3,7 +3,7 @@
 use super::{call, get, register};
 use crate::recovery::backups::between;
 use crate::recovery::{done, files_below, found_and_start, run};
-use crate::support::{expect, wait_for, wait_until, Cluster};
+use crate::support::{wait_for, wait_until, Cluster};
 use serde_json::{json, Value};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -47,38 +47,6 @@ async fn rebuilt(name: &str, line: &str) -> Cluster {
     let mut cluster = Cluster::laid_out(name, 1);
     found_and_start(line, &mut cluster).await;
     cluster
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_is_no_users_topic_and_deletion_frees_no_id() {
-    let cluster = Cluster::start("schemas-topic", 1).await;
-    let node = cluster.nodes[0].client;
-    assert_eq!(subjects(node), json!([]));
-    expect(&run(&cluster, "topic delete :schemas --force"), 3, &[]); // a read does not create it
-    done(&cluster, "topic create _schemas");
-    done(&cluster, "append _schemas unrelated");
-    assert_eq!(add(&cluster, "a"), 1);
-    for line in [
-        "read :schemas",
-        "append :schemas x",
-        "topic create :schemas",
-        "topic delete :schemas",
-        "topic trim :schemas --before 1",
-        "topic alter :schemas --retention 1h",
-        "topic alter :schemas --partitions 2",
-    ] {
-        assert!(!run(&cluster, line).status.success(), "{line}");
-    }
-    assert_eq!(get(node, "/topics/:schemas/records").0 / 100, 4);
-    assert!(!done(&cluster, "topic list").contains(":schemas"));
-
-    for path in ["/subjects/a", "/subjects/a?permanent=true"] {
-        assert_eq!(call(node, "DELETE", path, &Value::Null).0, 200);
-    }
-    assert_eq!(add(&cluster, "b"), 2);
-    done(&cluster, "topic delete :schemas --force");
-    assert!(add(&cluster, "c") > 2);
-    assert_eq!(subjects(node), json!(["c"]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,6 +3,7 @@
 mod api;
 mod cli;
 mod durability;
+mod isolation;
 mod page;
 mod permissions;
 

@@ -114,7 +114,10 @@ pub const TABLE: &[Row] = &[
     row(REST, "describe-configs cluster; it sees the topics that it may describe", &["ListConfigResources"]),
     row(REST, "alter-configs group, or describe-configs group to read; to set up dead letters in any protocol, write their topic too", &["/balsa.v1.Queues/Configure"]),
     row(REST, "a user; to change them, alter-configs cluster", &["/balsa.v1.Topics/Defaults", "/balsa.v1.Cluster/KeysQuota"]),
-    row(REST, "a user, and what the schema registry request needs that this internal call carries", &["/balsa.internal.Schemas/CallRegistry"]),
+    row(REST, "describe, read, write or delete subject, depending on the request; a user for lists, which are filtered", &["/balsa.internal.Schemas/CallRegistry", "/subjects", "/schemas", "/contexts"]),
+    row(REST, "read subject", &["/compatibility"]),
+    row(REST, "describe-configs subject; to change them, alter-configs subject", &["/config", "/mode"]),
+    row(REST, "a user, and is not served", &["/associations"]),
     row(REST, "a user; describe-configs cluster to see the quotas of other users", &["DescribeClientQuotas", "/balsa.v1.Quotas/ListQuotas"]),
     row(REST, "alter-configs cluster", &["AlterClientQuotas", "/balsa.v1.Quotas/SetQuota"]),
     row(

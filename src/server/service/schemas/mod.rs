@@ -9,7 +9,7 @@
 mod read;
 mod snapshot;
 
-pub use snapshot::RegistrySnapshot;
+pub use snapshot::{RegistrySnapshot, REGISTRY_BYTES_MAX, REGISTRY_RESERVE_BYTES};
 
 use super::{Cause, Service, ServiceError};
 use crate::common::results::{CommandResult, Rejection};

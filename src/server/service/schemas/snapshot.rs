@@ -12,9 +12,9 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 /// The size of all changes ever made. It bounds both the log and each node's memory.
-const REGISTRY_BYTES_MAX: usize = 128 << 20;
+pub const REGISTRY_BYTES_MAX: usize = 128 << 20;
 /// Lets a full registry still delete schemas and change settings.
-const RESERVE_BYTES: usize = 16 << 20;
+pub const REGISTRY_RESERVE_BYTES: usize = 16 << 20;
 const COMMIT_BYTES_MAX: usize = 8 << 20;
 /// What a change, and each of its references, counts in addition to its JSON, for the indexes in memory.
 const CHANGE_BYTES: usize = 1 << 10;
@@ -87,7 +87,7 @@ impl RegistrySnapshot {
             let json = serde_json::to_vec(change).expect("a change has only strings, numbers and lists");
             added += counted_bytes(change, &json);
             at_most("the size in bytes of a change to the schema registry", added, COMMIT_BYTES_MAX)?;
-            let limit = REGISTRY_BYTES_MAX + if id_of(change).is_some() { 0 } else { RESERVE_BYTES };
+            let limit = REGISTRY_BYTES_MAX + if id_of(change).is_some() { 0 } else { REGISTRY_RESERVE_BYTES };
             at_most(
                 "the schema registry is full: its size in bytes, with deleted schemas,",
                 self.bytes + added,

@@ -3,6 +3,7 @@
 mod balsa_v1;
 mod etcd;
 pub mod kafka;
+mod schemas;
 
 use super::caller::{base64, Caller};
 use crate::support::wait_until;
@@ -134,6 +135,15 @@ fn outcome_of(answer: Result<Value, Status>) -> (Outcome, String) {
     (outcome, text)
 }
 
+fn outcome_of_status(status: u16) -> Outcome {
+    match status {
+        200 => Outcome::Served,
+        401 => Outcome::Unauthenticated,
+        403 => Outcome::Denied,
+        _ => Outcome::Failed,
+    }
+}
+
 /// What everybody may ask.
 fn open() -> Vec<Case> {
     let paths = ["/", "/healthz", "/livez", "/livez/serializable_read", "/readyz", "/readyz/{check}", "/health"];
@@ -162,13 +172,7 @@ fn over_http() -> Vec<Case> {
                 "/overview" => caller.first_look(&path).await,
                 _ => caller.http(&path, (name == "/token").then(|| json!({})).as_ref()).await,
             };
-            let outcome = match status {
-                200 => Outcome::Served,
-                401 => Outcome::Unauthenticated,
-                403 => Outcome::Denied,
-                _ => Outcome::Failed,
-            };
-            (outcome, text)
+            (outcome_of_status(status), text)
         })
     };
     vec![
@@ -185,7 +189,8 @@ fn over_http() -> Vec<Case> {
 pub async fn make_things(administrator: &Caller) {
     let record = json!({"topic": TOPIC, "records": [{"value": base64(SECRET)}]});
     let topic = [balsa_v1::create_topic(TOPIC), grpc("/balsa.v1.Records/AppendRecords", record)];
-    for request in topic.into_iter().chain([balsa_v1::set_position(), etcd::grant_lease(), etcd::put_key()]) {
+    let others = [balsa_v1::set_position(), etcd::grant_lease(), etcd::put_key(), schemas::register()];
+    for request in topic.into_iter().chain(others) {
         // The first one makes an internal topic, which has yet to elect its leader.
         let is_served = || async { (request.send(administrator).await.0 == Outcome::Served).then_some(()) };
         wait_until(&request.to_string(), is_served).await;
@@ -195,7 +200,7 @@ pub async fn make_things(administrator: &Caller) {
 /// Lists of cases that share nothing, and may run side by side.
 pub fn lanes() -> Vec<Vec<Case>> {
     let others = [[over_http(), balsa_v1::cases(), kafka::cases()].concat(), [open(), kafka::access()].concat()];
-    others.into_iter().chain(etcd::lanes()).collect()
+    others.into_iter().chain(etcd::lanes()).chain([schemas::cases()]).collect()
 }
 
 pub fn all() -> Vec<Case> {
