@@ -1,5 +1,6 @@
 //! `balsa restore`: creates a new cluster from a backup, or restores one topic into a running cluster.
 
+mod schemas;
 mod topic;
 
 use super::backup_location::{backup_folder, StoreArgs};
@@ -52,6 +53,8 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// Truncate damaged partitions instead of failing
+    ///
+    /// With --topic, also accept schema ids that the cluster defines differently.
     #[arg(long)]
     force: bool,
     /// Keep later commits, even if only in part

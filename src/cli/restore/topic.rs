@@ -74,7 +74,8 @@ pub(super) async fn run(
         return Err(Failure::usage(format!("{name} can only be restored into a new cluster, with --dir")));
     }
     validate_topic_name(new).map_err(|error| Failure::usage(format!("--as: {error}")))?;
-    let topics = common.client()?.list_topics().await?;
+    let client = common.client()?;
+    let topics = client.list_topics().await?;
     let existing = topics.iter().find(|topic| topic.name == new);
     let markers = Vec::from_iter(topics.iter().map(|it| &it.name).filter(|it| it.starts_with(&marker_prefix(new))));
     if existing.is_some() && markers.is_empty() {
@@ -96,6 +97,7 @@ pub(super) async fn run(
             markers[0]
         )));
     }
+    let warnings = Box::pin(super::schemas::check(&client, (copier, folder), &source, choice)).await?;
     let at = choice.at.map(|at| format!(" --at @{}", at.0)).unwrap_or_default();
     let point = format!("--backup {}{at}", source.backup.time.0);
     let verb = if existing.is_some() { "resuming the restore of" } else { "restoring" };
@@ -127,7 +129,7 @@ pub(super) async fn run(
              again, delete both topics"
         ))
     })?;
-    restore.report(common, &copied)
+    restore.report(common, &copied, warnings)
 }
 
 async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -278,7 +280,7 @@ impl Restore<'_> {
         ))
     }
 
-    fn report(&self, common: &Common, copied: &BTreeMap<u32, Copied>) -> Result<(), Failure> {
+    fn report(&self, common: &Common, copied: &BTreeMap<u32, Copied>, warnings: Vec<String>) -> Result<(), Failure> {
         let (source, new, mut out) = (self.source, &self.target.name, common.out());
         out.print(json!({"what": "account", "text": source.head}), &source.head)?;
         for (partition, (number, Copied { records, old_offsets, .. })) in source.partitions.iter().zip(copied) {
@@ -297,7 +299,8 @@ impl Restore<'_> {
             out.print(line, &format!("  {}\n    {new}/{number} has {count}{offsets}", partition.ending))?;
         }
         let records: u64 = copied.values().map(|it| it.records).sum();
-        let notes = self.notes(copied.values().map(|it| it.escaped_headers).sum());
+        let mut notes = self.notes(copied.values().map(|it| it.escaped_headers).sum());
+        notes.extend(warnings);
         let summary = json!({
             "what": "topic", "topic": new, "source": &*source.topic.name, "records": records, "notes": notes,
             "backup_time_ms": source.backup.time.0,

@@ -96,9 +96,14 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
     let topic = choice.topic.as_ref().and_then(|name| catalog.topic(name));
     let is_written = |group: &GroupId| list.log(*group).is_some_and(|log| log.transactions.is_written);
     let needs_coordinator = topic.is_some_and(|topic| topic.groups.iter().any(is_written));
+    let needs_schemas = choice.topic.as_deref().is_none_or(|name| name == TopicKind::Schemas.name());
+    let has_later_schemas = needs_schemas && restoring.take_later_schemas(&mut surviving_data).await?;
     for partition in catalog.partitions() {
+        if has_later_schemas && partition.kind() == TopicKind::Schemas {
+            continue;
+        }
         let is_needed = needs_coordinator && partition.kind() == TopicKind::Consumers;
-        if !is_needed && topic.is_some_and(|topic| topic.id != partition.topic) {
+        if !is_needed && choice.topic.is_some() && topic.is_none_or(|topic| topic.id != partition.topic) {
             continue;
         }
         let log = log_of(floor, &list, partition.group)?;
@@ -109,9 +114,6 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
             let is_before_floor = at.is_some_and(|at| log.ends.time_ms > at.0);
             short.extend((is_before_floor || !later.is_empty()).then_some(&log.name));
         }
-    }
-    if choice.topic.is_none() && catalog.internal_group(TopicKind::Schemas).is_none() {
-        restoring.take_later_schemas(&mut surviving_data).await?;
     }
     surviving_data.head = head_of(floor, &list, choice, !later.is_empty(), &short);
     if restoring.has_transactions && (choice.tears_transactions || !surviving_data.damage.is_empty()) {
@@ -178,28 +180,38 @@ impl Restoring<'_> {
         }
     }
 
-    /// Takes `:schemas` from a later backup, because the floor is older than the first schema.
-    async fn take_later_schemas(&mut self, surviving_data: &mut SurvivingData) -> Result<(), RecoveryError> {
+    /// Takes `:schemas` from a later backup if it was created between the floor and the time. Returns whether it did.
+    async fn take_later_schemas(&mut self, surviving_data: &mut SurvivingData) -> Result<bool, RecoveryError> {
         let (disk, name) = (&*self.copier.disk, format!("{}/0", TopicKind::Schemas.name()));
         let until = self.choice.at.map(|at| at.plus(SCHEMAS_MARGIN_MS));
+        let old = surviving_data.catalog.internal_topic(TopicKind::Schemas).map(|topic| topic.id);
+        // With the margin, a restore to just before a deletion would lose the deleted registry.
+        let created_by = if old.is_some() { self.choice.at } else { until };
         for at in 0..self.later.0.len() {
             let Some((backup, list)) = self.later.list(disk, at).await else { continue };
             let Some(log) = list.logs.iter().find(|log| log.name == name).cloned() else { continue };
+            if surviving_data.catalog.internal_group(TopicKind::Schemas) == Some(GroupId(log.group)) {
+                break;
+            }
             let later = match catalog_of(disk, backup, list).await {
                 Err(_) if self.choice.force => continue,
                 read => read?.0,
             };
-            let existed = later.internal_topic(TopicKind::Schemas).is_some_and(|topic| Some(topic.created) <= until);
-            if !existed || !surviving_data.catalog.adopt_schemas(&later) {
+            let topic = later.internal_topic(TopicKind::Schemas);
+            if topic.is_none_or(|topic| Some(topic.id) == old || Some(topic.created) > created_by) {
+                continue;
+            }
+            surviving_data.catalog.leave_out(TopicKind::Schemas.name());
+            if !surviving_data.catalog.adopt_schemas(&later) {
                 continue;
             }
             let (group, files) = (GroupId(log.group), log.paths(backup.cluster_dir()));
             let (chain, term) = (log.ends.link(), log.ends.term.into());
             self.keep(&log, StoredLog { group, files, chain, until, term, ..StoredLog::default() }, surviving_data)
                 .await;
-            break;
+            return Ok(true);
         }
-        Ok(())
+        Ok(false)
     }
 
     fn boundary_of(&self, log: &ListedLog) -> Option<Boundary> {

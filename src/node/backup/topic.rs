@@ -4,7 +4,7 @@
 
 use super::list::{backups_in, Backup};
 use super::restore::{catalog_of, floor_among, of_one_cluster, remnant_of, Choice};
-use crate::common::ids::{LogIndex, Offset, ProducerId};
+use crate::common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
 use crate::group::machine::StateMachine;
 use crate::node::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
 use crate::state::catalog::{CatalogPartition, KeptSettings, Topic, TopicKind};
@@ -85,6 +85,24 @@ impl BackedUpTopic {
         let kept_settings = data.catalog.kept_settings(topic.id).cloned().unwrap_or_default();
         let topic_names = data.catalog.topics().map(|topic| topic.name.to_string()).collect();
         Ok(BackedUpTopic { backup, namesake, topic, kept_settings, topic_names, head: data.head, partitions })
+    }
+
+    /// The log of `:schemas` as a full restore to the same point would have it, if there is one.
+    ///
+    /// # Errors
+    /// If one of its files is damaged or cannot be read.
+    pub async fn open_schemas(
+        &self,
+        copier: &Copier,
+        folder: &Path,
+        at: Option<TimestampMs>,
+    ) -> Result<Option<BackedUpPartition>, RecoveryError> {
+        let (cluster, backup) = (self.backup.cluster.clone(), Some(self.backup.time.0.to_string()));
+        let topic = Some(TopicKind::Schemas.name().to_owned());
+        let data = remnant_of(copier, folder, &Choice { cluster, backup, at, topic, ..Choice::default() }).await?;
+        let partition = data.catalog.internal_group(TopicKind::Schemas).and_then(|group| data.catalog.partition(group));
+        let Some(partition) = partition else { return Ok(None) };
+        BackedUpPartition::verify(copier, &data, partition).await.map(Some)
     }
 
     /// Two restores with the same fingerprint read the same records.

@@ -6,6 +6,7 @@ mod durability;
 mod isolation;
 mod page;
 mod permissions;
+mod restore;
 
 use crate::support::http::whole_answer;
 use serde_json::{json, Value};
