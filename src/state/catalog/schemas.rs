@@ -24,10 +24,11 @@ impl Catalog {
         self.sections.first_schema_id.max(1)
     }
 
-    /// The same for a history that begins at `now`. If an earlier clock was ahead, only a gap is left to rely on.
+    /// The same for a history that begins at `now`. If an earlier clock was ahead, only a gap is left to rely on. The
+    /// catalog's own time then stands still, while ids are assigned.
     pub(super) fn first_schema_id_after(&self, now: TimestampMs) -> u32 {
         match schema_id_at(now) + 1 {
-            by_time if by_time >= self.first_schema_id() => by_time,
+            by_time if by_time > self.first_schema_id() => by_time,
             _ => self.first_schema_id().saturating_add(SCHEMA_ID_GAP),
         }
     }
@@ -75,11 +76,25 @@ mod tests {
     }
 
     #[test]
-    fn ids_continue_at_the_next_second_or_after_a_gap_if_the_clock_went_back() {
+    fn a_restore_adopts_the_topic_of_a_later_catalog_with_its_group() {
+        let (mut story, kind) = (Story::of(1), TopicKind::Schemas);
+        let mut earlier = Catalog::clone(story.machine.catalog());
+        assert!(!earlier.adopt_schemas(story.machine.catalog()));
+        let create = CatalogCommand::CreateInternalTopic { topic: topic_id(1), kind, replication: 1, is_counted: true };
+        story.apply(&create.encode());
+        assert!(earlier.adopt_schemas(story.machine.catalog()));
+        let group = earlier.internal_group(kind).unwrap();
+        assert!(earlier.partition(group).is_some() && earlier.next_group() > group);
+        assert!(earlier.topics_by_id.get(&topic_id(1)).is_some());
+    }
+
+    #[test]
+    fn ids_continue_at_the_next_second_or_after_a_gap_if_the_clock_has_not_advanced() {
         let (mut catalog, now) = (Catalog::default(), TimestampMs(1_800_000_000_000));
         assert_eq!(catalog.first_schema_id_after(now), 222_163_201);
         catalog.sections_mut().first_schema_id = 222_163_201;
         assert_eq!(catalog.first_schema_id_after(now.plus(60_000)), 222_163_261);
+        assert_eq!(catalog.first_schema_id_after(now), 223_163_201);
         assert_eq!(catalog.first_schema_id_after(TimestampMs::ZERO), 223_163_201);
         assert!(catalog.first_schema_id_after(TimestampMs(u64::MAX)) < i32::MAX as u32 - 100 * SCHEMA_ID_GAP);
     }
