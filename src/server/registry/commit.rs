@@ -2,10 +2,11 @@
 //!
 //! The writers of one node queue for their turn. Writers on different nodes race, and the losers try again.
 
-use super::error::Result;
+use super::compute;
+use super::error::{Code, Result};
 use super::request::{Options, Write};
+use super::rules::{self, Decision};
 use super::state::Registry;
-use super::{compute, rules};
 use crate::server::service::schemas::Commit;
 use crate::server::service::Service;
 use std::pin::pin;
@@ -21,6 +22,7 @@ const COMMITS_PER_PAUSE: u32 = 32;
 const PAUSE_IN_ATTEMPTS: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
 static COMMITS: AtomicU32 = AtomicU32::new(1);
 
@@ -31,11 +33,20 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
         let request = request.clone();
         compute(move || rules::decide(&registry, &request.0, &request.1))
     };
-    let _turn = wait_for_turn(service).await?;
-    let mut attempt_started = Instant::now();
     let mut seen = service.schemas().await?;
     let mut decision = decide(seen.registry.clone()).await?;
+    // Producers register their schema at every start. That changes nothing, so it does not queue.
+    let _turn = match &decision {
+        Decision::Complete(changes, response) if changes.is_empty() => return Ok(response.to_string()),
+        _ => wait_for_turn(service).await?,
+    };
     loop {
+        let attempt_started = Instant::now();
+        let now = service.schemas().await?;
+        if now.history != seen.history || !decision.survives(&seen.registry, &now.registry) {
+            decision = decide(now.registry.clone()).await?;
+        }
+        seen = now;
         let (changes, response) = decision.clone().complete(&seen.registry, || Ok(seen.next_id()?))?;
         if changes.is_empty() {
             return Ok(response.to_string());
@@ -46,23 +57,21 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
             }
             return Ok(response.to_string());
         }
-        attempt_started = Instant::now();
-        let now = service.schemas().await?;
-        if now.history != seen.history || !decision.survives(&seen.registry, &now.registry) {
-            decision = decide(now.registry.clone()).await?;
-        }
-        seen = now;
     }
 }
 
 /// Fails if the log has no majority. Otherwise queued writers would discover that one by one, and the last would time
 /// out without a cause.
 async fn wait_for_turn(service: &Service) -> Result<MutexGuard<'_, ()>> {
-    let mut queued = pin!(service.schema_write_turn());
-    loop {
+    let (mut queued, since) = (pin!(service.schema_write_turn()), Instant::now());
+    while since.elapsed() < QUEUE_TIMEOUT {
         if let Ok(turn) = timeout(QUORUM_CHECK_INTERVAL, queued.as_mut()).await {
             return Ok(turn);
         }
         service.schemas().await?;
     }
+    Err(Code::Overloaded.because(
+        "too many changes to the schema registry are waiting, and this one was not made; shortly after a restore or a \
+         recovery, only one new id per second is available; try again",
+    ))
 }

@@ -33,7 +33,7 @@ impl Decision {
     /// Whether a decision that was made on `before` is certainly valid for `now`. Without this shortcut, a slow
     /// compatibility check would always lose against quick writes to other subjects.
     pub fn survives(&self, before: &Registry, now: &Registry) -> bool {
-        let Decision::NewVersion { subject, definition, .. } = self else { return false };
+        let Decision::NewVersion { subject, definition, .. } = self else { return std::ptr::eq(before, now) };
         let mut inputs = definition.references.iter().map(|reference| &reference.subject).chain([subject]);
         let key = |version: &Version| (version.number, version.id, version.deleted);
         let scope = Some(subject.as_str());

@@ -109,7 +109,7 @@ async fn no_restore_or_recovery_assigns_an_id_again() {
     for (name, line, expected) in [
         ("schemas-restore-at", format!("{restore} --at @{moment}"), json!(["a"])),
         ("schemas-restore-last", restore.clone(), json!(["a", "b"])),
-        ("schemas-recover", format!("recover apply {}", old.nodes[0].dir.display()), json!(["a", "b", "c"])),
+        ("schemas-recover", format!("recover apply {} --force", old.nodes[0].dir.display()), json!(["a", "b", "c"])),
     ] {
         let new = rebuilt(name, &line).await;
         assert_eq!(subjects(new.nodes[0].client), expected, "{line}");
@@ -124,6 +124,21 @@ async fn no_restore_or_recovery_assigns_an_id_again() {
     }
     ids.push(add(&rebuilt("schemas-restore-force", &format!("{restore} --force")).await, "x"));
     assert_eq!(BTreeSet::from_iter(&ids).len(), ids.len(), "{ids:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_known_schema_does_not_wait_behind_new_ones_whose_ids_follow_the_clock() {
+    let cluster = Cluster::start("schemas-queue", 1).await;
+    add(&cluster, "lost");
+    done(&cluster, "topic delete :schemas --force");
+    let (known, node) = (add(&cluster, "known"), cluster.nodes[0].client);
+    std::thread::scope(|scope| {
+        let new = Vec::from_iter((0..10).map(|number| scope.spawn(move || try_add(node, &format!("s{number}"), 1))));
+        let waiting = || new.iter().filter(|thread| !thread.is_finished()).count();
+        wait_for("the first new id", || (waiting() < new.len()).then_some(()));
+        assert_eq!(add(&cluster, "known"), known);
+        assert!(waiting() > 1);
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
