@@ -52,6 +52,9 @@ struct ReferenceArgument {
 impl SourceArgs {
     pub async fn definition(&self, registry: &RegistryClient) -> Result<Definition, Failure> {
         let (format, schema, mut references) = (self.format()?, self.read()?, Vec::new());
+        if format == Format::Json && lacks_keywords(&schema) {
+            eprintln!("balsa: {} has no \"type\" or \"$schema\"; check that it is a schema, not a record", self.name());
+        }
         for ReferenceArgument { name, subject, version } in self.reference.iter().cloned() {
             let found = registry.version(&subject, version, false).await;
             let version = found.map_err(|failure| failure.about(&format!("--reference {name}")))?.version;
@@ -130,11 +133,18 @@ fn to_text(bytes: &[u8]) -> Result<String, String> {
         _ => String::from_utf8(bytes.to_vec()).ok(),
     };
     let text = text.filter(|text| !text.contains('\0')).ok_or("is not text in UTF-8 or UTF-16")?;
-    match text.trim_start_matches('\u{feff}').replace("\r\n", "\n") {
+    match text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n") {
         text if text.len() > SCHEMA_BYTES_MAX => Err(too_large()),
         text if text.trim().is_empty() => Err("is empty".into()),
         text => Ok(text),
     }
+}
+
+/// A record or a REST request body is a valid JSON Schema too, and accepts every value.
+fn lacks_keywords(schema: &str) -> bool {
+    const COMMON: [&str; 7] = ["type", "properties", "enum", "const", "allOf", "anyOf", "oneOf"];
+    serde_json::from_str::<serde_json::Map<_, _>>(schema)
+        .is_ok_and(|members| !members.keys().any(|key| key.starts_with('$') || COMMON.contains(&key.as_str())))
 }
 
 fn parse_reference(text: &str) -> Result<ReferenceArgument, &'static str> {
@@ -157,7 +167,7 @@ mod tests {
 
     #[test]
     fn encodings_and_line_endings_do_not_change_a_schema() {
-        for text in ["// é😀\n", "// é😀\r\n", "\u{feff}// é😀\r\n"] {
+        for text in ["// é😀\n", "// é😀\r", "// é😀\r\n", "\u{feff}// é😀\r\n"] {
             let utf16 = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(bytes));
             for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
                 assert_eq!(to_text(&bytes).unwrap(), "// é😀\n");
@@ -172,6 +182,12 @@ mod tests {
         for bytes in [&large[..], b"", b" \n", b"caf\xe9", b"\xff\xfea\0b", b"\xff\xfe\0\0a\0\0\0"] {
             assert!(to_text(bytes).is_err(), "{} bytes", bytes.len());
         }
+    }
+
+    #[test]
+    fn a_record_is_told_from_a_json_schema() {
+        assert!([r#"{"id":7}"#, r#"{"schema":"{}"}"#].into_iter().all(lacks_keywords));
+        assert!(![r#"{"type":"object"}"#, r#"{"$ref":"a"}"#, "true", "{"].into_iter().any(lacks_keywords));
     }
 
     #[test]

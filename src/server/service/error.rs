@@ -135,7 +135,7 @@ pub enum Cause {
     #[error("topic {topic:?} is compacted, so every record needs a key")]
     KeyMissing { topic: String },
     /// There is no such topic.
-    #[error("there is no topic {0:?}; create it with: balsa topic create {0}")]
+    #[error("there is no topic {:?}; {}", .0, advice_for_unknown(.0))]
     UnknownTopic(String),
     /// The topic has fewer partitions.
     #[error("topic {topic:?} has partitions 0 to {}; there is no partition {partition}", partitions.saturating_sub(1))]
@@ -260,6 +260,13 @@ fn also_missing_text(missing: &[NodeId]) -> String {
     match missing {
         [] => String::new(),
         nodes => format!("; cannot reach {}", nodes_text(nodes)),
+    }
+}
+
+fn advice_for_unknown(topic: &str) -> String {
+    match topic.starts_with(':') {
+        true => "names with a leading colon are internal, and `balsa status` shows them".into(),
+        false => format!("create it with: balsa topic create {topic}"),
     }
 }
 

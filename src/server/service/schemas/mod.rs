@@ -1,8 +1,8 @@
 //! The schema registry's log, which is the internal topic `:schemas`.
 //!
 //! Each node folds the log into a [`RegistrySnapshot`] when a request needs it. A writer decides on a snapshot, and
-//! appends on the condition that the log still ends there. So even an append that arrives after its writer has given
-//! up takes effect on the state that it was checked against, or not at all.
+//! appends on the condition that the log still ends there. So even an append that arrives after its writer has timed
+//! out takes effect on the state that it was checked against, or not at all.
 //!
 //! Nothing here authorizes: callers use [`Service::permit_subject`] and [`Service::permit_registry`].
 
