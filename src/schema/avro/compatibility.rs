@@ -3,7 +3,6 @@
 //! The check compares each reachable pair of a reader's and a writer's type once, then propagates failures towards the root.
 //! A cycle without a failure is compatible. Nothing recurses, since names can chain types deeper than the stack allows.
 
-use super::encode::is_valid_default;
 use super::model::{Field, Members, Type, TypeId, Types};
 use super::{refuse, within, AvroSchema, Budget, Violation, NESTING_MAX, VIOLATIONS_MAX};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -128,18 +127,13 @@ impl<'a> Graph<'a> {
         self.budget.spend(1 + field.aliases.len())?;
         let names = field.aliases.iter().map(String::as_str).chain([name]);
         let mut sources = names.filter_map(|name| written.index_of(name));
-        let rule = match (sources.next(), &field.default) {
-            (Some(source), _) if sources.all(|other| other == source) => {
+        let rule = match sources.next() {
+            Some(source) if sources.all(|other| other == source) => {
                 return self.link(pair, Some(name), (field.type_id, written.list()[source].1.type_id));
             }
-            (Some(_), _) => "the field's name and aliases match several of the writer's fields",
-            (None, Some(default)) => match is_valid_default(self.reader, field.type_id, default, &mut self.budget)? {
-                true => return Ok(()),
-                false => "the writer lacks this field and the reader's default does not fit the field's type",
-            },
-            (None, None) => {
-                "the writer lacks this field and the reader has no default (READER_FIELD_MISSING_DEFAULT_VALUE)"
-            }
+            Some(_) => "the field's name and aliases match several of the writer's fields",
+            None if field.default.is_some() => return Ok(()),
+            None => "the writer lacks this field and the reader has no default (READER_FIELD_MISSING_DEFAULT_VALUE)",
         };
         self.fail(pair, Violation::new(name, rule))
     }

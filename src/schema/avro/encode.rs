@@ -11,7 +11,7 @@ const TEXT_BYTES_PER_STEP: usize = 64;
 pub fn encode(schema: &AvroSchema, json: &str) -> Result<Vec<u8>, Violation> {
     check_limit("the record's size as JSON in bytes", json.len(), DECODED_BYTES_MAX)?;
     let value = serde_json::from_str(json).map_err(|error| refuse(format!("invalid JSON: {error}")))?;
-    let budget = &mut Budget::for_record(json.len());
+    let budget = Budget::for_record(json.len());
     let mut encoder = Encoder { types: &schema.types, bytes: Vec::new(), budget, in_default: false };
     match &schema.types[schema.root] {
         // Confluent's deserializers expect top-level bytes without a length.
@@ -20,23 +20,11 @@ pub fn encode(schema: &AvroSchema, json: &str) -> Result<Vec<u8>, Violation> {
     }
 }
 
-/// Whether a reader could use `default` as a value of this type. Fails if the budget is used up.
-pub(super) fn is_valid_default(
-    types: &Types,
-    id: TypeId,
-    default: &Value,
-    budget: &mut Budget,
-) -> Result<bool, Violation> {
-    let mut encoder = Encoder { types, bytes: Vec::new(), budget, in_default: true };
-    let is_valid = encoder.encode(id, default, 1).is_ok();
-    encoder.budget.spend(0).map(|()| is_valid)
-}
-
 struct Encoder<'a> {
     types: &'a Types,
     bytes: Vec<u8>,
     /// Nested defaults, and attempts at the branches of nested unions, multiply.
-    budget: &'a mut Budget,
+    budget: Budget,
     /// A default has no labels, and gives a logical type's underlying value.
     in_default: bool,
 }

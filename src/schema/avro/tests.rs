@@ -123,7 +123,6 @@ fn changes_are_compatible_by_the_rules_of_schema_resolution() {
         (ARRAY, MAP, Some(("", TYPE)), Some(("", TYPE))),
         (MAP, &MAP.replace("int", "long"), YES, Some(("[]", TYPE))),
         (&record("R", &[]), int, no_default, YES),
-        (&record("R", &[]), &field("'string','default':null"), Some(("a", "default does not fit")), YES),
         (&record("R", &[]), &field("['null','int']"), no_default, YES),
         (&record("R", &[]), &field("['null','int'],'default':null"), YES, YES),
         (&record("R", &[]), &field(&with(ENUM, "'default':'A'")), no_default, YES),
