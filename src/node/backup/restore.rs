@@ -102,7 +102,8 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
         if has_later_schemas && partition.kind() == TopicKind::Schemas {
             continue;
         }
-        let is_needed = needs_coordinator && partition.kind() == TopicKind::Consumers;
+        let is_needed = (needs_coordinator && partition.kind() == TopicKind::Consumers)
+            || (needs_schemas && partition.kind() == TopicKind::Schemas);
         if !is_needed && choice.topic.is_some() && topic.is_none_or(|topic| topic.id != partition.topic) {
             continue;
         }
