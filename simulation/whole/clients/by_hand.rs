@@ -273,6 +273,9 @@ async fn look_at_large_state(client: &mut Client) -> Option<()> {
     client.began("operation.large-state", &[group]);
     let consumers = Some(wire::ConsumersQuery { group: log.group, end: client.rng.gen_range(0..50) });
     let _ = ask(client, cluster.copy_log(sent(wire::CopyLogRequest { consumers, ..copy }))).await;
+    // Refused: this group is not the registry's.
+    let schemas = Some(wire::SchemasQuery { offset: 1 });
+    let _ = ask(client, cluster.copy_log(sent(wire::CopyLogRequest { schemas, ..copy }))).await;
     let mut next = wire::SnapshotPosition::default();
     for _ in 0..3 {
         let verify = wire::VerifyRequest { topic: topic.to_owned(), snapshot: Some(next), ..Default::default() };
