@@ -224,12 +224,12 @@ impl Node {
 
     /// Resident memory of the process, in bytes.
     pub fn resident_bytes(&self) -> u64 {
-        self.memory("VmRSS:")
+        self.memory("RssAnon:")
     }
 
-    /// The most that it ever was.
+    /// The most that it ever was, without the mapped program: an unoptimised one is large, and grows with each feature.
     pub fn resident_bytes_peak(&self) -> u64 {
-        self.memory("VmHWM:")
+        self.memory("VmHWM:").saturating_sub(self.memory("RssFile:"))
     }
 
     fn memory(&self, which: &str) -> u64 {

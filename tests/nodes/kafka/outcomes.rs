@@ -125,7 +125,8 @@ async fn a_very_long_request_is_taken_batch_by_batch() {
             assert_eq!((code, is_later), right, "partition {index}");
         }
     }
-    assert!(cluster.nodes[0].resident_bytes_peak() < 200 << 20, "none of it is held whole");
+    let peak = cluster.nodes[0].resident_bytes_peak();
+    assert!(peak < 180 << 20, "the node held {peak} bytes");
 }
 
 /// Java's consumers throw any code at their program that `Fetch` never has in Kafka.
