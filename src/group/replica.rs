@@ -94,6 +94,9 @@ pub struct Replica<S: StateMachine> {
     pub(super) never_leads: bool,
     /// Still leading at this tick, a leader that should hand over just stops.
     pub(super) step_down_at: Option<u64>,
+    /// A removed leader's request to campaign that arrived during a sync. It is stepped again at the next tick, like a
+    /// delayed message: its sender cannot repeat it, and the group would wait for an election timeout.
+    deferred_transfer: Option<Box<Message>>,
     /// The term led, and the leader known, when last looked.
     pub(super) led: Option<Term>,
     pub(super) leader: u64,
@@ -200,6 +203,7 @@ impl<S: StateMachine> Replica<S> {
             may_lead: true,
             never_leads: false,
             step_down_at: None,
+            deferred_transfer: None,
             led: None,
             leader: INVALID_ID,
             log,
@@ -232,6 +236,9 @@ impl<S: StateMachine> Replica<S> {
         self.note_role();
         self.quiescence.idle_ticks += 1;
         self.ask_silent_leader();
+        if let Some(transfer) = self.deferred_transfer.take() {
+            let _ = self.step(*transfer); // it may be out of date
+        }
     }
 
     /// Accounts for ticks that the replica missed while it was quiescent, during which log time advanced.
@@ -270,7 +277,13 @@ impl<S: StateMachine> Replica<S> {
         let quiesces = quiescence::take_quiesce(&mut message);
         match kind {
             MessageType::MsgSnapshot => self.step_snapshot(message)?,
-            MessageType::MsgTimeoutNow if !self.may_campaign() => return Err(StepRejection::MayNotCampaign),
+            MessageType::MsgTimeoutNow if !self.may_campaign() => {
+                let conf = &self.applied.conf_state;
+                if !self.may_lead || conf.voters.contains(&leader) || conf.voters_outgoing.contains(&leader) {
+                    return Err(StepRejection::MayNotCampaign);
+                }
+                self.deferred_transfer = Some(Box::new(message));
+            }
             _ => {
                 let Some(message) = inbound::repair(&self.raw_node.raft, message) else { return Ok(()) };
                 self.step_raft(message)?;

@@ -80,6 +80,20 @@ fn nobody_campaigns_before_its_entries_or_its_snapshot_are_durable() {
 }
 
 #[test]
+fn the_successor_of_a_removed_leader_campaigns_as_soon_as_its_entries_are_durable() {
+    let mut lone = Lone::open(options(), recovered(voters(&[1, 3, 4]))).unwrap();
+    lone.step(heartbeat(BASE));
+    lone.is_slow = true;
+    lone.step(append(vec![command(6, "trim 0")], BASE));
+    lone.step(message(MsgTimeoutNow, 2, TERM));
+    lone.ticks(2);
+    assert_eq!(lone.replica.role(), Role::Follower);
+    lone.sync();
+    lone.ticks(1);
+    assert_eq!(lone.replica.role(), Role::Candidate);
+}
+
+#[test]
 fn a_replica_that_may_not_lead_never_campaigns() {
     let mut lone = Lone::follower();
     lone.replica.set_may_lead(false);
