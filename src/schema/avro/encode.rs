@@ -2,7 +2,10 @@
 
 use super::logical::Logical;
 use super::model::{Field, Members, Shape, Type, TypeId, Types, Union};
-use super::{check_limit, excerpt, refuse, within, AvroSchema, Budget, Violation, DECODED_BYTES_MAX, NESTING_MAX};
+use super::{
+    check_limit, check_unique_keys, excerpt, refuse, within, AvroSchema, Budget, Violation, DECODED_BYTES_MAX,
+    NESTING_MAX,
+};
 use serde_json::{Map, Number, Value};
 use std::str::FromStr;
 
@@ -11,6 +14,7 @@ const TEXT_BYTES_PER_STEP: usize = 64;
 pub fn encode(schema: &AvroSchema, json: &str) -> Result<Vec<u8>, Violation> {
     check_limit("the record's size as JSON in bytes", json.len(), DECODED_BYTES_MAX)?;
     let value = serde_json::from_str(json).map_err(|error| refuse(format!("invalid JSON: {error}")))?;
+    check_unique_keys(json)?;
     let budget = Budget::for_record(json.len());
     let mut encoder = Encoder { types: &schema.types, bytes: Vec::new(), budget, in_default: false };
     match &schema.types[schema.root] {
@@ -57,6 +61,11 @@ impl Encoder<'_> {
         match (expected, value) {
             (Type::Null, Value::Null) => {}
             (Type::Boolean, Value::Bool(flag)) => self.bytes.push(u8::from(*flag)),
+            // The parser may have rounded the number, so the message does not quote it.
+            (Type::Int | Type::Long, _) if value.is_f64() => {
+                let found = "a number with a fraction, an exponent or more than 64 bits";
+                return Err(refuse(format!("expected {}, found {found}", expected.label())));
+            }
             (Type::Int, _) => self.write_long(value.as_i64().filter(|n| i32::try_from(*n).is_ok()).ok_or_else(wrong)?),
             (Type::Long, _) => self.write_long(value.as_i64().ok_or_else(wrong)?),
             (Type::Float, _) => self.bytes.extend(self.convert_float::<f32>(value).ok_or_else(wrong)?.to_le_bytes()),
@@ -142,12 +151,18 @@ impl Encoder<'_> {
     }
 
     fn encode_union(&mut self, union: &Union, value: &Value, depth: usize) -> Result<(), Violation> {
+        let takes_integers = || ["int", "long"].iter().any(|label| union.branches.index_of(label).is_some());
+        let integer = value.as_number().and_then(Number::as_i128).filter(|_| !self.in_default && takes_integers());
         let (candidates, value) = self.candidates(union, value);
         let start = self.bytes.len();
         let mut closest: Option<Violation> = None;
         for index in candidates {
+            let branch = union.branches.list()[index].1;
+            if integer.is_some_and(|integer| would_round(&self.types[branch], integer)) {
+                continue;
+            }
             self.write_long(index as i64);
-            let Err(violation) = self.encode(union.branches.list()[index].1, value, depth) else { return Ok(()) };
+            let Err(violation) = self.encode(branch, value, depth) else { return Ok(()) };
             self.budget.spend(1)?;
             self.bytes.truncate(start);
             // The branch that failed deepest is probably the one that the user meant.
@@ -190,6 +205,14 @@ impl Encoder<'_> {
     fn write_bytes(&mut self, bytes: &[u8]) {
         self.write_long(bytes.len() as i64);
         self.bytes.extend(bytes);
+    }
+}
+
+fn would_round(branch: &Type, integer: i128) -> bool {
+    match branch {
+        Type::Float => integer as f32 as i128 != integer,
+        Type::Double => integer as f64 as i128 != integer,
+        _ => false,
     }
 }
 

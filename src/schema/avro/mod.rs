@@ -17,6 +17,7 @@ mod tests;
 
 pub use outline::AvroOutline;
 
+use super::json::check_unique_keys;
 use super::{check_limit, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, SCHEMA_BYTES_MAX, VIOLATIONS_MAX};
 use model::{TypeId, Types};
 

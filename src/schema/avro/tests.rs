@@ -297,3 +297,25 @@ fn a_mutated_schema_is_refused_or_equals_its_canonical_text() {
         }
     }
 }
+
+#[test]
+fn a_duplicate_key_is_refused() {
+    assert_refused(schema(&field("'int'")).encode(&json("{'a':'x','a':1}")), "a: duplicate key");
+    assert_refused(schema(&field(MAP)).encode(&json("{'a':{'k':1,'k':2}}")), "a.k: duplicate key");
+}
+
+#[test]
+fn an_integer_is_exact_or_refused() {
+    for schema in ["'long'", "['float','long']", "['double','long']"].map(schema) {
+        for number in ["16777217", "9007199254740993", "9223372036854775807", "-9223372036854775807"] {
+            let decoded = schema.decode(&schema.encode(number).unwrap()).unwrap();
+            assert!(decoded.contains(number), "{number} became {decoded}");
+        }
+        assert!(schema.encode("9223372036854775809").is_err());
+    }
+    for number in ["9007199254740993.0", "-9223372036854775809"] {
+        assert_refused(schema("'long'").encode(number), "a fraction, an exponent or more than 64 bits");
+    }
+    assert!(schema("['null','float']").encode("16777217").is_ok());
+    assert!(schema("['long','float']").encode(&json("{'float':16777217}")).is_ok());
+}

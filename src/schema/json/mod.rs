@@ -7,9 +7,13 @@
 mod assertions;
 mod compare;
 mod graph;
+mod keys;
 mod parse;
 mod text;
 mod validate;
+
+pub(super) use keys::check_unique_keys;
+pub(super) use text::within;
 
 use super::{check_limit, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, VIOLATIONS_MAX};
 use graph::Graph;
@@ -50,6 +54,7 @@ impl JsonSchema {
 
     pub(super) fn encode(&self, json: &str) -> Result<Vec<u8>, Violation> {
         let (compact, record) = text::parse(json)?;
+        check_unique_keys(json)?;
         let validator =
             self.validator.get_or_init(|| Validator::compile(&self.graph)).as_ref().map_err(Clone::clone)?;
         validate::check_cost(&self.graph, &record, compact.len())?;

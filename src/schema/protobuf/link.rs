@@ -80,7 +80,7 @@ impl Linker {
     fn parse(&self, name: &str, text: &str) -> Result<FileDescriptorProto, Violation> {
         let (text, meta) = (source::check(text)?, built_in::META_PATH.to_owned());
         let mut file: FileDescriptorProto =
-            File::from_source(name, &text).map_err(|error| located(name, &error))?.into();
+            File::from_source(name, &text).map_err(|error| syntax_error(name, &text, &error))?.into();
         let has_other_path = !self.contains(&meta) && self.pool.get_message_by_name("confluent.Meta").is_some();
         if source::has_meta_option(&text) && !file.dependency.contains(&meta) && !has_other_path {
             file.dependency.push(meta);
@@ -135,6 +135,22 @@ fn well_known(name: &str) -> Option<FileDescriptorProto> {
 
 fn not_a_descriptor(error: prost::DecodeError) -> Violation {
     Violation::new("", format!("the schema is neither .proto text nor a FileDescriptorProto: {error}"))
+}
+
+fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Violation {
+    let violation = located(name, error);
+    explain_import(text, &violation.rule).unwrap_or(violation)
+}
+
+/// `protox` calls an invalid import path an invalid group name, and keeps the kind of its errors private.
+fn explain_import(text: &str, message: &str) -> Option<Violation> {
+    let (line, column) = message.strip_prefix("line ")?.strip_suffix(": invalid group name")?.split_once(':')?;
+    let index = |number: &str| number.parse::<usize>().ok()?.checked_sub(1);
+    let rest = text.lines().nth(index(line)?)?.get(index(column)?..)?;
+    let quote = rest.chars().next().filter(|first| matches!(first, '"' | '\''))?;
+    let path = &rest[..rest.floor_char_boundary(source::string_length(rest, quote)?.min(PATH_BYTES_MAX))];
+    let rule = "must be a relative path with no backslash and no empty, '.' or '..' component";
+    Some(Violation::new("", format!("line {line}:{column}: the import {path} {rule}")))
 }
 
 /// Both libraries print `file:line:column: message` as `Debug`, and only the message as `Display`.

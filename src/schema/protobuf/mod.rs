@@ -5,6 +5,7 @@
 mod built_in;
 mod compatibility;
 mod decoder;
+mod exact;
 mod link;
 mod options;
 mod print;
@@ -15,6 +16,7 @@ mod validate;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use prost_reflect::FileDescriptor;
 
+use super::json::{check_unique_keys, within};
 use super::{check_limit, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, SCHEMA_BYTES_MAX, VIOLATIONS_MAX};
 
 /// One Protobuf file, linked with its imports.

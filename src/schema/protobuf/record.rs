@@ -7,11 +7,11 @@ use std::io;
 
 use prost::encoding::{decode_varint, encode_varint};
 use prost::Message;
-use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
+use prost_reflect::{DynamicMessage, FileDescriptor, Kind, MessageDescriptor};
 use serde_path_to_error::{Deserializer, Path, Track};
 
 use super::decoder::{self, Required};
-use super::{check_limit, join, Violation, DECODED_BYTES_MAX};
+use super::{check_limit, check_unique_keys, exact, join, Violation, DECODED_BYTES_MAX};
 
 pub(super) fn decode(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, Violation> {
     let whole = payload;
@@ -38,6 +38,8 @@ pub(super) fn encode(file: &FileDescriptor, json: &str, name: Option<&str>) -> R
         .and_then(|message| parser.end().map(|()| message.encode_to_vec()))
         .map_err(|error| violation(&track.path(), &error))?;
     decoder::decode(&descriptor, &body, Required::Enforce)?;
+    check_unique_keys(json)?;
+    exact::check(&Kind::Message(descriptor.clone()), json.trim())?;
     Ok([write_indexes(&descriptor), body].concat())
 }
 

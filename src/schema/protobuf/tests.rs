@@ -334,3 +334,51 @@ fn uninterpreted_options_in_a_descriptor_are_bounded_too() {
         assert_refused(ProtobufSchema::parse(&BASE64_STANDARD.encode(file.encode_to_vec()), &[]), reason);
     }
 }
+
+#[test]
+fn an_invalid_import_path_is_named_with_the_rule() {
+    for path in ["./dep.proto", "/abs/x", "http://example.invalid/x", "a/../b", r"a\\b", ""] {
+        for before in ["import", "// é\r\noption java_package = 'é';\timport public"] {
+            let result = ProtobufSchema::parse(&format!("{before} \"{path}\";"), &[]);
+            assert_refused(result, &format!("the import \"{path}\" must be a relative path"));
+        }
+    }
+    assert_refused(ProtobufSchema::parse("message M { optional group g = 1 {} }", &[]), "invalid group name");
+}
+
+const NUMBERS: &str = "import 'google/protobuf/any.proto'; import 'google/protobuf/wrappers.proto';
+    message M { int64 the_id = 1; repeated uint64 list = 2; map<int32, sint64> by = 3; double real = 4;
+        google.protobuf.Int64Value boxed = 5; google.protobuf.Any any = 6; int32 small = 7; }";
+
+#[test]
+fn a_duplicate_key_is_refused_in_any_spelling() {
+    for (json, field) in [
+        (r#"{"real":1,"real":2}"#, "real"),
+        (r#"{"theId":1,"the_id":2}"#, "the_id"),
+        (r#"{"by":{"1":1,"01":2}}"#, "by.1"),
+    ] {
+        assert_refused(proto3(NUMBERS).encode(json, None), &format!("{field}: duplicate key"));
+    }
+}
+
+#[test]
+fn an_integer_is_exact_or_refused() {
+    let schema = proto3(NUMBERS);
+    for (json, field) in [
+        (r#"{"theId":9007199254740993.0}"#, "theId"),
+        (r#"{"theId":9223372036854775808.0}"#, "theId"),
+        (r#"{"by":{"1":-9223372036854775809}}"#, "by.1"),
+        (r#"{"list":[1, 18446744073709551616]}"#, "list[1]"),
+        (r#"{"small":1.00000000000000000001}"#, "small"),
+        (r#"{"boxed":1e-999}"#, "boxed"),
+        (r#"{"any":{"theId":1e-999,"@type":"type.googleapis.com/M"}}"#, "any.theId"),
+        (r#"{"any":{"value":1e-999,"@type":"type.googleapis.com/google.protobuf.Int64Value"}}"#, "any.value"),
+    ] {
+        assert_refused(schema.encode(json, None), &format!("{field}: the number would be rounded"));
+    }
+    let json = r#"{"theId":-9223372036854775807,"list":[18446744073709551615,1.5E18,20.0,-0.0],"real":0.1}"#;
+    assert_eq!(
+        schema.decode(&schema.encode(json, None).unwrap()).unwrap(),
+        r#"{"theId":"-9223372036854775807","list":["18446744073709551615","1500000000000000000","20","0"],"real":0.1}"#
+    );
+}

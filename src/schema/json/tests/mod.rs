@@ -147,3 +147,20 @@ fn an_unsupported_pattern_prevents_only_encoding() {
     let error = schema(&json!({"pattern": "^(?!a)"})).encode("1").unwrap_err();
     assert!(error.rule.contains("^(?!a)"), "{error}");
 }
+
+#[test]
+fn a_duplicate_key_is_refused() {
+    let schema = schema(&json!({"properties": {"id": {"type": "integer"}}}));
+    for (record, field) in [(r#"{"id":"x","id":1}"#, "id"), (r#"{"a":[{"b":1},{"b":1,"\u0062":1}]}"#, "a[1].b")] {
+        assert_eq!(schema.encode(record), Err(Violation::new(field, "duplicate key")));
+        assert!(schema.decode(record.as_bytes()).is_ok());
+    }
+    assert!(schema.encode(r#"{"a":{"a":"a","b":[]},"b":"\",\"b\":\\"}"#).is_ok());
+}
+
+#[test]
+fn a_large_integer_keeps_its_digits() {
+    for number in ["9007199254740993.0", "-9223372036854775809"] {
+        assert_eq!(schema(&json!({"type": "integer"})).encode(number).unwrap(), number.as_bytes());
+    }
+}
