@@ -43,6 +43,13 @@ impl Schema {
         }
     }
 
+    /// # Errors
+    /// If an Avro type has two different definitions, between which clients choose differently.
+    pub fn require_unambiguous(&self) -> Result<(), Violation> {
+        let Schema::Avro(schema) = self else { return Ok(()) };
+        schema.require_unambiguous()
+    }
+
     /// The text that the registry stores and compares. It does not depend on whitespace, nor with `normalize` on any order
     /// or spelling that has no meaning.
     #[must_use]

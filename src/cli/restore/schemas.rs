@@ -4,14 +4,17 @@
 
 use crate::cli::copying::shown;
 use crate::cli::exit::Failure;
+use crate::cli::schema::RegistryClient;
 use crate::client::{Client, RegistryVerb};
 use crate::common::telemetry::listed_up_to;
 use crate::node::backup::{BackedUpTopic, Choice, PartitionReader};
 use crate::node::recovery::Copier;
 use crate::schema::{split_record, Format};
 use crate::server::registry::state::{Change, Reference, Registry};
+use crate::server::registry::RESERVED_IDS_MAX;
 use percent_encoding::{utf8_percent_encode, NON_ALPHANUMERIC};
 use serde::Deserialize;
+use serde_json::{json, Value};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -35,7 +38,8 @@ enum Comparison {
     Denied,
 }
 
-/// Returns the warnings for the report. Without `force`, fails if an id stands for a different schema.
+/// Reserves the missing ids, and returns the warnings for the report. Without `force`, fails if an id stands for a
+/// different schema or cannot be reserved.
 pub(super) async fn check(
     client: &Client,
     (copier, folder): (&Copier, &Path),
@@ -74,16 +78,37 @@ pub(super) async fn check(
         warnings.push(format!("warning: {cause}; do not decode them with its registry. {WHERE_TO_FIND}"));
     }
     if !missing.is_empty() {
-        warnings.push(format!(
-            "warning: the records use {}, which this cluster lacks. To decode them, import each schema under its old \
-             id (the registry's IMPORT mode) before another schema takes that id. {WHERE_TO_FIND}",
-            named(&missing)
-        ));
+        let lacks = format!("the records use {}, which this cluster lacks", named(&missing));
+        match reserve(client, &missing).await {
+            Ok(()) => warnings.push(format!(
+                "warning: {lacks} and has now reserved. To decode the records, import each schema under its old id (the \
+                 registry's IMPORT mode), after the schemas that it refers to. {WHERE_TO_FIND}"
+            )),
+            Err(failure) if choice.force => warnings.push(format!(
+                "warning: {lacks} and may assign to other schemas ({}); do not decode them with its registry. \
+                 {WHERE_TO_FIND}",
+                failure.message()
+            )),
+            Err(failure) => {
+                return Err(failure.advised(&format!(
+                    "{lacks} and could not reserve, so nothing was restored; --force restores them anyway"
+                )))
+            }
+        }
     }
     if !denied.is_empty() {
         warnings.push(unchecked(&named(&denied), "permission denied"));
     }
     Ok(warnings)
+}
+
+/// Keeps the target cluster from assigning these ids to other schemas.
+async fn reserve(client: &Client, ids: &[u32]) -> Result<(), Failure> {
+    let registry = RegistryClient(client.clone());
+    for ids in ids.chunks(RESERVED_IDS_MAX) {
+        registry.call::<Value>(RegistryVerb::Register, "/schemas/reserved", Some(&json!({"ids": ids}))).await?;
+    }
+    Ok(())
 }
 
 fn named(ids: &[u32]) -> String {

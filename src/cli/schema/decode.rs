@@ -100,7 +100,7 @@ impl Decoder {
             self.unknown.clear();
         }
         // Boxed, so that the future of each record stays small.
-        let fetched = Box::pin(async { self.registry.parse(&self.registry.by_id(id).await?).await }).await;
+        let fetched = Box::pin(self.registry.parse(id)).await;
         match fetched {
             Ok(schema) => {
                 self.schemas.insert(id, schema);

@@ -90,7 +90,7 @@ impl Writer {
                 "{name} is not a Protobuf schema, so it has no messages to choose from"
             )));
         }
-        Ok(Writer { name, id: found.id, schema: registry.parse(&found.definition).await?, message })
+        Ok(Writer { name, id: found.id, schema: registry.parse(found.id).await?, message })
     }
 
     /// The error continues "the key" or "the value".

@@ -7,6 +7,7 @@ mod source;
 
 pub(super) use decode::Decoder;
 pub(super) use encode::{Encoder, EncodingArgs, Writer};
+pub(super) use registry::RegistryClient;
 
 use super::exit::Failure;
 use super::output::{counted, Table};
@@ -15,7 +16,7 @@ use crate::client::RegistryVerb::{Delete, Put, Query, Register};
 use crate::schema::Format;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use registry::{escaped, RegistryClient, SubjectVersion};
+use registry::{escaped, SubjectVersion};
 use serde::Deserialize;
 use serde_json::{json, Value};
 use source::SourceArgs;

@@ -2,12 +2,11 @@
 
 use crate::cli::exit::Failure;
 use crate::client::{Client, RegistryVerb};
-use crate::schema::{Format, Referenced, Schema, REFERENCES_MAX};
+use crate::schema::{Format, Referenced, Schema};
 use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeSet;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
@@ -42,6 +41,20 @@ pub(super) struct SubjectVersion {
 }
 
 #[derive(Deserialize)]
+struct Resolved {
+    #[serde(rename = "schemaType")]
+    format: Format,
+    schema: String,
+    references: Vec<ResolvedReference>,
+}
+
+#[derive(Deserialize)]
+struct ResolvedReference {
+    name: String,
+    schema: String,
+}
+
+#[derive(Deserialize)]
 struct Refusal {
     error_code: u32,
     message: String,
@@ -51,7 +64,7 @@ pub(super) fn escaped(subject: &str) -> String {
     utf8_percent_encode(subject, ESCAPED).to_string()
 }
 
-pub(super) struct RegistryClient(pub Client);
+pub(in crate::cli) struct RegistryClient(pub Client);
 
 impl RegistryClient {
     pub async fn call<T: DeserializeOwned>(
@@ -82,33 +95,26 @@ impl RegistryClient {
         self.call(RegistryVerb::Get, path, None).await
     }
 
-    pub async fn by_id(&self, id: u32) -> Result<Definition, Failure> {
+    pub(super) async fn by_id(&self, id: u32) -> Result<Definition, Failure> {
         self.get(&format!("/schemas/ids/{id}")).await
     }
 
     /// The latest version, unless `number` names one. With `deleted`, soft-deleted versions count too.
-    pub async fn version(&self, subject: &str, number: Option<u32>, deleted: bool) -> Result<SubjectVersion, Failure> {
+    pub(super) async fn version(
+        &self,
+        subject: &str,
+        number: Option<u32>,
+        deleted: bool,
+    ) -> Result<SubjectVersion, Failure> {
         let number = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
         self.get(&format!("/subjects/{}/versions/{number}?deleted={deleted}", escaped(subject))).await
     }
 
-    /// Fetches the direct and indirect references, and parses the schema with them.
-    pub async fn parse(&self, definition: &Definition) -> Result<Schema, Failure> {
-        // Depth first: a reference returns to the stack with its text, below those that it depends on.
-        let unfetched = |reference: &Reference| (reference.clone(), None::<String>);
-        let mut stack = Vec::from_iter(definition.references.iter().rev().map(unfetched));
-        let (mut seen, mut texts) = (BTreeSet::new(), Vec::new());
-        while let Some((reference, text)) = stack.pop() {
-            if let Some(text) = text {
-                texts.push((reference.name, text));
-            } else if seen.len() <= REFERENCES_MAX && seen.insert(reference.name.clone()) {
-                let fetched = self.version(&reference.subject, Some(reference.version), true).await?.definition;
-                stack.push((reference, Some(fetched.schema)));
-                stack.extend(fetched.references.iter().rev().map(unfetched));
-            }
-        }
-        let references = Vec::from_iter(texts.iter().map(|(name, text)| Referenced { name, text }));
-        Schema::parse(definition.format, &definition.schema, &references)
+    /// Fetches a schema with its references, and parses it.
+    pub async fn parse(&self, id: u32) -> Result<Schema, Failure> {
+        let Resolved { format, schema, references } = self.get(&format!("/schemas/ids/{id}/resolved")).await?;
+        let references = Vec::from_iter(references.iter().map(|it| Referenced { name: &it.name, text: &it.schema }));
+        Schema::parse(format, &schema, &references)
             .map_err(|violation| Failure::failed(format!("cannot use the registered schema: {violation}")))
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{json, Value};
 /// For digits and for bytes, since converting between them takes quadratic time.
 const DECIMAL_LENGTH_MAX: usize = 1000;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Logical {
     /// One character for each byte, as in Avro's JSON encoding.
     Plain,

@@ -27,6 +27,7 @@ pub struct AvroSchema {
     root: TypeId,
     canonical: String,
     normalized: String,
+    ambiguous_name: Option<String>,
 }
 
 impl AvroSchema {
@@ -42,7 +43,18 @@ impl AvroSchema {
         let [canonical, normalized] = [false, true].map(|normalize| canonical::print(&json, normalize));
         // The stored text can be longer than the original, and must parse too.
         check_limit("the canonical schema's size in bytes", canonical.len().max(normalized.len()), SCHEMA_BYTES_MAX)?;
-        Ok(AvroSchema { types: parser.into_types(), root, canonical, normalized })
+        Ok(AvroSchema {
+            ambiguous_name: parser.ambiguous_name.take(),
+            types: parser.into_types(),
+            root,
+            canonical,
+            normalized,
+        })
+    }
+
+    pub(super) fn require_unambiguous(&self) -> Result<(), Violation> {
+        let Some(name) = &self.ambiguous_name else { return Ok(()) };
+        Err(refuse(format!("the type {name} is ambiguous: the schema and its references define it in different ways")))
     }
 
     pub(super) fn canonical(&self, normalize: bool) -> String {
@@ -57,10 +69,12 @@ impl AvroSchema {
     }
 
     pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Violation> {
+        self.require_unambiguous()?;
         decode::decode(self, payload)
     }
 
     pub(super) fn encode(&self, json: &str) -> Result<Vec<u8>, Violation> {
+        self.require_unambiguous()?;
         encode::encode(self, json)
     }
 }

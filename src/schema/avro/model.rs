@@ -16,6 +16,26 @@ impl Types {
         self.0.push(new);
         TypeId(self.0.len() - 1)
     }
+
+    /// Whether the same bytes mean the same in both types. Named types within them are compared only by name.
+    pub fn have_same_layout(&self, one: TypeId, other: TypeId) -> bool {
+        let same = |a: &TypeId, b: &TypeId| {
+            self[*a].label() == self[*b].label() && (self[*a].name().is_some() || self.have_same_layout(*a, *b))
+        };
+        match (&self[one], &self[other]) {
+            (Type::Bytes(a), Type::Bytes(b)) => a == b,
+            (Type::Array(a), Type::Array(b)) | (Type::Map(a), Type::Map(b)) => same(a, b),
+            (Type::Union(a), Type::Union(b)) => a.branches.matches(&b.branches, same),
+            (Type::Enum { symbols: a, .. }, Type::Enum { symbols: b, .. }) => a.matches(b, |(), ()| true),
+            (Type::Record { fields: a, .. }, Type::Record { fields: b, .. }) => {
+                a.matches(b, |a, b| same(&a.type_id, &b.type_id))
+            }
+            (Type::Fixed { size, logical: a, .. }, Type::Fixed { size: other, logical: b, .. }) => {
+                size == other && a == b
+            }
+            (a, b) => a.keyword() == b.keyword(),
+        }
+    }
 }
 
 impl Index<TypeId> for Types {
@@ -164,6 +184,10 @@ impl<T> Members<T> {
         self.indexes.insert(name.to_owned(), self.list.len());
         self.list.push((name.to_owned(), member));
         Some(self.list.len() - 1)
+    }
+
+    fn matches(&self, other: &Members<T>, same: impl Fn(&T, &T) -> bool) -> bool {
+        self.indexes == other.indexes && self.list.iter().zip(&other.list).all(|((_, a), (_, b))| same(a, b))
     }
 
     pub fn index_of(&self, name: &str) -> Option<usize> {

@@ -56,6 +56,8 @@ pub struct Parser {
     named: BTreeMap<String, TypeId>,
     /// By the current schema. It may redefine a reference's type, since two references often embed the same one.
     defined: BTreeSet<String>,
+    /// A name that was redefined with another layout.
+    pub ambiguous_name: Option<String>,
     full_names_bytes: usize,
 }
 
@@ -135,12 +137,15 @@ impl Parser {
             _ => Type::Record { name, fields: Members::new() },
         });
         // The fields come last, since they may refer to their record.
-        self.named.insert(full, id);
+        let earlier = self.named.insert(full.clone(), id);
         if matches!(self.types[id], Type::Record { .. }) {
             for field in array(json, "fields")? {
                 let name = string(field, "name")?;
                 self.add_field(id, name, field, namespace).map_err(|violation| within(name, violation))?;
             }
+        }
+        if earlier.is_some_and(|earlier| !self.types.have_same_layout(earlier, id)) {
+            self.ambiguous_name = Some(full);
         }
         Ok(id)
     }

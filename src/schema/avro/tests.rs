@@ -93,6 +93,23 @@ fn references_can_share_types_and_stay_out_of_the_canonical_text() {
 }
 
 #[test]
+fn a_type_with_two_layouts_is_neither_encoded_nor_decoded() {
+    let list = "{'type':'array','items':['null','D']}";
+    let first = json(&record("D", &[("a", "'long'"), ("b", list)]));
+    for (fields, is_same) in [
+        ([("a", "'long', 'default':1"), ("b", list)], true),
+        ([("b", list), ("a", "'long'")], false),
+        ([("a", "'string'"), ("b", list)], false),
+        ([("a", "'long'"), ("b", "{'type':'array','items':['D','null']}")], false),
+    ] {
+        let parsed =
+            AvroSchema::parse(&json(&record("D", &fields)), &[Referenced { name: "D", text: &first }]).unwrap();
+        assert_eq!(parsed.decode(&[0, 0]).is_ok(), is_same, "{fields:?}");
+        assert_eq!(parsed.encode(&json("{'a':1,'b':[]}")).is_ok(), is_same, "{fields:?}");
+    }
+}
+
+#[test]
 fn canonical_text_keeps_meaning_and_drops_spelling() {
     let a = "{'type':'double'}, 'aliases':['z','y'], 'order':'ascending', 'default':1";
     let parsed = schema(&with(&record("n.R", &[("a", a), ("b", &format!("['n.R', {DECIMAL}]"))]), "'x':1,'doc':'d'"));

@@ -5,11 +5,13 @@
 
 use super::error::{Code, Result};
 use super::request::{selector, subject, Selector};
-use super::state::{Config, Mode};
+use super::state::{Config, Mode, NUMBER_MAX};
+use super::RESERVED_IDS_MAX;
 use crate::schema::{check_limit, Format, REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 
 /// A schema as a client sent it.
 pub(super) struct Submitted {
@@ -85,6 +87,16 @@ pub(super) fn mode(json: &[u8]) -> Result<Mode> {
     let mode = fields.take_keyword("mode")?.ok_or_else(|| Code::InvalidMode.because("mode is missing"))?;
     fields.finish(&[])?;
     Ok(mode)
+}
+
+pub(super) fn ids(json: &[u8]) -> Result<BTreeSet<u32>> {
+    let mut fields = Fields::parse(json, Code::BadRequest)?;
+    let ids: BTreeSet<u32> = fields.take("ids")?.ok_or_else(|| Code::BadRequest.because("ids is missing"))?;
+    fields.finish(&[])?;
+    match ids.len() <= RESERVED_IDS_MAX && ids.iter().all(|id| (1..=NUMBER_MAX).contains(id)) {
+        true => Ok(ids),
+        false => Err(Code::BadRequest.because(format!("send at most {RESERVED_IDS_MAX} ids, from 1 to {NUMBER_MAX}"))),
+    }
 }
 
 impl Fields {

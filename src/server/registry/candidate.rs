@@ -4,7 +4,7 @@ use super::body::{Submitted, SubmittedReference};
 use super::error::{Code, Result};
 use super::request::Selector;
 use super::state::{Compatibility, Definition, Reference, Registry, Version};
-use super::{parsed, reads};
+use super::{parsed, reads, references};
 use crate::schema::{AvroOutline, Format, Schema};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -64,12 +64,19 @@ impl<'a> Candidate<'a> {
                 let why = "searching all versions takes too long; delete old ones permanently";
                 return Err(Code::NotPermitted.because(why));
             }
-            let outline = AvroOutline::of(&stored.text, &parsed::resolve(registry, stored)?);
+            let outline = AvroOutline::of(&stored.text, &references::resolve(registry, stored)?.schemas);
             if outline.is_some_and(|outline| own.expands(&outline)) {
                 matches.push(version);
             }
         }
         Ok(matches)
+    }
+
+    /// A rule for new versions only: an import must keep what another registry has accepted.
+    pub fn require_unambiguous(&self) -> Result<()> {
+        let ambiguity = references::resolve(self.registry, &self.definition)?.ambiguity();
+        let ambiguity = ambiguity.or_else(|| self.schema.require_unambiguous().err().map(|violation| violation.rule));
+        ambiguity.map_or(Ok(()), |why| Err(Code::InvalidSchema.because(why)))
     }
 
     pub fn level(&self) -> Compatibility {

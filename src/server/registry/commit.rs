@@ -7,13 +7,12 @@ use super::error::{Code, Result};
 use super::request::{Options, Write};
 use super::rules::{self, Decision};
 use super::state::Registry;
-use crate::server::service::schemas::Commit;
+use crate::server::service::schemas::{Commit, WriteTurn};
 use crate::server::service::Service;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::MutexGuard;
 use tokio::time::{timeout, Instant};
 
 /// The leader learns of commits first, so its writers could win every race. Each node therefore pauses regularly, long
@@ -38,7 +37,7 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
     // Producers register their schema at every start. That changes nothing, so it does not queue.
     let _turn = match &decision {
         Decision::Complete(changes, response) if changes.is_empty() => return Ok(response.to_string()),
-        _ => wait_for_turn(service).await?,
+        _ => wait_for_turn(service, decision.needs_new_id(&seen.registry)).await?,
     };
     loop {
         let attempt_started = Instant::now();
@@ -62,8 +61,8 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
 
 /// Fails if the log has no majority. Otherwise queued writers would discover that one by one, and the last would time
 /// out without a cause.
-async fn wait_for_turn(service: &Service) -> Result<MutexGuard<'_, ()>> {
-    let (mut queued, since) = (pin!(service.schema_write_turn()), Instant::now());
+async fn wait_for_turn(service: &Service, needs_new_id: bool) -> Result<WriteTurn<'_>> {
+    let (mut queued, since) = (pin!(service.schema_write_turn(needs_new_id)), Instant::now());
     while since.elapsed() < QUEUE_TIMEOUT {
         if let Ok(turn) = timeout(QUORUM_CHECK_INTERVAL, queued.as_mut()).await {
             return Ok(turn);

@@ -12,6 +12,7 @@ mod error;
 mod parsed;
 mod permissions;
 mod reads;
+mod references;
 mod request;
 mod rules;
 pub mod state;
@@ -33,6 +34,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
+
+/// In one request.
+pub const RESERVED_IDS_MAX: usize = 1_000;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the lookup of a known id waits to learn whether it was deleted.
@@ -66,11 +70,12 @@ pub async fn handle(service: &Service, method: &str, path_and_query: &str, body:
 /// The parsed schema with this id.
 ///
 /// # Errors
-/// If the id is unknown, the caller may read none of its subjects, or the registry is unavailable.
+/// If the id is unknown or ambiguous, the caller may not read it or its references, or the registry is unavailable.
 pub async fn schema_by_id(service: &Service, id: u32) -> Result<Arc<Schema>> {
     service.admit(Kind::Subject)?;
     let registry = snapshot_for_id(service, id).await?;
     let definition = reads::definition(&registry, id)?.clone();
+    references::for_records(&registry, &definition, |subject| service.may_on_subject(Operation::Read, subject))?;
     match parsed::cached(&definition) {
         Some(schema) => Ok(schema),
         None => compute(move || parsed::stored(&registry, &definition)).await,
@@ -95,7 +100,7 @@ async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[
 async fn answer(service: Service, read: Read, options: Options) -> Result<String> {
     let registry = match read {
         Read::Formats | Read::Contexts => Arc::default(),
-        Read::Schema(id, _) => snapshot_for_id(&service, id).await?,
+        Read::Schema(id, _) | Read::Resolved(id) => snapshot_for_id(&service, id).await?,
         _ => service.schemas().await?.registry,
     };
     let is_quick =

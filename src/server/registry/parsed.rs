@@ -1,9 +1,10 @@
-//! Resolves references, parses schemas, and caches the parsed form of stored ones.
+//! Parses schemas, and caches the parsed form of stored ones.
 
 use super::error::{Code, Result};
-use super::state::{Definition, Reference, Registry};
-use crate::schema::{Referenced, Schema, REFERENCES_MAX};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use super::references::resolve;
+use super::state::{Definition, Registry};
+use crate::schema::Schema;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// The text of the cached schemas and their references. The oldest entry is evicted first.
@@ -50,55 +51,16 @@ pub(super) fn stored(registry: &Registry, definition: &Arc<Definition>) -> Resul
         return Ok(schema);
     }
     let schema = Arc::new(parse(registry, definition)?);
-    let referenced_bytes: usize = resolve(registry, definition)?.iter().map(|referenced| referenced.text.len()).sum();
+    let referenced_bytes: usize =
+        resolve(registry, definition)?.schemas.iter().map(|referenced| referenced.text.len()).sum();
     let bytes = ENTRY_BYTES_MIN.max(definition.text.len() + referenced_bytes);
     CACHE.lock().unwrap_or_else(PoisonError::into_inner).insert(definition, schema.clone(), bytes);
     Ok(schema)
 }
 
 pub(super) fn parse(registry: &Registry, definition: &Definition) -> Result<Schema> {
-    Schema::parse(definition.format, &definition.text, &resolve(registry, definition)?)
+    Schema::parse(definition.format, &definition.text, &resolve(registry, definition)?.schemas)
         .map_err(|violation| Code::InvalidSchema.because(format!("invalid schema: {violation}")))
-}
-
-/// The direct and indirect references, each after those that it depends on.
-pub(super) fn resolve<'a>(registry: &'a Registry, root: &'a Definition) -> Result<Vec<Referenced<'a>>> {
-    let mut resolver = Resolver { registry, root, seen: BTreeSet::new(), resolved: Vec::new() };
-    resolver.visit(&root.references)?;
-    Ok(resolver.resolved)
-}
-
-struct Resolver<'a> {
-    registry: &'a Registry,
-    root: &'a Definition,
-    /// Its limit also bounds the recursion.
-    seen: BTreeSet<&'a str>,
-    resolved: Vec<Referenced<'a>>,
-}
-
-impl<'a> Resolver<'a> {
-    fn visit(&mut self, references: &'a [Reference]) -> Result<()> {
-        for reference in references {
-            if !self.seen.insert(&reference.name) {
-                continue;
-            }
-            if self.seen.len() > REFERENCES_MAX {
-                let why = format!("the schema has more than {REFERENCES_MAX} direct and indirect references");
-                return Err(Code::InvalidSchema.because(why));
-            }
-            // If a name is reached in several versions, the root's own choice applies, or else the first.
-            let direct = self.root.references.iter().find(|direct| direct.name == reference.name);
-            let Reference { name, subject, version } = direct.unwrap_or(reference);
-            let found = self.registry.version(subject, *version).map(|version| &*version.definition);
-            let Some(definition) = found.filter(|definition| definition.format == self.root.format) else {
-                let why = format!("reference '{name}': subject '{subject}' has no version {version} in this format");
-                return Err(Code::InvalidSchema.because(why));
-            };
-            self.visit(&definition.references)?;
-            self.resolved.push(Referenced { name, text: &definition.text });
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

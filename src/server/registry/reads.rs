@@ -3,9 +3,9 @@
 use super::body::Submitted;
 use super::candidate::Candidate;
 use super::error::{Code, RegistryError, Result};
-use super::parsed;
 use super::request::{Options, Read, Selector, Shape};
 use super::state::{Config, Definition, Registry, Version};
+use super::{parsed, references};
 use crate::common::access::Operation;
 use crate::schema::Format;
 use serde_json::{json, Value};
@@ -37,6 +37,12 @@ impl Reader<'_> {
                     object["maxId"] = json!(registry.highest_id());
                 }
                 object
+            }
+            Read::Resolved(id) => {
+                let root = definition(registry, *id)?;
+                let all = references::for_records(registry, root, |subject| (self.may)(Operation::Read, subject))?;
+                let all = Vec::from_iter(all.iter().map(|it| json!({"name": it.name, "schema": it.text})));
+                json!({"schemaType": root.format, "schema": root.text, "references": all})
             }
             Read::SubjectsOfId(id) => {
                 let subjects: BTreeSet<&str> = self.uses(*id)?.into_iter().map(|version| &*version.subject).collect();
@@ -117,6 +123,7 @@ impl Reader<'_> {
 
     fn check(&self, subject: &str, selector: Option<Selector>, submitted: &Submitted) -> Result<Value> {
         let candidate = Candidate::new(self.registry, subject, submitted, self.options.normalize)?;
+        candidate.require_unambiguous()?;
         let messages = match selector {
             None => candidate.conflicts()?,
             Some(selector) => match version(self.registry, subject, selector, false) {

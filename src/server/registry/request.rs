@@ -4,6 +4,7 @@ use super::body::{self, Submitted};
 use super::error::{Code, Result};
 use super::state::{Config, Mode};
 use percent_encoding::percent_decode_str;
+use std::collections::BTreeSet;
 
 const SUBJECT_BYTES_MAX: usize = 1 << 10;
 const DEFAULT_CONTEXT: &str = ":.:";
@@ -22,6 +23,7 @@ pub(super) enum Read {
     Subjects,
     Schemas,
     Schema(u32, Shape),
+    Resolved(u32),
     SubjectsOfId(u32),
     VersionsOfId(u32),
     Versions(String),
@@ -36,6 +38,7 @@ pub(super) enum Read {
 /// Setting `None` deletes a setting.
 pub(super) enum Write {
     Register(String, Submitted),
+    Reserve(BTreeSet<u32>),
     DeleteSubject(String),
     DeleteVersion(String, Selector),
     Config(Option<String>, Option<Config>),
@@ -105,6 +108,7 @@ fn route(method: &str, path: &[&str], json: &[u8]) -> Result<Option<Request>> {
             read(Read::Check(subject(name)?, version, body::schema(json)?))
         }
         ("POST", ["subjects", name, "versions"]) => write(Write::Register(subject(name)?, body::schema(json)?)),
+        ("POST", ["schemas", "reserved"]) => write(Write::Reserve(body::ids(json)?)),
         ("DELETE", ["subjects", name]) => write(Write::DeleteSubject(subject(name)?)),
         ("DELETE", ["subjects", name, "versions", version]) => {
             write(Write::DeleteVersion(subject(name)?, selector(version)?))
@@ -124,6 +128,7 @@ fn route_get(path: &[&str]) -> Result<Option<Read>> {
         ["schemas", "types"] => Read::Formats,
         ["schemas", "ids", number] => Read::Schema(id(number)?, Shape::Object),
         ["schemas", "ids", number, "schema"] => Read::Schema(id(number)?, Shape::Text),
+        ["schemas", "ids", number, "resolved"] => Read::Resolved(id(number)?),
         ["schemas", "ids", number, "subjects"] => Read::SubjectsOfId(id(number)?),
         ["schemas", "ids", number, "versions"] => Read::VersionsOfId(id(number)?),
         ["subjects"] => Read::Subjects,

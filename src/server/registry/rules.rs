@@ -9,6 +9,7 @@ use super::request::{Options, Selector, Write};
 use super::state::{Change, Config, Definition, Mode, Reference, Registry, Version, NUMBER_MAX};
 use super::{parsed, reads};
 use serde_json::{json, Value};
+use std::collections::BTreeSet;
 
 #[derive(Clone)]
 pub(super) enum Decision {
@@ -30,6 +31,10 @@ impl Decision {
         }
     }
 
+    pub fn needs_new_id(&self, registry: &Registry) -> bool {
+        matches!(self, Decision::NewVersion { definition, .. } if registry.ids_of(definition).next().is_none())
+    }
+
     /// Whether a decision that was made on `before` is certainly valid for `now`. Without this shortcut, a slow
     /// compatibility check would always lose against quick writes to other subjects.
     pub fn survives(&self, before: &Registry, now: &Registry) -> bool {
@@ -46,6 +51,7 @@ impl Decision {
 pub(super) fn decide(registry: &Registry, write: &Write, options: &Options) -> Result<Decision> {
     match write {
         Write::Register(subject, submitted) => register(registry, subject, submitted, options.normalize),
+        Write::Reserve(ids) => reserve(registry, ids),
         Write::DeleteSubject(subject) => delete_subject(registry, subject, options.permanent),
         Write::DeleteVersion(subject, selector) => delete_version(registry, subject, *selector, options.permanent),
         Write::Config(subject, config) => set_config(registry, subject.as_deref(), *config),
@@ -86,6 +92,7 @@ fn evolve(registry: &Registry, subject: &str, version: u32, candidate: Candidate
         reads::version(registry, subject, Selector::Number(*version), false)
             .map_err(|error| Code::InvalidSchema.because(format!("reference '{name}': {error}")))?;
     }
+    candidate.require_unambiguous()?;
     let conflicts = candidate.conflicts()?.join("; ");
     if !conflicts.is_empty() {
         let level = json!(candidate.level());
@@ -105,6 +112,15 @@ fn import(registry: &Registry, subject: &str, version: u32, id: u32, definition:
     }
     let change = Change::Register { subject: subject.into(), version, id, definition };
     Ok(Decision::Complete(vec![change], json!({"id": id})))
+}
+
+/// Works in every mode, because it changes no subject.
+fn reserve(registry: &Registry, ids: &BTreeSet<u32>) -> Result<Decision> {
+    if let Some(id) = ids.iter().find(|id| registry.definition(**id).is_some()) {
+        return Err(Code::Incompatible.because(format!("id {id} already has a schema")));
+    }
+    let changes = ids.iter().filter(|id| !registry.is_reserved(**id)).map(|&id| Change::Reserve { id });
+    Ok(Decision::Complete(changes.collect(), json!({"ids": ids})))
 }
 
 fn delete_subject(registry: &Registry, subject: &str, permanent: bool) -> Result<Decision> {

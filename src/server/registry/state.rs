@@ -16,6 +16,7 @@ pub const NUMBER_MAX: u32 = i32::MAX as u32;
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum Change {
     Register { subject: String, version: u32, id: u32, definition: Definition },
+    Reserve { id: u32 },
     Delete { subject: String, versions: Vec<u32>, permanent: bool },
     SetConfig { subject: Option<String>, config: Option<Config> },
     SetMode { subject: Option<String>, mode: Option<Mode> },
@@ -93,6 +94,8 @@ pub struct Registry {
     subjects: SharedMap<Arc<str>, SharedMap<u32, Version>>,
     /// Every id ever used. Entries outlive permanent deletion, because clients cache schemas by id.
     digests: SharedMap<u32, Digest>,
+    /// Ids that records from another cluster use. Only an import can give them a schema.
+    reserved: SharedMap<u32, ()>,
     /// The ids that have a version. An import can give one definition several.
     ids: SharedMap<(Digest, u32), ()>,
     /// The versions of each id.
@@ -131,6 +134,7 @@ impl Registry {
             Change::Register { subject, version, id, definition } => {
                 self.insert(subject.into(), version, id, definition)
             }
+            Change::Reserve { id } => _ = self.reserved.insert(id, ()),
             Change::Delete { subject, versions, permanent } => {
                 for number in versions {
                     if permanent {
@@ -192,6 +196,11 @@ impl Registry {
     #[must_use]
     pub fn is_taken(&self, id: u32, definition: &Definition) -> bool {
         self.digests.get(&id).is_some_and(|digest| *digest != definition.digest())
+    }
+
+    #[must_use]
+    pub fn is_reserved(&self, id: u32) -> bool {
+        self.reserved.get(&id).is_some()
     }
 
     pub fn ids_of(&self, definition: &Definition) -> impl Iterator<Item = u32> + '_ {

@@ -182,6 +182,64 @@ fn a_referenced_version_outlives_its_referrers() {
 }
 
 #[test]
+fn an_avro_schema_that_reaches_two_versions_of_a_type_can_only_be_imported_and_is_not_decoded() {
+    let mut api = Api::default();
+    api.register("A", &record("A", "int"));
+    api.register("B", &wrapper("B", "A"));
+    api.register("A", &record("A", "long"));
+    api.register("C", &wrapper("C", "A"));
+    api.register("copy", &record("A", "int"));
+    let root = |to: [(&str, &str, u32); 2]| {
+        let to = to.map(|(name, subject, version)| json!({"name": name, "subject": subject, "version": version}));
+        with(record("Root", "B"), "references", json!(to))
+    };
+    let b = ("B", "B", 1);
+    for ambiguous in [[b, ("A", "A", 2)], [("A", "A", 2), b], [b, ("C", "C", 1)]].map(root) {
+        let mut api = api.clone();
+        assert_eq!(api.register("root", &ambiguous), 42201);
+        assert_eq!(api.send("POST /compatibility/subjects/root/versions", &ambiguous), 42201);
+        api.send("PUT /mode/root", &json!({"mode": "IMPORT"}));
+        assert_eq!(api.register("root", &with(ambiguous, "id", 9)), 9);
+        assert_eq!(api.ask("GET /schemas/ids/9/resolved"), 42205);
+    }
+    assert_eq!(api.register("root", &root([b, ("A", "copy", 1)])), 5);
+    let resolved = api.ask("GET /schemas/ids/5/resolved")["references"].take();
+    assert_eq!(Vec::from_iter(resolved.as_array().unwrap().iter().map(|it| &it["name"])), ["A", "B"]);
+}
+
+#[test]
+fn other_formats_use_the_version_that_the_schema_itself_refers_to() {
+    let mut api = Api::default();
+    let schema = |text: &str, references| json!({"schemaType": "JSON", "schema": text, "references": references});
+    let to = |name: &str, version: u32| json!({"name": format!("{name}.json"), "subject": name, "version": version});
+    api.register("a", &schema(r#"{"type":"integer"}"#, vec![]));
+    api.register("a", &schema(r#"{"type":"number"}"#, vec![]));
+    api.register("b", &schema(r#"{"$ref":"a.json"}"#, vec![to("a", 1)]));
+    assert_eq!(api.register("root", &schema(r#"{"$ref":"b.json"}"#, vec![to("b", 1), to("a", 2)])), 4);
+    assert_eq!(api.ask("GET /schemas/ids/4/resolved")["references"][0]["schema"], r#"{"type":"number"}"#);
+}
+
+#[test]
+fn decoding_needs_permission_for_indirect_references() {
+    let mut api = Api::default();
+    api.register("hidden", &record("hidden", "int"));
+    api.register("B", &wrapper("B", "hidden"));
+    assert_eq!(api.register("C", &wrapper("C", "B")), 3);
+    assert_eq!(api.ask("GET /schemas/ids/3/resolved"), 40301);
+}
+
+#[test]
+fn only_an_id_without_a_schema_can_be_reserved_and_it_can_still_be_imported() {
+    let mut api = Api::with(&[("a", "int")]);
+    for (ids, expected) in [([1, 2], json!(409)), ([0, 2], json!(400)), ([2, 3], json!({"ids": [2, 3]}))] {
+        assert_eq!(api.send("POST /schemas/reserved", &json!({"ids": ids})), expected);
+    }
+    assert_eq!(api.ask("GET /schemas/ids/2"), 40403);
+    api.send("PUT /mode/b", &json!({"mode": "IMPORT"}));
+    assert_eq!(api.register("b", &with(avro("long"), "id", 2)), 2);
+}
+
+#[test]
 fn references_within_a_subject_do_not_prevent_its_deletion() {
     let mut api = Api::default();
     api.send("PUT /config", &json!({"compatibility": "NONE"}));
@@ -388,6 +446,7 @@ fn no_sequence_of_requests_changes_an_id_or_breaks_a_reference() {
 fn the_format_of_changes_is_stable() {
     for record in [
         r#"{"change":"register","subject":"a","version":1,"id":2,"definition":{"format":"JSON","text":"{}","references":[{"name":"n","subject":"b","version":3}]}}"#,
+        r#"{"change":"reserve","id":2}"#,
         r#"{"change":"delete","subject":"a","versions":[1],"permanent":false}"#,
         r#"{"change":"set_config","subject":null,"config":{"compatibility":"FULL_TRANSITIVE","normalize":true}}"#,
         r#"{"change":"set_mode","subject":"a","mode":"READONLY"}"#,

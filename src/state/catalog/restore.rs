@@ -45,7 +45,7 @@ impl Catalog {
                 group_settings: self.sections.group_settings.clone(),
                 zones: Zones { by_node: BTreeMap::new(), leaders: self.zones().leaders.clone() },
                 quotas: self.sections.quotas.clone(),
-                first_schema_id: self.first_schema_id_after(restart.now.max(restart.since)),
+                first_schema_id: self.first_restored_schema_id(restart),
             }),
             // What users have stored. Only the cluster's clocks move the log's time.
             timestamp: self.timestamp,

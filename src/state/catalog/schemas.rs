@@ -3,13 +3,17 @@
 //! An id has 31 bits, too few for the gaps in `counters`. It stands for a second since 2020, and is never assigned
 //! before that second. A restore or a recovery continues at the next second, which no earlier history has reached.
 
-use super::counters::{FIRST_SECOND_OF_TERMS, TIME_MAX};
+use super::counters::{Restart, FIRST_SECOND_OF_TERMS, TIME_MAX};
 use super::{Catalog, TopicKind};
 use crate::common::ids::TimestampMs;
 use crate::common::limits::{PARTITIONS_MAX, TOPICS_MAX};
 
 /// More ids than fit in a registry.
 pub const SCHEMA_ID_GAP: u32 = 1_000_000;
+/// A restore that cannot rely on the clock skips a random number of ids below this. There is room for 200 such restores.
+const RANDOM_IDS: u64 = 10_000_000;
+/// The difference between two machines' clocks that a restore tolerates.
+const SKEW_MS_MAX: u64 = 2_000;
 
 /// The highest schema id that may be assigned at this time.
 #[must_use]
@@ -26,11 +30,21 @@ impl Catalog {
 
     /// The same for a history that begins at `now`. If an earlier clock was ahead, only a gap is left to rely on. The
     /// catalog's own time then stands still, while ids are assigned.
-    pub(super) fn first_schema_id_after(&self, now: TimestampMs) -> u32 {
+    fn first_schema_id_after(&self, now: TimestampMs) -> u32 {
         match schema_id_at(now) + 1 {
             by_time if by_time > self.first_schema_id() => by_time,
             _ => self.first_schema_id().saturating_add(SCHEMA_ID_GAP),
         }
+    }
+
+    /// The same for a new cluster. If the surviving data is ahead of the clock, all restores of it would agree on a fixed
+    /// gap, so only chance can separate them.
+    pub(super) fn first_restored_schema_id(&self, restart: &Restart) -> u32 {
+        let by_time = schema_id_at(restart.now.max(restart.since)) + 1;
+        if by_time > self.first_schema_id() && restart.since <= restart.now.plus(SKEW_MS_MAX) {
+            return by_time;
+        }
+        by_time.max(self.first_schema_id()).saturating_add(SCHEMA_ID_GAP + (restart.random[0] % RANDOM_IDS) as u32)
     }
 
     /// Skips the ids that a deleted or replaced log may have assigned.
@@ -86,6 +100,22 @@ mod tests {
         let group = earlier.internal_group(kind).unwrap();
         assert!(earlier.partition(group).is_some() && earlier.next_group() > group);
         assert!(earlier.topics_by_id.get(&topic_id(1)).is_some());
+    }
+
+    #[test]
+    fn two_restores_of_data_that_is_ahead_of_the_clock_continue_at_different_ids() {
+        let now = TimestampMs(1_800_000_000_000);
+        let first_ids = |first_id: u32, ahead_ms: u64| {
+            let mut catalog = Catalog::default();
+            catalog.sections_mut().first_schema_id = first_id;
+            let restart = |random| Restart { since: now.plus(ahead_ms), now, random: [random; 2] };
+            [0, 3 * RANDOM_IDS + 500].map(|random| catalog.first_restored_schema_id(&restart(random)))
+        };
+        assert_eq!(first_ids(1, 0), [222_163_201; 2]);
+        assert_eq!(first_ids(1, SKEW_MS_MAX), [222_163_203; 2]);
+        assert_eq!(first_ids(1, 3_600_000), [223_166_801, 223_167_301]);
+        assert_eq!(first_ids(222_163_201, 0), [223_163_201, 223_163_701]);
+        assert_eq!(first_ids(300_000_000, 0), [301_000_000, 301_000_500]);
     }
 
     #[test]

@@ -137,6 +137,7 @@ async fn a_known_schema_does_not_wait_behind_new_ones_whose_ids_follow_the_clock
         let waiting = || new.iter().filter(|thread| !thread.is_finished()).count();
         wait_for("the first new id", || (waiting() < new.len()).then_some(()));
         assert_eq!(add(&cluster, "known"), known);
+        assert_eq!(register(node, "other", "AVRO", &schema("known", 1)), known);
         assert!(waiting() > 1);
     });
 }

@@ -13,7 +13,7 @@ fn add(cluster: &Cluster, subject: &str) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_is_refused_if_its_schema_id_has_another_meaning_and_a_missing_id_is_reported() {
+async fn a_topic_is_refused_if_its_schema_id_has_another_meaning_and_a_missing_id_is_reserved() {
     let (old, new) = (Cluster::start("schemas-topic-old", 1).await, Cluster::start("schemas-topic-new", 1).await);
     let folder = old.scratch.0.join("backups").display().to_string();
     let restore = |cluster: &Cluster, rest: &str| run(cluster, &format!("restore {folder} --topic {rest}"));
@@ -24,7 +24,11 @@ async fn a_topic_is_refused_if_its_schema_id_has_another_meaning_and_a_missing_i
     done(&old, "append plain text");
     done(&old, &format!("backup {folder}"));
 
-    expect(&restore(&new, "t --as early"), 0, &["schema id 1", "lacks"]);
+    let empty = Cluster::start("schemas-topic-empty", 1).await;
+    expect(&restore(&empty, "t"), 0, &["schema id 1", "lacks"]);
+    assert_eq!(add(&empty, "age"), 2);
+    expect(&run(&empty, "read t-restored --decode"), 1, &[]);
+
     assert_eq!(add(&new, "age"), 1);
     expect(&restore(&new, "t"), 4, &["schema id 1", "--force"]);
     assert!(!done(&new, "topic list").contains("t-restored"));

@@ -18,6 +18,7 @@ use crate::state::catalog::{schema_id_at, TopicKind};
 use crate::state::partition::{AppendCommand, PartitionCommand};
 use std::sync::Mutex;
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 use tokio::time::sleep;
 
 /// The log's name in errors.
@@ -31,7 +32,11 @@ pub(super) struct SchemaLog {
     cache: Mutex<read::Cache>,
     read_turn: tokio::sync::Mutex<()>,
     write_turn: tokio::sync::Mutex<()>,
+    /// New ids may wait for the clock. They queue here first, so that other writes wait behind one of them at most.
+    id_turn: tokio::sync::Mutex<()>,
 }
+
+pub type WriteTurn<'a> = (MutexGuard<'a, ()>, Option<MutexGuard<'a, ()>>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Commit {
@@ -42,8 +47,9 @@ pub enum Commit {
 
 impl Service {
     /// Held from a snapshot to its commit, so that this node's writers do not conflict with each other.
-    pub async fn schema_write_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.schema_log.write_turn.lock().await
+    pub async fn schema_write_turn(&self, needs_new_id: bool) -> WriteTurn<'_> {
+        let id_turn = if needs_new_id { Some(self.schema_log.id_turn.lock().await) } else { None };
+        (self.schema_log.write_turn.lock().await, id_turn)
     }
 
     /// Appends all of `changes`, if the registry is still as `seen`.
