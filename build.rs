@@ -40,7 +40,30 @@ fn main() -> Result<(), Box<dyn Error>> {
         .file_descriptor_set_path(&descriptors)
         .skip_protoc_run()
         .compile_protos(&files, &["proto", "proto/raft"])?;
+    for entry in fs::read_dir(&out)?.chain(fs::read_dir(out.join("sim"))?) {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "rs") {
+            fs::write(&path, with_native_async_traits(&fs::read_to_string(&path)?))?;
+        }
+    }
     Ok(())
+}
+
+/// Replaces `#[async_trait]` by methods that return `impl Future`. The macro's lifetime bounds make the compiler prove
+/// anew for each handler that every future below it is `Send` (rust-lang/rust#87012).
+fn with_native_async_traits(code: &str) -> String {
+    let mut in_signature = false;
+    let lines = code.lines().filter(|line| line.trim() != "#[async_trait]").map(|line| {
+        // The clients' methods begin with `pub`.
+        in_signature |= line.trim_start().starts_with("async fn ");
+        if !in_signature {
+            return format!("{line}\n");
+        }
+        in_signature = !line.ends_with(';');
+        let line = line.replace("async fn", "fn").replace("->", "-> impl std::future::Future<Output =");
+        line.replace(';', "> + std::marker::Send;") + "\n"
+    });
+    lines.collect()
 }
 
 /// Copies `src/` with the probes inserted, and the probes' own modules beside it.

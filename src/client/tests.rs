@@ -159,7 +159,6 @@ impl Fake {
     }
 }
 
-#[tonic::async_trait]
 impl Topics for Fake {
     async fn create_topic(&self, _: Request<wire::CreateTopicRequest>) -> Reply<wire::Topic> {
         Err(Status::unimplemented("not here"))
@@ -199,7 +198,6 @@ impl Topics for Fake {
     }
 }
 
-#[tonic::async_trait]
 impl Producers for Fake {
     async fn open_session(&self, _: Request<wire::OpenSessionRequest>) -> Reply<wire::Session> {
         if self.with(|partition| partition.full) {
@@ -217,7 +215,6 @@ impl Producers for Fake {
     }
 }
 
-#[tonic::async_trait]
 impl Log for Fake {
     type AppendStreamStream = Answers<wire::AppendStreamResponse>;
     type ReadStream = Answers<wire::ReadResponse>;

@@ -157,7 +157,6 @@ impl PeerService {
     }
 }
 
-#[tonic::async_trait]
 impl Peers for PeerService {
     type LinkStream = inbound::LinkStream;
     type ForwardStream = forwarded::ForwardStream;

@@ -21,7 +21,6 @@ const NO_ROOT_ROLE: EtcdError = EtcdError(Code::FailedPrecondition, "root user d
 const ROLE_EMPTY: EtcdError = EtcdError(Code::InvalidArgument, "role name is empty");
 const NO_PERMISSION: EtcdError = EtcdError(Code::InvalidArgument, "permission not given");
 
-#[tonic::async_trait]
 impl Auth for EtcdService {
     async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Reply<AuthEnableResponse> {
         let access = self.access(Operation::Alter).await?;

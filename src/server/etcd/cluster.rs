@@ -10,7 +10,6 @@ use crate::common::wire::etcd::etcdserverpb::{
 use crate::server::rpc::Reply;
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
 impl Cluster for EtcdService {
     async fn member_list(&self, _: Request<MemberListRequest>) -> Reply<MemberListResponse> {
         let members = self.service.members();

@@ -28,7 +28,6 @@ fn refused(text: &str) -> Status {
     in_other_words(&Cause::Invalid(text.to_owned()).into(), Code::Unknown, format!("election: {text}"))
 }
 
-#[tonic::async_trait]
 impl Election for EtcdService {
     async fn campaign(&self, request: Request<CampaignRequest>) -> Reply<CampaignResponse> {
         let CampaignRequest { name, lease, value } = request.into_inner();

@@ -16,7 +16,6 @@ use crate::server::service::{LocalKeys, Reserved};
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
 impl Kv for EtcdService {
     async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
         checks::range(request.get_ref())?;

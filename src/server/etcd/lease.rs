@@ -22,7 +22,6 @@ const SECONDS_MAX: i64 = 9_000_000_000;
 /// Of one client: many have all their leases on one stream.
 const RENEWALS_AT_A_TIME: usize = 256;
 
-#[tonic::async_trait]
 impl Lease for EtcdService {
     async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Reply<LeaseGrantResponse> {
         let LeaseGrantRequest { ttl, id } = request.into_inner();

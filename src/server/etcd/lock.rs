@@ -10,7 +10,6 @@ use crate::server::rpc::Reply;
 use bytes::Bytes;
 use tonic::{Request, Response};
 
-#[tonic::async_trait]
 impl Lock for EtcdService {
     async fn lock(&self, request: Request<LockRequest>) -> Reply<LockResponse> {
         let LockRequest { name, lease } = request.into_inner();

@@ -25,7 +25,6 @@ const HASHED_BYTES_PER_VISIT: u64 = 256;
 /// The size that is told where there are no keys: `etcdctl` divides by it.
 const EMPTY_BYTES: i64 = 1;
 
-#[tonic::async_trait]
 impl Maintenance for EtcdService {
     /// An alarm is there as long as what it tells of; nobody has to disarm it.
     async fn alarm(&self, _: Request<AlarmRequest>) -> Reply<AlarmResponse> {

@@ -74,7 +74,6 @@ struct Watching {
 /// The client is gone, or the stream has to end with this error.
 struct Ended(Option<Status>);
 
-#[tonic::async_trait]
 impl Watch for EtcdService {
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 

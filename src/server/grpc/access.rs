@@ -8,7 +8,6 @@ use crate::server::rpc::Reply;
 use crate::server::service::{AccessChanged, Cause, ServiceError};
 use tonic::{Request, Response};
 
-#[tonic::async_trait]
 impl wire::access_server::Access for GrpcService {
     async fn describe_access(&self, _: Request<wire::DescribeAccessRequest>) -> Reply<wire::AccessRules> {
         let access = self.service.describe_access().await?;

@@ -16,7 +16,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use wire::catalog_event::Event;
 
-#[tonic::async_trait]
 impl wire::cluster_server::Cluster for GrpcService {
     type WatchCatalogStream = BoxStream<'static, Result<wire::CatalogEvent, Status>>;
 

@@ -22,7 +22,6 @@ impl GrpcService {
     }
 }
 
-#[tonic::async_trait]
 impl wire::consumers_server::Consumers for GrpcService {
     async fn list_groups(&self, request: Request<wire::ListGroupsRequest>) -> Reply<wire::ListGroupsResponse> {
         if let Some(hop) = self.coordinator(&request).await? {

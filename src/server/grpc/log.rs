@@ -26,7 +26,6 @@ use wire::read_request::From as WireFrom;
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 
-#[tonic::async_trait]
 impl wire::log_server::Log for GrpcService {
     type AppendStreamStream = Answers<wire::AppendStreamResponse>;
     type ReadStream = Answers<wire::ReadResponse>;

@@ -10,7 +10,6 @@ use crate::server::rpc::Reply;
 use crate::server::service::{Cause, ServiceError};
 use tonic::{Request, Response};
 
-#[tonic::async_trait]
 impl wire::nodes_server::Nodes for GrpcService {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
         let wire::JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } =

@@ -8,7 +8,6 @@ use crate::server::rpc::Reply;
 use crate::server::service::OpenedSession;
 use tonic::{Request, Response};
 
-#[tonic::async_trait]
 impl wire::producers_server::Producers for GrpcService {
     async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> Reply<wire::Session> {
         let wire::OpenSessionRequest { topic, partition, name } = request.into_inner();

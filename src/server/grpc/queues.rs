@@ -33,7 +33,6 @@ const CONTENTION_PAUSE: Duration = Duration::from_millis(5);
 
 type Acquisition = Result<wire::AcquireResponse, Status>;
 
-#[tonic::async_trait]
 impl wire::queues_server::Queues for GrpcService {
     async fn acquire(&self, request: Request<wire::AcquireRequest>) -> Reply<wire::AcquireResponse> {
         let (began, may_forward, asked) = (Instant::now(), !is_passed_on(&request), request.into_inner());

@@ -8,7 +8,6 @@ use crate::server::rpc::Reply;
 use crate::server::service::{Cause, ServiceError};
 use tonic::{Request, Response};
 
-#[tonic::async_trait]
 impl wire::quotas_server::Quotas for GrpcService {
     async fn list_quotas(&self, _: Request<wire::ListQuotasRequest>) -> Reply<wire::ListQuotasResponse> {
         let quotas = self.service.list_quotas().await?.into_iter();

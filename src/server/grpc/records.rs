@@ -19,7 +19,6 @@ use std::time::Duration;
 use tonic::{Request, Response};
 use wire::read_records_request::From as PlainFrom;
 
-#[tonic::async_trait]
 impl wire::records_server::Records for GrpcService {
     async fn append_records(&self, request: Request<wire::AppendRecordsRequest>) -> Reply<wire::Receipt> {
         let wire::AppendRecordsRequest { topic, partition, records, expected_offset, fence, session } =

@@ -16,7 +16,6 @@ const FAILURES: [(registry::Code, Code, Reason); 5] = [
     (registry::Code::TimedOut, Code::DeadlineExceeded, Reason::TimedOut),
 ];
 
-#[tonic::async_trait]
 impl Schemas for GrpcService {
     async fn call_registry(&self, request: Request<RegistryRequest>) -> Reply<RegistryResponse> {
         let RegistryRequest { method, path, body } = request.into_inner();

@@ -53,7 +53,6 @@ impl GrpcService {
     }
 }
 
-#[tonic::async_trait]
 impl wire::topics_server::Topics for GrpcService {
     async fn create_topic(&self, request: Request<wire::CreateTopicRequest>) -> Reply<wire::Topic> {
         let asked = request.into_inner();

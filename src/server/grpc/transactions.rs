@@ -30,7 +30,6 @@ impl GrpcService {
     }
 }
 
-#[tonic::async_trait]
 impl wire::transactions_server::Transactions for GrpcService {
     async fn begin_transaction(
         &self,

@@ -33,7 +33,6 @@ fn greet<F, R>(
     Response::new(outgoing.into())
 }
 
-#[tonic::async_trait]
 impl wire::peers_server::Peers for Greeter {
     type LinkStream = Replies<wire::LinkReply>;
     type ForwardStream = Replies<wire::ForwardReply>;

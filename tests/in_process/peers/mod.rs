@@ -721,7 +721,6 @@ struct HangsUp {
     called: mpsc::UnboundedSender<Instant>,
 }
 
-#[tonic::async_trait]
 impl wire::peers_server::Peers for HangsUp {
     type LinkStream = ReceiverStream<Result<wire::LinkReply, tonic::Status>>;
     type ForwardStream = ReceiverStream<Result<wire::ForwardReply, tonic::Status>>;

@@ -41,7 +41,7 @@ async fn a_node_says_that_rights_hold_only_once_its_disk_has_that_they_are_commi
     let holds = || calls.await_access(Request::new(wire::AwaitAccessRequest { revision }));
     answer(holds()).await;
     node.driver().group(CATALOG).set_time(TimestampMs(1)); // it applies an entry, and its disk has yet to hear of that
-    assert!(futures::poll!(holds()).is_pending());
+    assert!(futures::poll!(Box::pin(holds())).is_pending());
 }
 
 #[tokio::test]

@@ -300,7 +300,7 @@ async fn a_plain_read_that_waits_gets_the_next_record_or_hears_that_its_node_sto
             ..plain(Some(PlainFrom::Latest(true)))
         }))
     };
-    let (mut waiting, mut stopped) = (wait(), wait());
+    let (mut waiting, mut stopped) = (Box::pin(wait()), Box::pin(wait()));
     for _ in 0..2 {
         assert!(futures::poll!(&mut waiting).is_pending());
         settle().await;

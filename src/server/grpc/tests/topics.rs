@@ -242,10 +242,10 @@ async fn once_led<T>(node: &ServingNode, groups: &[u64], call: &mut (impl Future
 async fn new_partitions_are_answered_for_once_each_has_a_leader() {
     let node = ServingNode::among(1).await;
     let calls = calls(&node);
-    let mut created = calls.create_topic(new("t", 2, 1, 0));
+    let mut created = Box::pin(calls.create_topic(new("t", 2, 1, 0)));
     once_led(&node, &[1, 2], &mut created).await;
     answer(created).await;
-    let mut grown = calls.alter_topic(Request::new(alter(Some(4), None)));
+    let mut grown = Box::pin(calls.alter_topic(Request::new(alter(Some(4), None))));
     once_led(&node, &[4, 3], &mut grown).await;
     assert_eq!(answer(grown).await.partitions.len(), 4);
 }
@@ -260,7 +260,8 @@ async fn a_retention_that_fails_behind_new_partitions_leaves_the_change_in_doubt
     ] {
         let node = ServingNode::among(1).await;
         let (_, calls) = (node.topic("t", 1, 1), calls(&node));
-        let mut call = calls.alter_topic(Request::new(wire::AlterTopicRequest { partitions, ..retain(Some(5), None) }));
+        let mut call =
+            Box::pin(calls.alter_topic(Request::new(wire::AlterTopicRequest { partitions, ..retain(Some(5), None) })));
         if partitions.is_some() {
             once_led(&node, &[1, 2], &mut call).await;
         }
