@@ -141,6 +141,10 @@ impl Failure {
         self.code == NOT_FOUND
     }
 
+    pub(super) fn is_precondition(&self) -> bool {
+        self.code == PRECONDITION
+    }
+
     pub(super) fn is_outage(&self) -> bool {
         self.is_outage
     }

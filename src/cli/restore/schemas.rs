@@ -9,37 +9,34 @@ use crate::client::{Client, RegistryVerb};
 use crate::common::telemetry::listed_up_to;
 use crate::node::backup::{BackedUpTopic, Choice, PartitionReader};
 use crate::node::recovery::Copier;
-use crate::schema::{split_record, Format};
-use crate::server::registry::state::{Change, Reference, Registry};
+use crate::schema::split_record;
+use crate::server::registry::state::{Change, Fingerprint, Registry, NUMBER_MAX};
 use crate::server::registry::RESERVED_IDS_MAX;
-use percent_encoding::{utf8_percent_encode, NON_ALPHANUMERIC};
 use serde::Deserialize;
 use serde_json::{json, Value};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const NAMED_IDS_MAX: usize = 20;
 const WHERE_TO_FIND: &str = "`balsa restore --dir` creates a cluster with the backup's schemas";
 
-/// A schema in the target cluster.
+/// What the target cluster knows of an id.
 #[derive(Deserialize)]
-struct TargetSchema {
-    #[serde(rename = "schemaType", default)]
-    format: Format,
-    schema: String,
-    #[serde(default)]
-    references: Vec<Reference>,
+struct TargetId {
+    fingerprint: Option<Fingerprint>,
+    registered: bool,
 }
 
-enum Comparison {
-    Same,
-    Different,
-    Missing,
-    Denied,
+#[derive(Default)]
+struct UsedIds {
+    /// The backup's registry has, once had or has reserved these.
+    known: BTreeSet<u32>,
+    /// The first of any other ids in values. Keys do not count, because big-endian numbers resemble ids.
+    unknown: Option<u32>,
 }
 
-/// Reserves the missing ids, and returns the warnings for the report. Without `force`, fails if an id stands for a
-/// different schema or cannot be reserved.
+/// Reserves the missing ids, and returns the warnings for the report. Without `force`, fails unless every id that the
+/// backup knows is certain to keep its meaning.
 pub(super) async fn check(
     client: &Client,
     (copier, folder): (&Copier, &Path),
@@ -50,75 +47,65 @@ pub(super) async fn check(
     let registry = match backed_up_registry(copier, folder, source, choice).await {
         Ok(Some(registry)) => registry,
         Ok(None) => return Ok(Vec::new()),
-        Err(failure) => return Ok(vec![unchecked("any schema ids", failure.message())]),
+        Err(failure) => return Ok(vec![unchecked(failure.message())]),
     };
-    let ids = shown(copier, "scanned", used_ids(copier, source, &registry)).await?;
-    let (mut different, mut missing, mut denied, mut warnings) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for (at, &id) in ids.iter().enumerate() {
-        match compare(client, &registry, id).await {
-            Ok(Comparison::Same) => {}
-            Ok(Comparison::Different) => different.push(id),
-            Ok(Comparison::Missing) => missing.push(id),
-            Ok(Comparison::Denied) => denied.push(id),
-            // Each further id would wait for the same timeout.
-            Err(failure) => {
-                warnings.push(unchecked(&named(&ids[at..]), failure.message()));
-                break;
-            }
+    let used = shown(copier, "scanned", used_ids(copier, source, &registry)).await?;
+    let unknown = |id| unchecked(&format!("values seem to use ids that the backup lacks, such as {id}"));
+    let mut warnings = Vec::from_iter(used.unknown.map(unknown));
+    match protect(&RegistryClient(client.clone()), &registry, &used.known).await {
+        Ok(missing) if missing.is_empty() => {}
+        Ok(missing) => warnings.push(format!(
+            "warning: the records use {}, which this cluster lacks and has reserved. To decode the records, import each \
+             schema under its old id (the registry's IMPORT mode), after the schemas that it refers to. {WHERE_TO_FIND}",
+            named(&missing)
+        )),
+        Err(failure) if choice.force => warnings.push(format!(
+            "warning: {}; do not decode the records with this cluster's registry. {WHERE_TO_FIND}",
+            failure.message()
+        )),
+        Err(failure) => {
+            return Err(failure.advised(
+                "consumers could decode the records wrongly, so nothing was restored. Restore into a new cluster with \
+                 --dir, or add --force",
+            ))
         }
-    }
-    if !different.is_empty() {
-        let cause = format!("the records use {}, which this cluster defines differently", named(&different));
-        if !choice.force {
-            return Err(Failure::precondition(format!(
-                "{cause}, so consumers would decode them wrongly. Nothing was restored; restore into a new cluster \
-                 with --dir, or add --force"
-            )));
-        }
-        warnings.push(format!("warning: {cause}; do not decode them with its registry. {WHERE_TO_FIND}"));
-    }
-    if !missing.is_empty() {
-        let lacks = format!("the records use {}, which this cluster lacks", named(&missing));
-        match reserve(client, &missing).await {
-            Ok(()) => warnings.push(format!(
-                "warning: {lacks} and has now reserved. To decode the records, import each schema under its old id (the \
-                 registry's IMPORT mode), after the schemas that it refers to. {WHERE_TO_FIND}"
-            )),
-            Err(failure) if choice.force => warnings.push(format!(
-                "warning: {lacks} and may assign to other schemas ({}); do not decode them with its registry. \
-                 {WHERE_TO_FIND}",
-                failure.message()
-            )),
-            Err(failure) => {
-                return Err(failure.advised(&format!(
-                    "{lacks} and could not reserve, so nothing was restored; --force restores them anyway"
-                )))
-            }
-        }
-    }
-    if !denied.is_empty() {
-        warnings.push(unchecked(&named(&denied), "permission denied"));
     }
     Ok(warnings)
 }
 
-/// Keeps the target cluster from assigning these ids to other schemas.
-async fn reserve(client: &Client, ids: &[u32]) -> Result<(), Failure> {
-    let registry = RegistryClient(client.clone());
-    for ids in ids.chunks(RESERVED_IDS_MAX) {
-        registry.call::<Value>(RegistryVerb::Register, "/schemas/reserved", Some(&json!({"ids": ids}))).await?;
+/// Ensures that the target never has other schemas under these ids. Returns those that it has no schema for.
+async fn protect(target: &RegistryClient, backup: &Registry, ids: &BTreeSet<u32>) -> Result<Vec<u32>, Failure> {
+    let (mut different, mut missing, mut unreserved) = (Vec::new(), Vec::new(), Vec::new());
+    for &id in ids {
+        let found = target.get::<TargetId>(&format!("/schemas/ids/{id}/fingerprint")).await;
+        let found = found.map_err(|failure| failure.about(&format!("cannot compare schema id {id}")))?;
+        match found.fingerprint.as_ref() {
+            None => unreserved.push(id),
+            other if other != backup.fingerprint(id) => different.push(id),
+            Some(_) => {}
+        }
+        missing.extend((!found.registered).then_some(id));
     }
-    Ok(())
+    if !different.is_empty() {
+        let cause = format!("the records use {}, which this cluster defines differently", named(&different));
+        return Err(Failure::precondition(cause));
+    }
+    for ids in unreserved.chunks(RESERVED_IDS_MAX) {
+        let body = json!({"ids": BTreeMap::from_iter(ids.iter().map(|&id| (id, backup.fingerprint(id))))});
+        let reserved = target.call::<Value>(RegistryVerb::Register, "/schemas/reserved", Some(&body)).await;
+        reserved.map_err(|failure| failure.about(&format!("cannot reserve {}", named(ids))))?;
+    }
+    Ok(missing)
 }
 
 fn named(ids: &[u32]) -> String {
     format!("schema {} {}", if ids.len() == 1 { "id" } else { "ids" }, listed_up_to(NAMED_IDS_MAX, ids.iter()))
 }
 
-fn unchecked(what: &str, reason: &str) -> String {
+fn unchecked(reason: &str) -> String {
     format!(
-        "warning: cannot compare {what} with this cluster's registry: {reason}. Before you decode the records, check \
-         their schemas with `balsa schema get --id`. {WHERE_TO_FIND}"
+        "warning: cannot check schema ids: {reason}. If the records have schemas, compare them with \
+         `balsa schema get --id` before you decode them"
     )
 }
 
@@ -138,50 +125,15 @@ async fn backed_up_registry(
     Ok(Some(registry))
 }
 
-/// The ids in keys and values that `registry` knows, ascending.
-async fn used_ids(copier: &Copier, source: &BackedUpTopic, registry: &Registry) -> Result<Vec<u32>, Failure> {
-    let mut ids = BTreeSet::new();
+async fn used_ids(copier: &Copier, source: &BackedUpTopic, registry: &Registry) -> Result<UsedIds, Failure> {
+    let (mut used, is_known) = (UsedIds::default(), |id: &u32| registry.fingerprint(*id).is_some());
     for partition in &source.partitions {
         let mut reader = PartitionReader::new(copier, partition, false);
         while let Some(record) = reader.next_record().await? {
-            let parts = [record.key.as_deref(), record.value.as_deref()];
-            for (id, _) in parts.into_iter().flatten().filter_map(split_record) {
-                if !ids.contains(&id) && registry.definition(id).is_some() {
-                    ids.insert(id);
-                }
-            }
+            let [key, value] = [&record.key, &record.value].map(|part| Some(split_record(part.as_deref()?)?.0));
+            used.known.extend(key.into_iter().chain(value).filter(is_known));
+            used.unknown = used.unknown.or(value.filter(|id| (1..=NUMBER_MAX).contains(id) && !is_known(id)));
         }
     }
-    Ok(Vec::from_iter(ids))
-}
-
-/// Follows references too, because a subject's version may be another schema in each cluster.
-async fn compare(client: &Client, registry: &Registry, id: u32) -> Result<Comparison, Failure> {
-    let (mut pending, mut seen) = (vec![(id, format!("/schemas/ids/{id}"))], BTreeSet::new());
-    while let Some((id, path)) = pending.pop() {
-        let is_new = seen.insert((id, path.clone()));
-        let Some(old) = registry.definition(id).filter(|_| is_new) else { continue };
-        let response = match client.call_registry(RegistryVerb::Get, &path, String::new()).await {
-            Err(error) if error.is_denied() => return Ok(Comparison::Denied),
-            response => response?,
-        };
-        let new: TargetSchema = match response.status {
-            200 => serde_json::from_slice(&response.body)
-                .map_err(|error| Failure::failed(format!("its response is invalid: {error}")))?,
-            404 => return Ok(Comparison::Missing),
-            status => return Err(Failure::failed(format!("it responded with status {status}"))),
-        };
-        if old.format != new.format || old.text != new.schema {
-            return Ok(Comparison::Different);
-        }
-        for reference in &old.references {
-            let Some(other) = new.references.iter().find(|other| other.name == reference.name) else {
-                return Ok(Comparison::Different);
-            };
-            let subject = utf8_percent_encode(&other.subject, NON_ALPHANUMERIC);
-            let path = format!("/subjects/{subject}/versions/{}?deleted=true", other.version);
-            pending.extend(registry.version(&reference.subject, reference.version).map(|version| (version.id, path)));
-        }
-    }
-    Ok(Comparison::Same)
+    Ok(used)
 }

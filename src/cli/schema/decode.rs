@@ -24,7 +24,8 @@ const WARNINGS_MAX: u64 = 10;
 pub(in crate::cli) struct Decoder {
     registry: RegistryClient,
     schemas: BTreeMap<u32, Schema>,
-    unknown: BTreeMap<u32, Instant>,
+    /// Ids without a usable schema, with the reason.
+    unknown: BTreeMap<u32, (Instant, String)>,
     failed_values: u64,
 }
 
@@ -82,7 +83,7 @@ impl Decoder {
             Some(schema) => {
                 schema.decode(payload).map_err(|violation| format!("does not fit schema {id}: {violation}"))
             }
-            None => Err(format!("schema {id} is not in the registry")),
+            None => Err(self.unknown[&id].1.clone()),
         };
         match json.and_then(|json| RawValue::from_string(json).map_err(|error| error.to_string())) {
             Ok(json) => part.json = Some((id, json)),
@@ -92,7 +93,9 @@ impl Decoder {
     }
 
     async fn load(&mut self, id: u32) -> Result<(), Failure> {
-        if self.schemas.contains_key(&id) || self.unknown.get(&id).is_some_and(|at| at.elapsed() < UNKNOWN_ID_EXPIRY) {
+        if self.schemas.contains_key(&id)
+            || self.unknown.get(&id).is_some_and(|(at, _)| at.elapsed() < UNKNOWN_ID_EXPIRY)
+        {
             return Ok(());
         }
         if self.schemas.len() + self.unknown.len() >= CACHED_IDS_MAX {
@@ -106,7 +109,10 @@ impl Decoder {
                 self.schemas.insert(id, schema);
             }
             Err(failure) if failure.is_not_found() => {
-                self.unknown.insert(id, Instant::now());
+                self.unknown.insert(id, (Instant::now(), format!("schema {id} is not in the registry")));
+            }
+            Err(failure) if failure.is_precondition() => {
+                self.unknown.insert(id, (Instant::now(), format!("schema {id}: {}", failure.message())));
             }
             Err(failure) => return Err(failure),
         }

@@ -5,13 +5,13 @@
 
 use super::error::{Code, Result};
 use super::request::{selector, subject, Selector};
-use super::state::{Config, Mode, NUMBER_MAX};
+use super::state::{Config, Fingerprint, Mode, NUMBER_MAX};
 use super::RESERVED_IDS_MAX;
 use crate::schema::{check_limit, Format, REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// A schema as a client sent it.
 pub(super) struct Submitted {
@@ -89,11 +89,15 @@ pub(super) fn mode(json: &[u8]) -> Result<Mode> {
     Ok(mode)
 }
 
-pub(super) fn ids(json: &[u8]) -> Result<BTreeSet<u32>> {
+pub(super) fn ids(json: &[u8]) -> Result<BTreeMap<u32, Fingerprint>> {
     let mut fields = Fields::parse(json, Code::BadRequest)?;
-    let ids: BTreeSet<u32> = fields.take("ids")?.ok_or_else(|| Code::BadRequest.because("ids is missing"))?;
+    let ids: BTreeMap<u32, Fingerprint> =
+        fields.take("ids")?.ok_or_else(|| Code::BadRequest.because("ids is missing"))?;
     fields.finish(&[])?;
-    match ids.len() <= RESERVED_IDS_MAX && ids.iter().all(|id| (1..=NUMBER_MAX).contains(id)) {
+    if !ids.values().all(|text| blake3::Hash::from_hex(text).is_ok_and(|hash| hash.to_hex().as_str() == text)) {
+        return Err(Code::BadRequest.because("a fingerprint has 64 hexadecimal digits in lower case"));
+    }
+    match ids.len() <= RESERVED_IDS_MAX && ids.keys().all(|id| (1..=NUMBER_MAX).contains(id)) {
         true => Ok(ids),
         false => Err(Code::BadRequest.because(format!("send at most {RESERVED_IDS_MAX} ids, from 1 to {NUMBER_MAX}"))),
     }

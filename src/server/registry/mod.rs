@@ -100,7 +100,7 @@ async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[
 async fn answer(service: Service, read: Read, options: Options) -> Result<String> {
     let registry = match read {
         Read::Formats | Read::Contexts => Arc::default(),
-        Read::Schema(id, _) | Read::Resolved(id) => snapshot_for_id(&service, id).await?,
+        Read::Schema(id, _) | Read::Resolved(id) | Read::Fingerprint(id) => snapshot_for_id(&service, id).await?,
         _ => service.schemas().await?.registry,
     };
     let is_quick =

@@ -12,7 +12,7 @@ pub(super) fn permit(service: &Service, request: &Request) -> Result<(), Service
         Request::Read(read) => match read {
             Read::Formats | Read::Contexts | Read::Subjects | Read::Schemas => Ok(()),
             Read::SubjectsOfId(_) | Read::VersionsOfId(_) => Ok(()),
-            Read::Schema(..) | Read::Resolved(_) => Ok(()), // see `permit_id`
+            Read::Schema(..) | Read::Resolved(_) | Read::Fingerprint(_) => Ok(()), // see `permit_id`
             Read::Versions(subject) => service.permit_subject(Operation::Describe, subject),
             Read::Version(subject, ..) | Read::Referrers(subject, _) => {
                 service.permit_subject(Operation::Read, subject)

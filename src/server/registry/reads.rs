@@ -44,6 +44,9 @@ impl Reader<'_> {
                 let all = Vec::from_iter(all.iter().map(|it| json!({"name": it.name, "schema": it.text})));
                 json!({"schemaType": root.format, "schema": root.text, "references": all})
             }
+            Read::Fingerprint(id) => {
+                json!({"fingerprint": registry.fingerprint(*id), "registered": registry.definition(*id).is_some()})
+            }
             Read::SubjectsOfId(id) => {
                 let subjects: BTreeSet<&str> = self.uses(*id)?.into_iter().map(|version| &*version.subject).collect();
                 json!(options.page(subjects))

@@ -2,9 +2,9 @@
 
 use super::body::{self, Submitted};
 use super::error::{Code, Result};
-use super::state::{Config, Mode};
+use super::state::{Config, Fingerprint, Mode};
 use percent_encoding::percent_decode_str;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 const SUBJECT_BYTES_MAX: usize = 1 << 10;
 const DEFAULT_CONTEXT: &str = ":.:";
@@ -24,6 +24,7 @@ pub(super) enum Read {
     Schemas,
     Schema(u32, Shape),
     Resolved(u32),
+    Fingerprint(u32),
     SubjectsOfId(u32),
     VersionsOfId(u32),
     Versions(String),
@@ -38,7 +39,7 @@ pub(super) enum Read {
 /// Setting `None` deletes a setting.
 pub(super) enum Write {
     Register(String, Submitted),
-    Reserve(BTreeSet<u32>),
+    Reserve(BTreeMap<u32, Fingerprint>),
     DeleteSubject(String),
     DeleteVersion(String, Selector),
     Config(Option<String>, Option<Config>),
@@ -129,6 +130,7 @@ fn route_get(path: &[&str]) -> Result<Option<Read>> {
         ["schemas", "ids", number] => Read::Schema(id(number)?, Shape::Object),
         ["schemas", "ids", number, "schema"] => Read::Schema(id(number)?, Shape::Text),
         ["schemas", "ids", number, "resolved"] => Read::Resolved(id(number)?),
+        ["schemas", "ids", number, "fingerprint"] => Read::Fingerprint(id(number)?),
         ["schemas", "ids", number, "subjects"] => Read::SubjectsOfId(id(number)?),
         ["schemas", "ids", number, "versions"] => Read::VersionsOfId(id(number)?),
         ["subjects"] => Read::Subjects,

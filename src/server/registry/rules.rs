@@ -6,10 +6,10 @@ use super::body::Submitted;
 use super::candidate::Candidate;
 use super::error::{Code, Result};
 use super::request::{Options, Selector, Write};
-use super::state::{Change, Config, Definition, Mode, Reference, Registry, Version, NUMBER_MAX};
+use super::state::{Change, Config, Definition, Fingerprint, Mode, Reference, Registry, Version, NUMBER_MAX};
 use super::{parsed, reads};
 use serde_json::{json, Value};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 #[derive(Clone)]
 pub(super) enum Decision {
@@ -105,7 +105,8 @@ fn evolve(registry: &Registry, subject: &str, version: u32, candidate: Candidate
 /// Skips the compatibility check: the other registry may have had another level at the time.
 fn import(registry: &Registry, subject: &str, version: u32, id: u32, definition: Definition) -> Result<Decision> {
     if registry.is_taken(id, &definition) {
-        return Err(Code::NotPermitted.because(format!("id {id} has already been used for another schema")));
+        let why = format!("id {id} has already been used or reserved for another schema, or for other references");
+        return Err(Code::NotPermitted.because(why));
     }
     if let Some(other) = registry.version(subject, version).filter(|other| other.id != id) {
         return Err(Code::NotPermitted.because(format!("version {version} of subject '{subject}' has id {}", other.id)));
@@ -115,12 +116,16 @@ fn import(registry: &Registry, subject: &str, version: u32, id: u32, definition:
 }
 
 /// Works in every mode, because it changes no subject.
-fn reserve(registry: &Registry, ids: &BTreeSet<u32>) -> Result<Decision> {
-    if let Some(id) = ids.iter().find(|id| registry.definition(**id).is_some()) {
-        return Err(Code::Incompatible.because(format!("id {id} already has a schema")));
+fn reserve(registry: &Registry, ids: &BTreeMap<u32, Fingerprint>) -> Result<Decision> {
+    let mut changes = Vec::new();
+    for (&id, fingerprint) in ids {
+        match registry.fingerprint(id) {
+            None => changes.push(Change::Reserve { id, fingerprint: fingerprint.clone() }),
+            Some(known) if known == fingerprint => {}
+            Some(_) => return Err(Code::Incompatible.because(format!("id {id} stands for another schema"))),
+        }
     }
-    let changes = ids.iter().filter(|id| !registry.is_reserved(**id)).map(|&id| Change::Reserve { id });
-    Ok(Decision::Complete(changes.collect(), json!({"ids": ids})))
+    Ok(Decision::Complete(changes, json!({"ids": ids})))
 }
 
 fn delete_subject(registry: &Registry, subject: &str, permanent: bool) -> Result<Decision> {

@@ -16,7 +16,7 @@ pub const NUMBER_MAX: u32 = i32::MAX as u32;
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum Change {
     Register { subject: String, version: u32, id: u32, definition: Definition },
-    Reserve { id: u32 },
+    Reserve { id: u32, fingerprint: Fingerprint },
     Delete { subject: String, versions: Vec<u32>, permanent: bool },
     SetConfig { subject: Option<String>, config: Option<Config> },
     SetMode { subject: Option<String>, mode: Option<Mode> },
@@ -37,6 +37,10 @@ pub struct Reference {
     pub subject: String,
     pub version: u32,
 }
+
+/// A hash, in hexadecimal, of a schema and all that it refers to. It is independent of subjects, versions and ids, so it
+/// can be compared between clusters.
+pub type Fingerprint = String;
 
 /// A setting that is `None` is inherited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -92,10 +96,8 @@ type VersionKey = (Arc<str>, u32);
 pub struct Registry {
     /// Invariant: every subject has a version.
     subjects: SharedMap<Arc<str>, SharedMap<u32, Version>>,
-    /// Every id ever used. Entries outlive permanent deletion, because clients cache schemas by id.
-    digests: SharedMap<u32, Digest>,
-    /// Ids that records from another cluster use. Only an import can give them a schema.
-    reserved: SharedMap<u32, ()>,
+    /// Every id ever used or reserved. Entries outlive permanent deletion, because clients cache schemas by id.
+    fingerprints: SharedMap<u32, Fingerprint>,
     /// The ids that have a version. An import can give one definition several.
     ids: SharedMap<(Digest, u32), ()>,
     /// The versions of each id.
@@ -134,7 +136,7 @@ impl Registry {
             Change::Register { subject, version, id, definition } => {
                 self.insert(subject.into(), version, id, definition)
             }
-            Change::Reserve { id } => _ = self.reserved.insert(id, ()),
+            Change::Reserve { id, fingerprint } => _ = self.fingerprints.insert(id, fingerprint),
             Change::Delete { subject, versions, permanent } => {
                 for number in versions {
                     if permanent {
@@ -155,7 +157,7 @@ impl Registry {
         self.remove(&subject, number);
         let definition = self.definition(id).cloned().unwrap_or_else(|| Arc::new(definition));
         let digest = definition.digest();
-        self.digests.insert(id, digest);
+        self.fingerprints.insert(id, self.fingerprint_of(&definition));
         self.ids.insert((digest, id), ());
         self.uses.insert((id, (subject.clone(), number)), ());
         for referenced in definition.referenced() {
@@ -181,10 +183,10 @@ impl Registry {
         }
     }
 
-    /// The highest id ever used, or 0.
+    /// The highest id ever used or reserved, or 0.
     #[must_use]
     pub fn highest_id(&self) -> u32 {
-        self.digests.last().map_or(0, |(id, _)| *id)
+        self.fingerprints.last().map_or(0, |(id, _)| *id)
     }
 
     #[must_use]
@@ -192,15 +194,24 @@ impl Registry {
         self.uses(id, None).next().map(|version| &version.definition)
     }
 
-    /// Whether `id` stands, or once stood, for another definition.
+    /// Whether `id` stands for, once stood for or is reserved for another schema. An equal definition is not enough:
+    /// the versions that it refers to may have been replaced.
     #[must_use]
     pub fn is_taken(&self, id: u32, definition: &Definition) -> bool {
-        self.digests.get(&id).is_some_and(|digest| *digest != definition.digest())
+        self.definition(id).is_some_and(|stored| **stored != *definition)
+            || self.fingerprint(id).is_some_and(|known| *known != self.fingerprint_of(definition))
     }
 
     #[must_use]
-    pub fn is_reserved(&self, id: u32) -> bool {
-        self.reserved.get(&id).is_some()
+    pub fn fingerprint(&self, id: u32) -> Option<&Fingerprint> {
+        self.fingerprints.get(&id)
+    }
+
+    fn fingerprint_of(&self, definition: &Definition) -> Fingerprint {
+        let referenced = |to: &Reference| self.fingerprint(self.version(&to.subject, to.version)?.id);
+        let references = Vec::from_iter(definition.references.iter().map(|to| (&to.name, referenced(to))));
+        let head = serde_json::json!([definition.format, references]).to_string();
+        blake3::Hasher::new().update(head.as_bytes()).update(definition.text.as_bytes()).finalize().to_string()
     }
 
     pub fn ids_of(&self, definition: &Definition) -> impl Iterator<Item = u32> + '_ {

@@ -229,14 +229,52 @@ fn decoding_needs_permission_for_indirect_references() {
 }
 
 #[test]
-fn only_an_id_without_a_schema_can_be_reserved_and_it_can_still_be_imported() {
-    let mut api = Api::with(&[("a", "int")]);
-    for (ids, expected) in [([1, 2], json!(409)), ([0, 2], json!(400)), ([2, 3], json!({"ids": [2, 3]}))] {
-        assert_eq!(api.send("POST /schemas/reserved", &json!({"ids": ids})), expected);
+fn a_reserved_id_accepts_only_its_own_schema() {
+    let (mut source, mut api) = (Api::with(&[("x", "string"), ("y", "long")]), Api::with(&[("a", "int")]));
+    let [string, long] =
+        [1, 2].map(|id| source.ask(&format!("GET /schemas/ids/{id}/fingerprint"))["fingerprint"].take());
+    for (ids, refusal) in [
+        (json!({"1": string, "3": long}), Some(409)),
+        (json!({"0": long}), Some(400)),
+        (json!({"2": "short"}), Some(400)),
+        (json!({"2": long}), None),
+        (json!({"2": long}), None),
+        (json!({"2": string}), Some(409)),
+    ] {
+        assert_eq!(api.send("POST /schemas/reserved", &json!({"ids": ids})).as_u64(), refusal, "{ids}");
     }
     assert_eq!(api.ask("GET /schemas/ids/2"), 40403);
+    assert_eq!(api.ask("GET /schemas/ids/3/fingerprint"), json!({"fingerprint": null, "registered": false}));
     api.send("PUT /mode/b", &json!({"mode": "IMPORT"}));
+    assert_eq!(api.register("b", &with(avro("string"), "id", 2)), 42205);
     assert_eq!(api.register("b", &with(avro("long"), "id", 2)), 2);
+}
+
+#[test]
+fn an_import_cannot_change_an_id_through_its_references() {
+    let mut api = Api::default();
+    api.register("A", &record("A", "int"));
+    assert_eq!(api.register("B", &wrapper("B", "A")), 2);
+    for path in ["B", "B?permanent=true", "A", "A?permanent=true"] {
+        api.ask(&format!("DELETE /subjects/{path}"));
+    }
+    api.register("A", &record("A", "string"));
+    api.register("moved", &record("A", "int"));
+    api.send("PUT /mode/B", &json!({"mode": "IMPORT"}));
+    let original = with(wrapper("B", "A"), "id", 2);
+    assert_eq!(api.register("B", &original), 42205);
+    let moved = json!([{"name": "A", "subject": "moved", "version": 1}]);
+    assert_eq!(api.register("B", &with(original, "references", moved)), 2);
+}
+
+#[test]
+fn the_format_of_fingerprints_is_stable() {
+    let mut api = Api::default();
+    api.register("A", &record("A", "int"));
+    api.register("B", &wrapper("B", "A"));
+    let hash = |head: &str, id| blake3::hash((head.to_owned() + &api.0.definition(id).unwrap().text).as_bytes());
+    let outer = hash(&format!(r#"["AVRO",[["A","{}"]]]"#, hash(r#"["AVRO",[]]"#, 1)), 2);
+    assert_eq!(api.0.fingerprint(2), Some(&outer.to_string()));
 }
 
 #[test]
@@ -446,7 +484,7 @@ fn no_sequence_of_requests_changes_an_id_or_breaks_a_reference() {
 fn the_format_of_changes_is_stable() {
     for record in [
         r#"{"change":"register","subject":"a","version":1,"id":2,"definition":{"format":"JSON","text":"{}","references":[{"name":"n","subject":"b","version":3}]}}"#,
-        r#"{"change":"reserve","id":2}"#,
+        r#"{"change":"reserve","id":2,"fingerprint":"0a"}"#,
         r#"{"change":"delete","subject":"a","versions":[1],"permanent":false}"#,
         r#"{"change":"set_config","subject":null,"config":{"compatibility":"FULL_TRANSITIVE","normalize":true}}"#,
         r#"{"change":"set_mode","subject":"a","mode":"READONLY"}"#,

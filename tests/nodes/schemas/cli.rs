@@ -117,3 +117,19 @@ async fn an_undecodable_value_is_reported_and_does_not_block_a_consumer_group() 
     assert_eq!(shell.run("read t --decode --as g", ""), "");
     assert_eq!(shell.exits(1, "read t --decode -o json", "", &[]).matches("value_error").count(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_with_an_ambiguous_schema_does_not_block_the_next() {
+    let shell = Shell::start("schemas-ambiguous").await;
+    let send = |method, path, body| assert_eq!(super::call(shell.0.nodes[0].client, method, path, &body).0, 200);
+    let record = |name| json!({"type": "record", "name": name, "fields": [{"name": "o", "type": "Order"}]}).to_string();
+    let to = |name, subject, version| json!({"name": name, "subject": subject, "version": version});
+    shell.run("schema register orders --format avro", &ORDER.replace("int", "long"));
+    send("POST", "/subjects/a/versions", json!({"schema": record("A"), "references": [to("Order", "orders", 1)]}));
+    send("PUT", "/mode/b", json!({"mode": "IMPORT"}));
+    let references = [to("A", "a", 1), to("Order", "orders", 2)];
+    send("POST", "/subjects/b/versions", json!({"id": 65, "schema": record("B"), "references": references}));
+    shell.run("append t --raw", "\0\0\0\0\x41\x02\n");
+    shell.run("append t --schema orders", r#"{"amount":7}"#);
+    assert!(shell.exits(1, "read t --decode", "", &["ambiguous"]).contains(r#"{"amount":7}"#));
+}

@@ -33,8 +33,9 @@ async fn each_request_needs_its_permission_also_on_a_node_without_a_replica() {
             ("consumer", "POST", "/subjects/orders-value/versions", Some(&secret), 403),
             ("owner", "PUT", "/config/orders-value", Some(&level), 200),
             ("owner", "PUT", "/config", Some(&level), 403),
-            ("owner", "POST", "/schemas/reserved", Some(&json!({"ids": [9]})), 403),
+            ("owner", "POST", "/schemas/reserved", Some(&json!({"ids": {"9": "0".repeat(64)}})), 403),
             ("consumer", "GET", "/schemas/ids/1/resolved", None, 403),
+            ("consumer", "GET", "/schemas/ids/1/fingerprint", None, 403),
             ("operator", "PUT", "/config", Some(&level), 200),
         ] {
             assert_eq!(caller.as_user(user).status(method, path, body).await, status, "{user}: {method} {path}");

@@ -37,6 +37,16 @@ async fn a_topic_is_refused_if_its_schema_id_has_another_meaning_and_a_missing_i
         expect(&unaffected, 0, &[]);
         assert!(!String::from_utf8_lossy(&unaffected.stderr).contains("schema id"), "{unaffected:?}");
     }
+
+    // A cluster that has only reserved the id passes its meaning on.
+    let second = old.scratch.0.join("second").display().to_string();
+    done(&empty, &format!("backup {second}"));
+    expect(&run(&new, &format!("restore {second} --topic t-restored --as hop")), 4, &["schema id 1"]);
+
+    done(&old, "topic delete :schemas --force");
+    add(&old, "recreated");
+    done(&old, &format!("backup {folder}"));
+    expect(&restore(&new, "t --as forgotten"), 0, &["backup lacks"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

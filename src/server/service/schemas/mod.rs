@@ -12,6 +12,7 @@ mod snapshot;
 pub use snapshot::{RegistrySnapshot, REGISTRY_BYTES_MAX, REGISTRY_RESERVE_BYTES};
 
 use super::{Cause, Service, ServiceError};
+use crate::common::ids::TimestampMs;
 use crate::common::results::{CommandResult, Rejection};
 use crate::server::registry::state::Change;
 use crate::state::catalog::{schema_id_at, TopicKind};
@@ -23,7 +24,7 @@ use tokio::time::sleep;
 
 /// The log's name in errors.
 const REGISTRY: &str = "the schema registry";
-/// An id that is more seconds ahead comes from a wrong clock, and is assigned without waiting.
+/// An id that is more seconds ahead was imported, or shows that some clock is or was wrong.
 const ID_WAIT_SECONDS_MAX: u32 = 5;
 
 /// What a node knows of the log.
@@ -65,8 +66,9 @@ impl Service {
         if group != seen.history {
             return Ok(Commit::Conflict);
         }
-        if let Some(id) = changes.iter().filter_map(snapshot::id_of).max() {
-            self.await_second_of(id).await;
+        let id = changes.iter().filter_map(snapshot::id_of).max();
+        if let Some(wait) = id.and_then(|id| wait_for_id(id, seen, self.clock.now())) {
+            sleep(wait).await;
         }
         let batch = seen.batch_of(&changes, self.clock.now())?;
         let append = PartitionCommand::Append(AppendCommand { expected_offset: Some(seen.end), fence: None, batch });
@@ -79,12 +81,42 @@ impl Service {
             _ => Ok(Commit::Done),
         }
     }
+}
 
-    /// Keeps ids from overtaking the clock, where the next restore continues. Only a recent restore brings them close.
-    async fn await_second_of(&self, id: u32) {
-        let now = self.clock.now();
-        if let seconds @ 1..=ID_WAIT_SECONDS_MAX = id.saturating_sub(schema_id_at(now)) {
-            sleep(Duration::from_millis(u64::from(seconds) * 1_000 - now.0 % 1_000)).await;
+/// Keeps ids from overtaking the true time, where the next restore continues. Only a recent restore brings them close.
+fn wait_for_id(id: u32, seen: &RegistrySnapshot, now: TimestampMs) -> Option<Duration> {
+    match id.saturating_sub(schema_id_at(now)) {
+        0 => None,
+        seconds @ 1..=ID_WAIT_SECONDS_MAX => Some(Duration::from_millis(u64::from(seconds) * 1_000 - now.0 % 1_000)),
+        // This node's clock may be behind. The previous id was already in `seen`, so a second later this one is safe.
+        _ => seen.next_id().is_ok_and(|next| next == id).then_some(Duration::from_secs(1)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::GroupId;
+
+    const NOW: TimestampMs = TimestampMs(1_800_000_000_300);
+
+    #[test]
+    fn new_ids_do_not_overtake_the_true_time_on_a_node_whose_clock_is_behind() {
+        for behind_ms in [0, 700, 4_000, 5_000, 10_000, 3_600_000, NOW.0] {
+            let mut time = NOW;
+            for id in (schema_id_at(NOW) + 1..).take(100) {
+                let wait = wait_for_id(id, &RegistrySnapshot::empty(GroupId(1), id), TimestampMs(time.0 - behind_ms));
+                time = time.plus(wait.unwrap_or_default().as_millis() as u64);
+                assert!(id <= schema_id_at(time), "{behind_ms} ms behind");
+            }
+            assert!(time <= NOW.plus(105_000), "{behind_ms} ms behind");
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_was_never_restored_and_an_import_do_not_wait() {
+        for id in [1, schema_id_at(NOW) + 1_000] {
+            assert_eq!(wait_for_id(id, &RegistrySnapshot::empty(GroupId(1), 1), NOW), None);
         }
     }
 }

@@ -101,7 +101,7 @@ impl RegistrySnapshot {
 
 pub(super) fn id_of(change: &Change) -> Option<u32> {
     match change {
-        Change::Register { id, .. } | Change::Reserve { id } => Some(*id),
+        Change::Register { id, .. } | Change::Reserve { id, .. } => Some(*id),
         _ => None,
     }
 }
