@@ -71,7 +71,8 @@ async fn load(
     acknowledged: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
 ) -> u64 {
-    let (producer, mut deliveries) = Producer::open(&client, topic, ProducerOptions::default()).await.expect("open");
+    let options = ProducerOptions { timeout: 3 * TIMEOUT, ..ProducerOptions::default() };
+    let (producer, mut deliveries) = Producer::open(&client, topic, options).await.expect("open");
     let counting = tokio::spawn(async move {
         while let Some(delivery) = deliveries.next().await {
             delivery.result.expect("an append is acknowledged in the end, whatever happens to the nodes");

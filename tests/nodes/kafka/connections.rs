@@ -217,7 +217,8 @@ async fn batches_wait_for_room_and_keep_their_order() {
     let cluster = Cluster::start("kafka-much", 3).await;
     let (client, new) = (cluster.client(), NewTopic { replication: Some(3), ..NewTopic::default() });
     // So much can cost a busy machine the leadership. That is another reason to refuse, and such a round shows nothing.
-    for topic in ["much-1", "much-2", "much-3"] {
+    for round in 1..=10 {
+        let topic: &str = format!("much-{round}").leak();
         client.create_topic(topic, &new).await.expect("it is created");
         let leader = || {
             wait_until("a leader", || async { client.describe_topic(topic).await.ok()?.partitions[0].leader.clone() })

@@ -80,12 +80,13 @@ impl StandIn {
         stand_in
     }
 
-    /// Adds rules.
+    /// Adds rules. No request sees only some of them.
     pub fn on(&self, rules: &str) {
+        let mut script = self.script();
         for rule in rules.lines().map(str::trim).filter(|rule| !rule.is_empty()) {
             let rule = rule.replace("$HERE", &self.address).replace("$HASH", &"a".repeat(32));
             let (pattern, answers) = rule.split_once(": ").unwrap_or_else(|| panic!("{rule:?} is no rule"));
-            self.script().rules.push((pattern.to_owned(), answers.split(" | ").map(String::from).collect()));
+            script.rules.push((pattern.to_owned(), answers.split(" | ").map(String::from).collect()));
         }
     }
 
