@@ -74,7 +74,8 @@ impl Server {
         drop(lock);
         let mut command = Command::new(folder.join("bin/rclone"));
         command.env_clear().env("HOME", &self.scratch.0).current_dir(&self.scratch.0).stderr(Stdio::null());
-        command.args(["serve", "s3", "buckets", "--dir-cache-time", "0s", "--addr", &self.address.to_string()]);
+        // Tests change its files directly. With no cache time at all, rclone spins and stops answering.
+        command.args(["serve", "s3", "buckets", "--dir-cache-time", "5ms", "--addr", &self.address.to_string()]);
         command.args(["--auth-key", &format!("{KEY_ID},{SECRET}")]).args(options);
         self.process = Some(Process(command.spawn().expect("rclone starts")));
         wait_for("rclone to listen", || TcpStream::connect(self.address).ok());
