@@ -54,7 +54,7 @@ pub(super) struct RestoreArgs {
     backup: Option<String>,
     /// Truncate damaged partitions instead of failing
     ///
-    /// With --topic, also accept schema ids that the cluster defines differently.
+    /// With --topic, also accept schema ids that conflict or cannot be protected.
     #[arg(long)]
     force: bool,
     /// Keep later commits, even if only in part
