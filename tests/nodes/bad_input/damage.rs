@@ -207,6 +207,13 @@ async fn with_sealed_segments(name: &str) -> (Cluster, Vec<PathBuf>) {
     (cluster, segments)
 }
 
+/// Whether a term begins in the segment. Only the segment and its index file record where.
+fn has_leader_change(segment: &Path) -> bool {
+    let lines = json_lines(&inspect("segment", segment));
+    let before = lines.iter().find_map(|line| line["header"]["term"].as_u64()).expect("a header");
+    lines.iter().any(|line| line["what"] == "frame" && line["term"] != before)
+}
+
 /// The sealed segments of a node whose only partition has some, oldest first: those that lie wholly below the
 /// partition's base. What is beyond it may be dropped at a start, since the journal holds it.
 fn sealed_segments(dir: &Path) -> Vec<PathBuf> {
@@ -288,7 +295,8 @@ async fn sealed_segments_that_are_missing_cut_or_swapped_are_fetched_after_the_s
     let (mut cluster, segments) = with_sealed_segments("bad-missing").await;
     let text = long_text();
     let contents: Vec<Vec<u8>> = segments.iter().map(|path| fs::read(path).expect("a segment")).collect();
-    let (cut, whole) = (&segments[2], &contents[2]);
+    let chosen = (1..segments.len()).rfind(|at| !has_leader_change(&segments[*at])).expect("a segment of one term");
+    let (cut, whole) = (&segments[chosen], &contents[chosen]);
     let (mut rotten, index) = (whole.clone(), cut.with_extension("idx"));
     rotten[1 << 20] ^= 1;
     let mut damages: Vec<(&str, Vec<Damaged>)> = vec![
@@ -296,7 +304,7 @@ async fn sealed_segments_that_are_missing_cut_or_swapped_are_fetched_after_the_s
         ("missing, and no index", vec![(cut, None), (&index, None)]),
         ("the oldest is missing", vec![(&segments[0], None)]),
         ("one is missing", vec![(cut, None)]),
-        ("another's content", vec![(cut, Some(&contents[1]))]),
+        ("another's content", vec![(cut, Some(&contents[chosen - 1]))]),
         ("one is missing, the next is cut", vec![(&segments[0], None), (&segments[1], Some(&contents[1][..1 << 20]))]),
     ];
     let lens = [whole.len() - 1, whole.len() / 2, 30, 0];
@@ -320,6 +328,39 @@ async fn sealed_segments_that_are_missing_cut_or_swapped_are_fetched_after_the_s
     }
 
     every_node_tells_all(&cluster).await;
+    cluster.nobody_panicked();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_is_rebuilt_if_a_segment_with_a_leader_change_is_lost_with_its_index() {
+    let mut cluster = Cluster::start_with("bad-term", 3, SMALL_SEGMENTS).await;
+    expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
+    let text = long_text();
+    let (before, after) = text.as_bytes().split_at(text.len() * 2 / 5);
+    expect(&cluster.balsa_fed(&["append", "t"], before), 0, &[]);
+    let leader = cluster.leader_of("t", 0).await;
+    cluster.nodes[leader].stop();
+    cluster.nodes[leader].start();
+    cluster.wait_until_up().await;
+    expect(&cluster.balsa_fed(&["append", "t"], after), 0, &[]);
+    let lost = wait_for("a sealed segment with a leader change", || {
+        sealed_segments(&cluster.nodes[2].dir).into_iter().skip(1).find(|segment| has_leader_change(segment))
+    });
+
+    cluster.nodes[2].stop();
+    fs::remove_file(&lost).expect("the segment");
+    fs::remove_file(lost.with_extension("idx")).expect("its index");
+    cluster.nodes[2].start();
+    wait_for("the damaged replica to be removed", || (!lost.parent()?.exists()).then_some(()));
+    every_node_tells_all(&cluster).await;
+    cluster.wait_until_up().await;
+
+    // Alone, the node can serve only its own copy.
+    (0..2).for_each(|node| cluster.nodes[node].kill());
+    let stale = ["read", "t", "--partition", "0", "--stale"];
+    wait_for("the new replica to serve all records", || {
+        (printed(&balsa_with(&cluster.nodes[2].client.to_string(), &stale, b"")) == text).then_some(())
+    });
     cluster.nobody_panicked();
 }
 
