@@ -57,6 +57,8 @@ pub struct ProducerOptions {
     /// Sessions.
     pub session: SessionChoice,
     /// A batch that is not acknowledged after so long fails. The time restarts while the server reports a wait for a quota.
+    ///
+    /// Until a producer has opened its first session, an outage fails it sooner, like a single call of its client.
     pub timeout: Duration,
 }
 

@@ -63,6 +63,10 @@ async fn endure(seed: u64) {
 
     let struck = Arc::new(AtomicBool::new(false));
     let appending = tokio::spawn(append(client.clone(), lines.clone(), struck.clone()));
+    for partition in 0..PARTITIONS {
+        let has_records = || async { client.tail(TOPIC, partition, false).await.ok().filter(|end| end.tail.0 > 0) };
+        wait_until("the load to begin", has_records).await;
+    }
     let mut faults = [Fault::KillALeader, Fault::FreezeALeader, Fault::KillAll].repeat(TIMES);
     faults.shuffle(&mut StdRng::seed_from_u64(seed));
     let mut every = tokio::time::interval(EVERY);
