@@ -129,7 +129,7 @@ async fn answer(common: &Common, client: &Client, view: &Arc<View>, args: &ViewA
 async fn stored_key(client: &Client, key: &str, subject: Option<&str>) -> Result<Vec<u8>, Failure> {
     let Some(subject) = subject else { return Ok(key.into()) };
     let writer = Writer::fetch(client, subject, None, None).await?;
-    writer.encode(key.as_bytes()).map_err(|problem| Failure::usage(format!("the key {problem}")))
+    writer.encode(key.as_bytes(), None).map_err(|problem| Failure::usage(format!("the key {problem}")))
 }
 
 fn list(printer: &mut Printer<'_>, view: &View, prefix: &str) -> Result<Changes, Failure> {

@@ -91,6 +91,13 @@ impl Schema {
         }
     }
 
+    /// The full name of a Protobuf payload's message, which its JSON does not show.
+    #[must_use]
+    pub fn message_of(&self, payload: &[u8]) -> Option<String> {
+        let Schema::Protobuf(schema) = self else { return None };
+        schema.message_of(payload)
+    }
+
     /// Converts JSON to a key or value in Confluent's wire format. `message` names a Protobuf message other than the first.
     ///
     /// # Errors

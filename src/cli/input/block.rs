@@ -56,6 +56,14 @@ pub(in crate::cli) struct Extra {
     pub(in crate::cli) partition_kept: Option<u32>,
     pub(in crate::cli) timestamp: Option<TimestampMs>,
     pub(in crate::cli) headers: Vec<Header>,
+    pub(super) messages: Messages,
+}
+
+/// The Protobuf messages that a record names for its key and value.
+#[derive(Debug, Default)]
+pub(super) struct Messages {
+    pub key: Option<Box<str>>,
+    pub value: Option<Box<str>>,
 }
 
 /// One record of the input.

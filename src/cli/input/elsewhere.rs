@@ -3,6 +3,7 @@
 //! Field names vary, and headers may be an object or a flat list. A key or value that is not a string is stored as its
 //! JSON text.
 
+use super::block::Messages;
 use crate::cli::json_record::{Encoding, JsonHeader, JsonRecord};
 use serde::de::{Error, IgnoredAny};
 use serde::Deserialize;
@@ -27,6 +28,8 @@ struct Elsewhere<'a> {
     // From `read --decode`.
     key_schema_id: Option<u32>,
     value_schema_id: Option<u32>,
+    key_message: Option<Box<str>>,
+    value_message: Option<Box<str>>,
     key_error: Option<IgnoredAny>,
     value_error: Option<IgnoredAny>,
     // Where it lay and how it was dated means nothing here.
@@ -52,7 +55,7 @@ pub(super) enum Rejection {
     Unfit { part: &'static str, problem: &'static str },
 }
 
-pub(super) fn record(text: &[u8], schemas: Schemas) -> Result<JsonRecord<'static>, Rejection> {
+pub(super) fn record(text: &[u8], schemas: Schemas) -> Result<(JsonRecord<'static>, Messages), Rejection> {
     let record: Elsewhere<'_> = serde_json::from_slice(text).map_err(Rejection::Invalid)?;
     let invalid = |name: &str| Rejection::Invalid(Error::custom(format!("invalid {name}")));
     let take = |name: &'static str, json: &RawValue, has_schema: bool, id: Option<u32>, has_error: bool| {
@@ -69,7 +72,7 @@ pub(super) fn record(text: &[u8], schemas: Schemas) -> Result<JsonRecord<'static
         }
     };
     let key = record.key.unwrap_or(RawValue::NULL);
-    Ok(JsonRecord {
+    let parsed = JsonRecord {
         topic: None,
         partition: record.partition,
         offset: None,
@@ -79,7 +82,8 @@ pub(super) fn record(text: &[u8], schemas: Schemas) -> Result<JsonRecord<'static
         value: take("value", record.value, schemas.value, record.value_schema_id, record.value_error.is_some())?,
         encoding: record.encoding,
         headers: record.headers.map_or(Some(Vec::new()), headers).ok_or_else(|| invalid("headers"))?,
-    })
+    };
+    Ok((parsed, Messages { key: record.key_message, value: record.value_message }))
 }
 
 /// A key or value; the inner `None` is null.

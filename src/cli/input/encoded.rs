@@ -21,8 +21,10 @@ pub(super) fn take(encoder: &Encoder, plain: &mut Block) -> Result<Block, InputE
         }
         let (line, key) = (item.line, item.key.or(encoder.default_key.as_deref()));
         let unfit = |part| move |problem| InputError::Unfit { line, part, problem };
+        let key = (key, item.extra.and_then(|extra| extra.messages.key.as_deref()));
+        let value = (item.value, item.extra.and_then(|extra| extra.messages.value.as_deref()));
         let key = put(&mut bytes, key, encoder.key.as_ref(), RECORD_KEY_BYTES_MAX).map_err(unfit("key"))?;
-        let value = put(&mut bytes, item.value, encoder.value.as_ref(), BATCH_BYTES_MAX).map_err(unfit("value"))?;
+        let value = put(&mut bytes, value, encoder.value.as_ref(), BATCH_BYTES_MAX).map_err(unfit("value"))?;
         block.places.push(RecordSpans { line, key, value });
         if bytes.len() > 4 * BLOCK_BYTES {
             break;
@@ -33,11 +35,16 @@ pub(super) fn take(encoder: &Encoder, plain: &mut Block) -> Result<Block, InputE
     Ok(Block { bytes: bytes.into(), extras: plain.extras.drain(..extras).collect(), ..block })
 }
 
-fn put(bytes: &mut Vec<u8>, part: Option<&[u8]>, writer: Option<&Writer>, max: usize) -> Result<Option<Span>, String> {
+fn put(
+    bytes: &mut Vec<u8>,
+    (part, message): (Option<&[u8]>, Option<&str>),
+    writer: Option<&Writer>,
+    max: usize,
+) -> Result<Option<Span>, String> {
     let Some(part) = part else { return Ok(None) };
     let start = bytes.len();
     match writer {
-        Some(writer) => bytes.extend(writer.encode(part)?),
+        Some(writer) => bytes.extend(writer.encode(part, message)?),
         None => bytes.extend_from_slice(part),
     }
     match bytes.len() - start {

@@ -2,7 +2,7 @@
 //!
 //! The parser buffers only one record at a time, even in an array on a single line. Errors include line and column.
 
-use super::block::{Block, Extra, Header, RecordSpans, Span};
+use super::block::{Block, Extra, Header, Messages, RecordSpans, Span};
 use super::elsewhere::{self, Rejection, Schemas};
 use super::head::BYTE_ORDER_MARK;
 use super::InputError;
@@ -154,10 +154,10 @@ impl Json {
         problem.map_or(Ok(()), |problem| Err(wrong(at, problem)))
     }
 
-    fn parse(&self, text: &[u8], at: At) -> Result<JsonRecord<'static>, InputError> {
+    fn parse(&self, text: &[u8], at: At) -> Result<(JsonRecord<'static>, Messages), InputError> {
         let has_schema = self.schemas.key || self.schemas.value;
         let strict_error = match (!has_schema).then(|| serde_json::from_slice(text)) {
-            Some(Ok(record)) => return Ok(record),
+            Some(Ok(record)) => return Ok((record, Messages::default())),
             Some(Err(error)) => Some(error),
             None => None,
         };
@@ -168,7 +168,7 @@ impl Json {
     }
 
     fn record(&mut self, text: &[u8], at: At, bytes: &mut Vec<u8>, block: &mut Block) -> Result<(), InputError> {
-        let record = self.parse(text, at)?;
+        let (record, messages) = self.parse(text, at)?;
         if let List::Begun(begun) | List::BehindComma(begun) = self.list {
             self.list = List::BehindRecord(begun);
         }
@@ -207,7 +207,7 @@ impl Json {
         let headers: Result<Vec<Header>, String> = headers.collect();
         let headers = headers.map_err(|problem| wrong(at, problem))?;
         block.places.push(RecordSpans { line: at.line, key, value });
-        block.extras.push(Extra { partition_kept, timestamp: timestamp.map(TimestampMs), headers });
+        block.extras.push(Extra { partition_kept, timestamp: timestamp.map(TimestampMs), headers, messages });
         Ok(())
     }
 

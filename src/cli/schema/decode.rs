@@ -34,6 +34,8 @@ pub(in crate::cli) struct Part<'a> {
     stored: Option<&'a [u8]>,
     /// With the schema id.
     json: Option<(u32, Box<RawValue>)>,
+    /// The Protobuf message that the JSON stands for.
+    message: Option<String>,
     error: Option<String>,
 }
 
@@ -75,7 +77,7 @@ impl Decoder {
     }
 
     async fn part<'a>(&mut self, stored: Option<&'a [u8]>) -> Result<Part<'a>, Failure> {
-        let mut part = Part { stored, json: None, error: None };
+        let mut part = Part { stored, json: None, message: None, error: None };
         let framed = stored.and_then(split_record).filter(|(id, _)| (1..=i32::MAX as u32).contains(id));
         let Some((id, payload)) = framed else { return Ok(part) };
         self.load(id).await.map_err(|failure| failure.about(&format!("schema {id}")))?;
@@ -86,7 +88,7 @@ impl Decoder {
             None => Err(self.unknown[&id].1.clone()),
         };
         match json.and_then(|json| RawValue::from_string(json).map_err(|error| error.to_string())) {
-            Ok(json) => part.json = Some((id, json)),
+            Ok(json) => (part.json, part.message) = (Some((id, json)), self.schemas[&id].message_of(payload)),
             Err(error) => part.error = Some(error),
         }
         Ok(part)
@@ -150,6 +152,8 @@ impl Decoded<'_> {
             value: self.value.field(value),
             key_schema_id: self.key.json.as_ref().map(|(id, _)| *id),
             value_schema_id: self.value.json.as_ref().map(|(id, _)| *id),
+            key_message: self.key.message.as_deref(),
+            value_message: self.value.message.as_deref(),
             key_error: self.key.error.as_deref(),
             value_error: self.value.error.as_deref(),
             encoding,
@@ -183,6 +187,10 @@ pub(in crate::cli) struct DecodedRecord<'a> {
     key_schema_id: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_schema_id: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_message: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_message: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_error: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]

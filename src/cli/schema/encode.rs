@@ -20,7 +20,7 @@ pub(in crate::cli) struct EncodingArgs {
     schema_version: Option<u32>,
     /// With --schema, use this Protobuf message
     ///
-    /// The default is the schema's first message.
+    /// The default is a JSON record's `value_message`, or else the schema's first message.
     #[arg(long, value_name = "NAME", requires = "schema", hide_short_help = true)]
     message: Option<String>,
     /// Encode JSON keys with this subject's schema
@@ -33,7 +33,7 @@ pub(in crate::cli) struct EncodingArgs {
     key_schema_version: Option<u32>,
     /// With --key-schema, use this Protobuf message
     ///
-    /// The default is the schema's first message.
+    /// The default is a JSON record's `key_message`, or else the schema's first message.
     #[arg(long, value_name = "NAME", requires = "key_schema", hide_short_help = true)]
     key_message: Option<String>,
 }
@@ -93,10 +93,10 @@ impl Writer {
         Ok(Writer { name, id: found.id, schema: registry.parse(found.id).await?, message })
     }
 
-    /// The error continues "the key" or "the value".
-    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+    /// The writer's own Protobuf message overrides the record's `message`. The error continues "the key" or "the value".
+    pub fn encode(&self, json: &[u8], message: Option<&str>) -> Result<Vec<u8>, String> {
         let json = std::str::from_utf8(json).map_err(|_| Violation::new("", "the input is not UTF-8"));
-        let encoded = json.and_then(|json| self.schema.encode(self.id, json, self.message.as_deref()));
+        let encoded = json.and_then(|json| self.schema.encode(self.id, json, self.message.as_deref().or(message)));
         encoded.map_err(|violation| format!("does not fit {}: {violation}", self.name))
     }
 }

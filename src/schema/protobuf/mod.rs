@@ -55,6 +55,10 @@ impl ProtobufSchema {
         record::decode(&self.file, payload)
     }
 
+    pub(super) fn message_of(&self, payload: &[u8]) -> Option<String> {
+        record::split(&self.file, payload).map(|(message, _)| message.full_name().to_owned())
+    }
+
     pub(super) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Violation> {
         record::encode(&self.file, json, message)
     }

@@ -13,16 +13,21 @@ use serde_path_to_error::{Deserializer, Path, Track};
 use super::decoder::{self, Required};
 use super::{check_limit, check_unique_keys, exact, join, Violation, DECODED_BYTES_MAX};
 
-pub(super) fn decode(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, Violation> {
-    let whole = payload;
-    let descriptor = read_indexes(file, &mut payload)
-        .or_else(|| {
-            // The KafkaJS client omits the indexes. Its payload starts with a field's tag, which is at least 8.
-            payload = whole;
-            file.messages().next().filter(|_| matches!(whole, [8..=u8::MAX, ..]))
-        })
+/// A payload's message type, and the bytes after its indexes.
+pub(super) fn split<'a>(file: &FileDescriptor, payload: &'a [u8]) -> Option<(MessageDescriptor, &'a [u8])> {
+    let mut body = payload;
+    match read_indexes(file, &mut body) {
+        Some(descriptor) => Some((descriptor, body)),
+        // The KafkaJS client omits the indexes. Its payload starts with a field's tag, which is at least 8.
+        None if matches!(payload, [8..=u8::MAX, ..]) => Some((file.messages().next()?, payload)),
+        None => None,
+    }
+}
+
+pub(super) fn decode(file: &FileDescriptor, payload: &[u8]) -> Result<String, Violation> {
+    let (descriptor, body) = split(file, payload)
         .ok_or_else(|| Violation::new("", "the record's message indexes match no message in the schema"))?;
-    let message = decoder::decode(&descriptor, payload, Required::Ignore)?;
+    let message = decoder::decode(&descriptor, body, Required::Ignore)?;
     let mut json = BoundedJson(Vec::new());
     serde_path_to_error::serialize(&message, &mut serde_json::Serializer::new(&mut json))
         .map_err(|error| violation(error.path(), error.inner()))?;

@@ -108,6 +108,29 @@ async fn keys_tombstones_and_indirect_references_survive_a_decoded_copy_and_a_vi
 }
 
 #[tokio::test]
+async fn a_decoded_copy_keeps_the_protobuf_message_of_each_key_and_value() {
+    let shell = Shell::start("schema-messages").await;
+    let messages = "message Created { string id = 1; } message Cancelled { string id = 1; }";
+    shell.run("schema register events --format protobuf", &format!("syntax = \"proto3\"; package shop; {messages}"));
+    let append = "append t --json --key-schema events --schema events";
+    for option in ["--message", "--key-message"] {
+        shell.run(&format!("{append} {option} Cancelled"), r#"{"key":{"id":"7"},"value":{"id":"7"}}"#);
+    }
+
+    let decoded = shell.run("read t --decode -o json", "");
+    shell.run(append, &decoded);
+    let stored = Vec::from_iter(shell.json("read t").iter().map(|record| json!([record["key"], record["value"]])));
+    assert_eq!(stored[..2], stored[2..]);
+
+    shell.run(&format!("{append} --message Created"), &decoded);
+    let records = shell.json("read t --decode");
+    let names = [0, 1, 4].map(|at| ["key_message", "value_message"].map(|field| records[at][field].clone()));
+    let (created, cancelled) = ("shop.Created", "shop.Cancelled");
+    assert_eq!(names, [[created, cancelled], [cancelled, created], [created, created]]);
+    shell.exits(1, append, r#"{"value":{},"value_message":"shop.Paid"}"#, &["line 1", "shop.Paid"]);
+}
+
+#[tokio::test]
 async fn an_undecodable_value_is_reported_and_does_not_block_a_consumer_group() {
     let shell = Shell::start("schema-undecodable").await;
     let unchanged = "plain\n\0\0\0\0\x63?\n\0\0\0\0\x01\n";
