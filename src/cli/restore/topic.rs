@@ -78,8 +78,14 @@ pub(super) async fn run(
     let topics = client.list_topics().await?;
     let existing = topics.iter().find(|topic| topic.name == new);
     let markers = Vec::from_iter(topics.iter().map(|it| &it.name).filter(|it| it.starts_with(&marker_prefix(new))));
-    if existing.is_some() && markers.is_empty() {
-        return Err(Failure::precondition(format!("topic {new} already exists; choose another name with --as")));
+    let obstacle = match (existing, markers.first()) {
+        (Some(_), None) => Some(format!("topic {new} already exists;")),
+        // That marker would outlast this restore, and keep the new topic incomplete.
+        (None, Some(marker)) => Some(format!("an unfinished restore has left topic {marker}; delete it, or")),
+        _ => None,
+    };
+    if let Some(obstacle) = obstacle {
+        return Err(Failure::precondition(format!("{obstacle} choose another name with --as")));
     }
     let source = shown(copier, "verified", BackedUpTopic::open(copier, folder, name, choice)).await;
     let source = source.map_err(|error| super::advised(choice, error.into()))?;
@@ -124,10 +130,11 @@ pub(super) async fn run(
     let total_bytes = async { Some(source.partitions.iter().map(|partition| partition.bytes).sum::<u64>()) };
     let copied = with_bar(&restore.copier, "copied", total_bytes, interruptible(restore.fill(&marker))).await;
     let copied = copied.map_err(|failure| {
-        failure.advised(&format!(
-            "{new} is incomplete while topic {marker} exists. To resume, repeat the command with {point}; to start \
-             again, delete both topics"
-        ))
+        let mut advice = format!("{new} is incomplete while topic {marker} exists. To start again, delete both topics");
+        if !failure.is_precondition() {
+            advice += &format!("; to resume, repeat the command with {point}");
+        }
+        failure.advised(&advice)
     })?;
     restore.report(common, &copied, warnings)
 }

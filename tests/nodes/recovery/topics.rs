@@ -76,6 +76,12 @@ async fn a_topic_comes_from_the_newest_backup_that_has_it_and_needs_only_its_own
     done(&cluster, "topic create other");
     done(&cluster, "topic create other.incomplete-000000000000");
     restore(&cluster, "orders --as other", 4, &["did not create it"]);
+
+    // A leftover marker would make the complete topic count as incomplete.
+    done(&cluster, "topic delete other");
+    restore(&cluster, "orders --as other", 4, &["other.incomplete-000000000000"]);
+    done(&cluster, "topic delete other.incomplete-000000000000");
+    restore(&cluster, "orders --as other", 0, &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
