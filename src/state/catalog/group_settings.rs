@@ -352,6 +352,21 @@ mod tests {
     }
 
     #[test]
+    fn malformed_commands_and_oversized_sections_are_refused() {
+        let trailing = [&configure("g", &[("a", None)])[..], &[0]].concat();
+        assert_eq!(Story::of(1).apply(&trailing.into()), CommandResult::Rejected(Rejection::Malformed));
+        let fifth = Arc::new(KeptSettings::from([("n".into(), "x".repeat(GROUP_SETTINGS_BYTES_MAX / 5).into())]));
+        let section = SettingsByGroup(["a", "b", "c", "d", "e"].map(|it| (it.into(), fifth.clone())).into()).encode();
+        assert!(SettingsByGroup::decode(&mut Reader::new(&section.into())).is_err());
+    }
+
+    #[test]
+    fn no_setting_is_stored_before_the_bootstrap() {
+        let mut story = Story { machine: CatalogMachine::new(), index: 1 };
+        assert_eq!(story.apply(&configure("g", &[("a", Some("x"))])), CommandResult::Rejected(Rejection::NotFound));
+    }
+
+    #[test]
     fn a_restored_cluster_keeps_the_settings() {
         let mut story = Story::of(1);
         story.apply(&configure("g", &[(SESSION, Some("7000"))]));

@@ -290,6 +290,12 @@ mod tests {
     }
 
     #[test]
+    fn no_quota_is_stored_before_the_bootstrap() {
+        let mut story = Story { machine: CatalogMachine::new(), index: 1 };
+        assert_eq!(story.apply(&set("u", "-", [Some(1), None])), CommandResult::Rejected(Rejection::NotFound));
+    }
+
+    #[test]
     fn a_restored_cluster_keeps_the_quotas() {
         let mut story = Story::of(1);
         story.apply(&set("u", "-", [Some(1), None]));

@@ -440,6 +440,16 @@ mod tests {
     }
 
     #[test]
+    fn only_the_recovery_of_the_registry_skips_schema_ids() {
+        let (mut story, topic, kind) = (story(), topic_id(2), TopicKind::Schemas);
+        story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 3, is_counted: true });
+        story.apply(&replace(1, 1, "x"));
+        assert_eq!(story.machine.catalog().first_schema_id(), 1);
+        story.apply(&replace(2, 2, "y"));
+        assert!(story.machine.catalog().first_schema_id() > super::super::schemas::SCHEMA_ID_GAP);
+    }
+
+    #[test]
     fn a_successor_that_is_lost_in_turn_hands_on_its_source_and_no_other() {
         let mut story = story();
         story.apply(&replace(1, 1, "x"));

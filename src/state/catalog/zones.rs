@@ -274,13 +274,45 @@ mod tests {
     }
 
     #[test]
+    fn no_leader_zone_is_stored_before_the_bootstrap() {
+        let mut story = Story { machine: CatalogMachine::new(), index: 1 };
+        assert_eq!(story.apply(&lead(1)), CommandResult::Rejected(Rejection::NotFound));
+    }
+
+    /// One letter for each node's zone, from node 0 on, or `-` for none.
+    fn laid_out(layout: &str) -> Zones {
+        let known = (0..).map(NodeId).zip(layout.chars()).filter(|it| it.1 != '-');
+        Zones { by_node: known.map(|(node, zone)| (node, zone.to_string().into())).collect(), ..Zones::default() }
+    }
+
+    #[test]
+    fn a_node_without_a_zone_counts_as_being_in_the_fullest_one() {
+        let (zones, replicas) = (laid_out("aab-c"), [0, 1, 2].map(NodeId));
+        assert_eq!([3, 4].map(|node| zones.crowding(NodeId(node), &replicas)), [2, 0]);
+        assert_eq!([3, 4].map(|node| zones.improves(&replicas, NodeId(0), NodeId(node))), [false, true]);
+        assert_eq!(Zones::default().crowding(NodeId(3), &replicas), 0);
+    }
+
+    #[test]
+    fn a_replica_may_move_between_leader_zones_but_not_out_of_them() {
+        let zones = Zones { leaders: ["a".into(), "d".into()].into(), ..laid_out("abcde") };
+        let replicas = [0, 1, 2].map(NodeId);
+        assert_eq!([3, 4].map(|node| zones.worsens(&replicas, NodeId(0), NodeId(node))), [false, true]);
+    }
+
+    #[test]
+    fn five_voters_become_three_only_if_three_survive_the_loss_of_a_zone() {
+        for (layout, expected) in [("aaabc", 3), ("aabbc", 5), ("aaabb", 5)] {
+            assert_eq!(laid_out(layout).voter_count(&[0, 1, 2, 3, 4].map(NodeId), 5), expected, "{layout}");
+        }
+    }
+
+    #[test]
     fn a_zone_is_fatal_if_the_other_running_voters_are_no_majority() {
         // Upper case marks a node that is down.
         for (layout, expected) in [("abc", ""), ("aab", "a"), ("aabc", "a"), ("aabbc", ""), ("ab", "ab"), ("abC", "ab")]
         {
-            let by_node =
-                (0..).map(NodeId).zip(layout.chars().map(|it| it.to_lowercase().to_string().into())).collect();
-            let zones = Zones { by_node, ..Zones::default() };
+            let zones = laid_out(&layout.to_lowercase());
             let is_up = |node: NodeId| layout.as_bytes()[node.0 as usize].is_ascii_lowercase();
             let fatal = zones.fatal(&Vec::from_iter(zones.by_node.keys().copied()), is_up);
             assert_eq!(String::from_iter(fatal.into_iter().map(|zone| &**zone)), expected, "{layout}");

@@ -126,6 +126,21 @@ fn a_repair_waits_for_a_majority_and_for_a_running_node_in_a_better_zone() {
 }
 
 #[test]
+fn a_partition_is_repaired_by_one_move_at_a_time() {
+    let mut cluster = Cluster::without_zones(5);
+    cluster.topic("t", 1, 3);
+    cluster.set_zones("aaabc");
+    let moves = |cluster: &Cluster| {
+        let mut changes = next_changes(cluster.machine.catalog(), &cluster.standing(), 4);
+        changes.retain(|it| matches!(it, CatalogCommand::PlaceReplicas { group, .. } if *group != GroupId::CATALOG));
+        changes
+    };
+    let first = moves(&cluster).pop().expect("all replicas are in one zone");
+    cluster.apply(first);
+    assert!(moves(&cluster).is_empty());
+}
+
+#[test]
 fn a_drain_waits_for_a_restart_in_its_zone_but_not_for_a_long_outage() {
     let mut cluster = Cluster::in_zones("aabbcc");
     cluster.down.insert(NodeId(2));
