@@ -84,13 +84,18 @@ impl Drop for Scratch {
 }
 
 /// Waits until `condition` returns something; panics with what it last said after `TIMEOUT`.
-pub fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
+    wait_up_to(TIMEOUT, what, condition)
+}
+
+/// The same with another timeout.
+pub fn wait_up_to<T>(timeout: Duration, what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         if let Some(value) = condition() {
             return value;
         }
-        assert!(began.elapsed() < TIMEOUT, "waited {TIMEOUT:?} for {what}");
+        assert!(began.elapsed() < timeout, "waited {timeout:?} for {what}");
         std::thread::sleep((began.elapsed() / 4).clamp(POLL, POLL_MAX));
     }
 }

@@ -1,7 +1,7 @@
 //! The same requests, ordinary and mistaken ones, get the same answers from Balsa and from Apache Kafka itself.
 
 use super::clients::work_of;
-use crate::support::{free_address, in_repository, tools, wait_for, Cluster, Scratch};
+use crate::support::{free_address, in_repository, tools, wait_up_to, Cluster, Scratch, TIMEOUT};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -55,9 +55,13 @@ async fn requests_have_the_outcome_that_they_have_with_kafka() {
     let dir = dir.to_str().expect("text");
     let serving =
         original.command(&["serve", dir, &address.port().to_string(), &controller, "transaction.version=1"]).spawn();
-    let _serving = Running(serving.expect("it starts"));
+    let mut serving = Running(serving.expect("it starts"));
     let cluster = Cluster::start("kafka-beside", 1).await;
-    wait_for("Kafka to listen", || TcpStream::connect(address).ok());
+    // Two JVMs start in turn, which is slow beside other tests.
+    wait_up_to(5 * TIMEOUT, "Kafka to listen", || {
+        assert_eq!(serving.0.try_wait().expect("its status"), None, "Kafka has exited");
+        TcpStream::connect(address).ok()
+    });
 
     let theirs = original.ask(&address.to_string());
     let ours = original.ask(&cluster.servers()[0]);
