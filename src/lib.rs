@@ -32,61 +32,35 @@
 //! All other modules are internal to the node. They are public only for this repository's tests and simulator, and
 //! change without notice.
 
-// Parts of the client and of consensus serve the server alone.
-#![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports))]
+#![warn(missing_docs)]
 
-// The simulator and the scripted server name the library as the tests do.
-#[cfg(any(test, feature = "simulation"))]
+// The simulator names the library as the tests do.
+#[cfg(feature = "simulation")]
 extern crate self as balsa;
 
-// Imports run down only, in the order of this list; `tests/pure/tidy.rs` holds it. The way of one append through them, and
-// what each part owes the others, stands in `docs/architecture.md`.
-
-#[cfg(not(planted))]
-pub mod batch;
-#[cfg(all(feature = "server", not(madsim)))]
-#[doc(hidden)]
-pub mod cli;
-#[cfg(not(planted))]
-pub mod client;
-#[cfg(not(planted))]
-#[doc(hidden)]
-pub mod common;
-#[cfg(all(feature = "replicas", not(planted)))]
-#[doc(hidden)]
-pub mod group;
+#[doc(inline)]
+pub use balsa_batch as batch;
+#[doc(inline)]
+pub use balsa_client as client;
 #[cfg(not(madsim))]
-pub mod machine;
-#[cfg(all(feature = "server", not(planted)))]
-#[doc(hidden)]
-pub mod node;
-#[cfg(all(feature = "replicas", not(planted)))]
-#[doc(hidden)]
-pub mod peers;
-#[cfg(all(feature = "server", not(madsim)))]
-#[doc(hidden)]
-pub mod schema;
-#[cfg(all(feature = "server", not(planted)))]
-#[doc(hidden)]
-pub mod server;
+#[doc(inline)]
+pub use balsa_client::machine;
+#[doc(inline)]
+pub use balsa_common::{ids, usage};
 #[cfg(feature = "simulation")]
 #[path = "../simulation/lib.rs"]
 pub mod simulation;
-#[cfg(all(feature = "replicas", not(planted)))]
+
+// The internal crates, for the tests and the simulator. `docs/architecture.md` describes them.
+
 #[doc(hidden)]
-pub mod state;
-#[cfg(all(feature = "replicas", not(planted)))]
+pub use balsa_common as common;
+#[cfg(all(feature = "server", not(madsim)))]
 #[doc(hidden)]
-pub mod storage;
-
-#[cfg(all(test, not(madsim)))]
-#[path = "../tests/support/stand_in/mod.rs"]
-mod stand_in;
-
-// The simulator's build takes the modules from a copy that has its probes in them: see `simulation/probes/patch.rs`.
-#[cfg(planted)]
-include!(concat!(env!("OUT_DIR"), "/probed/src/modules.rs"));
-
-// What users of the library may rely on, beside `batch` and `client`.
-#[doc(inline)]
-pub use common::{ids, usage};
+pub use {balsa_cli as cli, balsa_schema as schema};
+#[cfg(feature = "replicas")]
+#[doc(hidden)]
+pub use {balsa_group as group, balsa_peers as peers, balsa_state as state, balsa_storage as storage};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use {balsa_kafka as kafka, balsa_listener as listener, balsa_node as node, balsa_server as server};

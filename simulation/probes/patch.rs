@@ -1,5 +1,5 @@
-//! Inserts the probes, planted bugs and marked branches, into the text of `src/`. `build.rs` does that for the simulator's
-//! build, and `tests/pure/tidy.rs` checks that it can.
+//! Inserts the probes, planted bugs and marked branches, into the text of `src/`. `simulation/launcher` does that for the
+//! simulator's build, and `tests/pure/tidy.rs` checks that it can.
 //!
 //! The `.txt` files in this directory contain the probes:
 //!

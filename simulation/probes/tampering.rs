@@ -8,8 +8,8 @@ use super::effects::Effects;
 use super::machine::{EntryStamp, StateMachine};
 use super::membership::MemberChange;
 use super::replica::Replica;
-use crate::common::ids::Term;
-use crate::storage::journal::base::Base;
+use balsa_common::ids::Term;
+use balsa_storage::journal::base::Base;
 use raft::eraftpb::{HardState, Message, MessageType};
 use raft::{StateRole, INVALID_ID};
 

@@ -13,7 +13,7 @@ use super::stage::Stage;
 use crate::{memory, rule};
 use balsa::common::probe::visits;
 use balsa::ids::GroupId;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::messages::*;
 use futures::future::join_all;
 use madsim::time::sleep;
 use rand::Rng;

@@ -3,7 +3,7 @@
 use super::header::{BatchHeader, HEADER_LEN};
 use super::records::read_record;
 use super::validate::BatchError;
-use crate::common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, SMALL_BYTES_MAX, UNPACKED_BYTES_MAX};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, SMALL_BYTES_MAX, UNPACKED_BYTES_MAX};
 
 /// More than a record's own fields take beside its bytes, and a batch's.
 const OVERHEAD_MAX: usize = 256;
@@ -12,7 +12,7 @@ const NARROW_HEADERS_MAX: usize = 1_000;
 
 /// What a Kafka producer's batch may contain.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ContentLimits {
+pub struct ContentLimits {
     /// All records of a compressed batch.
     pub unpacked_bytes: usize,
     /// Each of them. It must fit into an uncompressed batch.
@@ -21,6 +21,7 @@ pub(crate) struct ContentLimits {
     pub is_narrow: bool,
 }
 
+#[doc(hidden)]
 impl ContentLimits {
     pub const NEWEST: ContentLimits = ContentLimits {
         unpacked_bytes: UNPACKED_BYTES_MAX,
@@ -38,7 +39,7 @@ impl ContentLimits {
 
 /// Checks an uncompressed batch against the limits on keys and headers of releases before 0.4.0. Their readers would
 /// silently skip the rest of a batch from a record that exceeds them.
-pub(crate) fn check_narrow(batch: &[u8]) -> Result<(), BatchError> {
+pub fn check_narrow(batch: &[u8]) -> Result<(), BatchError> {
     let mut at = HEADER_LEN;
     for number in 0..BatchHeader::decode(batch).map_or(0, |header| header.summary().count) {
         let span = read_record(batch, &mut at, number)?;

@@ -6,8 +6,8 @@
 use super::header::{BatchHeader, BatchProducer, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN, LENGTH_COUNTS_FROM, MAGIC};
 use super::validate::BatchError;
 use super::varint;
-use crate::common::ids::{ProducerId, TimestampMs};
-use crate::common::limits::{BATCH_RECORDS_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
+use balsa_common::ids::{ProducerId, TimestampMs};
+use balsa_common::limits::{BATCH_RECORDS_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// A record to be added to a batch.

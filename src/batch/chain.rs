@@ -3,7 +3,7 @@
 //! It reveals tampering and bit rot, and makes repair safe: the data that a peer sends for a damaged range is correct
 //! if it produces the same hash.
 
-use crate::common::ids::{Digest, LogIndex, Offset, Term};
+use balsa_common::ids::{Digest, LogIndex, Offset, Term};
 
 /// Bytes that one link is the digest of.
 const LINK_LEN: usize = 32 + 8 + 8 + 8 + 32;

@@ -2,7 +2,7 @@
 //!
 //! Decoding checks only the length; `validate` checks the values.
 
-use crate::common::ids::{Offset, ProducerId, Term, TimestampMs};
+use balsa_common::ids::{Offset, ProducerId, Term, TimestampMs};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Bytes before the first record.
@@ -182,7 +182,7 @@ pub fn stamp(batch: &mut [u8], offset: Offset, term: Term) {
 }
 
 /// The leader epoch that [`stamp`] wrote; `None` if this is no batch.
-pub(crate) fn epoch_of(batch: &[u8]) -> Option<i32> {
+pub fn epoch_of(batch: &[u8]) -> Option<i32> {
     Some(i32::from_be_bytes(batch.get(EPOCH_AT..EPOCH_AT + 4)?.try_into().ok()?))
 }
 

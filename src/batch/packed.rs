@@ -11,8 +11,8 @@ use super::records::{read_record, records};
 use super::sparse::{has_gaps, OpenBatch};
 use super::transactional::TRANSACTIONAL;
 use super::validate::{check_header, check_records, BatchError};
-use crate::common::ids::{Offset, Term, TimestampMs};
-use crate::common::limits::{BATCH_BYTES_DEFAULT, UNPACKED_BYTES_MAX};
+use balsa_common::ids::{Offset, Term, TimestampMs};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, UNPACKED_BYTES_MAX};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, Read};
 
@@ -62,7 +62,7 @@ pub fn validate_packed(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, 
 
 /// Checks a batch as [`validate_packed`] does, and returns it as it is to be stored: with the highest timestamp of its
 /// records in the header, which a search by time goes by. Some producers leave that to the server. It may be transactional.
-pub(crate) fn admit_packed(batch: Bytes, bytes_max: usize, limits: ContentLimits) -> Result<Bytes, PackedError> {
+pub fn admit_packed(batch: Bytes, bytes_max: usize, limits: ContentLimits) -> Result<Bytes, PackedError> {
     let (header, newest) = check_packed(&batch, bytes_max, CODECS | TRANSACTIONAL, limits)?;
     Ok(if header.max_timestamp == newest { batch } else { retimed(&batch, 0, newest) })
 }
@@ -106,7 +106,7 @@ pub fn unpack(batch: &Bytes) -> Result<Vec<Bytes>, PackedError> {
 }
 
 /// The same, but fails as soon as it has decompressed more than `bytes_max`. Batches with gaps are always small.
-pub(crate) fn unpack_within(batch: &Bytes, bytes_max: usize) -> Result<Vec<Bytes>, PackedError> {
+pub fn unpack_within(batch: &Bytes, bytes_max: usize) -> Result<Vec<Bytes>, PackedError> {
     let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
     if has_gaps(batch) {
         return OpenBatch::of(batch)?.dense_runs();

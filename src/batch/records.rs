@@ -5,8 +5,8 @@
 use super::header::{BatchHeader, HEADER_LEN};
 use super::validate::BatchError;
 use super::varint;
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::{RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::limits::{RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::ops::Range;

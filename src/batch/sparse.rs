@@ -9,8 +9,8 @@ use super::packed::{log_timed, unpacked, PackedError, CODECS, HAS_LOG_TIME};
 use super::records::read_record;
 use super::validate::BatchError;
 use super::varint;
-use crate::common::ids::Offset;
-use crate::common::limits::{BATCH_BYTES_DEFAULT, UNPACKED_BYTES_MAX};
+use balsa_common::ids::Offset;
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, UNPACKED_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::io::Write;
 use std::ops::Range;
@@ -19,13 +19,14 @@ use std::ops::Range;
 const RECORD_PREFIX_LEN_MAX: usize = 5 + 1 + 10 + 5;
 
 /// A decompressed batch.
-pub(crate) struct OpenBatch {
+pub struct OpenBatch {
     header: BatchHeader,
     plain: Bytes,
 }
 
 /// A record of an [`OpenBatch`].
-pub(crate) struct StoredRecord<'a> {
+#[doc(hidden)]
+pub struct StoredRecord<'a> {
     pub offset: Offset,
     pub key: Option<&'a [u8]>,
     /// It has a key and no value.
@@ -35,6 +36,7 @@ pub(crate) struct StoredRecord<'a> {
     body: &'a [u8],
 }
 
+#[doc(hidden)]
 impl OpenBatch {
     pub fn of(batch: &Bytes) -> Result<OpenBatch, PackedError> {
         let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
@@ -139,19 +141,19 @@ impl StoredRecord<'_> {
 }
 
 /// The offsets from a stamped batch's first record through its last.
-pub(crate) fn offsets_of(batch: &[u8]) -> Option<Range<Offset>> {
+pub fn offsets_of(batch: &[u8]) -> Option<Range<Offset>> {
     let header = BatchHeader::decode(batch)?;
     let first = Offset(header.base_offset.try_into().ok()?);
     Some(first..first.plus(header.last_offset_delta.try_into().ok()?).next())
 }
 
 /// Whether compaction has removed records from the middle of a batch.
-pub(crate) fn has_gaps(batch: &[u8]) -> bool {
+pub fn has_gaps(batch: &[u8]) -> bool {
     BatchHeader::decode(batch).is_some_and(|header| header.records_count <= header.last_offset_delta)
 }
 
 /// A batch without records, which moves a Kafka consumer past these offsets, or as many as a batch can span.
-pub(crate) fn empty_batch(offsets: Range<Offset>) -> Bytes {
+pub fn empty_batch(offsets: Range<Offset>) -> Bytes {
     sealed(header_of(offsets), &[])
 }
 
@@ -214,8 +216,8 @@ fn compressed(plain: &[u8], codec: i16) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{self, BatchBuilder, RecordRef};
-    use crate::common::ids::{Term, TimestampMs};
+    use crate::{self as batch, BatchBuilder, RecordRef};
+    use balsa_common::ids::{Term, TimestampMs};
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 

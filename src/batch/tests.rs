@@ -1,8 +1,8 @@
 //! The edges of headers, of the check and of the builder. Golden bytes and mutated batches are in `tests/pure/batch.rs`.
 
 use super::*;
-use crate::common::ids::{Offset, ProducerId, Term, TimestampMs};
-use crate::common::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
+use balsa_common::ids::{Offset, ProducerId, Term, TimestampMs};
+use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 
 fn made_at(timestamp: u64) -> RecordRef<'static> {

@@ -3,27 +3,29 @@
 use super::builder::{BatchBuilder, RecordRef};
 use super::header::{BatchHeader, HEADER_LEN};
 use super::sparse::sealed;
-use crate::common::ids::{ProducerId, TimestampMs};
+use balsa_common::ids::{ProducerId, TimestampMs};
 use bytes::Bytes;
 
 pub(super) const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 
 /// Whether a batch belongs to a transaction. A marker does too.
-pub(crate) fn is_transactional(batch: &[u8]) -> bool {
+pub fn is_transactional(batch: &[u8]) -> bool {
     BatchHeader::decode(batch).is_some_and(|header| header.attributes & TRANSACTIONAL != 0)
 }
 
-pub(crate) fn is_marker(batch: &[u8]) -> bool {
+#[doc(hidden)]
+pub fn is_marker(batch: &[u8]) -> bool {
     BatchHeader::decode(batch).is_some_and(|header| header.attributes & CONTROL != 0)
 }
 
 /// A validated batch as a part of this producer's transaction.
-pub(crate) fn in_transaction(batch: &[u8], (producer, epoch): (ProducerId, u16), base_sequence: i32) -> Bytes {
+pub fn in_transaction(batch: &[u8], (producer, epoch): (ProducerId, u16), base_sequence: i32) -> Bytes {
     relabeled(batch, TRANSACTIONAL, (producer, epoch), base_sequence)
 }
 
-pub(crate) fn marker(producer: (ProducerId, u16), commits: bool, timestamp: TimestampMs) -> Bytes {
+#[doc(hidden)]
+pub fn marker(producer: (ProducerId, u16), commits: bool, timestamp: TimestampMs) -> Bytes {
     // The key is a version and a type. The value is a version and the coordinator's epoch, which no client uses.
     let (key, value, mut builder) = ([0, 0, 0, commits.into()], [0; 6], BatchBuilder::new());
     let timestamp = timestamp.min(TimestampMs(i64::MAX as u64));

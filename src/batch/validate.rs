@@ -6,8 +6,8 @@
 use super::header::{BatchHeader, BatchSummary, CRC_COUNTS_FROM, HEADER_LEN, LENGTH_COUNTS_FROM, MAGIC};
 use super::records::{read_record, walk_headers};
 use super::transactional::TRANSACTIONAL;
-use crate::common::ids::Offset;
-use crate::common::limits::BATCH_RECORDS_MAX;
+use balsa_common::ids::Offset;
+use balsa_common::limits::BATCH_RECORDS_MAX;
 use bytes::Bytes;
 
 /// Kafka's mark for a time that is not known. Clients write it; Sarama before 2025 marks such a time with the largest

@@ -2,8 +2,8 @@
 
 use super::exit::Failure;
 use super::local::folder;
-use crate::node::recovery::Copier;
-use crate::storage::s3::{self, S3Disk, Settings};
+use balsa_node::recovery::Copier;
+use balsa_s3::{self as s3, S3Disk, Settings};
 use clap::builder::TypedValueParser;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};

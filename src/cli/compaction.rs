@@ -7,8 +7,8 @@ use super::exit::Failure;
 use super::moment::{duration_text, moment_text};
 use super::output::{bytes_text, cell, counted, Out, Table};
 use super::{signals, values};
-use crate::client::{Client, ClientError, CompactionSettings, CompactionStatus, Topic};
-use crate::common::ids::TimestampMs;
+use balsa_client::{Client, ClientError, CompactionSettings, CompactionStatus, Topic};
+use balsa_common::ids::TimestampMs;
 use clap::Args;
 use futures::{stream, StreamExt, TryStreamExt};
 use serde_json::{json, Value};
@@ -57,13 +57,12 @@ fn ratio(text: &str) -> Result<f64, String> {
 impl CompactionArgs {
     /// `None` if no option was given.
     pub(super) fn change(self, no_compact: bool) -> Option<CompactionSettings> {
-        let change = CompactionSettings {
-            enabled: (self.compact || no_compact).then_some(self.compact),
-            tombstone_retention_ms: self.tombstone_retention,
-            lag_ms_min: self.compaction_lag_min,
-            lag_ms_max: self.compaction_lag_max,
-            dirty_ratio_min: self.dirty_ratio,
-        };
+        let mut change = CompactionSettings::default();
+        change.enabled = (self.compact || no_compact).then_some(self.compact);
+        change.tombstone_retention_ms = self.tombstone_retention;
+        change.lag_ms_min = self.compaction_lag_min;
+        change.lag_ms_max = self.compaction_lag_max;
+        change.dirty_ratio_min = self.dirty_ratio;
         (change != CompactionSettings::default()).then_some(change)
     }
 }

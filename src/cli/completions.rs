@@ -5,7 +5,7 @@
 
 use super::exit::{Failure, DONE};
 use super::{servers, Cli, Common, Threads};
-use crate::client::ClientOptions;
+use balsa_client::ClientOptions;
 use clap::{Arg, Args, Command, CommandFactory};
 use clap_complete::Shell;
 use std::io::{self, Write};

@@ -3,9 +3,9 @@
 use super::bar::{self, Bar};
 use super::exit::Failure;
 use super::output::stderr_is_terminal;
-use crate::common::telemetry::chain;
-use crate::node::identity::IdentityError;
-use crate::node::recovery::{Copier, CopySizes, RecoveryError};
+use balsa_common::telemetry::chain;
+use balsa_node::identity::IdentityError;
+use balsa_node::recovery::{Copier, CopySizes, RecoveryError};
 use futures::FutureExt;
 use rustix::fs::Mode;
 use std::future::Future;
@@ -70,8 +70,8 @@ impl From<RecoveryError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::ClientError;
-    use crate::storage::journal::JournalError;
+    use balsa_client::ClientError;
+    use balsa_storage::journal::JournalError;
     use std::process::ExitCode;
 
     #[test]

@@ -3,8 +3,8 @@
 //! No option takes a password or token directly, because every local user can read a process's arguments.
 
 use super::exit::Failure;
-use crate::client::Tls;
-use crate::common::limits::PASSWORD_BYTES_MAX;
+use balsa_client::Tls;
+use balsa_common::limits::PASSWORD_BYTES_MAX;
 use clap::Args;
 use rustix::termios::{tcgetattr, tcsetattr, LocalModes, OptionalActions};
 use serde::Deserialize;

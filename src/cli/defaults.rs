@@ -3,8 +3,8 @@
 use super::exit::Failure;
 use super::output::{cell, Table};
 use super::{values, Common};
-use crate::client::Client;
-use crate::common::wire::{TopicDefaults, ZoneList};
+use balsa_client::Client;
+use balsa_common::wire::{TopicDefaults, ZoneList};
 use clap::Args;
 use serde_json::json;
 
@@ -35,8 +35,10 @@ pub(super) async fn run(common: &Common, client: &Client, args: DefaultsArgs) ->
     let leader_zones = leader_zones
         .map(|list| ZoneList { names: list.split_terminator(',').map(|name| name.trim().to_owned()).collect() });
     let sets_zones = leader_zones.as_ref().is_some_and(|zones| !zones.names.is_empty());
-    let change = TopicDefaults { create_topics, topic_partitions, leader_zones };
-    let TopicDefaults { create_topics, topic_partitions, leader_zones } = client.ask_defaults(change).await?;
+    let mut change = TopicDefaults::default();
+    (change.create_topics, change.topic_partitions, change.leader_zones) =
+        (create_topics, topic_partitions, leader_zones);
+    let TopicDefaults { create_topics, topic_partitions, leader_zones, .. } = client.ask_defaults(change).await?;
     if sets_zones && leader_zones.is_none() {
         return Err(Failure::failed("the server ignored --leader-zones: upgrade all nodes to 0.4.0 or later"));
     }

@@ -1,6 +1,6 @@
 //! Exit codes, and the mapping from failures to them. The table in [`HELP`] is the documented contract.
 
-use crate::client::{ClientError, Outcome, Reason};
+use balsa_client::{ClientError, Outcome, Reason};
 use std::io;
 use std::process::ExitCode;
 

@@ -3,7 +3,7 @@
 use super::exit::Failure;
 use super::lock::{OUTER_TOKEN_ENV, TOKEN_ENV};
 use super::output::counted;
-use crate::client::Client;
+use balsa_client::Client;
 use clap::Args;
 
 /// A fence's name with a token.

@@ -114,7 +114,7 @@ fn word_positions(arguments: &[OsString]) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tests::{meaning, parse};
+    use crate::tests::{meaning, parse};
 
     #[test]
     fn an_alias_means_the_same_as_the_original() {

@@ -60,7 +60,7 @@ fn shorten(command: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::command;
+    use crate::command;
 
     /// Every command, formatted for 80 columns.
     fn all_commands() -> Vec<Command> {

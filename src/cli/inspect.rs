@@ -2,7 +2,7 @@
 
 use super::exit::Failure;
 use super::Common;
-use crate::storage::inspect::Kind;
+use balsa_storage::inspect::Kind;
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
 
@@ -44,13 +44,13 @@ pub(super) async fn run(common: &Common, args: InspectArgs) -> Result<(), Failur
     check(kind, path)?;
     let mut out = common.out();
     let mut printed = Ok(());
-    let mut on_line = |line: crate::storage::inspect::Line| {
+    let mut on_line = |line: balsa_storage::inspect::Line| {
         if printed.is_ok() {
             printed = out.print(line.json, &line.text);
         }
     };
     let damage =
-        crate::storage::inspect::report(&super::disk()?, kind, path, &mut on_line).await.map_err(Failure::failed)?;
+        balsa_storage::inspect::report(&super::disk()?, kind, path, &mut on_line).await.map_err(Failure::failed)?;
     printed.and_then(|()| out.flush())?;
     damage.map_or(Ok(()), |damage| Err(Failure::corruption(damage)))
 }

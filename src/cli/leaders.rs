@@ -3,8 +3,8 @@
 use super::exit::Failure;
 use super::output::Out;
 use super::{outage, signals, Common};
-use crate::client::{CatalogChange, Client, Leader, Topic};
-use crate::common::ids::Revision;
+use balsa_client::{CatalogChange, Client, Leader, Topic};
+use balsa_common::ids::Revision;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;

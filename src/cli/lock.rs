@@ -6,7 +6,7 @@
 use super::child::{self, Running};
 use super::exit::Failure;
 use super::{signals, values, Common};
-use crate::client::{Campaign, ClientError, LockOptions, Outcome};
+use balsa_client::{Campaign, ClientError, LockOptions, Outcome};
 use clap::Args;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;

@@ -7,12 +7,12 @@
 use super::exit::Failure;
 use super::output::{self, counted, grouped};
 use super::Common;
-use crate::client::{Chunk, ClientError, Reason};
-use crate::common::ids::Offset;
-use crate::machine::replay::{first_fitting, no_beginning, shared_snapshots, Ask, Told, MARK};
-use crate::machine::snapshot::{difference, short, Snapshot};
-use crate::machine::surroundings::{Surroundings, Topic};
-use crate::machine::{Cluster, ErrorKind};
+use balsa_client::machine::replay::{first_fitting, no_beginning, shared_snapshots, Ask, Told, MARK};
+use balsa_client::machine::snapshot::{difference, short, Snapshot};
+use balsa_client::machine::surroundings::{Surroundings, Topic};
+use balsa_client::machine::{Cluster, ErrorKind};
+use balsa_client::{Chunk, ClientError, Reason};
+use balsa_common::ids::Offset;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use clap::{Args, Subcommand};
 use futures::{stream, StreamExt, TryStreamExt};

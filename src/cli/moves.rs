@@ -5,8 +5,8 @@
 use super::exit::Failure;
 use super::output::{counted, stderr_is_terminal, Table};
 use super::{signals, Common};
-use crate::client::{Client, ClientError, PlannedMove, PlannedMoves, Reason};
-use crate::common::ids::NodeId;
+use balsa_client::{Client, ClientError, PlannedMove, PlannedMoves, Reason};
+use balsa_common::ids::NodeId;
 use serde_json::json;
 use std::future::Future;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const LOOK: Duration = Duration::from_millis(300);
 /// Prints what moves, or would: a line each.
 pub(super) fn print(common: &Common, planned: &PlannedMoves) -> Result<(), Failure> {
     let (mut table, mut lines) = (Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]), Vec::new());
-    for PlannedMove { topic, partition, from, to } in &planned.moves {
+    for PlannedMove { topic, partition, from, to, .. } in &planned.moves {
         table.row(&[topic, partition, &nodes_text(from), &nodes_text(to)]);
         lines.push(json!({"topic": topic, "partition": partition, "from": numbers(from), "to": numbers(to)}));
     }

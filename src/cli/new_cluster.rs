@@ -8,14 +8,14 @@ use super::local::{config_file, folder, make_certificates, node_dir, PORT_DEFAUL
 use super::output::{counted, Out};
 use super::start::read_config;
 use super::{values, Common};
-use crate::common::clock::Clock;
-use crate::common::directories;
-use crate::common::ids::NodeId;
-use crate::common::limits::NODES_MAX;
-use crate::node::config::{ConfigFile, NodeConfig};
-use crate::node::recovery::{self, Copier, CreatedCluster, NewNode, SurvivingData};
-use crate::server::tls::TlsMode;
-use crate::state::loss::Ending;
+use balsa_common::clock::Clock;
+use balsa_common::directories;
+use balsa_common::ids::NodeId;
+use balsa_common::limits::NODES_MAX;
+use balsa_node::config::{ConfigFile, NodeConfig};
+use balsa_node::recovery::{self, Copier, CreatedCluster, NewNode, SurvivingData};
+use balsa_server::tls::TlsMode;
+use balsa_state::loss::Ending;
 use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeSet;
@@ -106,7 +106,7 @@ impl NewClusterArgs {
         for Planned { node, settings } in planned {
             let file = config_file(&self.dir, node.id.0);
             let written =
-                crate::storage::disk::replace_file(&*copier.disk, &file, renumbered(settings, &node, &nodes).into());
+                balsa_storage::disk::replace_file(&*copier.disk, &file, renumbered(settings, &node, &nodes).into());
             written.await.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
         }
         Ok((founded, nodes))
@@ -267,8 +267,8 @@ mod tests {
 
     #[test]
     fn an_ending_tells_programs_all_that_is_lost() {
-        use crate::common::ids::{Offset, TimestampMs, TopicId};
-        let set_back = vec![crate::state::consumers::SetBack {
+        use balsa_common::ids::{Offset, TimestampMs, TopicId};
+        let set_back = vec![balsa_state::consumers::SetBack {
             group: "g".into(),
             topic: TopicId([0; 16]),
             partition: 1,

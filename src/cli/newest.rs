@@ -4,8 +4,9 @@
 //! N records plus one batch. Where a partition has gaps, it first has to count records to find the Nth from the end.
 
 use super::exit::Failure;
-use crate::client::{Chunk, Client, ClientError, ReadFrom, Subscription, SubscriptionOptions};
-use crate::common::ids::{Offset, TimestampMs};
+use balsa_client::TailOffsets;
+use balsa_client::{Chunk, Client, ClientError, ReadFrom, Subscription, SubscriptionOptions};
+use balsa_common::ids::{Offset, TimestampMs};
 use futures::future::try_join_all;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

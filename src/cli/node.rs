@@ -4,10 +4,10 @@ use super::exit::Failure;
 use super::moves::{self, Standing};
 use super::output::{counted, Table};
 use super::{start, tls, Common};
-use crate::client::{Client, ClientError, Layout, NodeEntry, NodeMark, NodeState};
-use crate::common::ids::NodeId;
-use crate::common::telemetry::listed_up_to;
-use crate::node::config::ConfigFile;
+use balsa_client::{Client, ClientError, Layout, NodeEntry, NodeMark, NodeState};
+use balsa_common::ids::NodeId;
+use balsa_common::telemetry::listed_up_to;
+use balsa_node::config::ConfigFile;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::net::SocketAddr;
@@ -213,16 +213,19 @@ fn list(common: &Common, layout: &Layout) -> Result<(), Failure> {
     common.print_list(layout.nodes.iter().map(node_json).collect(), &table)
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn mark_text(mark: NodeMark) -> &'static str {
     match mark {
         NodeMark::None => "none",
         NodeMark::Draining => "draining",
         NodeMark::Leaving => "leaving",
         NodeMark::Lost => "lost",
+        _ => unreachable!("the client is built with this program"),
     }
 }
 
 /// What is under way with a node, in words.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn doing(node: &NodeEntry) -> String {
     match node.mark {
         NodeMark::Lost => format!("waits to be replaced: start node {} with an empty directory", node.id),
@@ -232,6 +235,7 @@ fn doing(node: &NodeEntry) -> String {
         NodeMark::None if node.coming > 0 => "is receiving partitions".to_string(),
         NodeMark::None if node.going > 0 => "is moving partitions away".to_string(),
         NodeMark::None => "-".to_string(),
+        _ => unreachable!("the client is built with this program"),
     }
 }
 

@@ -5,9 +5,9 @@
 
 use super::exit::Failure;
 use super::Common;
-use crate::client::{ClientOptions, ClusterStatus, NodeState};
-use crate::common::ids::NodeId;
-use crate::common::telemetry::nodes_text;
+use balsa_client::{ClientOptions, ClusterStatus, NodeState};
+use balsa_common::ids::NodeId;
+use balsa_common::telemetry::nodes_text;
 use std::future::Future;
 use std::time::Duration;
 

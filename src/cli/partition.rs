@@ -3,8 +3,8 @@
 use super::exit::Failure;
 use super::moves::{self, Standing};
 use super::{recover, Common};
-use crate::client::{Client, ClientError};
-use crate::common::ids::NodeId;
+use balsa_client::{Client, ClientError};
+use balsa_common::ids::NodeId;
 use clap::{Args, Subcommand};
 
 /// Move a partition, transfer its leadership, or recover it

@@ -2,9 +2,10 @@
 
 use super::exit::Failure;
 use super::moment::{moment, moment_text};
-use crate::client::{Client, ReadFrom, Tail};
-use crate::common::clock::Clock;
-use crate::common::ids::{Offset, TimestampMs};
+use balsa_client::TailOffsets;
+use balsa_client::{Client, ReadFrom, Tail};
+use balsa_common::clock::Clock;
+use balsa_common::ids::{Offset, TimestampMs};
 
 /// A place, and how it was asked for.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 
 use super::consumers::offset_at;
 use super::exit::Failure;
-use crate::client::{Chunk, Client, ClientError, GroupPosition, ReadFrom};
-use crate::common::ids::Offset;
+use balsa_client::{Chunk, Client, ClientError, GroupPosition, ReadFrom};
+use balsa_common::ids::Offset;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::{Duration, Instant};

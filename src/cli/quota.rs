@@ -4,7 +4,7 @@ use super::exit::Failure;
 use super::output::{cell, Format, Table};
 use super::topic::{self, Limit};
 use super::Common;
-use crate::client::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
+use balsa_client::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
@@ -145,7 +145,7 @@ fn list(common: &Common, quotas: &[ClientQuota]) -> Result<(), Failure> {
         return Ok(());
     }
     let (mut table, mut lines) = (Table::new(&["USER", "CLIENT ID", "PRODUCE", "CONSUME"]), Vec::new());
-    for ClientQuota { entity, produce_bytes_per_second: produce, consume_bytes_per_second: consume } in quotas {
+    for ClientQuota { entity, produce_bytes_per_second: produce, consume_bytes_per_second: consume, .. } in quotas {
         let [user, client_id] = entity.parts().map(|part| part.map_or("-", |name| name.unwrap_or("(default)")));
         table.row(&[&user, &client_id, &cell(produce.map(rate_text), "-"), &cell(consume.map(rate_text), "-")]);
         let mut line = to_json(entity);

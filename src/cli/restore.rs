@@ -8,9 +8,9 @@ use super::copying::shown;
 use super::exit::Failure;
 use super::new_cluster::NewClusterArgs;
 use super::{moment, Common};
-use crate::common::clock::Clock;
-use crate::node::backup::{remnant_of, Choice};
-use crate::node::recovery::Copier;
+use balsa_common::clock::Clock;
+use balsa_node::backup::{remnant_of, Choice};
+use balsa_node::recovery::Copier;
 use clap::Args;
 use std::path::PathBuf;
 

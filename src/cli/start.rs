@@ -5,16 +5,16 @@ use super::local::{check_ports_of_new, first_node, folder, joined, node_dir, Clu
 use super::threads::Threads;
 use super::tls::TlsArgs;
 use super::{servers, signals, values, Common};
-use crate::common::clock::Clock;
-use crate::common::level::Level;
-use crate::common::limits::PARTITIONS_MAX;
-use crate::common::telemetry::{self, LogFormat};
-use crate::node::config::shell_path_advice;
-use crate::node::config::NodeConfig;
-use crate::node::{NodeError, Sizes, World};
-use crate::server::tls::{TlsMode, TlsOptions};
-use crate::state::catalog::validate_zone;
-use crate::storage::disk::file_system::{caution, Caution};
+use balsa_common::clock::Clock;
+use balsa_common::level::Level;
+use balsa_common::limits::PARTITIONS_MAX;
+use balsa_common::telemetry::{self, LogFormat};
+use balsa_node::config::shell_path_advice;
+use balsa_node::config::NodeConfig;
+use balsa_node::{NodeError, Sizes, World};
+use balsa_server::tls::{TlsMode, TlsOptions};
+use balsa_state::catalog::validate_zone;
+use balsa_storage::disk::file_system::{caution, Caution};
 use clap::Args;
 use rustix::fs::Mode;
 use slog::{crit, warn, Logger};
@@ -156,7 +156,7 @@ async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {
     };
     let place = (config.node_id, config.data_dir.display().to_string());
     let format = config.log_format;
-    let ended = crate::node::run(config, world, logger, shutdown).await;
+    let ended = balsa_node::run(config, world, logger, shutdown).await;
     if let Err(NodeError::MustRestart(_)) = ended {
         restart();
     }

@@ -4,9 +4,9 @@ use super::exit::Failure;
 use super::moves::{nodes_text, numbers};
 use super::output::{cell, counted, stdout_is_terminal, Out, Table};
 use super::{kv, signals, Common};
-use crate::client::{Client, ClientError, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
-use crate::common::level::{Level, Program};
-use crate::common::wire;
+use balsa_client::{Client, ClientError, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
+use balsa_common::level::{Level, Program};
+use balsa_common::wire;
 use clap::Args;
 use serde::Serialize;
 use serde_json::{json, Value};
@@ -325,7 +325,7 @@ fn problem_json(problem: &wire::Problem) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{NodeId, Revision};
+    use balsa_common::ids::{NodeId, Revision};
 
     fn report(status: &ClusterStatus) -> Report {
         Report { status: status.clone(), notes: Vec::new(), details: Vec::new(), keys: None, zones: BTreeMap::new() }
@@ -359,9 +359,9 @@ mod tests {
 
     #[test]
     fn a_watch_fits_its_terminal_and_counts_the_partitions_that_do_not() {
-        let partitions = vec![crate::common::wire::PartitionStatus::default(); 30];
+        let partitions = vec![balsa_common::wire::PartitionStatus::default(); 30];
         let problems = vec!["one".to_owned()];
-        let status = crate::common::wire::StatusResponse { partitions, problems, ..Default::default() }.into();
+        let status = balsa_common::wire::StatusResponse { partitions, problems, ..Default::default() }.into();
         // Five lines and the heads stand above the partitions, and the cursor needs a line below them.
         for (rows, lines, hidden) in [(20, 19, "18 partitions"), (5, 8, "29 partitions"), (37, 36, "1 partition")] {
             let drawn = draw(&report(&status), rows);

@@ -19,7 +19,7 @@ impl TempDir {
     pub fn with_cluster(name: &str, nodes: u32, port: u16) -> TempDir {
         let dir = TempDir::new(name);
         for id in 1..=nodes {
-            let text = crate::node::config::ConfigFile::on_loopback(id, nodes, port).to_toml().unwrap();
+            let text = balsa_node::config::ConfigFile::on_loopback(id, nodes, port).to_toml().unwrap();
             fs::create_dir_all(local::node_dir(&dir.0, id)).unwrap();
             fs::write(local::config_file(&dir.0, id), text.replace("127.0.0.1", &own_ip().to_string())).unwrap();
         }

@@ -2,9 +2,9 @@
 
 use super::credentials::Credentials;
 use super::exit::Failure;
-use crate::client::{Client, ClientOptions, Tls};
-use crate::common::wire::NodeTls;
-use crate::server::tls::{NameRule, TlsMode, TlsOptions};
+use balsa_client::{Client, ClientOptions, Tls};
+use balsa_common::wire::NodeTls;
+use balsa_server::tls::{NameRule, TlsMode, TlsOptions};
 use clap::Args;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -118,7 +118,7 @@ fn tls(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tests::TempDir;
+    use crate::tests::TempDir;
 
     #[tokio::test]
     async fn a_node_is_asked_by_tls_with_its_own_files_unless_its_clients_come_without() {

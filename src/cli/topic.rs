@@ -6,8 +6,8 @@ use super::moment::duration_text;
 use super::moves::Standing;
 use super::output::{bytes_text, cell, counted, Format, Out, Table};
 use super::{defaults, fence, moves, trim, values, Common};
-use crate::client::{Client, ClientError, CompactionSettings, NewTopic, Partition, Reason, Retention, Topic};
-use crate::common::wire::TopicSize;
+use balsa_client::{Client, ClientError, CompactionSettings, NewTopic, Partition, Reason, Retention, Topic};
+use balsa_common::wire::TopicSize;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 

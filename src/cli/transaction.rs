@@ -4,7 +4,7 @@ use super::exit::Failure;
 use super::moment::duration_text;
 use super::output::{cell, Format, Table};
 use super::Common;
-use crate::client::{Client, TransactionStatus};
+use balsa_client::{Client, TransactionStatus};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use super::exit::Failure;
 use super::output::{counted, Out};
 use super::place::{self, OffsetArgument};
-use crate::client::{Client, ReadFrom};
-use crate::common::ids::Offset;
+use balsa_client::{Client, ReadFrom};
+use balsa_common::ids::Offset;
 use clap::Args;
 use serde_json::json;
 

@@ -7,7 +7,7 @@ use super::exit::Failure;
 use super::local::{check_ports_of_new, folder, ClusterDir, FaultArgs, Faults, Nodes, ADMINISTRATOR, PORT_DEFAULT};
 use super::output::counted;
 use super::{credentials, signals, values, Common};
-use crate::common::limits::NODES_MAX;
+use balsa_common::limits::NODES_MAX;
 use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Parsers for option values that many commands share: durations and bounded integers.
 
-use crate::common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
+use balsa_common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use clap::builder::TypedValueParser;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
@@ -70,8 +70,8 @@ pub(super) fn batch_bytes() -> impl TypedValueParser<Value = u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tests::{meaning, parse};
-    use crate::common::moment::duration_text;
+    use crate::tests::{meaning, parse};
+    use balsa_common::moment::duration_text;
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 

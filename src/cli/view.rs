@@ -7,8 +7,8 @@ use super::json_record::JsonRecord;
 use super::output::{counted, grouped, stderr_is_terminal, Out, Table};
 use super::schema::{Decoder, Writer};
 use super::{signals, Common};
-use crate::client::views::{Change, Changes, Newest, Standing, View, ViewError, ViewOptions};
-use crate::client::Client;
+use balsa_client::views::{Change, Changes, Newest, Standing, View, ViewError, ViewOptions};
+use balsa_client::Client;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::{self, Write};
@@ -256,7 +256,7 @@ impl From<&ViewError> for Failure {
             ViewError::MissedDeletions { .. } => {
                 Failure::failed(error.to_string()).advised("run the command again to rebuild the view")
             }
-            error => Failure::failed(crate::common::telemetry::chain(error)),
+            error => Failure::failed(balsa_common::telemetry::chain(error)),
         }
     }
 }

@@ -2,35 +2,36 @@
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
-use crate::common::access::{AccessChange, Refusals};
-use crate::common::wire::{self, access_client::AccessClient};
+use balsa_common::access::{AccessChange, Refusals};
+use balsa_common::wire::{self, access_client::AccessClient};
 
 fn access(channel: Channel) -> AccessClient<Channel> {
     AccessClient::new(channel).max_decoding_message_size(super::STATUS_BYTES_MAX)
 }
 
 impl Client {
-    pub(crate) async fn describe_access(&self) -> Result<wire::AccessRules, ClientError> {
+    #[doc(hidden)]
+    pub async fn describe_access(&self) -> Result<wire::AccessRules, ClientError> {
         let call = |channel, request| async move { access(channel).describe_access(request).await };
         self.ask(None, wire::DescribeAccessRequest {}, call).await
     }
 
     /// Never repeated: a grant that came again could undo a later revocation.
-    pub(crate) async fn change_access(
-        &self,
-        changes: &[AccessChange],
-    ) -> Result<wire::ChangeAccessResponse, ClientError> {
+    #[doc(hidden)]
+    pub async fn change_access(&self, changes: &[AccessChange]) -> Result<wire::ChangeAccessResponse, ClientError> {
         let request = wire::ChangeAccessRequest { changes: changes.iter().map(Into::into).collect() };
         let call = |channel, request| async move { access(channel).change_access(request).await };
         self.call(None, Repeat::Harmful, request, call).await
     }
 
-    pub(crate) async fn issue_token(&self, lasts_ms: u64) -> Result<wire::IssueTokenResponse, ClientError> {
+    #[doc(hidden)]
+    pub async fn issue_token(&self, lasts_ms: u64) -> Result<wire::IssueTokenResponse, ClientError> {
         let call = |channel, request| async move { access(channel).issue_token(request).await };
         self.ask(None, wire::IssueTokenRequest { lasts_ms }, call).await
     }
 
-    pub(crate) async fn refusals(&self) -> Result<Refusals, ClientError> {
+    #[doc(hidden)]
+    pub async fn refusals(&self) -> Result<Refusals, ClientError> {
         let request = wire::ListRefusalsRequest { local_only: false };
         let call = |channel, request| async move { access(channel).list_refusals(request).await };
         Ok(self.ask(None, request, call).await?.into())

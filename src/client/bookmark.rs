@@ -1,8 +1,8 @@
 //! A reader's position in a partition: an offset, and the log history that it refers to.
 
 use super::{log_client, Client, ClientError, Tail};
-use crate::common::ids::{Digest, Offset};
-use crate::common::wire;
+use balsa_common::ids::{Digest, Offset};
+use balsa_common::wire;
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,11 +14,14 @@ use std::str::FromStr;
 /// [`Subscription::resume`](super::Subscription::resume) takes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Bookmark {
-    pub(crate) offset: Offset,
+    #[doc(hidden)]
+    pub offset: Offset,
     /// The id of the partition's history; zero if it is unknown.
-    pub(crate) history: u64,
+    #[doc(hidden)]
+    pub history: u64,
     /// The hash chain at the record before `offset`; zero if it is unknown.
-    pub(crate) hash: u64,
+    #[doc(hidden)]
+    pub hash: u64,
 }
 
 /// A text is no [`Bookmark`].
@@ -68,30 +71,41 @@ impl From<wire::Bookmark> for Bookmark {
 
 impl Bookmark {
     /// Another place in the same history.
-    pub(crate) fn moved(self, offset: Offset, hash: u64) -> Bookmark {
+    #[doc(hidden)]
+    pub fn moved(self, offset: Offset, hash: u64) -> Bookmark {
         Bookmark { offset, hash, ..self }
     }
 
-    pub(crate) fn to_wire(self) -> wire::Bookmark {
+    #[doc(hidden)]
+    pub fn to_wire(self) -> wire::Bookmark {
         wire::Bookmark { offset: self.offset.0, history: self.history, hash: self.hash }
     }
 }
 
-impl wire::TailResponse {
-    pub(crate) fn to_tail(&self) -> Tail {
+/// Reads the offsets in a response to `Tail`.
+#[doc(hidden)]
+pub trait TailOffsets {
+    fn to_tail(&self) -> Tail;
+
+    /// A node before 0.4.0 sends none, and has no transactions.
+    fn stable_offset(&self) -> Offset;
+}
+
+impl TailOffsets for wire::TailResponse {
+    fn to_tail(&self) -> Tail {
         let hash = Digest::from_slice(&self.hash).unwrap_or_default();
         Tail { start: Offset(self.start), tail: Offset(self.tail), hash }
     }
 
-    /// A node before 0.4.0 sends none, and has no transactions.
-    pub(crate) fn stable_offset(&self) -> Offset {
+    fn stable_offset(&self) -> Offset {
         Offset(self.stable.unwrap_or(self.tail))
     }
 }
 
 impl Client {
     /// Where a partition starts and ends. If there is a bookmark, the server checks it, and returns it with what it can add.
-    pub(crate) async fn ask_tail(
+    #[doc(hidden)]
+    pub async fn ask_tail(
         &self,
         (topic, partition): (&str, u32),
         stale: bool,
@@ -109,7 +123,7 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::random::Random;
+    use balsa_common::random::Random;
 
     #[test]
     fn a_bookmark_is_read_from_its_text_and_from_a_plain_offset() {

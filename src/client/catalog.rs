@@ -3,9 +3,9 @@
 use super::channel::Channel;
 use super::types::{Leader, NewTopic, Topic};
 use super::{Client, ClientError, CompactionSettings, Outcome, Reason, Repeat, STATUS_BYTES_MAX};
-use crate::common::backoff::Backoff;
-use crate::common::ids::{GroupId, NodeId, Revision};
-use crate::common::wire::{self, cluster_client::ClusterClient, topics_client::TopicsClient};
+use balsa_common::backoff::Backoff;
+use balsa_common::ids::{GroupId, NodeId, Revision};
+use balsa_common::wire::{self, cluster_client::ClusterClient, topics_client::TopicsClient};
 #[cfg(not(madsim))]
 use std::collections::BTreeMap;
 use tonic::Streaming;
@@ -33,6 +33,13 @@ pub struct Retention {
     pub age_ms: Option<u64>,
     /// The oldest of a partition may go as long as so many bytes are left.
     pub bytes: Option<u64>,
+}
+
+impl Retention {
+    #[doc(hidden)]
+    pub const fn new(age_ms: Option<u64>, bytes: Option<u64>) -> Retention {
+        Retention { age_ms, bytes }
+    }
 }
 
 impl From<wire::Retention> for Retention {
@@ -71,7 +78,8 @@ impl Client {
     }
 
     /// The same with the leader zones.
-    pub(crate) async fn ask_defaults(&self, request: wire::TopicDefaults) -> Result<wire::TopicDefaults, ClientError> {
+    #[doc(hidden)]
+    pub async fn ask_defaults(&self, request: wire::TopicDefaults) -> Result<wire::TopicDefaults, ClientError> {
         let call = |channel, request| async move { topics(channel).defaults(request).await };
         // A cluster that may yet come to the level of this takes a while to refuse it: asked again, it may have happened.
         let repeat = if request == wire::TopicDefaults::default() { Repeat::Harmless } else { Repeat::Harmful };
@@ -110,7 +118,8 @@ impl Client {
     }
 
     /// Fails unless the topic of this name is still the one with this id.
-    pub(crate) async fn check_topic_is(&self, name: &str, id: &str) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn check_topic_is(&self, name: &str, id: &str) -> Result<(), ClientError> {
         if self.list_topics().await?.iter().any(|topic| topic.name == name && topic.id == id) {
             return Ok(());
         }
@@ -119,7 +128,8 @@ impl Client {
     }
 
     /// The same, each with its retention and compaction settings.
-    pub(crate) async fn list_topics_kept(&self) -> Result<Vec<(Topic, Retention, CompactionSettings)>, ClientError> {
+    #[doc(hidden)]
+    pub async fn list_topics_kept(&self) -> Result<Vec<(Topic, Retention, CompactionSettings)>, ClientError> {
         let call = |channel, request| async move { topics(channel).list_topics(request).await };
         let answer = self.ask(None, wire::ListTopicsRequest {}, call).await?;
         let kept = |topic: wire::Topic| {
@@ -132,7 +142,8 @@ impl Client {
 
     /// The topics of whose partitions each has a replica that answers. A server of an older version tells of none.
     #[cfg(not(madsim))]
-    pub(crate) async fn topic_sizes(&self) -> Result<BTreeMap<String, wire::TopicSize>, ClientError> {
+    #[doc(hidden)]
+    pub async fn topic_sizes(&self) -> Result<BTreeMap<String, wire::TopicSize>, ClientError> {
         let call = |channel, request| async move {
             match topics(channel).measure_topics(request).await {
                 Err(status) if status.code() == tonic::Code::Unimplemented => {
@@ -174,7 +185,8 @@ impl Client {
     }
 
     /// [`Client::alter_topic`], which also returns whether the topic is compacted.
-    pub(crate) async fn alter_limits(
+    #[doc(hidden)]
+    pub async fn alter_limits(
         &self,
         name: &str,
         partitions: Option<u32>,

@@ -4,8 +4,8 @@
 
 use super::catalog::{creation, topics};
 use super::{Client, ClientError, NewTopic, Outcome, Reason, Repeat, Retention, Topic};
-use crate::common::ids::{GroupId, Offset, TimestampMs};
-use crate::common::wire;
+use balsa_common::ids::{GroupId, Offset, TimestampMs};
+use balsa_common::wire;
 use std::ops::Range;
 use tonic::{Code, Status};
 

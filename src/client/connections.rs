@@ -8,8 +8,8 @@ use super::error::{check_address, innermost_of, ClientError};
 #[cfg(not(madsim))]
 use super::greeting::connect;
 use super::types::{Leader, Topic};
-use crate::common::ids::Term;
-use crate::common::tls::Connector;
+use balsa_common::ids::Term;
+use balsa_common::tls::Connector;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -21,10 +21,10 @@ use tonic::{Response, Status};
 
 /// Selects the quotas of a request, together with the user.
 #[cfg_attr(madsim, allow(dead_code))]
-pub(crate) const CLIENT_ID_HEADER: &str = "balsa-client-id";
+pub const CLIENT_ID_HEADER: &str = "balsa-client-id";
 /// Asks for empty responses while an `AppendStream` waits for its quota.
 #[cfg(not(madsim))]
-pub(crate) const THROTTLE_NOTICES_HEADER: &str = "balsa-throttle-notices";
+pub const THROTTLE_NOTICES_HEADER: &str = "balsa-throttle-notices";
 
 /// How long a server that could not be reached is passed over while there are others.
 const SHUNNED: Duration = Duration::from_millis(300);
@@ -36,9 +36,9 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// An endpoint with large flow-control windows and keep-alive pings.
-pub(crate) fn for_much(endpoint: Endpoint) -> Endpoint {
+pub fn for_much(endpoint: Endpoint) -> Endpoint {
     #[cfg(not(madsim))]
-    let endpoint = endpoint.max_frame_size(crate::common::limits::HTTP2_FRAME_BYTES_MAX);
+    let endpoint = endpoint.max_frame_size(balsa_common::limits::HTTP2_FRAME_BYTES_MAX);
     endpoint
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -317,7 +317,7 @@ impl Known {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::NodeId;
+    use balsa_common::ids::NodeId;
 
     fn connections(servers: &[&str]) -> Connections {
         let servers = servers.iter().map(ToString::to_string).collect();
@@ -429,7 +429,7 @@ mod tests {
 
     #[test]
     fn the_turn_moves_on_from_the_server_that_failed_and_only_a_fault_of_its_own_shuns_it() {
-        use crate::client::Reason::{NoLeader, ShuttingDown};
+        use crate::Reason::{NoLeader, ShuttingDown};
         let connections = connections(&["a:1", "b:1", "c:1"]);
         for (failed, reason, turn, shunned) in
             [("b:1", NoLeader, 0, 0), ("a:1", NoLeader, 1, 0), ("b:1", ShuttingDown, 2, 1), ("c:1", NoLeader, 0, 1)]
@@ -497,8 +497,8 @@ mod tests {
     #[cfg(not(madsim))]
     #[tokio::test]
     async fn a_watch_a_candidate_and_a_verification_tell_later_calls_of_a_server_that_failed() {
-        use crate::client::{Client, ClientOptions, KeyRange, LockOptions};
         use crate::stand_in::StandIn;
+        use crate::{Client, ClientOptions, KeyRange, LockOptions};
         let failing = StandIn::start(
             "Watch: break\nCampaign: break\nVerify: break\nLeaseGrant: ID=5 TTL=600
              Status: nodes=[{id=1 address=$HERE}]\nDescribeTopic: name=t partitions=[{replicas=[1]}]",

@@ -2,8 +2,8 @@
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
-use crate::common::ids::Offset;
-use crate::common::wire::{self, consumers_client::ConsumersClient};
+use balsa_common::ids::Offset;
+use balsa_common::wire::{self, consumers_client::ConsumersClient};
 
 /// Consumers that share topics under one name.
 #[derive(Clone, PartialEq, Eq, Debug)]

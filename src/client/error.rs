@@ -5,9 +5,9 @@
 //! outcome is *did not happen*.
 
 use super::types::Leader;
-use crate::batch::BatchError;
-use crate::common::limits::ADDRESS_BYTES_MAX;
-use crate::common::wire;
+use balsa_batch::BatchError;
+use balsa_common::limits::ADDRESS_BYTES_MAX;
+use balsa_common::wire;
 use prost::Message;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -362,7 +362,8 @@ pub(super) fn check_address(address: &str) -> Result<(), ClientError> {
     }
 }
 
-pub(crate) fn check_partition(topic: &str, partition: u32, count: u32) -> Result<(), ClientError> {
+#[doc(hidden)]
+pub fn check_partition(topic: &str, partition: u32, count: u32) -> Result<(), ClientError> {
     match partition < count {
         true => Ok(()),
         false => Err(ClientError::NoSuchPartition { topic: topic.to_string(), partition, count }),

@@ -3,9 +3,9 @@
 //! Null and empty are distinct, as they are in the log. Binary data is encoded as base64, which the field `encoding`
 //! indicates.
 
-use crate::batch::Record;
-use crate::client::views::Entry;
-use crate::common::ids::TimestampMs;
+use crate::views::Entry;
+use balsa_batch::Record;
+use balsa_common::ids::TimestampMs;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::borrow::Cow;

@@ -4,10 +4,10 @@
 
 use super::channel::Channel;
 use super::{Client, ClientError, NodeState, Outcome, Repeat, STATUS_BYTES_MAX};
-use crate::common::ids::{Incarnation, NodeId, ReplicaId, Revision};
-use crate::common::level::Level;
-use crate::common::tls::TlsMode;
-use crate::common::wire::{self, nodes_client::NodesClient};
+use balsa_common::ids::{Incarnation, NodeId, ReplicaId, Revision};
+use balsa_common::level::Level;
+use balsa_common::tls::TlsMode;
+use balsa_common::wire::{self, nodes_client::NodesClient};
 use bytes::Bytes;
 
 /// What is to become of a node.
@@ -35,6 +35,13 @@ pub struct Layout {
     pub moves: Vec<PlannedMove>,
     /// How many are moving.
     pub moving: u32,
+}
+
+impl Layout {
+    #[doc(hidden)]
+    pub fn new(nodes: Vec<NodeEntry>, moves: Vec<PlannedMove>, moving: u32) -> Layout {
+        Layout { nodes, moves, moving }
+    }
 }
 
 /// One node, and what it holds.
@@ -65,6 +72,15 @@ pub struct NodeEntry {
     pub zone: Option<String>,
 }
 
+impl NodeEntry {
+    /// A node without replicas, a vote or a zone.
+    #[doc(hidden)]
+    pub fn new(id: NodeId, address: String, peer_address: String, state: NodeState, mark: NodeMark) -> NodeEntry {
+        let (replicas, leads, coming, going, votes, zone) = Default::default();
+        NodeEntry { id, address, peer_address, state, mark, replicas, leads, coming, going, votes, zone }
+    }
+}
+
 /// A partition that moves, or would.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -79,6 +95,13 @@ pub struct PlannedMove {
     pub to: Vec<NodeId>,
 }
 
+impl PlannedMove {
+    #[doc(hidden)]
+    pub fn new(topic: String, partition: u32, from: Vec<NodeId>, to: Vec<NodeId>) -> PlannedMove {
+        PlannedMove { topic, partition, from, to }
+    }
+}
+
 /// What follows from a change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -90,12 +113,21 @@ pub struct PlannedMoves {
     /// How the change worsens the spread over zones, as prose.
     pub warnings: Vec<String>,
     /// Of the node that a mark is for.
-    pub(crate) incarnation: Option<Incarnation>,
+    #[doc(hidden)]
+    pub incarnation: Option<Incarnation>,
+}
+
+impl PlannedMoves {
+    #[doc(hidden)]
+    pub fn new(moves: Vec<PlannedMove>, moving: u32, warnings: Vec<String>) -> PlannedMoves {
+        PlannedMoves { moves, moving, warnings, incarnation: None }
+    }
 }
 
 /// A node's request to join a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct JoinRequest {
+#[doc(hidden)]
+pub struct JoinRequest {
     /// Zero: any number.
     pub node: NodeId,
     pub incarnation: Incarnation,
@@ -109,7 +141,8 @@ pub(crate) struct JoinRequest {
 
 /// A node's place in a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct JoinAnswer {
+#[doc(hidden)]
+pub struct JoinAnswer {
     /// The cluster's. A directory of a lower one has to come to it first: then the rest says nothing.
     pub level: Level,
     /// Of the catalog's group.
@@ -199,7 +232,8 @@ impl Client {
     }
 
     /// Asks for a node's place in the cluster. Asking again gives the same answer.
-    pub(crate) async fn join(&self, request: &JoinRequest) -> Result<JoinAnswer, ClientError> {
+    #[doc(hidden)]
+    pub async fn join(&self, request: &JoinRequest) -> Result<JoinAnswer, ClientError> {
         let sixteen = |bytes: [u8; 16]| bytes.to_vec().into();
         let request = wire::JoinRequest {
             node: request.node.0,
@@ -226,7 +260,8 @@ impl Client {
 }
 
 impl NodeMark {
-    pub(crate) fn to_wire(self) -> wire::NodeMark {
+    #[doc(hidden)]
+    pub fn to_wire(self) -> wire::NodeMark {
         match self {
             NodeMark::None => wire::NodeMark::None,
             NodeMark::Draining => wire::NodeMark::Draining,
@@ -235,7 +270,8 @@ impl NodeMark {
         }
     }
 
-    pub(crate) fn from_wire(mark: wire::NodeMark) -> NodeMark {
+    #[doc(hidden)]
+    pub fn from_wire(mark: wire::NodeMark) -> NodeMark {
         match mark {
             wire::NodeMark::None => NodeMark::None,
             wire::NodeMark::Draining => NodeMark::Draining,

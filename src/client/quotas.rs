@@ -2,9 +2,9 @@
 
 use super::older::explained;
 use super::{Client, ClientError, Repeat};
-use crate::common::wire::{self, quotas_client::QuotasClient};
+use balsa_common::wire::{self, quotas_client::QuotasClient};
 
-pub use crate::common::quotas::{QuotaEntity, QuotaKind, QuotaName};
+pub use balsa_common::quotas::{QuotaEntity, QuotaKind, QuotaName};
 
 /// The quotas of one entity. Each node enforces them separately.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -2,15 +2,16 @@
 
 use super::error::SERVES_NO_CLIENTS;
 use super::{Client, ClientError, STATUS_BYTES_MAX};
-use crate::common::ids::{GroupId, LogIndex, Offset, TimestampMs};
-use crate::common::wire::{self, cluster_client::ClusterClient};
+use balsa_common::ids::{GroupId, LogIndex, Offset, TimestampMs};
+use balsa_common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
 use std::future::pending;
 use std::ops::Range;
 
 /// A piece of a group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum LogPiece {
+#[doc(hidden)]
+pub enum LogPiece {
     /// What the log amounts to, with all that was acknowledged so far.
     Newest,
     /// The same of keys or consumer groups. The base lacks the state if that is large.
@@ -37,7 +38,8 @@ pub(crate) enum LogPiece {
 }
 
 impl LogPiece {
-    pub(crate) fn to_wire(self, group: GroupId) -> wire::CopyLogRequest {
+    #[doc(hidden)]
+    pub fn to_wire(self, group: GroupId) -> wire::CopyLogRequest {
         let mut request = wire::CopyLogRequest { group: group.0, ..Default::default() };
         match self {
             LogPiece::Newest => {}
@@ -89,7 +91,8 @@ fn of_older(mut error: ClientError) -> ClientError {
 
 impl Client {
     /// Asks the server `at` for a piece of a log. Once that has failed it is forgotten, and any server is asked.
-    pub(crate) async fn copy_log(
+    #[doc(hidden)]
+    pub async fn copy_log(
         &self,
         at: &mut Option<String>,
         group: GroupId,
@@ -114,7 +117,8 @@ impl Client {
     }
 
     /// From the server's start until now, by the time on which most nodes' clocks agree; `None` if it is too old to say that.
-    pub(crate) async fn time_served(&self) -> Result<Option<Range<TimestampMs>>, ClientError> {
+    #[doc(hidden)]
+    pub async fn time_served(&self) -> Result<Option<Range<TimestampMs>>, ClientError> {
         // An older server sends the cheapest piece instead.
         let request =
             wire::CopyLogRequest { group: GroupId::CATALOG.0, oldest: true, time: true, ..Default::default() };
@@ -127,7 +131,8 @@ impl Client {
 
     /// Reports a completed backup to each of `nodes`, or to any server if none of them confirms. Failures are ignored: the
     /// backup is valid regardless, and only its age in the metrics is too high.
-    pub(crate) async fn report_backup(&self, nodes: &[String], started: TimestampMs) {
+    #[doc(hidden)]
+    pub async fn report_backup(&self, nodes: &[String], started: TimestampMs) {
         // An older server ignores the report, and responds without a time.
         let request = wire::CopyLogRequest { oldest: true, time: true, completed_ms: started.0, ..Default::default() };
         let call = |channel, request| async move {
@@ -149,7 +154,8 @@ impl Client {
 
     /// Plans the recovery of a partition, and carries it out if `group` is the one that an earlier plan named.
     #[cfg(not(madsim))]
-    pub(crate) async fn recover_partition(
+    #[doc(hidden)]
+    pub async fn recover_partition(
         &self,
         (topic, partition): (&str, u32),
         group: u64,
@@ -165,7 +171,8 @@ impl Client {
     }
 
     #[cfg(not(madsim))]
-    pub(crate) async fn accounts(&self, read_through: u64) -> Result<Vec<wire::Account>, ClientError> {
+    #[doc(hidden)]
+    pub async fn accounts(&self, read_through: u64) -> Result<Vec<wire::Account>, ClientError> {
         let request = wire::ListAccountsRequest { read_through };
         let call = |channel, request| async move { ClusterClient::new(channel).list_accounts(request).await };
         Ok(self.call(None, super::Repeat::Harmless, request, call).await?.accounts)

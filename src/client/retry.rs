@@ -1,6 +1,6 @@
 //! Deadlines, and the one source of randomness of a client.
 
-use crate::common::random::Random;
+use balsa_common::random::Random;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -2,14 +2,15 @@
 
 use super::older::explained;
 use super::{Client, ClientError, Repeat};
-use crate::common::wire::internal::{schemas_client::SchemasClient, RegistryRequest, RegistryResponse};
+use balsa_common::wire::internal::{schemas_client::SchemasClient, RegistryRequest, RegistryResponse};
 
 /// Enough for the list of all subjects.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// What a request does, which decides whether it is retried after an unknown outcome.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum RegistryVerb {
+#[doc(hidden)]
+pub enum RegistryVerb {
     Get,
     /// A `POST` that changes nothing.
     Query,
@@ -19,7 +20,8 @@ pub(crate) enum RegistryVerb {
 }
 
 impl Client {
-    pub(crate) async fn call_registry(
+    #[doc(hidden)]
+    pub async fn call_registry(
         &self,
         verb: RegistryVerb,
         path: &str,

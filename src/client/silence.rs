@@ -10,7 +10,7 @@
 
 use super::catalog::topics;
 use super::Client;
-use crate::common::wire;
+use balsa_common::wire;
 use std::time::Duration;
 
 /// Others are asked so often while the silence lasts.

@@ -7,10 +7,10 @@
 
 use super::retry::Deadline;
 use super::{check_partition, log_client, Bookmark, Client, ClientError, Outcome, Reason};
-use crate::batch::{self, Record};
-use crate::common::backoff::Backoff;
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::wire;
+use balsa_batch::{self as batch, Record};
+use balsa_common::backoff::Backoff;
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::wire;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -95,7 +95,7 @@ impl Chunk {
 /// A chunk, with what the server said about its place in the log.
 #[derive(Debug)]
 #[cfg_attr(any(madsim, not(feature = "views")), allow(dead_code))]
-pub(crate) struct Received {
+pub struct Received {
     pub chunk: Chunk,
     /// After the chunk.
     pub bookmark: Bookmark,
@@ -152,7 +152,8 @@ impl Subscription {
 
     /// Like [`Subscription::open_sparse`]. A gap at the end of the log, such as a transaction's marker, arrives as an empty chunk.
     #[cfg(not(madsim))]
-    pub(crate) async fn open_reporting_gaps(
+    #[doc(hidden)]
+    pub async fn open_reporting_gaps(
         client: &Client,
         topic: &str,
         options: SubscriptionOptions,
@@ -188,7 +189,8 @@ impl Subscription {
     /// Reads the topic with this id alone. If it is deleted and another one gets its name while no stream is open, the
     /// subscription fails instead of going on in that one. A gap at the end of the log arrives as an empty chunk.
     #[cfg(not(madsim))]
-    pub(crate) async fn open_pinned(
+    #[doc(hidden)]
+    pub async fn open_pinned(
         client: &Client,
         topic: &str,
         id: &str,
@@ -241,7 +243,8 @@ impl Subscription {
         Some(self.receive().await?.map(|received| received.chunk))
     }
 
-    pub(crate) async fn receive(&mut self) -> Option<Result<Received, ClientError>> {
+    #[doc(hidden)]
+    pub async fn receive(&mut self) -> Option<Result<Received, ClientError>> {
         if self.left == Some(0) {
             return None;
         }

@@ -6,12 +6,12 @@ mod internal;
 mod tries;
 
 use super::*;
-use crate::batch::{records, split, stamp, validate, BatchBuilder, RecordRef};
-use crate::common::limits::BATCH_BYTES_MAX;
-use crate::common::wire::log_server::{Log, LogServer};
-use crate::common::wire::producers_server::{Producers, ProducersServer};
-use crate::common::wire::topics_server::{Topics, TopicsServer};
-use crate::common::wire::{self, append_stream_response::Outcome as Answer};
+use balsa_batch::{records, split, stamp, validate, BatchBuilder, RecordRef};
+use balsa_common::limits::BATCH_BYTES_MAX;
+use balsa_common::wire::log_server::{Log, LogServer};
+use balsa_common::wire::producers_server::{Producers, ProducersServer};
+use balsa_common::wire::topics_server::{Topics, TopicsServer};
+use balsa_common::wire::{self, append_stream_response::Outcome as Answer};
 use prost::Message;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! The client's TLS settings: trusted CAs and its own credentials.
 
 use super::channel::Authorization;
-use crate::common::tls::{certificates, Connector, Identity, Unfit};
+use balsa_common::tls::{certificates, Connector, Identity, Unfit};
 use base64::prelude::{Engine, BASE64_STANDARD};
 
 /// A certificate, key or authority that can't be used.

@@ -1,9 +1,9 @@
 //! The types that the client returns. Generated protobuf types do not leak past this module.
 
-use crate::common::ids::{Digest, GroupId, NodeId, Offset, Revision, Term, TimestampMs};
-use crate::common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
-use crate::common::usage::Usage;
-use crate::common::wire;
+use balsa_common::ids::{Digest, GroupId, NodeId, Offset, Revision, Term, TimestampMs};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
+use balsa_common::usage::Usage;
+use balsa_common::wire;
 
 /// Who leads a partition, and since which term.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,8 @@ pub struct Topic {
 
 impl Topic {
     /// The largest batch that both the topic and this program take.
-    pub(crate) fn batch_bytes_allowed(&self) -> usize {
+    #[doc(hidden)]
+    pub fn batch_bytes_allowed(&self) -> usize {
         match self.batch_bytes_max as usize {
             0 => BATCH_BYTES_DEFAULT,
             allowed => allowed.min(BATCH_BYTES_MAX),
@@ -202,7 +203,8 @@ pub enum NodeState {
 
 impl NodeState {
     #[cfg_attr(madsim, allow(dead_code))]
-    pub(crate) fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
         match self {
             NodeState::Unknown => "unknown",
             NodeState::Up => "up",
@@ -210,7 +212,8 @@ impl NodeState {
         }
     }
 
-    pub(crate) fn to_wire(self) -> wire::NodeState {
+    #[doc(hidden)]
+    pub fn to_wire(self) -> wire::NodeState {
         match self {
             NodeState::Unknown => wire::NodeState::Unknown,
             NodeState::Up => wire::NodeState::Up,

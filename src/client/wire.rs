@@ -3,14 +3,9 @@
 //! They are frozen at the first release: they are generated from `proto/released/balsa/v1/balsa.proto`, which never
 //! changes. All later servers understand them. A program that needs newer fields generates its own code from
 //! `proto/balsa/v1/balsa.proto`.
-#![allow(missing_docs, clippy::all)]
 
+pub use balsa_wire::released::*;
 use prost::Message;
-
-tonic::include_proto!("released/balsa.v1");
-
-/// The descriptors of these services, for reflection.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/released/balsa_descriptor.bin"));
 
 /// Makes the client's own types from these messages as it makes them from today's, which have the same bytes.
 macro_rules! becomes {
@@ -18,7 +13,7 @@ macro_rules! becomes {
         impl From<self::$message> for super::$own {
             fn from(released: self::$message) -> super::$own {
                 let bytes = released.encode_to_vec();
-                let today = crate::common::wire::$message::decode(&bytes[..]);
+                let today = balsa_common::wire::$message::decode(&bytes[..]);
                 today.expect("today's messages read what the released ones write").into()
             }
         }

@@ -56,7 +56,7 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::random::Random;
+    use crate::random::Random;
 
     /// Holds each pause against the most that it may be, and starts again.
     fn check(mut backoff: Backoff, maxima: impl Iterator<Item = u64>) {

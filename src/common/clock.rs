@@ -4,7 +4,7 @@
 //! delivery. Durations are measured in ticks or by the runtime's timer; neither advances while a machine is suspended.
 //! Code that must count suspended time uses a [`Moment`].
 
-use crate::common::ids::TimestampMs;
+use crate::ids::TimestampMs;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

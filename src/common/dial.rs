@@ -7,7 +7,7 @@ pub use real::{dial, Dialer, Stream};
 #[cfg(madsim)]
 pub use tokio::net::TcpStream as Stream;
 
-use crate::common::tls::Connector;
+use crate::tls::Connector;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -82,7 +82,7 @@ pub async fn stream(address: &str, limit: Duration, tls: Option<&Connector>) -> 
 
 #[cfg(not(madsim))]
 mod real {
-    use crate::common::tls::{Connector, Plain};
+    use crate::tls::{Connector, Plain};
     use futures::future::BoxFuture;
     use hyper_util::client::legacy::connect::HttpConnector;
     use hyper_util::rt::TokioIo;

@@ -200,7 +200,8 @@ impl Digest {
     }
 
     /// Its first eight bytes, lowest first.
-    pub(crate) fn short(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn short(&self) -> u64 {
         u64::from_le_bytes(*self.0.first_chunk().expect("a digest has thirty-two bytes"))
     }
 }

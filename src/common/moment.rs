@@ -4,8 +4,8 @@
 //! A time without a zone is UTC regardless of the local zone, so a command finds the same records on every machine.
 //! Ambiguous input is refused with a suggestion.
 
-use crate::common::clock::Clock;
-use crate::common::ids::TimestampMs;
+use crate::clock::Clock;
+use crate::ids::TimestampMs;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};

@@ -14,16 +14,18 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Whether the planted bug of this name is switched on.
+#[macro_export]
 macro_rules! planted {
     ($name:literal) => {
-        $crate::common::probe::is_planted(const { $crate::common::probe::hash($name) })
+        $crate::probe::is_planted(const { $crate::probe::hash($name) })
     };
 }
 
 /// Marks a branch whose being taken the simulator counts.
+#[macro_export]
 macro_rules! reached {
     ($name:literal) => {
-        $crate::common::probe::count_reached($name)
+        $crate::probe::count_reached($name)
     };
 }
 

@@ -53,18 +53,18 @@ impl QuotaEntity {
     }
 
     /// The user and the client id. Each is absent, the default (`Some(None)`) or a name.
-    pub(crate) fn parts(&self) -> [Option<Option<&str>>; 2] {
+    pub fn parts(&self) -> [Option<Option<&str>>; 2] {
         [&self.user, &self.client_id].map(|part| part.as_ref().map(QuotaName::name))
     }
 
-    pub(crate) fn to_wire(&self, [produce, consume]: [Option<u64>; 2]) -> wire::ClientQuota {
+    pub fn to_wire(&self, [produce, consume]: [Option<u64>; 2]) -> wire::ClientQuota {
         let [user, client_id] = self.parts().map(|part| {
             part.map(|name| wire::QuotaName { name: name.unwrap_or_default().into(), is_default: name.is_none() })
         });
         wire::ClientQuota { user, client_id, produce_bytes_per_second: produce, consume_bytes_per_second: consume }
     }
 
-    pub(crate) fn from_wire(quota: &wire::ClientQuota) -> QuotaEntity {
+    pub fn from_wire(quota: &wire::ClientQuota) -> QuotaEntity {
         let name = |part: &wire::QuotaName| match part.is_default {
             true => QuotaName::Default,
             false => QuotaName::Named(part.name.as_str().into()),

@@ -4,7 +4,7 @@
 //! takes [`CommandResult::ENCODED_LEN`] bytes on disk and on the wire: a code, then three numbers whose meaning depends
 //! on the code.
 
-use crate::common::ids::Offset;
+use crate::ids::Offset;
 use bytes::{Buf, BufMut};
 use std::fmt;
 

@@ -96,7 +96,7 @@ pub fn nodes_text(nodes: &[super::ids::NodeId]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::GroupId;
+    use crate::ids::GroupId;
     use fields::Fields;
     use slog::{debug, info, warn};
     use std::sync::{Arc, Mutex};
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn one_node_and_several_are_told_apart() {
-        let nodes = [1, 2].map(crate::common::ids::NodeId);
+        let nodes = [1, 2].map(crate::ids::NodeId);
         assert_eq!([nodes_text(&nodes[..1]), nodes_text(&nodes)], ["node 1", "nodes 1, 2"]);
     }
 

@@ -1,8 +1,8 @@
 //! Admission control for the journal. Over its cap, the journal accepts only a bounded amount of entries that free
 //! space or that the catalog needs. This module also limits what it accepts while its disk cannot keep up.
 
-use crate::common::ids::GroupId;
-use crate::storage::journal::GroupWrite;
+use balsa_common::ids::GroupId;
+use balsa_storage::journal::GroupWrite;
 use std::collections::VecDeque;
 
 /// A journal's cap as a node's replicas know it, from its last report on.

@@ -6,7 +6,7 @@
 //! delayed. It skips this when many groups are affected at once; their next appends or heartbeats carry the index
 //! within three ticks.
 
-use crate::common::ids::{GroupId, LogIndex};
+use balsa_common::ids::{GroupId, LogIndex};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -7,10 +7,10 @@
 
 use super::machine::StateMachine;
 use super::replica::Replica;
-use crate::common::ids::{Digest, GroupId, LogIndex, ReplicaId, TimestampMs};
-use crate::common::level::Level;
-use crate::peers::wire;
-use crate::storage::segments::Segments;
+use balsa_common::ids::{Digest, GroupId, LogIndex, ReplicaId, TimestampMs};
+use balsa_common::level::Level;
+use balsa_peers::wire;
+use balsa_storage::segments::Segments;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -192,7 +192,7 @@ impl Rounds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::NodeId;
+    use balsa_common::ids::NodeId;
 
     fn replica(node: usize) -> ReplicaId {
         ReplicaId::founding(NodeId(node as u32))

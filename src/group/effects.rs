@@ -3,12 +3,12 @@
 //! These are plain values. The driver executes them and decides nothing; [`Effects`] documents the required order.
 
 use super::membership::ChangeRejection;
-use crate::common::ids::{Digest, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
-use crate::common::results::CommandResult;
-use crate::common::telemetry::listed;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::GroupWrite;
-use crate::storage::segments::Frame;
+use balsa_common::ids::{Digest, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
+use balsa_common::results::CommandResult;
+use balsa_common::telemetry::listed;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::GroupWrite;
+use balsa_storage::segments::Frame;
 use bytes::Bytes;
 use raft::eraftpb::Message;
 

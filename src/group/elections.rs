@@ -8,7 +8,7 @@
 //!
 //! The timer of a diverged replica is paused too, but not indefinitely: its log may be the only one that can win.
 
-use crate::common::random::Random;
+use balsa_common::random::Random;
 use raft::StateRole;
 
 /// Ticks between the campaigns of two neighbours in rank after their leader's node was lost.

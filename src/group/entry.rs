@@ -7,8 +7,8 @@
 //! | version = 1, u8 | zero, 3 bytes | timestamp in ms, u64 le | count, u32 le | count x { length, u32 le | command } |
 //! ```
 
-use crate::common::ids::TimestampMs;
-use crate::common::limits::{
+use balsa_common::ids::TimestampMs;
+use balsa_common::limits::{
     ENTRY_BYTES_MAX, ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX, PARTITION_COMMAND_BYTES_MAX,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -6,8 +6,8 @@
 
 use super::cap::JournalCap;
 use super::reads::CONTEXT_LEN;
-use crate::common::ids::{GroupId, ReplicaId};
-use crate::common::limits::{ENTRY_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_common::limits::{ENTRY_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Raft, StateRole, Storage};
@@ -337,7 +337,7 @@ fn check_entry(entry: &Entry) -> Result<(), StepRejection> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::journal::GroupWrite;
+    use balsa_storage::journal::GroupWrite;
     use raft::eraftpb::Snapshot;
 
     #[test]

@@ -8,11 +8,11 @@ use super::machine::StateMachine;
 use super::quarantine::{DivergenceKind, DivergenceMarker, DivergenceMarkers, Quarantine};
 use super::repair::RepairOutcome;
 use super::replay::Replay;
-use crate::common::ids::{GroupId, LogIndex, ReplicaId};
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::{JournalError, StateFile, StateWriter};
-use crate::storage::segments::{
+use balsa_common::ids::{GroupId, LogIndex, ReplicaId};
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::{JournalError, StateFile, StateWriter};
+use balsa_storage::segments::{
     BaseLocated, DropJob, Exchanged, FlushDone, FlushJob, LocatedEntries, ResetDone, ResetJob, Scrubbing, Segments,
     SegmentsError, ShortenJob, Shortened,
 };

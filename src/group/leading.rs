@@ -6,7 +6,7 @@
 use super::effects::ProposeError;
 use super::machine::StateMachine;
 use super::replica::Replica;
-use crate::common::ids::{LogIndex, NodeId, ReplicaId, Term};
+use balsa_common::ids::{LogIndex, NodeId, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, SnapshotStatus, StateRole, INVALID_ID};
 

@@ -13,8 +13,8 @@
 //! nothing ages by the skipped interval; see `state::partition`. Log time does not jump until the node knows whether
 //! all others can apply that notification, which it does not know right after startup.
 
-use crate::common::ids::TimestampMs;
-use crate::common::level::Level;
+use balsa_common::ids::TimestampMs;
+use balsa_common::level::Level;
 
 /// How far the time that a replica is told can be trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

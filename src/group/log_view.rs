@@ -9,9 +9,9 @@
 
 use super::effects::Fetch;
 use super::terms::TermRuns;
-use crate::common::ids::{LogIndex, Term};
-use crate::common::limits::{RAFT_MESSAGE_BYTES_MAX, REPLICAS_MAX};
-use crate::storage::journal::base::Base;
+use balsa_common::ids::{LogIndex, Term};
+use balsa_common::limits::{RAFT_MESSAGE_BYTES_MAX, REPLICAS_MAX};
+use balsa_storage::journal::base::Base;
 use bytes::BytesMut;
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata};

@@ -3,12 +3,12 @@
 //! A state machine is pure: its next state depends only on its current state, the command, and the command's place in
 //! the log. It uses no clock, no randomness and no hash map order, so that all replicas stay identical.
 
-use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::COMMAND_BYTES_MAX;
-use crate::common::results::CommandResult;
-use crate::storage::journal::base::WITHOUT_STATE;
-use crate::storage::segments::Needed;
+use balsa_common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::COMMAND_BYTES_MAX;
+use balsa_common::results::CommandResult;
+use balsa_storage::journal::base::WITHOUT_STATE;
+use balsa_storage::segments::Needed;
 use bytes::Bytes;
 
 /// A command's place in the log.

@@ -6,8 +6,8 @@
 //! be a member; this module never promotes a learner on its own. A removed replica keeps voting until the change is
 //! settled, see [`ReplicaStatus::settled`](super::status::ReplicaStatus::settled).
 
-use crate::common::ids::{ReplicaId, TimestampMs};
-use crate::common::limits::REPLICAS_MAX;
+use balsa_common::ids::{ReplicaId, TimestampMs};
+use balsa_common::limits::REPLICAS_MAX;
 use bytes::Bytes;
 use prost::Message;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
@@ -144,7 +144,7 @@ pub(super) fn is_sound(conf: &ConfState) -> bool {
         && learners_next.iter().all(|id| voters_outgoing.contains(id))
         && (!auto_leave || !voters_outgoing.is_empty())
         && voters.len() + learners.len() + voters_outgoing.len()
-            <= 4 * REPLICAS_MAX.max(crate::common::limits::NODES_MAX)
+            <= 4 * REPLICAS_MAX.max(balsa_common::limits::NODES_MAX)
 }
 
 /// What the rules need to know of the leader.

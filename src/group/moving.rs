@@ -11,7 +11,7 @@ use super::contacts::Round;
 use super::machine::StateMachine;
 use super::membership::{is_joint, MemberChange};
 use super::replica::Replica;
-use crate::common::ids::{LogIndex, NodeId, ReplicaId, Term};
+use balsa_common::ids::{LogIndex, NodeId, ReplicaId, Term};
 use raft::eraftpb::ConfState;
 use std::collections::BTreeSet;
 

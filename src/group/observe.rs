@@ -6,8 +6,8 @@
 
 use super::effects::Effects;
 use super::quarantine::DivergenceMarker;
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, ReplicaId, Term};
-use crate::storage::journal::RecoveredGroup;
+use balsa_common::ids::{Digest, GroupId, LogIndex, NodeId, ReplicaId, Term};
+use balsa_storage::journal::RecoveredGroup;
 use raft::eraftpb::Message;
 use std::sync::Arc;
 

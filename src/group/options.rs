@@ -1,8 +1,8 @@
 //! The options with which a replica starts, and the errors that prevent it from starting.
 
-use crate::common::ids::{GroupId, LogIndex, ReplicaId};
-use crate::common::level::Level;
-use crate::common::limits::{
+use balsa_common::ids::{GroupId, LogIndex, ReplicaId};
+use balsa_common::level::Level;
+use balsa_common::limits::{
     NODES_MAX, RAFT_INFLIGHT_BYTES, RAFT_INFLIGHT_MESSAGES_MAX, RAFT_MESSAGE_BYTES_MAX, RAFT_PIPELINE_BYTES,
     RAFT_UNCOMMITTED_BYTES_MAX, TAIL_CACHE_BYTES,
 };

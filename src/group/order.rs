@@ -9,8 +9,8 @@ use super::effects::{Answer, Effects, Fetch, Token};
 use super::machine::StateMachine;
 use super::observe::Observed;
 use super::replica::Replica;
-use crate::storage::journal::GroupWrite;
-use crate::storage::segments::Frame;
+use balsa_storage::journal::GroupWrite;
+use balsa_storage::segments::Frame;
 use raft::eraftpb::Message;
 use std::collections::VecDeque;
 

@@ -7,9 +7,9 @@
 
 use super::effects::{Answer, ProposeError, Token};
 use super::entry::{Commands, HEADER_LEN};
-use crate::common::ids::{Digest, LogIndex, ReplicaId, Term, TimestampMs};
-use crate::common::limits::{ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX};
-use crate::common::results::CommandResult;
+use balsa_common::ids::{Digest, LogIndex, ReplicaId, Term, TimestampMs};
+use balsa_common::limits::{ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX};
+use balsa_common::results::CommandResult;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -224,8 +224,8 @@ fn joined(results: &[CommandResult]) -> impl Iterator<Item = (u32, CommandResult
 mod tests {
     use super::super::entry::CommandsBuilder;
     use super::*;
-    use crate::common::ids::Offset;
-    use crate::common::results::Rejection;
+    use balsa_common::ids::Offset;
+    use balsa_common::results::Rejection;
 
     #[test]
     fn batches_proposed_together_are_told_of_together_where_they_lie_one_behind_the_other() {

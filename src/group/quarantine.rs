@@ -11,8 +11,8 @@
 //! operator removes a `.condemned` marker, which means that the replica diverged from the majority.
 
 use super::host::{dir_name, replica_of_dir};
-use crate::common::ids::{GroupId, LogIndex};
-use crate::storage::disk::{self, Disk};
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_storage::disk::{self, Disk};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@
 //! is retried under a new context. The old contexts stay valid: any index obtained after the read arrived can serve it.
 
 use super::effects::{Answer, ProposeError, Token};
-use crate::common::ids::{LogIndex, Offset, ReplicaId};
+use balsa_common::ids::{LogIndex, Offset, ReplicaId};
 use std::collections::BTreeMap;
 
 /// Length of a read's context in bytes.

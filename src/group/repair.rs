@@ -1,15 +1,15 @@
 //! Repairs a damaged segment from its intact frames and from other nodes' copies, and serves the same requests from
-//! other nodes. [`segments`](crate::storage::segments) checks fetched frames against the hash chain.
+//! other nodes. [`segments`](balsa_storage::segments) checks fetched frames against the hash chain.
 
 use super::jobs::{Job, JobDone, Owner};
 use super::machine::StateMachine;
 use super::membership;
 use super::rebuild::{LogEnd, Remains};
 use super::replay::Replay;
-use crate::common::ids::{GroupId, LogIndex, NodeId};
-use crate::peers::{Asked, Piece};
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{
+use balsa_common::ids::{GroupId, LogIndex, NodeId};
+use balsa_peers::{Asked, Piece};
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{
     EntryKind, ExchangeJob, History, HistoryTo, RepairError, RepairJob, Repaired, Scrubbing, SegmentsError, Survey,
 };
 use bytes::{Bytes, BytesMut};
@@ -87,7 +87,7 @@ pub(super) fn answer_base<S: StateMachine>(asked: Asked, history: HistoryTo) -> 
 pub(super) fn answer_end<S: StateMachine>(
     asked: Asked,
     remains: Remains<S>,
-    begins: (LogIndex, crate::common::ids::Offset),
+    begins: (LogIndex, balsa_common::ids::Offset),
 ) -> Job {
     Box::pin(async move {
         let group = asked.group;

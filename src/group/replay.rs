@@ -6,8 +6,8 @@
 use super::entry;
 use super::machine::{EntryStamp, StateMachine};
 use super::membership;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{EntryKind, Frame};
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{EntryKind, Frame};
 use raft::eraftpb::ConfState;
 
 /// A state on its way.

@@ -5,11 +5,11 @@
 use super::jobs::{Job, JobDone, Owner};
 use super::machine::StateMachine;
 use super::rebuild::Rebuilding;
-use crate::common::ids::{GroupId, LogIndex};
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::inspect::segments_in;
-use crate::storage::segments::{
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::inspect::segments_in;
+use balsa_storage::segments::{
     encode_snapshot, segment_path, snapshot_path, NewSnapshot, SegmentSource, Segments, SegmentsError, SnapshotReader,
     SnapshotWriter,
 };

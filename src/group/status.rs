@@ -3,7 +3,7 @@
 use super::machine::StateMachine;
 use super::membership;
 use super::replica::Replica;
-use crate::common::ids::{LogIndex, NodeId, ReplicaId, Term};
+use balsa_common::ids::{LogIndex, NodeId, ReplicaId, Term};
 use raft::{ProgressState, StateRole};
 
 /// A replica's role.

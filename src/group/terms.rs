@@ -3,7 +3,7 @@
 //! A log of a million entries under five leaders has five runs. Raft aborts if a term is not available immediately, so
 //! terms are never only on disk.
 
-use crate::common::ids::{LogIndex, Term};
+use balsa_common::ids::{LogIndex, Term};
 use std::collections::VecDeque;
 
 /// Runs of equal terms over the half-open range of entries after `before`.

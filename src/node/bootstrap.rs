@@ -12,13 +12,13 @@
 //! Members that disagree on the member list exit with an error that shows both lists.
 
 use super::identity::{DataDir, Genesis, IdentityError, InitialMember};
-use crate::common::backoff::Backoff;
-use crate::common::ids::{ClusterId, Incarnation, NodeId};
-use crate::common::limits::ADDRESS_BYTES_MAX;
-use crate::common::random::Random;
-use crate::common::telemetry::{chain, listed};
-use crate::common::tls::Connector;
-use crate::peers::{introduce, is_address, Founder, Introduction, PeerServer};
+use balsa_common::backoff::Backoff;
+use balsa_common::ids::{ClusterId, Incarnation, NodeId};
+use balsa_common::limits::ADDRESS_BYTES_MAX;
+use balsa_common::random::Random;
+use balsa_common::telemetry::{chain, listed};
+use balsa_common::tls::Connector;
+use balsa_peers::{introduce, is_address, Founder, Introduction, PeerServer};
 use futures::future::join_all;
 use slog::{info, Logger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -283,10 +283,10 @@ fn to_initial_member(founder: &Founder) -> Option<InitialMember> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::level::Level;
-    use crate::node::tests::served::{until, Served, DEADLINE};
-    use crate::node::tests::stored::genesis;
-    use crate::storage::disk::sim::SimDisk;
+    use crate::tests::served::{until, Served, DEADLINE};
+    use crate::tests::stored::genesis;
+    use balsa_common::level::Level;
+    use balsa_storage::disk::sim::SimDisk;
     use std::sync::Arc;
     use tokio::time::timeout;
 
@@ -412,7 +412,7 @@ mod tests {
         let mut options = options(&[1]);
         options.founders.insert(NodeId(2), "no url".to_owned());
         let (founding, log) =
-            (Bootstrapper::new(&first().await, &options).unwrap(), crate::common::telemetry::silent_logger());
+            (Bootstrapper::new(&first().await, &options).unwrap(), balsa_common::telemetry::silent_logger());
         assert!(futures::FutureExt::now_or_never(founding.agree(None, &log, PROGRESS_EVERY)).is_none());
     }
 }

@@ -9,12 +9,12 @@ mod tls;
 
 pub use tls::TlsLines;
 
-use crate::common::ids::NodeId;
-use crate::common::level::Level;
-use crate::common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
-use crate::common::telemetry::{listed, LogFormat};
-use crate::server::tls::{TlsMode, TlsOptions};
-use crate::state::catalog::{validate_zone, TopicDefaults};
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
+use balsa_common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
+use balsa_common::telemetry::{listed, LogFormat};
+use balsa_server::tls::{TlsMode, TlsOptions};
+use balsa_state::catalog::{validate_zone, TopicDefaults};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;

@@ -4,8 +4,8 @@
 use super::identity::DataDir;
 use super::recovery::retired;
 use super::{rollback, NodeError};
-use crate::peers::Dismissal;
-use crate::storage::disk::Disk;
+use balsa_peers::Dismissal;
+use balsa_storage::disk::Disk;
 
 /// Records a dismissal, and returns the error with which the node exits.
 pub(super) async fn record(disk: &dyn Disk, dir: &DataDir, dismissal: &Dismissal) -> NodeError {

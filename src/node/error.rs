@@ -3,11 +3,11 @@
 use super::bootstrap::BootstrapError;
 use super::identity::IdentityError;
 use super::joining::JoinError;
-use crate::group::driver::DriverError;
-use crate::peers::BindError;
-use crate::server::listener::ListenError;
-use crate::server::tls::TlsError;
-use crate::storage::journal::JournalError;
+use balsa_group::driver::DriverError;
+use balsa_listener::ListenError;
+use balsa_peers::BindError;
+use balsa_server::tls::TlsError;
+use balsa_storage::journal::JournalError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {

@@ -8,12 +8,12 @@
 
 use super::bootstrap::genesis_of;
 use super::identity::{DataDir, Genesis, IdentityError, Joined};
-use crate::client::{Client, ClientError, ClientOptions, JoinAnswer, JoinRequest};
-use crate::common::ids::{Incarnation, NodeId, ReplicaId};
-use crate::common::level::{Level, Program};
-use crate::common::telemetry::chain;
-use crate::peers::{introduce, Introduction};
-use crate::server::tls::Tls;
+use balsa_client::{Client, ClientError, ClientOptions, JoinAnswer, JoinRequest};
+use balsa_common::ids::{Incarnation, NodeId, ReplicaId};
+use balsa_common::level::{Level, Program};
+use balsa_common::telemetry::chain;
+use balsa_peers::{introduce, Introduction};
+use balsa_server::tls::Tls;
 use slog::{info, Logger};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -172,9 +172,9 @@ async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::GroupId;
-    use crate::node::tests::served::Served;
-    use crate::storage::disk::sim::SimDisk;
+    use crate::tests::served::Served;
+    use balsa_common::ids::GroupId;
+    use balsa_storage::disk::sim::SimDisk;
     use std::sync::Arc;
 
     #[tokio::test]

@@ -12,10 +12,10 @@
 use super::identity::{DataDir, IdentityError};
 use super::joining::{ask_once, JoinOptions};
 use super::{dismissal, NodeError};
-use crate::client::NodeMark;
-use crate::common::ids::{GroupId, Incarnation, NodeId};
-use crate::server::router::Router;
-use crate::storage::disk::Disk;
+use balsa_client::NodeMark;
+use balsa_common::ids::{GroupId, Incarnation, NodeId};
+use balsa_server::router::Router;
+use balsa_storage::disk::Disk;
 use slog::{info, warn, Logger};
 use std::collections::BTreeSet;
 use std::sync::Arc;

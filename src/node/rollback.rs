@@ -8,9 +8,9 @@
 //! | `SEQUENCES` | the journal's last runs, and what each peer has reported |
 //! | `ROLLED_BACK` | a peer's report that the journal lacks acknowledged writes; it then counts as damaged |
 
-use crate::peers::Sequences;
-use crate::storage::disk::{self, Disk};
-use crate::storage::journal::JournalError;
+use balsa_peers::Sequences;
+use balsa_storage::disk::{self, Disk};
+use balsa_storage::journal::JournalError;
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::io;

@@ -5,11 +5,11 @@
 //! this journal replays includes the deletion, no later state can refer to the group, and the tombstone is no longer
 //! needed.
 
-use crate::common::ids::GroupId;
-use crate::group::machine::StateMachine;
-use crate::state::catalog::GroupStanding;
-use crate::state::Machine;
-use crate::storage::journal::{Journal, Recovered};
+use balsa_common::ids::GroupId;
+use balsa_group::machine::StateMachine;
+use balsa_state::catalog::GroupStanding;
+use balsa_state::Machine;
+use balsa_storage::journal::{Journal, Recovered};
 
 /// To be called before anything is written.
 pub(super) fn forget(journal: &mut Journal, recovered: &mut Recovered) {
@@ -29,14 +29,14 @@ pub(super) fn forget(journal: &mut Journal, recovered: &mut Recovered) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{Incarnation, LogIndex, NodeId, Term, TimestampMs, TopicId};
-    use crate::common::level::Level;
-    use crate::group::machine::EntryStamp;
-    use crate::server::stub::genesis;
-    use crate::state::catalog::{CatalogCommand, TopicSettings};
-    use crate::storage::disk::sim::SimDisk;
-    use crate::storage::journal::base::Base;
-    use crate::storage::journal::{JournalIdentity, JournalOptions, RecoveredGroup};
+    use balsa_common::ids::{Incarnation, LogIndex, NodeId, Term, TimestampMs, TopicId};
+    use balsa_common::level::Level;
+    use balsa_group::machine::EntryStamp;
+    use balsa_server::stub::genesis;
+    use balsa_state::catalog::{CatalogCommand, TopicSettings};
+    use balsa_storage::disk::sim::SimDisk;
+    use balsa_storage::journal::base::Base;
+    use balsa_storage::journal::{JournalIdentity, JournalOptions, RecoveredGroup};
     use futures::FutureExt;
     use std::collections::BTreeMap;
     use std::sync::Arc;

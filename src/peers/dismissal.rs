@@ -6,7 +6,7 @@
 
 use super::sequences::RolledBack;
 use super::{wire, PeerIdentity, Peers};
-use crate::common::ids::NodeId;
+use balsa_common::ids::NodeId;
 use futures::future::join_all;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;

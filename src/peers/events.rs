@@ -3,7 +3,7 @@
 use super::fetch::Asked;
 use super::forwarded::Forwarded;
 use super::wire;
-use crate::common::ids::{GroupId, NodeId, TimestampMs};
+use balsa_common::ids::{GroupId, NodeId, TimestampMs};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -7,8 +7,8 @@
 use super::handshake::check_answerer;
 use super::inbound::caller;
 use super::{connect, wire, PeerEvent, Peers, Shared, GREETING_TIMEOUT};
-use crate::common::ids::{GroupId, LogIndex, NodeId};
-use crate::common::telemetry::chain;
+use balsa_common::ids::{GroupId, LogIndex, NodeId};
+use balsa_common::telemetry::chain;
 use bytes::Bytes;
 use slog::debug;
 use std::future::Future;

@@ -9,8 +9,8 @@
 //! may need that very node to catch up. A node learns the revision at which it joined only from the catalog's group.
 
 use super::wire;
-use crate::common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
-use crate::common::level::Level;
+use balsa_common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
+use balsa_common::level::Level;
 
 /// Version of what nodes say to each other.
 pub const PROTOCOL: u32 = 1;

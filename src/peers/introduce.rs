@@ -6,9 +6,9 @@
 //! `node` evaluates it.
 
 use super::{connect, wire};
-use crate::common::ids::{ClusterId, Incarnation, NodeId};
-use crate::common::limits;
-use crate::common::tls::Connector;
+use balsa_common::ids::{ClusterId, Incarnation, NodeId};
+use balsa_common::limits;
+use balsa_common::tls::Connector;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

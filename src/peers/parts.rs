@@ -5,7 +5,7 @@
 
 use super::outbox::weight_of;
 use super::wire::{self, GroupMessage};
-use crate::common::limits::{ENTRY_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_common::limits::{ENTRY_BYTES_MAX, SMALL_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{Message, MessageType};
 use std::collections::VecDeque;
@@ -123,7 +123,7 @@ impl Assembly {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::outbox::Outbox;
+    use crate::outbox::Outbox;
     use raft::eraftpb::Entry;
 
     fn message(kind: MessageType, group: u64, index: u64, bytes: usize) -> GroupMessage {

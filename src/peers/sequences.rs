@@ -9,7 +9,7 @@
 //! occasionally, and a crash never causes a false alarm. Pure: `node::rollback` reads and writes the file.
 
 use super::wire::{self, Run};
-use crate::common::ids::{Incarnation, NodeId};
+use balsa_common::ids::{Incarnation, NodeId};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeMap;

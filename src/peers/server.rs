@@ -10,11 +10,11 @@
 use super::introduce::Introduction;
 use super::wire::peers_server::{Peers, PeersServer};
 use super::{fetch, forwarded, inbound, wire, Shared, FLUSH_TIMEOUT};
-use crate::common::ids::NodeId;
-use crate::common::limits;
-use crate::common::telemetry::chain;
-use crate::common::tls::Connector;
-use crate::common::watch;
+use balsa_common::ids::NodeId;
+use balsa_common::limits;
+use balsa_common::telemetry::chain;
+use balsa_common::tls::Connector;
+use balsa_common::watch;
 use futures::future::BoxFuture;
 use slog::{debug, error, Logger};
 use std::future::Future;
@@ -195,9 +195,8 @@ impl Peers for PeerService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::telemetry::silent_logger;
-    use crate::peers::tests::by_hand::{poll, stream, Lines, Node, DEADLINE, ONE, TWO};
-    use crate::server::listener::{Listener, ListenerOptions};
+    use crate::tests::by_hand::{poll, stream, Lines, Node, DEADLINE, ONE, TWO};
+    use balsa_common::telemetry::silent_logger;
     use futures::FutureExt;
     use tokio::sync::oneshot;
     use tonic::Code;
@@ -206,15 +205,8 @@ mod tests {
 
     impl PeerServer {
         /// It takes no connections.
-        pub(in crate::peers) fn in_memory() -> PeerServer {
+        pub(crate) fn in_memory() -> PeerServer {
             PeerServer::start(ANY_PORT, None, silent_logger(), |_, stopping| stopping.map(Ok))
-        }
-
-        pub(in crate::peers) async fn on_loopback() -> PeerServer {
-            let (tls, others, origins, names, kafka) = Default::default();
-            let options = ListenerOptions { address: ANY_PORT, tls, others, origins, names, kafka };
-            let listener = Listener::start(options, Arc::default(), &silent_logger()).await.unwrap();
-            listener.for_nodes(ANY_PORT).await.unwrap()
         }
     }
 
@@ -287,7 +279,7 @@ mod tests {
                 false => node.peers.shutdown().await,
             }
             let stage = *node.shared.stage.borrow();
-            assert_eq!((*node.peers.life.peer_server.stop.borrow(), stage), (true, crate::peers::Stage::Closed));
+            assert_eq!((*node.peers.life.peer_server.stop.borrow(), stage), (true, crate::Stage::Closed));
         }
     }
 }

@@ -3,11 +3,13 @@
 use super::directory::Peer;
 use super::outbox::weight_of;
 use super::{Events, PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions};
-use crate::common::ids::{ClusterId, Incarnation, NodeId, Revision, TimestampMs};
-use crate::common::level::Level;
-use crate::common::telemetry::silent_logger;
+use super::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use balsa_common::ids::{ClusterId, Incarnation, NodeId, Revision, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::telemetry::silent_logger;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use tonic::transport::server::{Server, TcpIncoming};
 
 impl PeerIdentity {
     /// A founder of the cluster that all of these belong to.
@@ -16,6 +18,21 @@ impl PeerIdentity {
         let (cluster_id, incarnation) = (ClusterId([7; 16]), Incarnation([node as u8; 16]));
         let (joined, level) = (Revision::ZERO, Level::NEWEST);
         PeerIdentity { cluster_id, node_id: NodeId(node), incarnation, boot: 1, joined, level }
+    }
+}
+
+impl PeerServer {
+    /// Serves the links alone, on a free port.
+    pub async fn on_loopback() -> PeerServer {
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let address = socket.local_addr().expect("it is bound");
+        let incoming = TcpIncoming::from(socket).with_nodelay(Some(true));
+        let server = Server::builder()
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        PeerServer::start(address, None, silent_logger(), |links, stopping| {
+            server.serve_with_incoming_shutdown(links, incoming, stopping)
+        })
     }
 }
 

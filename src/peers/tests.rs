@@ -6,7 +6,7 @@ use super::directory::Peer;
 use super::handshake::check_answerer;
 use super::inbound::caller;
 use super::*;
-use crate::common::ids::{ClusterId, LogIndex};
+use balsa_common::ids::{ClusterId, LogIndex};
 use by_hand::{at, message, undisturbed, Node, TWO};
 use futures::FutureExt;
 use tokio::sync::{mpsc, Semaphore};
@@ -360,7 +360,7 @@ async fn the_first_level_is_one_and_a_catalog_of_the_same_revision_still_counts(
 
 #[tokio::test]
 async fn the_nodes_of_the_configuration_are_peers_from_the_start_and_stay_known_at_those_addresses() {
-    let (me, log) = (PeerIdentity::founder(1), crate::common::telemetry::silent_logger());
+    let (me, log) = (PeerIdentity::founder(1), balsa_common::telemetry::silent_logger());
     let peers = [1, 2].map(|node| (NodeId(node), at(node as u8, by_hand::NO_URL))).into();
     let options = PeersOptions { me, address: "here".into(), peers, seed: 0, sequences: Default::default(), log };
     let peers = Peers::start(PeerServer::in_memory(), options, mpsc::channel::<PeerEvent>(1).0);

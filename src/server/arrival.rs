@@ -2,7 +2,7 @@
 //!
 //! The listener records them for each connection. `Service::enter` uses them to authenticate the caller.
 
-use crate::common::dial::Channels;
+use balsa_common::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
@@ -170,7 +170,7 @@ pub mod simulated {
         PROOFS.with_borrow_mut(|proofs| proofs.insert(machine, proof));
     }
 
-    pub(in crate::server) fn proof_of(machine: IpAddr) -> Option<Proof> {
+    pub fn proof_of(machine: IpAddr) -> Option<Proof> {
         PROOFS.with_borrow(|proofs| proofs.get(&machine).cloned())
     }
 }

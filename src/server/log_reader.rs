@@ -7,11 +7,11 @@
 //! caught up, and a reader from the start would silently miss them. Such a replica catches up before it answers.
 
 use super::router::Router;
-use crate::batch::OpenBatch;
-use crate::common::ids::{GroupId, Offset, TimestampMs};
-use crate::group::driver::{CommandError, ReadOutcome};
-use crate::state::partition::{Compaction, PartitionView, Piece};
-use crate::storage::segments::{ReadBatch, SegmentsError};
+use balsa_batch::OpenBatch;
+use balsa_common::ids::{GroupId, Offset, TimestampMs};
+use balsa_group::driver::{CommandError, ReadOutcome};
+use balsa_state::partition::{Compaction, PartitionView, Piece};
+use balsa_storage::segments::{ReadBatch, SegmentsError};
 use std::sync::Arc;
 
 /// Lookups before the reader is sent to another node.

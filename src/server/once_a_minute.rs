@@ -10,7 +10,7 @@ const NAMED_MAX: usize = 64;
 
 /// The clients that were named within the last minute.
 #[derive(Default)]
-pub(super) struct OnceAMinute(Mutex<BTreeMap<String, Instant>>);
+pub struct OnceAMinute(Mutex<BTreeMap<String, Instant>>);
 
 impl OnceAMinute {
     /// Whether a client may be named now. If so, it counts as named.

@@ -3,16 +3,16 @@
 //! The router forwards a command over at most one hop, and never interprets it. It retries a command that definitely
 //! did not happen until a deadline. It never retries one that may have happened.
 
-use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
-use crate::common::level::Level;
-use crate::common::watch;
-use crate::group::driver::{forwarded, CommandError, Committed, DriverHandle, GroupView, Leadership};
-use crate::group::machine::Command;
-use crate::peers::{ForwardError, Peers};
-use crate::server::hop::{forward_command, Hops};
-use crate::server::tls::Tls;
-use crate::state::catalog::{Catalog, CatalogPartition};
-use crate::state::{Machine, MachineView};
+use crate::hop::{forward_command, Hops};
+use crate::tls::Tls;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId, Term};
+use balsa_common::level::Level;
+use balsa_common::watch;
+use balsa_group::driver::{forwarded, CommandError, Committed, DriverHandle, GroupView, Leadership};
+use balsa_group::machine::Command;
+use balsa_peers::{ForwardError, Peers};
+use balsa_state::catalog::{Catalog, CatalogPartition};
+use balsa_state::{Machine, MachineView};
 use bytes::Bytes;
 use futures::future::{Either, TryFutureExt};
 use std::collections::BTreeSet;

@@ -4,13 +4,13 @@
 //! forget an abort, and its records would pass as committed.
 
 use super::router::Router;
-use crate::batch;
-use crate::common::ids::{GroupId, Offset};
-use crate::common::limits::ENTRY_BYTES_MAX;
-use crate::group::driver::{CommandError, GroupView, ReadOutcome};
-use crate::state::partition::{Abort, PartitionView};
-use crate::state::MachineView;
-use crate::storage::segments::ReadBatch;
+use balsa_batch as batch;
+use balsa_common::ids::{GroupId, Offset};
+use balsa_common::limits::ENTRY_BYTES_MAX;
+use balsa_group::driver::{CommandError, GroupView, ReadOutcome};
+use balsa_state::partition::{Abort, PartitionView};
+use balsa_state::MachineView;
+use balsa_storage::segments::ReadBatch;
 
 /// Reads before the reader is sent to another node.
 const TRIES: usize = 4;

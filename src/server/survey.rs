@@ -7,11 +7,11 @@ use super::service::consumers::{assigned, check_name, GroupDescription, GroupErr
 use super::service::queues::QueueStatus;
 use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
-use crate::client::ClusterStatus;
-use crate::common::access::Operation;
-use crate::common::metrics::Failure;
-use crate::common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
-use crate::state::partition::QueueCounts;
+use balsa_client::ClusterStatus;
+use balsa_common::access::Operation;
+use balsa_common::metrics::Failure;
+use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
+use balsa_state::partition::QueueCounts;
 use std::sync::{Mutex, PoisonError};
 use tonic::Status;
 
@@ -28,7 +28,7 @@ pub struct Survey {
 
 /// What the nodes add to their statuses.
 #[derive(Default)]
-struct Reports {
+pub struct Reports {
     tls: Vec<wire::NodeTls>,
     work: Vec<wire::NodeWork>,
     keys: Option<wire::KeysUsage>,
@@ -70,7 +70,7 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
 }
 
 /// What another node sees; `None` if it does not answer. What it says of its TLS and its work is added to `reports`.
-async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<Reports>) -> Option<StatusReport> {
+pub async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<Reports>) -> Option<StatusReport> {
     let status = hop
         .call(wire::StatusRequest { local_only: true, ..asked }, |channel, asked| async move {
             ClusterClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).status(asked).await

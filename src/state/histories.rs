@@ -2,11 +2,11 @@
 //!
 //! A machine brings a [`History`]: commands of its own, and what it alone promises.
 
-use crate::common::ids::{LogIndex, Term, TimestampMs};
-use crate::common::limits::SNAPSHOT_BYTES_MAX;
-use crate::common::results::CommandResult;
-use crate::group::machine::{Applied, EntryStamp, StateMachine};
-use crate::state::stepped::SteppedSnapshot;
+use crate::stepped::SteppedSnapshot;
+use balsa_common::ids::{LogIndex, Term, TimestampMs};
+use balsa_common::limits::SNAPSHOT_BYTES_MAX;
+use balsa_common::results::CommandResult;
+use balsa_group::machine::{Applied, EntryStamp, StateMachine};
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng, SeedableRng};
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use super::catalog::{CatalogPartition, TopicKind};
 use super::consumers::SetBack;
-use crate::common::clock::utc_text;
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::ACCOUNT_BYTES_MAX;
+use balsa_common::clock::utc_text;
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::limits::ACCOUNT_BYTES_MAX;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;

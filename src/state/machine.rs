@@ -8,11 +8,11 @@ use super::consumers::{Consumers, ConsumersCommand, ConsumersMachine};
 use super::keys::{Keys, KeysCommand, KeysMachine};
 use super::partition::{PartitionCommand, PartitionMachine, PartitionSettings, PartitionView};
 use super::stepped::SteppedSnapshot;
-use crate::common::ids::{GroupId, Offset, TimestampMs};
-use crate::common::level::Level;
-use crate::group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
-use crate::storage::journal::base::WITHOUT_STATE;
-use crate::storage::segments::Needed;
+use balsa_common::ids::{GroupId, Offset, TimestampMs};
+use balsa_common::level::Level;
+use balsa_group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
+use balsa_storage::journal::base::WITHOUT_STATE;
+use balsa_storage::segments::Needed;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::iter::once;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl StateMachine for Machine {
         }
     }
 
-    fn lacking(&self, index: crate::common::ids::LogIndex, tail: Offset) -> std::ops::Range<Offset> {
+    fn lacking(&self, index: balsa_common::ids::LogIndex, tail: Offset) -> std::ops::Range<Offset> {
         match self.view().partition().filter(|partition| partition.compaction.is_some()) {
             Some(partition) => partition.lacking(index, tail),
             None => self.log_start().min(tail)..tail,

@@ -7,11 +7,11 @@
 //! The log therefore retains about the same number of bytes regardless of command size.
 
 use super::codec::DecodeError;
-use crate::common::ids::Offset;
-use crate::common::level::Level;
-use crate::common::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
+use balsa_common::ids::Offset;
+use balsa_common::level::Level;
+use balsa_common::limits::SNAPSHOT_CHUNK_BYTES;
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 

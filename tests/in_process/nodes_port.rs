@@ -1,8 +1,8 @@
 //! A nodes' port without a node behind it.
 
 use balsa::common::telemetry::silent_logger;
+use balsa::listener::{Listener, ListenerOptions};
 use balsa::peers::{BindError, PeerServer};
-use balsa::server::listener::{Listener, ListenerOptions};
 use std::net::SocketAddr;
 
 pub async fn bind(address: SocketAddr) -> Result<PeerServer, BindError> {

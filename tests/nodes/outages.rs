@@ -12,10 +12,10 @@ use balsa::common::wire::{
     log_client::LogClient,
     topics_client::TopicsClient,
 };
-use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::client_side::{exchange, Asked};
-use balsa::server::kafka::codec::Field;
-use balsa::server::kafka::messages::{
+use balsa::kafka::apis::{self, Api};
+use balsa::kafka::client_side::{exchange, Asked};
+use balsa::kafka::codec::Field;
+use balsa::kafka::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ProducePartition, ProduceRequest,
     ProduceTopic,
 };

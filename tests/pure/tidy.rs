@@ -121,7 +121,7 @@ const OUTSIDE: &[&str] = &[
     "src/machine/folder.rs",
     "src/main.rs",
     "src/schema",
-    "src/server/registry",
+    "src/registry",
     "src/storage/s3",
 ];
 

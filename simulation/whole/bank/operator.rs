@@ -10,8 +10,8 @@ use super::super::stage::Stage;
 use super::{name_of, BALANCES, COMPACTED, POSTINGS};
 use crate::rule;
 use balsa::common::wire;
-use balsa::server::kafka::errors;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::errors;
+use balsa::kafka::messages::*;
 use rand::seq::SliceRandom;
 use rand::Rng;
 

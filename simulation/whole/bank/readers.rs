@@ -13,7 +13,7 @@ use crate::rule::{self, Rule};
 use balsa::batch::{self, BatchHeader};
 use balsa::common::wire::{self, read_request::From};
 use balsa::ids::GroupId;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::messages::*;
 use bytes::Bytes;
 use rand::seq::IteratorRandom;
 use rand::Rng;

@@ -13,7 +13,7 @@ use crate::history::PartitionKey;
 use crate::rule;
 use balsa::common::wire;
 use balsa::ids::GroupId;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::messages::*;
 use madsim::time::{sleep, timeout};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

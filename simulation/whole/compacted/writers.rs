@@ -8,7 +8,7 @@ use super::TOPIC;
 use crate::rule;
 use balsa::common::wire;
 use balsa::ids::GroupId;
-use balsa::server::kafka::messages::ProduceRequest;
+use balsa::kafka::messages::ProduceRequest;
 use bytes::Bytes;
 use rand::Rng;
 

@@ -10,7 +10,7 @@ use super::super::options::Options;
 use super::super::stage::{now_us, Stage};
 use super::{any_source, native, DEAD_LETTERS, DELIVERIES_MAX, GROUP, LOCK_MS};
 use balsa::common::wire;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::messages::*;
 use madsim::time::sleep;
 use rand::Rng;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! `balsa grant` and `balsa revoke`: parse permissions, and add or remove them.
 
 use super::change;
-use crate::cli::exit::Failure;
-use crate::cli::Common;
-use crate::common::access::{check_name, AccessChange, Kind, Names, Operation, Permission, Right, Subject};
-use crate::state::access::check_topics;
+use crate::exit::Failure;
+use crate::Common;
+use balsa_common::access::{check_name, AccessChange, Kind, Names, Operation, Permission, Right, Subject};
+use balsa_state::access::check_topics;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ pub struct GrantArgs {
     literal: bool,
 }
 
-pub(in crate::cli) async fn grant(common: &Common, args: GrantArgs) -> Result<(), Failure> {
+pub(crate) async fn grant(common: &Common, args: GrantArgs) -> Result<(), Failure> {
     let (rights, client) = (args.rights().map_err(Failure::usage)?, common.client()?);
     for Permission { kind, names, .. } in rights.iter().map(|right| &right.permission) {
         if *kind == Kind::Topic {
@@ -66,7 +66,7 @@ pub(in crate::cli) async fn grant(common: &Common, args: GrantArgs) -> Result<()
     Ok(())
 }
 
-pub(in crate::cli) async fn revoke(common: &Common, args: GrantArgs) -> Result<(), Failure> {
+pub(crate) async fn revoke(common: &Common, args: GrantArgs) -> Result<(), Failure> {
     let rights = args.rights().map_err(Failure::usage)?;
     let done: Vec<String> = rights.iter().map(|right| format!("revoked: {right}")).collect();
     let changes: Vec<AccessChange> = rights.into_iter().map(AccessChange::Revoke).collect();

@@ -7,9 +7,9 @@ pub(super) mod user;
 
 use super::exit::Failure;
 use super::Common;
-use crate::client::Client;
-use crate::common::access::{AccessChange, Right, Subject};
-use crate::common::telemetry::listed;
+use balsa_client::Client;
+use balsa_common::access::{AccessChange, Right, Subject};
+use balsa_common::telemetry::listed;
 use serde_json::json;
 
 /// Makes changes, prints `done`, and names the nodes on which they don't hold yet.

@@ -1,13 +1,13 @@
 //! `balsa rights`: lists permissions, and turns access control on and off.
 
 use super::{change, or_dash};
-use crate::cli::exit::Failure;
-use crate::cli::output::{grouped, Out, Table};
-use crate::cli::Common;
-use crate::client::Client;
-use crate::common::access::{AccessChange, Permission, Refusals, Right, ROOT};
-use crate::common::telemetry::listed;
-use crate::common::wire::AccessRules;
+use crate::exit::Failure;
+use crate::output::{grouped, Out, Table};
+use crate::Common;
+use balsa_client::Client;
+use balsa_common::access::{AccessChange, Permission, Refusals, Right, ROOT};
+use balsa_common::telemetry::listed;
+use balsa_common::wire::AccessRules;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
@@ -46,7 +46,7 @@ enum RightsCommand {
     Check,
 }
 
-pub(in crate::cli) async fn run(common: &Common, args: RightsArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &Common, args: RightsArgs) -> Result<(), Failure> {
     let (client, mut out) = (common.client()?, common.out());
     let switch = |on| [AccessChange::SwitchKeys(on), AccessChange::SwitchRest(on)];
     match args.command {

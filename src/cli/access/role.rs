@@ -1,11 +1,11 @@
 //! `balsa role`: named sets of permissions that several users share.
 
 use super::{change, denials_of, or_dash};
-use crate::cli::exit::Failure;
-use crate::cli::output::Table;
-use crate::cli::Common;
-use crate::client::Client;
-use crate::common::access::{check_name, AccessChange, Subject, ROOT};
+use crate::exit::Failure;
+use crate::output::Table;
+use crate::Common;
+use balsa_client::Client;
+use balsa_common::access::{check_name, AccessChange, Subject, ROOT};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ struct Membership {
     member: Arc<str>,
 }
 
-pub(in crate::cli) async fn run(common: &Common, args: RoleArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &Common, args: RoleArgs) -> Result<(), Failure> {
     let client = common.client()?;
     let (done, wanted) = match args.command {
         RoleCommand::Add(Named { role }) => (format!("added role {role}"), AccessChange::AddRole(role)),

@@ -1,12 +1,12 @@
 //! `balsa user`: users, their passwords and tokens. A new password stays on this machine: the cluster gets its verifiers.
 
 use super::{change, denials_of, or_dash};
-use crate::cli::credentials::read_secret;
-use crate::cli::exit::Failure;
-use crate::cli::output::Table;
-use crate::cli::{values, Common};
-use crate::client::Client;
-use crate::common::access::{check_name, AccessChange, Subject};
+use crate::credentials::read_secret;
+use crate::exit::Failure;
+use crate::output::Table;
+use crate::{values, Common};
+use balsa_client::Client;
+use balsa_common::access::{check_name, AccessChange, Subject};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ enum UserCommand {
     },
 }
 
-pub(in crate::cli) async fn run(common: &Common, args: UserArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &Common, args: UserArgs) -> Result<(), Failure> {
     let client = common.client()?;
     let (changes, done) = match args.command {
         UserCommand::Add { name, password_file, role } => {

@@ -4,11 +4,11 @@ use super::feed::Feed;
 use super::file_progress::FileProgress;
 use super::report::{End, Printer};
 use super::{AppendArgs, GRACE};
-use crate::cli::exit::Failure;
-use crate::cli::input::{Input, Item};
-use crate::cli::output::{bytes_text, counted, Format};
-use crate::cli::{signals, Common};
-use crate::client::{Client, ClientError, LogTransaction, Outcome, Outgoing, Reason};
+use crate::exit::Failure;
+use crate::input::{Input, Item};
+use crate::output::{bytes_text, counted, Format};
+use crate::{signals, Common};
+use balsa_client::{Client, ClientError, LogTransaction, Outcome, Outgoing, Reason};
 use std::time::Instant;
 
 /// Records between two updates of the progress bar.

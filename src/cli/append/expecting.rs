@@ -4,13 +4,13 @@ use super::feed::Feed;
 use super::file_progress::FileProgress;
 use super::report::{conclude, End, Printer, Tally};
 use super::AppendArgs;
-use crate::batch::BatchBuilder;
-use crate::cli::exit::Failure;
-use crate::cli::input::{Input, Item};
-use crate::cli::{signals, Common};
-use crate::client::{AppendConditions, Client};
-use crate::common::ids::Offset;
-use crate::common::limits::BATCH_RECORDS_MAX;
+use crate::exit::Failure;
+use crate::input::{Input, Item};
+use crate::{signals, Common};
+use balsa_batch::BatchBuilder;
+use balsa_client::{AppendConditions, Client};
+use balsa_common::ids::Offset;
+use balsa_common::limits::BATCH_RECORDS_MAX;
 use std::time::Instant;
 
 pub(super) async fn append_expecting(

@@ -3,12 +3,12 @@
 use super::file_progress::FileProgress;
 use super::report::End;
 use super::AppendArgs;
-use crate::batch::RecordRef;
-use crate::cli::exit::Failure;
-use crate::cli::input::{Input, Item};
-use crate::client::{check_partition, partition_of_key, ClientError, Outgoing, Producer};
-use crate::common::clock::Clock;
-use crate::common::ids::TimestampMs;
+use crate::exit::Failure;
+use crate::input::{Input, Item};
+use balsa_batch::RecordRef;
+use balsa_client::{check_partition, partition_of_key, ClientError, Outgoing, Producer};
+use balsa_common::clock::Clock;
+use balsa_common::ids::TimestampMs;
 use std::future::Future;
 
 /// A header, as a batch takes it.

@@ -4,10 +4,10 @@
 //! their records that is acknowledged.
 
 use super::AppendArgs;
-use crate::cli::bar::Bar;
-use crate::cli::input::{self, Block};
-use crate::cli::output::{stderr_is_terminal, stdout_is_terminal, Format};
-use crate::cli::Common;
+use crate::bar::Bar;
+use crate::input::{self, Block};
+use crate::output::{stderr_is_terminal, stdout_is_terminal, Format};
+use crate::Common;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Shared by the task that reads and the task that receives acknowledgements. The default shows nothing.

@@ -17,12 +17,12 @@ use super::fence::{self, Fence};
 use super::input::{self, Form, Input, Item, JsonRules, LineKey, LineRules, Traces};
 use super::schema::{Encoder, EncodingArgs};
 use super::{signals, values, Common};
-use crate::batch::{BatchBuilder, RecordRef};
-use crate::client::{
+use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_client::{
     check_partition, partition_of_key, AppendConditions, Client, ClientError, Producer, ProducerOptions, SessionChoice,
 };
-use crate::common::clock::Clock;
-use crate::common::ids::Offset;
+use balsa_common::clock::Clock;
+use balsa_common::ids::Offset;
 use clap::Args;
 use expecting::append_expecting;
 use feed::Feed;

@@ -3,11 +3,11 @@
 use super::feed::Feed;
 use super::file_progress::FileProgress;
 use super::AppendArgs;
-use crate::cli::exit::Failure;
-use crate::cli::output::{bytes_text, counted, grouped, stderr_is_terminal, Out};
-use crate::cli::Common;
-use crate::client::{ClientError, Deliveries, Outcome, Receipt};
-use crate::common::ids::Offset;
+use crate::exit::Failure;
+use crate::output::{bytes_text, counted, grouped, stderr_is_terminal, Out};
+use crate::Common;
+use balsa_client::{ClientError, Deliveries, Outcome, Receipt};
+use balsa_common::ids::Offset;
 use serde::Serialize;
 use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, PoisonError};

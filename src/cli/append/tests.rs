@@ -1,10 +1,10 @@
 //! What a record is given beside its bytes, and how an append ends. `tests/nodes/cli/transcripts` has what it sends.
 
 use super::*;
-use crate::cli::tests::{parse, TempDir};
-use crate::cli::CliCommand;
-use crate::client::Outcome;
-use crate::common::ids::TimestampMs;
+use crate::tests::{parse, TempDir};
+use crate::CliCommand;
+use balsa_client::Outcome;
+use balsa_common::ids::TimestampMs;
 
 fn args(options: &str) -> AppendArgs {
     let CliCommand::Append(args) = parse(&format!("append t {options}")).unwrap().command else { panic!("it appends") };

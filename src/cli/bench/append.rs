@@ -3,13 +3,13 @@
 use super::measured::{used_within, Measured, Window};
 use super::worker_failed;
 use super::{bytes_text, grouped, Common, Failure};
-use crate::batch::{BatchBuilder, RecordRef};
-use crate::cli::values;
-use crate::client::{
+use crate::values;
+use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_client::{
     AppendConditions, Client, ClientError, Deliveries, NewTopic, Outgoing, Producer, ProducerOptions, Reason,
 };
-use crate::common::clock::Clock;
-use crate::common::usage::Usage;
+use balsa_common::clock::Clock;
+use balsa_common::usage::Usage;
 use bytes::Bytes;
 use clap::Args;
 use futures::future::try_join_all;

@@ -5,10 +5,10 @@
 
 use super::{append, measure};
 use super::{Common, Failure};
-use crate::cli::local::{check_ports_of_new, folder, ClusterDir, Nodes};
-use crate::cli::values;
-use crate::client::{AppendConditions, Client, ClientOptions, NewTopic};
-use crate::common::clock::Clock;
+use crate::local::{check_ports_of_new, folder, ClusterDir, Nodes};
+use crate::values;
+use balsa_client::{AppendConditions, Client, ClientOptions, NewTopic};
+use balsa_common::clock::Clock;
 use clap::Args;
 use serde_json::{json, Value};
 use std::path::PathBuf;

@@ -2,10 +2,10 @@
 
 use super::measured::NodesUsage;
 use super::{bytes_text, Common, Failure};
-use crate::cli::output::{counted, Table};
-use crate::cli::values;
-use crate::common::ids::NodeId;
-use crate::common::usage::Usage;
+use crate::output::{counted, Table};
+use crate::values;
+use balsa_common::ids::NodeId;
+use balsa_common::usage::Usage;
 use clap::Args;
 use serde_json::{json, Value};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Benchmark results: latencies, record counts and the nodes' resource usage.
 
 use super::Failure;
-use crate::client::Client;
-use crate::common::ids::NodeId;
-use crate::common::usage::Usage;
+use balsa_client::Client;
+use balsa_common::ids::NodeId;
+use balsa_common::usage::Usage;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 use std::time::Duration;

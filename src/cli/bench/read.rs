@@ -2,8 +2,8 @@
 
 use super::worker_failed;
 use super::{bytes_text, grouped, Common, Failure};
-use crate::cli::values;
-use crate::client::{Client, ClientError, Subscription, SubscriptionOptions};
+use crate::values;
+use balsa_client::{Client, ClientError, Subscription, SubscriptionOptions};
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! A directory with a CA and the certificates it issued. Each is stored as `NAME.pem` and `NAME.key`.
 
-use crate::cli::exit::Failure;
-use crate::common::clock::Clock;
-use crate::common::directories;
-use crate::common::ids::TimestampMs;
-use crate::common::tls::{self, Holder, Issued, Span, Unfit};
+use crate::exit::Failure;
+use balsa_common::clock::Clock;
+use balsa_common::directories;
+use balsa_common::ids::TimestampMs;
+use balsa_common::tls::{self, Holder, Issued, Span, Unfit};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ const AUTHORITY_DAYS: u64 = 3_650;
 /// Clocks differ by so much.
 pub(super) const CLOCKS: Duration = Duration::from_secs(60 * 60);
 
-pub(in crate::cli) struct Folder {
+pub(crate) struct Folder {
     dir: PathBuf,
     /// From when on new certificates count.
     pub(super) from: TimestampMs,
@@ -106,7 +106,7 @@ fn unissued(Unfit(why): Unfit) -> Failure {
 }
 
 /// Writes a file. One that is there already is replaced as a whole: a node may be reading it.
-pub(in crate::cli) fn place(file: &Path, text: &str, is_secret: bool) -> Result<(), Failure> {
+pub(crate) fn place(file: &Path, text: &str, is_secret: bool) -> Result<(), Failure> {
     replace(file, text, is_secret).map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))
 }
 

@@ -11,7 +11,7 @@ use super::exit::Failure;
 use super::local::folder;
 use super::moment;
 use super::{values, Common};
-use crate::common::clock::Clock;
+use balsa_common::clock::Clock;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::net::IpAddr;

@@ -10,10 +10,10 @@
 //! ```
 
 use super::folder::{place, Folder, AUTHORITY, NEXT_AUTHORITY};
-use crate::cli::exit::Failure;
-use crate::cli::Common;
-use crate::common::tls::{self, fingerprint, Identity, Unfit};
-use crate::common::wire::{Authorities, NodeTls};
+use crate::exit::Failure;
+use crate::Common;
+use balsa_common::tls::{self, fingerprint, Identity, Unfit};
+use balsa_common::wire::{Authorities, NodeTls};
 use clap::{Args, ValueEnum};
 use rustls::pki_types::CertificateDer;
 use serde_json::json;

@@ -1,25 +1,25 @@
 //! A block of input records: one buffer, and the position of each record in it.
 
-use crate::common::ids::TimestampMs;
+use balsa_common::ids::TimestampMs;
 use bytes::Bytes;
 use std::ops::Range;
 
 /// A header's name and value.
-pub(in crate::cli) type Header = (String, Option<Vec<u8>>);
+pub(crate) type Header = (String, Option<Vec<u8>>);
 
 /// Records that were read together, in the input's order.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Block {
+pub(crate) struct Block {
     pub(super) bytes: Bytes,
     pub(super) places: Vec<RecordSpans>,
     /// What a record in JSON has besides key and value, one for each record; lines have none.
     pub(super) extras: Vec<Extra>,
     /// Blank lines that were left out.
-    pub(in crate::cli) blank: u64,
+    pub(crate) blank: u64,
     /// Bytes of input up to the end of this block.
-    pub(in crate::cli) input_end: u64,
+    pub(crate) input_end: u64,
     /// What the user should know of these bytes.
-    pub(in crate::cli) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Where a record lies among its block's bytes. `None` is a null, which is not the same as an empty one.
@@ -51,11 +51,11 @@ impl Span {
 
 /// What a record in JSON may have besides key and value.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Extra {
+pub(crate) struct Extra {
     /// The partition that it stays in, if that was asked for.
-    pub(in crate::cli) partition_kept: Option<u32>,
-    pub(in crate::cli) timestamp: Option<TimestampMs>,
-    pub(in crate::cli) headers: Vec<Header>,
+    pub(crate) partition_kept: Option<u32>,
+    pub(crate) timestamp: Option<TimestampMs>,
+    pub(crate) headers: Vec<Header>,
     pub(super) messages: Messages,
 }
 
@@ -68,16 +68,16 @@ pub(super) struct Messages {
 
 /// One record of the input.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cli) struct Item<'a> {
+pub(crate) struct Item<'a> {
     /// The line it begins in, counted from 1.
-    pub(in crate::cli) line: u64,
-    pub(in crate::cli) key: Option<&'a [u8]>,
-    pub(in crate::cli) value: Option<&'a [u8]>,
-    pub(in crate::cli) extra: Option<&'a Extra>,
+    pub(crate) line: u64,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) extra: Option<&'a Extra>,
 }
 
 impl Block {
-    pub(in crate::cli) fn items(&self) -> impl Iterator<Item = Item<'_>> {
+    pub(crate) fn items(&self) -> impl Iterator<Item = Item<'_>> {
         let part = |span: Option<Span>| span.map(|span| &self.bytes[span.start as usize..span.end as usize]);
         self.places.iter().enumerate().map(move |(at, place)| Item {
             line: place.line,
@@ -95,13 +95,13 @@ impl Block {
 
 impl<'a> Item<'a> {
     /// The headers, as a batch takes them.
-    pub(in crate::cli) fn headers(&self) -> Vec<(&'a str, Option<&'a [u8]>)> {
+    pub(crate) fn headers(&self) -> Vec<(&'a str, Option<&'a [u8]>)> {
         let headers = self.extra.map_or(&[][..], |extra| &extra.headers);
         headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect()
     }
 
     /// Bytes of all its parts.
-    pub(in crate::cli) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let headers = self.extra.map_or(&[][..], |extra| &extra.headers);
         let headers = headers.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len));
         self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len) + headers.sum::<usize>()

@@ -4,7 +4,7 @@
 //! JSON text.
 
 use super::block::Messages;
-use crate::cli::json_record::{Encoding, JsonHeader, JsonRecord};
+use crate::json_record::{Encoding, JsonHeader, JsonRecord};
 use serde::de::{Error, IgnoredAny};
 use serde::Deserialize;
 use serde_json::value::RawValue;

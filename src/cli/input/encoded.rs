@@ -3,8 +3,8 @@
 
 use super::block::{Block, RecordSpans, Span};
 use super::{InputError, BLOCK_BYTES};
-use crate::cli::schema::{Encoder, Writer};
-use crate::common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
+use crate::schema::{Encoder, Writer};
+use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 
 /// Encodes the first records of `plain`, and removes them from it. It may leave some, because default values can make
 /// records much larger than their JSON.

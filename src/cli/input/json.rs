@@ -6,9 +6,9 @@ use super::block::{Block, Extra, Header, Messages, RecordSpans, Span};
 use super::elsewhere::{self, Rejection, Schemas};
 use super::head::BYTE_ORDER_MARK;
 use super::InputError;
-use crate::cli::json_record::{bytes_of, Encoding, JsonRecord};
-use crate::common::ids::TimestampMs;
-use crate::common::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
+use crate::json_record::{bytes_of, Encoding, JsonRecord};
+use balsa_common::ids::TimestampMs;
+use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::{Buf, BytesMut};
 use memchr::memchr3;
 use std::borrow::Cow;
@@ -20,12 +20,12 @@ const SHAPE: &str = r#"a record is {"key":"k","value":"v"}"#;
 
 /// How records in JSON are taken.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::cli) struct JsonRules {
+pub(crate) struct JsonRules {
     /// Each record goes to the partition that it names; the topic has so many.
-    pub(in crate::cli) partitions_kept: Option<u32>,
+    pub(crate) partitions_kept: Option<u32>,
     /// Another run must find the same records in the same order, which is not so if several partitions were read
     /// together.
-    pub(in crate::cli) repeatable: bool,
+    pub(crate) repeatable: bool,
 }
 
 /// A place in the input.

@@ -6,21 +6,21 @@
 use super::block::{Block, RecordSpans, Span};
 use super::head::BYTE_ORDER_MARK;
 use super::InputError;
-use crate::common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
+use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::{Buf, BytesMut};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 use std::ops::Range;
 
 /// How lines become records.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cli) struct LineRules {
-    pub(in crate::cli) key: LineKey,
-    pub(in crate::cli) traces: Traces,
+pub(crate) struct LineRules {
+    pub(crate) key: LineKey,
+    pub(crate) traces: Traces,
 }
 
 /// Where a line's key stands.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cli) enum LineKey {
+pub(crate) enum LineKey {
     /// Nowhere: blank lines are records as well.
     #[default]
     None,
@@ -34,13 +34,13 @@ pub(in crate::cli) enum LineKey {
 /// What stands between cells, with its search prepared.
 type Separator = Box<memmem::Finder<'static>>;
 
-pub(in crate::cli) fn separator(text: &str) -> Separator {
+pub(crate) fn separator(text: &str) -> Separator {
     Box::new(memmem::Finder::new(text).into_owned())
 }
 
 /// What becomes of a byte-order mark and of `\r` before line ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cli) enum Traces {
+pub(crate) enum Traces {
     /// Values keep them, and the user is told.
     #[default]
     Told,

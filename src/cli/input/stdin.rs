@@ -20,7 +20,7 @@ impl Stdin {
 }
 
 /// The unread bytes of standard input, if it is a file.
-pub(in crate::cli) fn file_bytes() -> Option<u64> {
+pub(crate) fn file_bytes() -> Option<u64> {
     let Ahead { file, at } = Ahead::of_stdin()?;
     file.metadata().ok()?.len().checked_sub(at)
 }

@@ -1,9 +1,9 @@
 //! Lines and JSON as people bring them; random inputs in random pieces, made from seeds.
 
 use super::*;
-use crate::batch::{records, BatchBuilder, Record, RecordRef};
-use crate::cli::json_record::JsonRecord;
-use crate::common::ids::TimestampMs;
+use crate::json_record::JsonRecord;
+use balsa_batch::{records, BatchBuilder, Record, RecordRef};
+use balsa_common::ids::TimestampMs;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -508,7 +508,7 @@ fn only_the_beginning_of_an_input_has_a_mark_and_only_a_single_line_is_of_an_old
 
 impl Input {
     /// A pipe that gives these bytes.
-    pub(in crate::cli) fn of_pipe(bytes: impl Read + Send + 'static, form: Form) -> Input {
+    pub(crate) fn of_pipe(bytes: impl Read + Send + 'static, form: Form) -> Input {
         let blocks = blocks_of(None::<io::Empty>, bytes, form.clone());
         Input { name: "pipe".into(), is_file: false, form, blocks, held: VecDeque::new(), begun: false }
     }

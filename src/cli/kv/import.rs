@@ -4,17 +4,17 @@
 //! continues where it stopped. Keys with leases are written last, because nobody renews their leases during the import.
 
 use super::source::{Source, SourceArgs};
-use crate::cli::bar::Bar;
-use crate::cli::exit::Failure;
-use crate::cli::output::{bytes_text, counted, grouped};
-use crate::cli::Common;
-use crate::client::{ClientError, KeyRange, Keys, Reason};
-use crate::common::access::behind;
-use crate::common::limits::KEYS_OPERATIONS_MAX;
-use crate::common::wire::etcd::etcdserverpb::{
+use crate::bar::Bar;
+use crate::exit::Failure;
+use crate::output::{bytes_text, counted, grouped};
+use crate::Common;
+use balsa_client::{ClientError, KeyRange, Keys, Reason};
+use balsa_common::access::behind;
+use balsa_common::limits::KEYS_OPERATIONS_MAX;
+use balsa_common::wire::etcd::etcdserverpb::{
     request_op::Request, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
 };
-use crate::common::wire::etcd::mvccpb::KeyValue;
+use balsa_common::wire::etcd::mvccpb::KeyValue;
 use bytes::Bytes;
 use clap::Args;
 use futures::stream::{self, StreamExt, TryStreamExt};

@@ -11,7 +11,7 @@ use super::exit::Failure;
 use super::json_record::texts;
 use super::output::Out;
 use super::{signals, values, Common};
-use crate::client::{ClientOptions, KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
+use balsa_client::{ClientOptions, KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::io::{self, Read};
@@ -161,8 +161,7 @@ fn range(key: &str, is_prefix: bool) -> Result<KeyRange, Failure> {
 fn from_stdin() -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     // One byte more than there may be: the server says what is too large.
-    let read =
-        io::stdin().lock().take(crate::common::limits::KEYS_REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut value);
+    let read = io::stdin().lock().take(balsa_common::limits::KEYS_REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut value);
     read.map_err(|error| Failure::failed(format!("cannot read standard input: {error}")))?;
     Ok(value)
 }
@@ -203,6 +202,7 @@ async fn watch(
     loop {
         out.flush()?;
         for event in super::outage::noticed(common, watch.next()).await? {
+            #[deny(clippy::wildcard_enum_match_arm)]
             match event {
                 KeyEvent::Put { key, .. } => print(out, &key, true)?,
                 KeyEvent::Deleted { key, .. } if out.is_json() => {
@@ -211,6 +211,7 @@ async fn watch(
                     out.json(&told)?;
                 }
                 KeyEvent::Deleted { key, .. } => out.cells(&[&key.key])?,
+                _ => unreachable!("the client is built with this program"),
             }
         }
     }
@@ -237,10 +238,12 @@ fn entry_json(entry: &KeyEntry) -> Value {
     told
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn outcome_json(outcome: &KeyOutcome) -> Value {
     match outcome {
         KeyOutcome::Got(entries) => json!({"got": entries.iter().map(entry_json).collect::<Vec<_>>()}),
         KeyOutcome::Put { previous } => json!({"put": true, "previous": previous.as_ref().map(entry_json)}),
         KeyOutcome::Deleted(entries) => json!({"deleted": entries.iter().map(entry_json).collect::<Vec<_>>()}),
+        _ => unreachable!("the client is built with this program"),
     }
 }

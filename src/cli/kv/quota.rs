@@ -1,9 +1,9 @@
 //! `balsa kv quota`: shows or sets how much the keys may use.
 
-use crate::cli::exit::Failure;
-use crate::cli::{topic, Common};
-use crate::client::{Keys, KeysQuota};
-use crate::common::wire::KeysUsage;
+use crate::exit::Failure;
+use crate::{topic, Common};
+use balsa_client::{Keys, KeysQuota};
+use balsa_common::wire::KeysUsage;
 use clap::Args;
 use serde_json::{json, Value};
 
@@ -31,7 +31,7 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 pub(super) async fn run(common: &Common, keys: &Keys, args: QuotaArgs) -> Result<(), Failure> {
-    let KeysQuota { quota_bytes, used_bytes, live_bytes } = match args.size {
+    let KeysQuota { quota_bytes, used_bytes, live_bytes, .. } = match args.size {
         Some(bytes) => keys.set_quota(bytes, args.force).await?,
         None => keys.quota().await?,
     };
@@ -39,11 +39,11 @@ pub(super) async fn run(common: &Common, keys: &Keys, args: QuotaArgs) -> Result
     common.print(usage_json(usage), &usage_text(usage))
 }
 
-pub(in crate::cli) fn usage_json(usage: KeysUsage) -> Value {
+pub(crate) fn usage_json(usage: KeysUsage) -> Value {
     json!({"quota_bytes": usage.quota_bytes, "used_bytes": usage.used_bytes, "live_bytes": usage.live_bytes})
 }
 
-pub(in crate::cli) fn usage_text(usage: KeysUsage) -> String {
+pub(crate) fn usage_text(usage: KeysUsage) -> String {
     let [live, quota, used] = [usage.live_bytes, usage.quota_bytes, usage.used_bytes].map(binary_text);
     let percent = usage.live_bytes * 100 / usage.quota_bytes.max(1);
     format!("keys use {live} of their quota of {quota} ({percent}%), and {used} with history")

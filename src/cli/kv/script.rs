@@ -8,7 +8,7 @@
 //! get KEY                     on failure
 //! ```
 
-use crate::client::{Condition, Is, KeyRange, Operation, Transaction};
+use balsa_client::{Condition, Is, KeyRange, Operation, Transaction};
 
 /// Reads a transaction.
 ///

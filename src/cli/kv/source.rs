@@ -1,11 +1,11 @@
 //! Reads from the etcd cluster that `balsa kv import` copies. It never writes there, and never sends Balsa's credentials.
 
-use crate::cli::credentials::read_secret;
-use crate::cli::exit::Failure;
-use crate::common::dial;
-use crate::common::telemetry::chain;
-use crate::common::tls::{certificates, Connector, Identity, Unfit};
-use crate::common::wire::etcd::etcdserverpb::{
+use crate::credentials::read_secret;
+use crate::exit::Failure;
+use balsa_common::dial;
+use balsa_common::telemetry::chain;
+use balsa_common::tls::{certificates, Connector, Identity, Unfit};
+use balsa_common::wire::etcd::etcdserverpb::{
     auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient, AuthenticateRequest,
     LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
 };

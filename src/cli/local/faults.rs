@@ -5,13 +5,13 @@
 //! speed.
 
 use super::Nodes;
-use crate::cli::exit::Failure;
-use crate::cli::{values, Common};
-use crate::common::clock::Clock;
-use crate::common::ids::TimestampMs;
-use crate::common::moment::moment_text;
-use crate::common::random::Random;
-use crate::common::telemetry::listed;
+use crate::exit::Failure;
+use crate::{values, Common};
+use balsa_common::clock::Clock;
+use balsa_common::ids::TimestampMs;
+use balsa_common::moment::moment_text;
+use balsa_common::random::Random;
+use balsa_common::telemetry::listed;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde_json::{json, Value};
@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const WAIT_TOLD_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct FaultArgs {
+pub(crate) struct FaultArgs {
     /// Inject these faults into one node at a time
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<Kind>,
@@ -72,7 +72,7 @@ struct Fault {
 }
 
 /// The faults that are to come.
-pub(in crate::cli) struct Faults {
+pub(crate) struct Faults {
     pub seed: u64,
     random: Random,
     /// Ascending, so that their order on the command line changes nothing.
@@ -84,7 +84,7 @@ pub(in crate::cli) struct Faults {
 
 impl FaultArgs {
     /// `None` if no faults are wanted.
-    pub(in crate::cli) fn faults(&self) -> Option<Faults> {
+    pub(crate) fn faults(&self) -> Option<Faults> {
         // Short enough to be typed, and exact in any reader of JSON.
         let seed = self.seed.unwrap_or_else(|| rand::random::<u32>().into());
         let kinds = Vec::from_iter(BTreeSet::from_iter(self.faults.iter().copied()));
@@ -93,7 +93,7 @@ impl FaultArgs {
     }
 
     /// Refuses faults for a cluster that would lose its majority by each.
-    pub(in crate::cli) fn hold_nodes(&self, nodes: u32) -> Result<(), Failure> {
+    pub(crate) fn hold_nodes(&self, nodes: u32) -> Result<(), Failure> {
         if self.faults.is_empty() || nodes >= NODES_MIN {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl FaultArgs {
 
 impl Faults {
     /// Strikes until it is dropped, or all nodes are gone. [`Nodes::stop`] thaws a node that is frozen then.
-    pub(in crate::cli) async fn strike(&mut self, nodes: &mut Nodes<'_>, common: &Common) -> Result<(), Failure> {
+    pub(crate) async fn strike(&mut self, nodes: &mut Nodes<'_>, common: &Common) -> Result<(), Failure> {
         loop {
             let fault = self.draw(nodes.cluster().ids());
             if !await_turn(nodes, &fault).await? {

@@ -1,8 +1,8 @@
 //! The directory of a node that joins an existing cluster: `DIR/node.toml` and `DIR/data`.
 
-use crate::cli::exit::Failure;
-use crate::node::config::ConfigFile;
-use crate::server::tls::TlsOptions;
+use crate::exit::Failure;
+use balsa_node::config::ConfigFile;
+use balsa_server::tls::TlsOptions;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
@@ -12,13 +12,13 @@ use super::PORT_DEFAULT;
 const PORTS_TRIED: u16 = 100;
 
 /// The configuration in this folder, if a node joined with it.
-pub(in crate::cli) fn found(dir: &Path) -> Option<PathBuf> {
+pub(crate) fn found(dir: &Path) -> Option<PathBuf> {
     Some(dir.join("node.toml")).filter(|file| file.exists())
 }
 
 /// Writes the configuration of a node that joins the cluster of these servers. It listens where they can reach it: on
 /// the loopback address if that is where they are, else on the address from which this machine reaches them.
-pub(in crate::cli) fn write(
+pub(crate) fn write(
     dir: &Path,
     servers: Vec<String>,
     tls: Option<TlsOptions>,
@@ -72,8 +72,8 @@ fn own_address(servers: &[String]) -> Result<IpAddr, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tests::own_ip;
-    use crate::server::tls::TlsMode::{Also, Only};
+    use crate::tests::own_ip;
+    use balsa_server::tls::TlsMode::{Also, Only};
 
     #[test]
     fn a_node_listens_beyond_loopback_only_with_tls_alone_on_both_ports_or_in_a_trusted_network() {

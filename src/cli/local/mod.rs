@@ -15,13 +15,13 @@ pub(super) use secure::{make_certificates, ADMINISTRATOR};
 use super::exit::Failure;
 use super::output::counted;
 use super::start::read_config;
-use crate::common::directories;
-use crate::common::limits::NODES_MAX;
-use crate::node::config::shell_path_advice;
-use crate::node::config::{ConfigFile, NodeConfig};
-use crate::node::identity::LOCK;
-use crate::server::tls::TlsOptions;
-use crate::state::catalog::SMALL_LEAP;
+use balsa_common::directories;
+use balsa_common::limits::NODES_MAX;
+use balsa_node::config::shell_path_advice;
+use balsa_node::config::{ConfigFile, NodeConfig};
+use balsa_node::identity::LOCK;
+use balsa_server::tls::TlsOptions;
+use balsa_state::catalog::SMALL_LEAP;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -34,7 +34,7 @@ use std::path::{Path, PathBuf};
 pub(super) const PORT_DEFAULT: u16 = 7400;
 
 /// Reads the name of a folder that may have to be made.
-pub(in crate::cli) fn folder() -> impl TypedValueParser<Value = PathBuf> {
+pub(crate) fn folder() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match shell_path_advice(&path) {
         Some(way_out) => Err(format!("the shell did not expand the path; {way_out}")),
         None => Ok(path),
@@ -42,7 +42,7 @@ pub(in crate::cli) fn folder() -> impl TypedValueParser<Value = PathBuf> {
 }
 
 /// The folder of a local cluster: what it holds, or what was just written into it.
-pub(in crate::cli) struct ClusterDir {
+pub(crate) struct ClusterDir {
     dir: PathBuf,
     configs: Vec<NodeConfig>,
 }
@@ -50,7 +50,7 @@ pub(in crate::cli) struct ClusterDir {
 impl ClusterDir {
     /// Opens the folder, or makes it for `nodes` (or else `nodes_default`) nodes. What is asked for must agree with
     /// what is there. If `secure`, a new cluster gets certificates and credentials.
-    pub(in crate::cli) fn open(
+    pub(crate) fn open(
         dir: &Path,
         nodes: Option<u32>,
         port: Option<u16>,
@@ -61,7 +61,7 @@ impl ClusterDir {
     }
 
     /// The same for a cluster whose nodes take so many zones in turn.
-    pub(in crate::cli) fn open_in_zones(
+    pub(crate) fn open_in_zones(
         dir: &Path,
         nodes: Option<u32>,
         port: Option<u16>,
@@ -179,12 +179,12 @@ impl ClusterDir {
         Ok(ClusterDir { dir: dir.to_path_buf(), configs })
     }
 
-    pub(in crate::cli) fn nodes(&self) -> u32 {
+    pub(crate) fn nodes(&self) -> u32 {
         self.configs.len() as u32
     }
 
     /// The nodes' numbers.
-    pub(in crate::cli) fn ids(&self) -> Range<u32> {
+    pub(crate) fn ids(&self) -> Range<u32> {
         self.configs[0].node_id.0..self.configs[0].node_id.0 + self.nodes()
     }
 
@@ -192,55 +192,55 @@ impl ClusterDir {
         &self.configs[(id - self.ids().start) as usize]
     }
 
-    pub(in crate::cli) fn config_file(&self, id: u32) -> PathBuf {
+    pub(crate) fn config_file(&self, id: u32) -> PathBuf {
         config_file(&self.dir, id)
     }
 
-    pub(in crate::cli) fn log_file(&self, id: u32) -> PathBuf {
+    pub(crate) fn log_file(&self, id: u32) -> PathBuf {
         node_dir(&self.dir, id).join("log")
     }
 
     /// Where everything lies.
-    pub(in crate::cli) fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// Where the nodes' logs are, in words.
-    pub(in crate::cli) fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         format!("{}/node*/log", self.dir.display())
     }
 
     /// The first node's port for clients.
-    pub(in crate::cli) fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.configs[0].listen.client.port()
     }
 
     /// All nodes' addresses for clients.
-    pub(in crate::cli) fn servers(&self) -> Vec<String> {
+    pub(crate) fn servers(&self) -> Vec<String> {
         self.ids().map(|id| self.client_address(id)).collect()
     }
 
-    pub(in crate::cli) fn client_address(&self, id: u32) -> String {
+    pub(crate) fn client_address(&self, id: u32) -> String {
         self.config(id).listen.client.to_string()
     }
 
-    pub(in crate::cli) fn zone(&self, id: u32) -> Option<&str> {
+    pub(crate) fn zone(&self, id: u32) -> Option<&str> {
         self.config(id).zone.as_deref()
     }
 
     /// How a node speaks TLS.
-    pub(in crate::cli) fn tls(&self, id: u32) -> Option<&TlsOptions> {
+    pub(crate) fn tls(&self, id: u32) -> Option<&TlsOptions> {
         self.config(id).tls.as_ref()
     }
 
     /// The running nodes, however they were started: each holds the lock of its data directory.
-    pub(in crate::cli) fn running(&self) -> Vec<u32> {
+    pub(crate) fn running(&self) -> Vec<u32> {
         let running = self.configs.iter().filter(|config| is_locked(&config.data_dir.join(LOCK)));
         running.map(|config| config.node_id.0).collect()
     }
 
     /// The nodes that run already, before anything is started. At least one does not, and its ports are free.
-    pub(in crate::cli) fn check_ports(&self, way_out: &str) -> Result<Vec<u32>, Failure> {
+    pub(crate) fn check_ports(&self, way_out: &str) -> Result<Vec<u32>, Failure> {
         let running = self.running();
         if running.len() == self.configs.len() {
             let (dir, servers) = (self.dir.display(), self.servers());
@@ -268,12 +268,7 @@ fn is_locked(lock: &Path) -> bool {
 }
 
 /// The same check before a folder is made for the cluster: a folder would keep the cluster to ports that can't be had.
-pub(in crate::cli) fn check_ports_of_new(
-    dir: &Path,
-    nodes: u32,
-    port: Option<u16>,
-    way_out: &str,
-) -> Result<(), Failure> {
+pub(crate) fn check_ports_of_new(dir: &Path, nodes: u32, port: Option<u16>, way_out: &str) -> Result<(), Failure> {
     if config_file(dir, first_node(dir)).exists() {
         return Ok(());
     }
@@ -298,7 +293,7 @@ fn check_port(address: SocketAddr, node: u32, way_out: &str) -> Result<(), Failu
 }
 
 /// The number of the first node in a folder: 1, unless a restore or a recovery made the folder.
-pub(in crate::cli) fn first_node(dir: &Path) -> u32 {
+pub(crate) fn first_node(dir: &Path) -> u32 {
     node_folders(dir).filter(|id| u64::from(*id) % SMALL_LEAP == 1 && config_file(dir, *id).exists()).min().unwrap_or(1)
 }
 
@@ -308,11 +303,11 @@ fn node_folders(dir: &Path) -> impl Iterator<Item = u32> {
     names.filter_map(|name| name.to_str()?.strip_prefix("node")?.parse().ok())
 }
 
-pub(in crate::cli) fn node_dir(dir: &Path, id: u32) -> PathBuf {
+pub(crate) fn node_dir(dir: &Path, id: u32) -> PathBuf {
     dir.join(format!("node{id}"))
 }
 
-pub(in crate::cli) fn config_file(dir: &Path, id: u32) -> PathBuf {
+pub(crate) fn config_file(dir: &Path, id: u32) -> PathBuf {
     node_dir(dir, id).join("node.toml")
 }
 

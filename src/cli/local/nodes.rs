@@ -1,13 +1,13 @@
 //! The nodes of a local cluster, as child processes of this one.
 
 use super::ClusterDir;
-use crate::cli::exit::Failure;
-use crate::cli::start::{PARENT_ENV, ZONE_ENV};
-use crate::cli::tls;
-use crate::client::{Client, ClientOptions};
-use crate::common::telemetry::listed;
-use crate::common::wire::{NodeState, StatusRequest};
-use crate::state::catalog::LEVEL_OF_SECTIONS;
+use crate::exit::Failure;
+use crate::start::{PARENT_ENV, ZONE_ENV};
+use crate::tls;
+use balsa_client::{Client, ClientOptions};
+use balsa_common::telemetry::listed;
+use balsa_common::wire::{NodeState, StatusRequest};
+use balsa_state::catalog::LEVEL_OF_SECTIONS;
 use futures::future::join_all;
 use rustix::process::{kill_process, Pid, Signal};
 use std::fs;
@@ -29,38 +29,38 @@ struct Node {
 }
 
 /// The children; stopped by `stop`, and killed if they are dropped alive.
-pub(in crate::cli) struct Nodes<'a> {
+pub(crate) struct Nodes<'a> {
     cluster: &'a ClusterDir,
     nodes: Vec<Node>,
 }
 
 impl<'a> Nodes<'a> {
     /// None of them runs yet.
-    pub(in crate::cli) fn of(cluster: &'a ClusterDir) -> Nodes<'a> {
+    pub(crate) fn of(cluster: &'a ClusterDir) -> Nodes<'a> {
         Nodes { cluster, nodes: Vec::new() }
     }
 
-    pub(in crate::cli) fn cluster(&self) -> &ClusterDir {
+    pub(crate) fn cluster(&self) -> &ClusterDir {
         self.cluster
     }
 
     /// Ids and process ids of those that run.
-    pub(in crate::cli) fn pids(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
+    pub(crate) fn pids(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
         self.nodes.iter().filter(|node| node.ended.is_none()).map(|node| (node.id, node.child.id()))
     }
 
     /// Whether none runs any more.
-    pub(in crate::cli) fn are_gone(&self) -> bool {
+    pub(crate) fn are_gone(&self) -> bool {
         self.pids().next().is_none()
     }
 
     /// Starts each one but these, which run already.
-    pub(in crate::cli) fn start_all_but(&mut self, running: &[u32]) -> Result<(), Failure> {
+    pub(crate) fn start_all_but(&mut self, running: &[u32]) -> Result<(), Failure> {
         self.cluster.ids().filter(|id| !running.contains(id)).try_for_each(|id| self.start(id))
     }
 
     /// Starts one, which must not run.
-    pub(in crate::cli) fn start(&mut self, id: u32) -> Result<(), Failure> {
+    pub(crate) fn start(&mut self, id: u32) -> Result<(), Failure> {
         let child = self.spawn(id)?;
         self.nodes.retain(|node| node.id != id);
         self.nodes.push(Node { id, child, ended: None });
@@ -69,7 +69,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Ends one at once, as `kill -9` does, and waits until it is gone.
-    pub(in crate::cli) fn kill(&mut self, id: u32) {
+    pub(crate) fn kill(&mut self, id: u32) {
         for node in self.nodes.iter_mut().filter(|node| node.id == id && node.ended.is_none()) {
             let _ = node.child.kill(); // already gone is as good
             node.ended = node.child.wait().ok();
@@ -77,23 +77,23 @@ impl<'a> Nodes<'a> {
     }
 
     /// Stops one without ending it, as a hung machine does.
-    pub(in crate::cli) fn freeze(&self, id: u32) {
+    pub(crate) fn freeze(&self, id: u32) {
         self.signal(id, Signal::STOP);
     }
 
     /// Resumes it.
-    pub(in crate::cli) fn thaw(&self, id: u32) {
+    pub(crate) fn thaw(&self, id: u32) {
         self.signal(id, Signal::CONT);
     }
 
     /// Asks one to stop cleanly.
-    pub(in crate::cli) fn ask_to_stop(&self, id: u32) {
+    pub(crate) fn ask_to_stop(&self, id: u32) {
         self.signal(id, Signal::TERM);
         self.thaw(id); // a frozen one would never hear it
     }
 
     /// Waits until one has ended that was asked to, and kills it if it does not. Whether it stopped cleanly.
-    pub(in crate::cli) async fn await_end(&mut self, id: u32) -> bool {
+    pub(crate) async fn await_end(&mut self, id: u32) -> bool {
         self.await_end_since(id, Instant::now()).await
     }
 
@@ -143,7 +143,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Waits until each node serves, and sees all others and their zones.
-    pub(in crate::cli) async fn wait_until_ready(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let began = Instant::now();
         let mut waiting: Vec<u32> = self.cluster.ids().collect();
         let (clients, zones) = (self.clients()?, self.zones());
@@ -173,7 +173,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Those that don't serve now, or don't see all others.
-    pub(in crate::cli) async fn unready(&self) -> Result<Vec<u32>, Failure> {
+    pub(crate) async fn unready(&self) -> Result<Vec<u32>, Failure> {
         let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &[]))).await;
         Ok(self.cluster.ids().zip(ready).filter(|(_, is_ready)| !is_ready).map(|(id, _)| id).collect())
     }
@@ -198,7 +198,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Prints which nodes died since the last look. Returns whether any is dead.
-    pub(in crate::cli) fn report_deaths(&mut self) -> bool {
+    pub(crate) fn report_deaths(&mut self) -> bool {
         for node in self.nodes.iter_mut().filter(|node| node.ended.is_none()) {
             if let Ok(Some(status)) = node.child.try_wait() {
                 node.ended = Some(status);
@@ -211,7 +211,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Asks all nodes to stop, waits for them, and kills those that do not.
-    pub(in crate::cli) async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         self.nodes.retain(|node| node.ended.is_none());
         if self.nodes.is_empty() {
             return;

@@ -10,19 +10,19 @@
 //! interrupted setup, but does not turn access control back on after an operator has turned it off.
 
 use super::ClusterDir;
-use crate::cli::certificate::{self, Folder};
-use crate::cli::credentials::Credentials;
-use crate::cli::exit::Failure;
-use crate::cli::tls::TlsArgs;
-use crate::client::{Client, ClientOptions};
-use crate::common::access::{AccessChange, ROOT};
-use crate::server::tls::{TlsMode, TlsOptions};
+use crate::certificate::{self, Folder};
+use crate::credentials::Credentials;
+use crate::exit::Failure;
+use crate::tls::TlsArgs;
+use balsa_client::{Client, ClientOptions};
+use balsa_common::access::{AccessChange, ROOT};
+use balsa_server::tls::{TlsMode, TlsOptions};
 use rand::distributions::{Alphanumeric, DistString};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub(in crate::cli) const ADMINISTRATOR: &str = "admin";
+pub(crate) const ADMINISTRATOR: &str = "admin";
 const CREDENTIALS: &str = "credentials.toml";
 const CREDENTIALS_TO_COME: &str = "credentials.pending";
 /// The names of all nodes; the first one names the files.
@@ -43,7 +43,7 @@ pub(super) fn make_files(dir: &Path, servers: &[String]) -> Result<TlsOptions, F
 }
 
 /// The same without an administrator.
-pub(in crate::cli) fn make_certificates(dir: &Path) -> Result<TlsOptions, Failure> {
+pub(crate) fn make_certificates(dir: &Path) -> Result<TlsOptions, Failure> {
     let folder = Folder::new(dir);
     if !folder.has_authority() {
         folder.make_authority(None)?;
@@ -64,12 +64,12 @@ pub(in crate::cli) fn make_certificates(dir: &Path) -> Result<TlsOptions, Failur
 
 impl ClusterDir {
     /// The administrator's file, if `balsa up --secure` made one here.
-    pub(in crate::cli) fn credentials(&self) -> Option<PathBuf> {
+    pub(crate) fn credentials(&self) -> Option<PathBuf> {
         Some(self.dir.join(CREDENTIALS)).filter(|file| file.exists())
     }
 
     /// Makes the administrator and switches rights on, unless that was done. The nodes serve.
-    pub(in crate::cli) async fn finish_securing(&self) -> Result<(), Failure> {
+    pub(crate) async fn finish_securing(&self) -> Result<(), Failure> {
         let pending = self.dir.join(CREDENTIALS_TO_COME);
         if !pending.exists() {
             return Ok(());

@@ -1,9 +1,9 @@
 //! The folder of a local cluster: what is made, what is gone on with, and what is refused. No node starts.
 
 use super::*;
-use crate::cli::credentials::Credentials;
-use crate::cli::tests::{own_ip, TempDir};
-use crate::server::tls::TlsMode;
+use crate::credentials::Credentials;
+use crate::tests::{own_ip, TempDir};
+use balsa_server::tls::TlsMode;
 use std::os::unix::fs::PermissionsExt;
 
 #[test]
@@ -158,7 +158,7 @@ fn the_ports_of_a_new_cluster_do_not_matter_where_there_is_one() {
 #[tokio::test]
 async fn a_secure_cluster_keeps_an_authority_that_is_there_and_has_an_administrator_of_its_own() {
     let dir = TempDir::new("administrator");
-    crate::cli::certificate::Folder::new(&dir.0).make_authority(None).unwrap();
+    crate::certificate::Folder::new(&dir.0).make_authority(None).unwrap();
     let authority = fs::read(dir.0.join("ca.pem")).unwrap();
     let cluster = ClusterDir::open(&dir.0, Some(2), Some(9000), 3, true).unwrap();
     assert_eq!(fs::read(dir.0.join("ca.pem")).unwrap(), authority);
@@ -174,7 +174,7 @@ async fn a_secure_cluster_keeps_an_authority_that_is_there_and_has_an_administra
         clients_names: Vec::new(),
     };
     assert_eq!(cluster.tls(2), Some(&expected));
-    let certificate = crate::common::tls::certificates(&fs::read(expected.certificate).unwrap()).unwrap().remove(0);
+    let certificate = balsa_common::tls::certificates(&fs::read(expected.certificate).unwrap()).unwrap().remove(0);
     assert!(certificate.windows(9).any(|name| name == b"localhost"));
 
     let [pending, done] = ["credentials.pending", "credentials.toml"].map(|name| dir.0.join(name));

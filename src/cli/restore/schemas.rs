@@ -2,16 +2,16 @@
 //!
 //! Otherwise consumers would decode the records with the wrong schema, often without an error.
 
-use crate::cli::copying::shown;
-use crate::cli::exit::Failure;
-use crate::cli::schema::RegistryClient;
-use crate::client::{Client, RegistryVerb};
-use crate::common::telemetry::listed_up_to;
-use crate::node::backup::{BackedUpTopic, Choice, PartitionReader};
-use crate::node::recovery::Copier;
-use crate::schema::split_record;
-use crate::server::registry::state::{Change, Fingerprint, Registry, NUMBER_MAX};
-use crate::server::registry::RESERVED_IDS_MAX;
+use crate::copying::shown;
+use crate::exit::Failure;
+use crate::schema::RegistryClient;
+use balsa_client::{Client, RegistryVerb};
+use balsa_common::telemetry::listed_up_to;
+use balsa_node::backup::{BackedUpTopic, Choice, PartitionReader};
+use balsa_node::recovery::Copier;
+use balsa_registry::RESERVED_IDS_MAX;
+use balsa_schema::split_record;
+use balsa_server::service::schemas::state::{Change, Fingerprint, Registry, NUMBER_MAX};
 use serde::Deserialize;
 use serde_json::{json, Value};
 use std::collections::{BTreeMap, BTreeSet};

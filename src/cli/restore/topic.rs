@@ -6,22 +6,22 @@
 //!
 //! Invariant: the marker exists from before the first append until all records and settings are restored.
 
-use crate::batch::{BatchBuilder, RecordRef};
-use crate::cli::copying::{shown, with_bar};
-use crate::cli::exit::Failure;
-use crate::cli::new_cluster::ending_json;
-use crate::cli::output::counted;
-use crate::cli::signals::unless_stopped;
-use crate::cli::Common;
-use crate::client::{AppendConditions, Client, ClientError, ClientOptions, CompactionSettings, NewTopic};
-use crate::client::{Reason, Session, Topic};
-use crate::common::clock::utc_text;
-use crate::common::ids::ProducerId;
-use crate::common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
-use crate::common::moment::duration_text;
-use crate::node::backup::{BackedUpTopic, Choice, PartitionReader};
-use crate::node::recovery::Copier;
-use crate::state::catalog::{validate_topic_name, Cleanup, TopicKind};
+use crate::copying::{shown, with_bar};
+use crate::exit::Failure;
+use crate::new_cluster::ending_json;
+use crate::output::counted;
+use crate::signals::unless_stopped;
+use crate::Common;
+use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_client::{AppendConditions, Client, ClientError, ClientOptions, CompactionSettings, NewTopic};
+use balsa_client::{Reason, Session, Topic};
+use balsa_common::clock::utc_text;
+use balsa_common::ids::ProducerId;
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
+use balsa_common::moment::duration_text;
+use balsa_node::backup::{BackedUpTopic, Choice, PartitionReader};
+use balsa_node::recovery::Copier;
+use balsa_state::catalog::{validate_topic_name, Cleanup, TopicKind};
 use futures::{stream, StreamExt, TryStreamExt};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -184,13 +184,13 @@ where
 /// Only the values that differ from the defaults.
 fn compaction_of(cleanup: &Cleanup) -> CompactionSettings {
     let default = Cleanup::default();
-    CompactionSettings {
-        enabled: cleanup.compacts.then_some(true),
-        tombstone_retention_ms: Some(cleanup.delete_retention_ms).filter(|ms| *ms != default.delete_retention_ms),
-        lag_ms_min: Some(cleanup.lag_ms_min).filter(|ms| *ms != default.lag_ms_min),
-        lag_ms_max: cleanup.lag_ms_max,
-        dirty_ratio_min: Some(cleanup.dirty_ratio_min).filter(|ratio| *ratio != default.dirty_ratio_min),
-    }
+    let mut settings = CompactionSettings::default();
+    settings.enabled = cleanup.compacts.then_some(true);
+    settings.tombstone_retention_ms = Some(cleanup.delete_retention_ms).filter(|ms| *ms != default.delete_retention_ms);
+    settings.lag_ms_min = Some(cleanup.lag_ms_min).filter(|ms| *ms != default.lag_ms_min);
+    settings.lag_ms_max = cleanup.lag_ms_max;
+    settings.dirty_ratio_min = Some(cleanup.dirty_ratio_min).filter(|ratio| *ratio != default.dirty_ratio_min);
+    settings
 }
 
 impl Restore<'_> {

@@ -4,11 +4,11 @@
 //! a missing permission ends the command instead, before the record is printed.
 
 use super::registry::RegistryClient;
-use crate::cli::exit::Failure;
-use crate::cli::json_record::{texts, Encoding, JsonHeader, JsonRecord};
-use crate::cli::output::counted;
-use crate::client::Client;
-use crate::schema::{split_record, Schema};
+use crate::exit::Failure;
+use crate::json_record::{texts, Encoding, JsonHeader, JsonRecord};
+use crate::output::counted;
+use balsa_client::Client;
+use balsa_schema::{split_record, Schema};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -21,7 +21,7 @@ const CACHED_IDS_MAX: usize = 4_096;
 const UNKNOWN_ID_EXPIRY: Duration = Duration::from_secs(5);
 const WARNINGS_MAX: u64 = 10;
 
-pub(in crate::cli) struct Decoder {
+pub(crate) struct Decoder {
     registry: RegistryClient,
     schemas: BTreeMap<u32, Schema>,
     /// Ids without a usable schema, with the reason.
@@ -30,7 +30,7 @@ pub(in crate::cli) struct Decoder {
 }
 
 /// A key or a value.
-pub(in crate::cli) struct Part<'a> {
+pub(crate) struct Part<'a> {
     stored: Option<&'a [u8]>,
     /// With the schema id.
     json: Option<(u32, Box<RawValue>)>,
@@ -39,7 +39,7 @@ pub(in crate::cli) struct Part<'a> {
     error: Option<String>,
 }
 
-pub(in crate::cli) struct Decoded<'a> {
+pub(crate) struct Decoded<'a> {
     pub key: Part<'a>,
     pub value: Part<'a>,
 }
@@ -171,7 +171,7 @@ enum Field<'a> {
 
 /// A [`JsonRecord`] whose key and value can be any JSON. `encoding` applies only to those without a schema id.
 #[derive(Serialize)]
-pub(in crate::cli) struct DecodedRecord<'a> {
+pub(crate) struct DecodedRecord<'a> {
     topic: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<u32>,

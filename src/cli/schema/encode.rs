@@ -1,15 +1,15 @@
 //! Selects and fetches the schemas that turn JSON into keys and values.
 
 use super::registry::RegistryClient;
-use crate::cli::exit::Failure;
-use crate::client::Client;
-use crate::schema::{Format, Schema, Violation};
+use crate::exit::Failure;
+use balsa_client::Client;
+use balsa_schema::{Format, Schema, Violation};
 use clap::builder::NonEmptyStringValueParser;
 use clap::Args;
 use std::fmt;
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct EncodingArgs {
+pub(crate) struct EncodingArgs {
     /// Encode JSON values with this subject's schema
     #[arg(long, value_name = "SUBJECT", conflicts_with = "raw", value_parser = NonEmptyStringValueParser::new())]
     schema: Option<String>,
@@ -60,7 +60,7 @@ impl EncodingArgs {
 
 /// A key or value without a writer stays as it is.
 #[derive(Debug)]
-pub(in crate::cli) struct Encoder {
+pub(crate) struct Encoder {
     pub key: Option<Writer>,
     pub value: Option<Writer>,
     /// For records without a key; not yet encoded.
@@ -68,7 +68,7 @@ pub(in crate::cli) struct Encoder {
 }
 
 /// Encodes JSON with one version of a subject.
-pub(in crate::cli) struct Writer {
+pub(crate) struct Writer {
     name: String,
     id: u32,
     schema: Schema,

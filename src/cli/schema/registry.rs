@@ -1,8 +1,8 @@
 //! The schema registry's REST API as the commands use it, and the exit codes of its refusals.
 
-use crate::cli::exit::Failure;
-use crate::client::{Client, RegistryVerb};
-use crate::schema::{Format, Referenced, Schema};
+use crate::exit::Failure;
+use balsa_client::{Client, RegistryVerb};
+use balsa_schema::{Format, Referenced, Schema};
 use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -64,7 +64,7 @@ pub(super) fn escaped(subject: &str) -> String {
     utf8_percent_encode(subject, ESCAPED).to_string()
 }
 
-pub(in crate::cli) struct RegistryClient(pub Client);
+pub(crate) struct RegistryClient(pub Client);
 
 impl RegistryClient {
     pub async fn call<T: DeserializeOwned>(

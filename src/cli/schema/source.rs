@@ -1,8 +1,8 @@
 //! Reads the schema that a user wants to register or check.
 
 use super::registry::{Definition, Reference, RegistryClient};
-use crate::cli::exit::Failure;
-use crate::schema::{Format, SCHEMA_BYTES_MAX};
+use crate::exit::Failure;
+use balsa_schema::{Format, SCHEMA_BYTES_MAX};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use std::fs::File;

@@ -1,9 +1,9 @@
 //! Which settings `balsa start` takes, and what it refuses. No node starts.
 
 use super::*;
-use crate::cli::tests::{own_ip, TempDir};
-use crate::cli::{Cli, CliCommand};
-use crate::node::config::ConfigFile;
+use crate::tests::{own_ip, TempDir};
+use crate::{Cli, CliCommand};
+use balsa_node::config::ConfigFile;
 use clap::Parser;
 use futures::FutureExt;
 use std::fs;
@@ -137,7 +137,7 @@ fn a_port_that_took_callers_without_tls_before_is_not_opened_by_an_option() {
 #[test]
 fn a_node_does_not_join_in_the_folder_of_a_restored_cluster() {
     let dir = TempDir::with_cluster("start-restored", 1, 9500);
-    std::fs::rename(node_dir(&dir.0, 1), node_dir(&dir.0, crate::state::catalog::SMALL_LEAP as u32 + 1)).unwrap();
+    std::fs::rename(node_dir(&dir.0, 1), node_dir(&dir.0, balsa_state::catalog::SMALL_LEAP as u32 + 1)).unwrap();
     let refusal = dir.refusal(config_with(&dir, "--dir DIR --join IP:9"));
     assert!(refusal.starts_with("2: DIR already contains a cluster"), "{refusal}");
 }

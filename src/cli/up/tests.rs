@@ -1,8 +1,8 @@
 //! What `balsa up` refuses before it starts a node, and what it prints once they serve.
 
 use super::*;
-use crate::cli::tests::{parse, TempDir};
-use crate::cli::CliCommand;
+use crate::tests::{parse, TempDir};
+use crate::CliCommand;
 
 #[test]
 fn a_path_is_quoted_where_a_shell_would_change_it() {

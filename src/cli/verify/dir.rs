@@ -2,19 +2,19 @@
 //! records.
 
 use super::{clear, name, show};
-use crate::cli::exit::Failure;
-use crate::cli::output::{bytes_text, counted};
-use crate::cli::Common;
-use crate::common::ids::{GroupId, Offset};
-use crate::common::level::Level;
-use crate::node::verify::{self, StoredDamage, VerifiedDir, VerifyDirError};
-use crate::state::catalog::Catalog;
+use crate::exit::Failure;
+use crate::output::{bytes_text, counted};
+use crate::Common;
+use balsa_common::ids::{GroupId, Offset};
+use balsa_common::level::Level;
+use balsa_node::verify::{self, StoredDamage, VerifiedDir, VerifyDirError};
+use balsa_state::catalog::Catalog;
 use serde_json::{json, Value};
 use std::ops::Range;
 use std::path::Path;
 
 pub(super) async fn verify(common: &Common, dir: &Path) -> Result<(), Failure> {
-    let disk = crate::cli::disk()?;
+    let disk = crate::disk()?;
     let mut shown = None;
     let verified = verify::verify(&disk, dir, Level::NEWEST, |so_far, groups| {
         let read = bytes_text(so_far.bytes);
@@ -87,7 +87,7 @@ fn damage_json(damage: &StoredDamage, catalog: &Catalog) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::inspect::FileDamage;
+    use balsa_storage::inspect::FileDamage;
 
     #[test]
     fn damage_is_told_with_its_groups_and_with_its_records_if_there_are_any() {

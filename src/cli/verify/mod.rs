@@ -6,9 +6,9 @@ use super::exit::Failure;
 use super::moves::numbers;
 use super::output::{bytes_text, clear, counted, show, Format};
 use super::{signals, Common};
-use crate::client::{Finding, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep};
-use crate::common::ids::{NodeId, Offset};
-use crate::common::telemetry::nodes_text;
+use balsa_client::{Finding, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep};
+use balsa_common::ids::{NodeId, Offset};
+use balsa_common::telemetry::nodes_text;
 use clap::Args;
 use serde_json::{json, Value};
 use std::ops::Range;
@@ -56,6 +56,7 @@ async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
         if let Some(denial) = verification.denial() {
             return Err(denial.into());
         }
+        #[deny(clippy::wildcard_enum_match_arm)]
         match step {
             VerifyStep::Progress(progress) => {
                 outcome.bytes = progress.bytes;
@@ -70,6 +71,7 @@ async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
                 out.flush()?;
                 outcome.add(&partition);
             }
+            _ => unreachable!("the client is built with this program"),
         }
     }
     outcome.conclude()
@@ -143,10 +145,11 @@ fn lines(partition: &VerifiedPartition) -> Vec<String> {
     summary.into_iter().chain(bad).chain(skipped(partition).map(|text| format!("? {text}"))).collect()
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn findings(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ {
     let name = name(&partition.topic, partition.partition);
     let all = partition.replicas.iter().flat_map(|replica| replica.findings.iter().map(|found| (replica.node, found)));
-    all.map(move |(node, VerifyFinding { offset, index, what })| match what {
+    all.map(move |(node, VerifyFinding { offset, index, what, .. })| match what {
         Finding::Damaged { reason } if name.starts_with(':') => format!("{name}: node {node} is damaged: {reason}"),
         Finding::Damaged { reason } => format!("{name}: node {node} is damaged from offset {offset} on: {reason}"),
         Finding::Differs { others } => {
@@ -160,6 +163,7 @@ fn findings(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ 
             "{name}: the state of node {node} diverged from the other replicas at entry {index}; see `balsa \
              status`"
         ),
+        _ => unreachable!("the client is built with this program"),
     })
 }
 
@@ -184,6 +188,7 @@ fn partition_json(partition: &VerifiedPartition) -> Value {
     json!({"topic": partition.topic, "partition": partition.partition, "equal": equal, "replicas": replicas})
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn finding_json(VerifyFinding { offset: Offset(offset), what, .. }: &VerifyFinding) -> Value {
     match what {
         Finding::Damaged { reason } => json!({"what": "damage", "offset": offset, "reason": reason}),
@@ -191,26 +196,21 @@ fn finding_json(VerifyFinding { offset: Offset(offset), what, .. }: &VerifyFindi
         Finding::Missing { end } => json!({"what": "missing", "offset": offset, "end": end.0}),
         Finding::MissingCompacted { end } => json!({"what": "missing_compacted", "offset": offset, "end_index": end.0}),
         Finding::StateDiffers => json!({"what": "state", "offset": offset}),
+        _ => unreachable!("the client is built with this program"),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::LogIndex;
+    use balsa_common::ids::LogIndex;
 
     fn partition(replicas: Vec<(Range<u64>, Vec<Finding>)>) -> VerifiedPartition {
-        let replica = |(node, (offsets, found)): (u32, (Range<u64>, Vec<Finding>))| VerifiedReplica {
-            node: NodeId(node),
-            offsets: Some(Offset(offsets.start)..Offset(offsets.end)),
-            findings: found
-                .into_iter()
-                .map(|what| VerifyFinding { offset: Offset(6), index: LogIndex(1), what })
-                .collect(),
-            skipped: None,
-            is_compacted: false,
+        let replica = |(node, (offsets, found)): (u32, (Range<u64>, Vec<Finding>))| {
+            let found = found.into_iter().map(|what| VerifyFinding::new(Offset(6), LogIndex(1), what));
+            VerifiedReplica::new(NodeId(node), Offset(offsets.start)..Offset(offsets.end), found.collect())
         };
-        VerifiedPartition { topic: "t".into(), partition: 2, replicas: (1..).zip(replicas).map(replica).collect() }
+        VerifiedPartition::new("t".into(), 2, (1..).zip(replicas).map(replica).collect())
     }
 
     #[test]

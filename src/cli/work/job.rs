@@ -4,10 +4,10 @@
 //! SIGKILL when a tenth is left, so it has exited before another worker can get the record.
 
 use super::{report, Control, WorkArgs, GRACE, PAUSE, QUIET_OUTAGE};
-use crate::cli::child::Supervised;
-use crate::cli::exit::Failure;
-use crate::client::{Acknowledged, Job};
-use crate::common::wire::acknowledge_request::Action;
+use crate::child::Supervised;
+use crate::exit::Failure;
+use balsa_client::{Acknowledged, Job};
+use balsa_common::wire::acknowledge_request::Action;
 use std::io;
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::Ordering::Relaxed;

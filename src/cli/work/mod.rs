@@ -6,8 +6,8 @@ mod job;
 
 use super::exit::Failure;
 use super::{signals, values, Common};
-use crate::client::{Client, NewTopic, Reason, Topic, Worker};
-use crate::common::limits::BATCH_BYTES_MAX;
+use balsa_client::{Client, NewTopic, Reason, Topic, Worker};
+use balsa_common::limits::BATCH_BYTES_MAX;
 use clap::Args;
 use std::ffi::OsString;
 use std::future::Future;

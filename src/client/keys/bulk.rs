@@ -1,9 +1,9 @@
 //! Operations on more keys than one request can take, and the quota.
 
 use super::{kv_client, KeyEntry, KeyRange, Keys};
-use crate::client::{ClientError, Outcome, Reason, Repeat};
-use crate::common::wire::etcd::etcdserverpb::RangeRequest;
-use crate::common::wire::{cluster_client::ClusterClient, KeysQuotaRequest};
+use crate::{ClientError, Outcome, Reason, Repeat};
+use balsa_common::wire::etcd::etcdserverpb::RangeRequest;
+use balsa_common::wire::{cluster_client::ClusterClient, KeysQuotaRequest};
 use bytes::Bytes;
 use tonic::{Code, Status};
 

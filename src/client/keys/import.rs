@@ -1,21 +1,23 @@
 //! The writes of `balsa kv import`. It is the only writer of its keys, so they are retried even if they may have happened.
 
 use super::{kv_client, Keys};
-use crate::client::{ClientError, Repeat};
-use crate::common::wire::etcd::etcdserverpb::{
+use crate::{ClientError, Repeat};
+use balsa_common::wire::etcd::etcdserverpb::{
     lease_client::LeaseClient, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, RequestOp, TxnRequest,
 };
 use futures::stream;
 use tonic::{Response, Status};
 
 impl Keys {
-    pub(crate) async fn write_imported(&self, success: Vec<RequestOp>) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn write_imported(&self, success: Vec<RequestOp>) -> Result<(), ClientError> {
         let call = |channel, request| async move { kv_client(channel).txn(request).await };
         self.client.call(None, Repeat::Persistent, TxnRequest { success, ..Default::default() }, call).await.map(drop)
     }
 
     /// Grants a lease with this id, or renews it. Returns whether it existed.
-    pub(crate) async fn grant_imported(&self, id: i64, ttl: i64) -> Result<bool, ClientError> {
+    #[doc(hidden)]
+    pub async fn grant_imported(&self, id: i64, ttl: i64) -> Result<bool, ClientError> {
         if self.renew_once(id).await? {
             return Ok(true);
         }

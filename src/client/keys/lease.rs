@@ -4,10 +4,10 @@
 //! that do.
 
 use super::Keys;
-use crate::client::{Client, ClientError, Outcome, Repeat};
-use crate::common::clock::Moment;
-use crate::common::watch;
-use crate::common::wire::etcd::etcdserverpb::{
+use crate::{Client, ClientError, Outcome, Repeat};
+use balsa_common::clock::Moment;
+use balsa_common::watch;
+use balsa_common::wire::etcd::etcdserverpb::{
     lease_client::LeaseClient, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
 };
 use futures::stream;
@@ -168,7 +168,7 @@ async fn renew(client: Client, id: i64, mut standing: Standing, told: watch::Sen
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::TimestampMs;
+    use balsa_common::ids::TimestampMs;
 
     #[test]
     fn a_lease_ends_while_the_machine_sleeps() {
@@ -186,7 +186,7 @@ mod tests {
     async fn a_lease_in_doubt_is_lost_unless_the_cluster_confirms_it_soon() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let servers = vec![silent.local_addr().unwrap().to_string()];
-        let options = crate::client::ClientOptions { timeout: Duration::from_millis(10), ..Default::default() };
+        let options = crate::ClientOptions { timeout: Duration::from_millis(10), ..Default::default() };
         let client = Client::connect(servers, options).unwrap();
         let before_a_sleep = Moment { wall: TimestampMs(0), ..Moment::now() };
         let doubtful = Standing { asked: before_a_sleep, time: Duration::from_secs(3_600) };

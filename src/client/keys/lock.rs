@@ -5,10 +5,10 @@
 //! fence (`Client::raise_fence`), a log refuses appends with a lower token (`AppendConditions::fence`).
 
 use super::{KeyEntry, KeyRange, Keys, Lease};
-use crate::client::retry::sleep_until;
-use crate::client::{Client, ClientError, Outcome, Repeat};
-use crate::common::backoff::Backoff;
-use crate::common::wire::etcd::v3electionpb::{
+use crate::retry::sleep_until;
+use crate::{Client, ClientError, Outcome, Repeat};
+use balsa_common::backoff::Backoff;
+use balsa_common::wire::etcd::v3electionpb::{
     election_client::ElectionClient, CampaignRequest, LeaderKey, ProclaimRequest,
 };
 use bytes::Bytes;

@@ -19,10 +19,10 @@ pub use watch::{KeyEvent, KeyWatch};
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
-use crate::common::access::behind;
-use crate::common::limits::KEYS_READ_BYTES_MAX;
-use crate::common::wire::etcd::etcdserverpb::{kv_client::KvClient, DeleteRangeRequest, RangeRequest};
-use crate::common::wire::etcd::mvccpb;
+use balsa_common::access::behind;
+use balsa_common::limits::KEYS_READ_BYTES_MAX;
+use balsa_common::wire::etcd::etcdserverpb::{kv_client::KvClient, DeleteRangeRequest, RangeRequest};
+use balsa_common::wire::etcd::mvccpb;
 use bytes::Bytes;
 
 /// Largest answer, in bytes: more than a server sends.

@@ -1,8 +1,8 @@
 //! Transactions: conditional reads and writes at a single revision.
 
 use super::{kv_client, KeyEntry, KeyRange, Keys};
-use crate::client::{ClientError, Repeat};
-use crate::common::wire::etcd::etcdserverpb::{
+use crate::{ClientError, Repeat};
+use balsa_common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
     request_op::Request,
     response_op::Response,

@@ -1,13 +1,13 @@
 //! Watches. They deliver each change to a key exactly once and in order, across reconnects.
 
 use super::{KeyEntry, KeyRange, Keys};
-use crate::client::{Client, ClientError, Reason, Repeat};
-use crate::common::backoff::Backoff;
-use crate::common::wire::etcd::etcdserverpb::{
+use crate::{Client, ClientError, Reason, Repeat};
+use balsa_common::backoff::Backoff;
+use balsa_common::wire::etcd::etcdserverpb::{
     kv_client::KvClient, watch_client::WatchClient, watch_request::RequestUnion, RangeRequest, WatchCreateRequest,
     WatchRequest, WatchResponse,
 };
-use crate::common::wire::etcd::mvccpb::{event::EventType, Event};
+use balsa_common::wire::etcd::mvccpb::{event::EventType, Event};
 use futures::stream::{self, StreamExt};
 use std::collections::VecDeque;
 use tonic::metadata::MetadataValue;
@@ -165,7 +165,7 @@ impl KeyWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::wire::etcd::etcdserverpb::ResponseHeader;
+    use balsa_common::wire::etcd::etcdserverpb::ResponseHeader;
 
     #[test]
     fn a_watch_from_now_on_begins_behind_its_creation_and_each_answer_ends_a_run_of_failures() {

@@ -11,9 +11,9 @@ use super::super::{Client, ClientError, Outcome, Reason, Receipt, Session, Topic
 use super::lane::{Lane, Pending, SessionState};
 use super::link::{Event, Link};
 use super::{Delivered, Delivery, SessionChoice, Shared};
-use crate::common::ids::{Digest, Offset, Term, TimestampMs};
-use crate::common::limits::{BATCH_RECORDS_MAX, SMALL_BYTES_MAX, TOPIC_PARTITIONS_MAX};
-use crate::common::wire;
+use balsa_common::ids::{Digest, Offset, Term, TimestampMs};
+use balsa_common::limits::{BATCH_RECORDS_MAX, SMALL_BYTES_MAX, TOPIC_PARTITIONS_MAX};
+use balsa_common::wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::Arc;

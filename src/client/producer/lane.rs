@@ -5,8 +5,8 @@
 
 use super::super::{ClientError, Session};
 use super::{Sealed, SessionChoice};
-use crate::common::backoff::Backoff;
-use crate::common::limits::REQUEST_BATCHES_MAX;
+use balsa_common::backoff::Backoff;
+use balsa_common::limits::REQUEST_BATCHES_MAX;
 use bytes::Bytes;
 use std::collections::vec_deque::{Drain, VecDeque};
 use std::time::Duration;
@@ -177,7 +177,7 @@ impl Lane {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{BatchBuilder, RecordRef};
+    use balsa_batch::{BatchBuilder, RecordRef};
 
     /// With a batch of one record for each of these sizes of values.
     fn lane_with(sizes: &[usize]) -> Lane {
@@ -202,7 +202,7 @@ mod tests {
     fn small_batches_share_a_request_and_a_large_one_travels_alone() {
         let requests = |sizes: &[usize]| {
             let mut lane = lane_with(sizes);
-            Vec::from_iter((1..).map_while(|number| Some(crate::batch::split(&lane.next_request(number)?).count())))
+            Vec::from_iter((1..).map_while(|number| Some(balsa_batch::split(&lane.next_request(number)?).count())))
         };
         assert_eq!(requests(&[30_000, 30_000, 30_000, 100_000, 1, 1]), [2, 1, 1, 2]);
     }

@@ -6,7 +6,7 @@
 //! in flight.
 
 use super::super::{log_client, Client, ClientError, Outcome, Session, Topic};
-use crate::common::wire;
+use balsa_common::wire;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;

@@ -3,9 +3,9 @@
 //! A lock is timed from before its request was sent, so it expires here no later than on the server.
 
 use super::{queues, Source};
-use crate::client::{ClientError, Repeat};
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::wire::{self, acknowledge_request::Action};
+use crate::{ClientError, Repeat};
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::wire::{self, acknowledge_request::Action};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +35,10 @@ pub struct Job {
     /// The group's delivery limit when the record was acquired.
     pub delivery_limit: u32,
     #[cfg_attr(madsim, allow(dead_code))]
-    pub(crate) dead_letter_topic: Option<Arc<str>>,
-    pub(crate) lock_duration: Duration,
+    #[doc(hidden)]
+    pub dead_letter_topic: Option<Arc<str>>,
+    #[doc(hidden)]
+    pub lock_duration: Duration,
     locked_until: Instant,
     lock_token: u64,
     /// Where the record came from.
@@ -132,7 +134,8 @@ impl Job {
         Ok(result_of(response))
     }
 
-    pub(crate) async fn acknowledge(&self, action: Action) -> Result<Acknowledged, ClientError> {
+    #[doc(hidden)]
+    pub async fn acknowledge(&self, action: Action) -> Result<Acknowledged, ClientError> {
         self.send(action).await.map(result_of)
     }
 

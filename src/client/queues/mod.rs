@@ -10,9 +10,9 @@ use super::channel::Channel;
 use super::older::explained;
 use super::retry::Deadline;
 use super::{Client, ClientError, Outcome, Repeat};
-use crate::common::backoff::Backoff;
-use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
-use crate::common::wire::{self, queues_client::QueuesClient};
+use balsa_common::backoff::Backoff;
+use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
+use balsa_common::wire::{self, queues_client::QueuesClient};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,14 +166,16 @@ impl Worker {
     }
 
     /// One attempt, without waiting. With `check_empty`, returns `None` if the group has finished all records.
-    pub(crate) async fn try_acquire(&self, count_max: u32, check_empty: bool) -> Result<Option<Vec<Job>>, ClientError> {
+    #[doc(hidden)]
+    pub async fn try_acquire(&self, count_max: u32, check_empty: bool) -> Result<Option<Vec<Job>>, ClientError> {
         let (request, sent) = (wire::AcquireRequest { count_max, check_empty, ..Default::default() }, Instant::now());
         let response = self.send(request, self.source.client.options().timeout).await?;
         Ok((!response.is_empty).then(|| Job::all_of(response, &self.source, sent)))
     }
 
     /// Waits until another attempt is worthwhile; that attempt reports any error. Safe to cancel.
-    pub(crate) async fn await_records(&self, wait: Duration) {
+    #[doc(hidden)]
+    pub async fn await_records(&self, wait: Duration) {
         let wait = wait.min(WAIT_MAX);
         sleep(CONTENTION_PAUSE).await;
         let request = wire::AcquireRequest { wait_ms: wait.as_millis() as u32, wait_only: true, ..Default::default() };

@@ -1,10 +1,10 @@
 //! What each failure says, to programs and to people.
 
-use crate::client::error::check_address;
-use crate::client::Outcome::{DidNotHappen, MayHaveHappened};
-use crate::client::{ClientError, Leader, Reason};
-use crate::common::ids::{NodeId, Term};
-use crate::common::wire;
+use crate::error::check_address;
+use crate::Outcome::{DidNotHappen, MayHaveHappened};
+use crate::{ClientError, Leader, Reason};
+use balsa_common::ids::{NodeId, Term};
+use balsa_common::wire;
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;

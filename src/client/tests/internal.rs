@@ -1,11 +1,11 @@
 //! What only nodes, commands and state machines ask of the client, against a scripted server.
 
-use crate::client::Outcome::{DidNotHappen, MayHaveHappened};
-use crate::client::{Client, ClientError, ClientOptions, JoinRequest, LogPiece, Subscription, SubscriptionOptions};
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId};
-use crate::common::tls::TlsMode;
-use crate::common::wire;
 use crate::stand_in::StandIn;
+use crate::Outcome::{DidNotHappen, MayHaveHappened};
+use crate::{Client, ClientError, ClientOptions, JoinRequest, LogPiece, Subscription, SubscriptionOptions};
+use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId};
+use balsa_common::tls::TlsMode;
+use balsa_common::wire;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -181,7 +181,7 @@ fn a_password_and_a_token_become_headers_and_a_name_has_no_colon() {
     let authority = rcgen::generate_simple_self_signed(vec!["authority".to_owned()]).unwrap().cert.der().to_vec();
     let pem = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, authority);
     let pem = format!("-----BEGIN CERTIFICATE-----\n{pem}\n-----END CERTIFICATE-----\n");
-    let tls = crate::client::Tls::trusting(pem.as_bytes()).unwrap();
+    let tls = crate::Tls::trusting(pem.as_bytes()).unwrap();
     assert_eq!(tls.clone().with_password("ann", "a:b").unwrap().authorization.0.unwrap(), "Basic YW5uOmE6Yg==");
     assert_eq!(tls.clone().with_token(" t\n").unwrap().authorization.0.unwrap(), "Bearer t");
     let refused = tls.with_password("a:nn", "b").unwrap_err();
@@ -190,7 +190,7 @@ fn a_password_and_a_token_become_headers_and_a_name_has_no_colon() {
 
 #[test]
 fn a_batch_keeps_to_the_bounds_of_both_its_topic_and_this_program() {
-    let topic = |batch_bytes_max| crate::client::Topic::from(wire::Topic { batch_bytes_max, ..Default::default() });
+    let topic = |batch_bytes_max| crate::Topic::from(wire::Topic { batch_bytes_max, ..Default::default() });
     assert_eq!([0, 500, 17 << 20].map(|bytes| topic(bytes).batch_bytes_allowed()), [1 << 20, 500, 16 << 20]);
 }
 
@@ -239,7 +239,7 @@ async fn a_machines_reader_reads_only_the_topic_that_has_both_its_name_and_its_i
 
 #[tokio::test]
 async fn a_call_asks_each_server_once_between_two_pauses() {
-    use crate::client::{log_client, Repeat};
+    use crate::{log_client, Repeat};
     let (first, _) = scripted("").await;
     let (second, client) = scripted("Tail: refuse NO_LEADER").await;
     let connections = &client.shared.connections;
@@ -298,7 +298,7 @@ async fn the_verification_of_one_topic_leaves_the_catalog_out() {
     .await;
     let (mut verification, mut topics) = (client.verify(Some("t")).await.unwrap(), Vec::new());
     while let Some(step) = verification.next().await {
-        if let crate::client::VerifyStep::Partition(partition) = step {
+        if let crate::VerifyStep::Partition(partition) = step {
             topics.push(partition.topic);
         }
     }
@@ -316,7 +316,7 @@ async fn a_call_tries_every_server_however_long_the_first_took_to_fail() {
 
 #[tokio::test]
 async fn a_change_that_is_refused_until_its_deadline_did_not_happen() {
-    use crate::client::{log_client, Repeat};
+    use crate::{log_client, Repeat};
     let (server, timeout) = (StandIn::start("Tail: refuse NO_LEADER").await, Duration::from_millis(100));
     let options = ClientOptions { timeout, connect_timeout: PATIENCE, ..ClientOptions::default() };
     let client = Client::connect(vec![server.address.clone()], options).unwrap();
@@ -330,5 +330,5 @@ async fn a_change_that_is_refused_until_its_deadline_did_not_happen() {
         Err::<tonic::Response<()>, _>(refusal.clone())
     };
     let error = client.call(None, Repeat::Harmful, (), refuse).await.unwrap_err();
-    assert_eq!((error.outcome(), error.reason()), (DidNotHappen, Some(crate::client::Reason::NoLeader)));
+    assert_eq!((error.outcome(), error.reason()), (DidNotHappen, Some(crate::Reason::NoLeader)));
 }

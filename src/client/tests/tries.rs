@@ -1,7 +1,7 @@
 //! What the tries of one operation amount to, and how long it goes on by default.
 
-use crate::client::Outcome::{DidNotHappen, MayHaveHappened};
-use crate::client::{
+use crate::Outcome::{DidNotHappen, MayHaveHappened};
+use crate::{
     ClientError, ClientOptions, LockOptions, ProducerOptions, ReadFrom, Reason, SessionChoice, SubscriptionOptions,
     Tries,
 };

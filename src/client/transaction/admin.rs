@@ -1,9 +1,9 @@
 //! Lists, describes and aborts the transactions of any client, including Kafka's.
 
 use super::transactions;
-use crate::client::older::explained;
-use crate::client::{Client, ClientError, Repeat};
-use crate::common::wire;
+use crate::older::explained;
+use crate::{Client, ClientError, Repeat};
+use balsa_common::wire;
 use std::time::Duration;
 
 /// A transactional id, with its current or last transaction.

@@ -1,8 +1,8 @@
 //! Routes a transaction's records to the partitions of one topic, and collects them into batches.
 
-use crate::batch::BatchBuilder;
-use crate::client::{check_partition, partition_of_key, ClientError, Outgoing, Topic};
-use crate::common::limits::BATCH_RECORDS_MAX;
+use crate::{check_partition, partition_of_key, ClientError, Outgoing, Topic};
+use balsa_batch::BatchBuilder;
+use balsa_common::limits::BATCH_RECORDS_MAX;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! Begins and ends transactions. Each gets a new epoch of its transactional id, so a delayed request cannot reach the next one.
 
 use super::{transactions, LogTransaction};
-use crate::client::older::explained;
-use crate::client::{Client, ClientError, Reason, Repeat};
-use crate::common::wire::{self, TransactionHandle};
+use crate::older::explained;
+use crate::{Client, ClientError, Reason, Repeat};
+use balsa_common::wire::{self, TransactionHandle};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -14,7 +14,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A client's anonymous ids whose last transaction has ended. They are reused, because the cluster keeps each id for an hour.
 /// There are at most as many as the client has had concurrent transactions.
 #[derive(Debug, Default)]
-pub(in crate::client) struct IdleIds(Mutex<Vec<TransactionHandle>>);
+pub(crate) struct IdleIds(Mutex<Vec<TransactionHandle>>);
 
 impl IdleIds {
     fn lock(&self) -> MutexGuard<'_, Vec<TransactionHandle>> {

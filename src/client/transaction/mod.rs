@@ -17,7 +17,7 @@ pub use ids::TransactionalProducer;
 
 use super::channel::Channel;
 use super::{Client, ClientError, GroupPosition, Outgoing, Reason, Receipt, Repeat};
-use crate::common::wire::{self, transactions_client::TransactionsClient};
+use balsa_common::wire::{self, transactions_client::TransactionsClient};
 use buffer::TopicBuffer;
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -47,7 +47,8 @@ pub struct LogTransaction {
     /// Why it cannot commit.
     failure: Option<Failure>,
     /// If set, it collects the receipts of buffered records.
-    pub(crate) receipts: Option<Vec<Receipt>>,
+    #[doc(hidden)]
+    pub receipts: Option<Vec<Receipt>>,
 }
 
 #[derive(Debug)]
@@ -83,7 +84,7 @@ impl LogTransaction {
         self.finish(result)
     }
 
-    /// Appends a batch from [`BatchBuilder`](crate::batch::BatchBuilder) immediately, after the buffered records.
+    /// Appends a batch from [`BatchBuilder`](balsa_batch::BatchBuilder) immediately, after the buffered records.
     ///
     /// # Errors
     /// As [`LogTransaction::flush`].

@@ -9,7 +9,7 @@
 //! offset of all replicas applies. The same holds for the oldest entry that contains compacted records.
 
 use super::{Finding, VerifiedReplica, VerifyFinding};
-use crate::common::ids::{Digest, LogIndex, NodeId, Offset};
+use balsa_common::ids::{Digest, LogIndex, NodeId, Offset};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::future::Future;

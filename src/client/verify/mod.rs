@@ -4,8 +4,8 @@ mod comparison;
 mod snapshots;
 
 use super::{Client, ClientError};
-use crate::common::ids::{Digest, LogIndex, NodeId, Offset};
-use crate::common::wire::{self, cluster_client::ClusterClient};
+use balsa_common::ids::{Digest, LogIndex, NodeId, Offset};
+use balsa_common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
 use comparison::{Answer, ChainPoint, Comparison, Stretch, Sum};
 use snapshots::Snapshots;
@@ -59,6 +59,13 @@ pub struct VerifiedPartition {
     pub replicas: Vec<VerifiedReplica>,
 }
 
+impl VerifiedPartition {
+    #[doc(hidden)]
+    pub fn new(topic: String, partition: u32, replicas: Vec<VerifiedReplica>) -> VerifiedPartition {
+        VerifiedPartition { topic, partition, replicas }
+    }
+}
+
 /// What one replica holds.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -75,6 +82,13 @@ pub struct VerifiedReplica {
     pub skipped: Option<String>,
 }
 
+impl VerifiedReplica {
+    #[doc(hidden)]
+    pub fn new(node: NodeId, offsets: Range<Offset>, findings: Vec<VerifyFinding>) -> VerifiedReplica {
+        VerifiedReplica { node, offsets: Some(offsets), is_compacted: false, findings, skipped: None }
+    }
+}
+
 /// Something that is wrong with a replica.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -85,6 +99,13 @@ pub struct VerifyFinding {
     pub index: LogIndex,
     /// What it is.
     pub what: Finding,
+}
+
+impl VerifyFinding {
+    #[doc(hidden)]
+    pub fn new(offset: Offset, index: LogIndex, what: Finding) -> VerifyFinding {
+        VerifyFinding { offset, index, what }
+    }
 }
 
 /// What is wrong with a replica.
@@ -198,7 +219,8 @@ impl Client {
 impl Verification {
     /// What is damaged in one replica of the topic. No majority is needed for that.
     #[cfg(not(madsim))]
-    pub(crate) async fn damage_in(mut self, partition: u32, node: NodeId) -> Option<String> {
+    #[doc(hidden)]
+    pub async fn damage_in(mut self, partition: u32, node: NodeId) -> Option<String> {
         self.waiting.retain(|waiting| waiting.partition == partition);
         self.waiting.iter_mut().for_each(|waiting| waiting.nodes = vec![node]);
         loop {

@@ -3,8 +3,8 @@
 //! The files are not compared, because each replica writes its own at a different entry. The nodes compare their states.
 
 use super::{Finding, Verification, VerifiedReplica, VerifyFinding};
-use crate::common::ids::{LogIndex, NodeId, Offset};
-use crate::common::wire::{SnapshotPosition, VerifyRequest};
+use balsa_common::ids::{LogIndex, NodeId, Offset};
+use balsa_common::wire::{SnapshotPosition, VerifyRequest};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 

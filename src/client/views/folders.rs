@@ -11,7 +11,7 @@
 
 use super::store::{Span, Store};
 use super::ViewError;
-use crate::common::ids::Offset;
+use balsa_common::ids::Offset;
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};

@@ -22,9 +22,10 @@ pub use follow::ViewOptions;
 pub use store::{Entry, Span};
 
 use super::{Bookmark, Client, ClientError, Reason, Topic};
-use crate::batch::Record;
-use crate::common::ids::Offset;
-use crate::common::watch;
+use crate::TailOffsets;
+use balsa_batch::Record;
+use balsa_common::ids::Offset;
+use balsa_common::watch;
 use bytes::Bytes;
 use folders::Folders;
 use follow::Progress;

@@ -16,8 +16,8 @@
 //! tombstone, because an older record from another partition may arrive later.
 
 use super::ViewError;
-use crate::client::Bookmark;
-use crate::common::ids::{Offset, TimestampMs};
+use crate::Bookmark;
+use balsa_common::ids::{Offset, TimestampMs};
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 use std::panic::{catch_unwind, AssertUnwindSafe};

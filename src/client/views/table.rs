@@ -2,10 +2,10 @@
 
 use super::store::{hash, Entry, Span, State, Store, Stored};
 use super::{Change, Fold, ViewError};
-use crate::batch::Record;
-use crate::client::subscription::Received;
-use crate::client::{Bookmark, Chunk};
-use crate::common::ids::{Offset, TimestampMs};
+use crate::subscription::Received;
+use crate::{Bookmark, Chunk};
+use balsa_batch::Record;
+use balsa_common::ids::{Offset, TimestampMs};
 use bytes::Bytes;
 use std::collections::HashMap;
 

@@ -4,9 +4,9 @@
 use super::store::Store;
 use super::table::Table;
 use super::*;
-use crate::batch::{stamp, BatchBuilder, RecordRef};
-use crate::client::Chunk;
-use crate::common::ids::{Term, TimestampMs};
+use crate::Chunk;
+use balsa_batch::{stamp, BatchBuilder, RecordRef};
+use balsa_common::ids::{Term, TimestampMs};
 use std::fs;
 
 /// A folder of its own for one test, gone afterwards.

@@ -1,7 +1,7 @@
 //! Changes to users, roles and permissions. Decoding a change performs all stateless validation.
 
 use super::{check_name, Mechanism, Right, Verifier, ITERATIONS};
-use crate::common::wire::{
+use crate::wire::{
     self,
     access_change::{Change, Membership, SetVerifier},
 };

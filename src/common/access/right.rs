@@ -1,10 +1,10 @@
 //! One ACL entry: it allows or denies a subject an operation on a set of resources.
 
 use super::Names;
-use crate::common::ids::NodeId;
-use crate::common::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
-use crate::common::wire;
-pub use crate::common::wire::permission::{Kind, Operation};
+use crate::ids::NodeId;
+use crate::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
+use crate::wire;
+pub use crate::wire::permission::{Kind, Operation};
 use bytes::Bytes;
 use std::fmt;
 use std::str::FromStr;
@@ -70,17 +70,6 @@ pub fn check_name(name: &str) -> Result<Arc<str>, String> {
         "*" => Err("* means all users and cannot be used as a name".into()),
         _ if name.contains(char::is_control) => Err(format!("the name {name:?} has a control character")),
         _ => Ok(name.into()),
-    }
-}
-
-impl Operation {
-    /// Whether a right that allows this one allows `wanted`, as in Kafka.
-    fn implies(self, wanted: Operation) -> bool {
-        match (self, wanted) {
-            (Operation::All, _) | (Operation::AlterConfigs, Operation::DescribeConfigs) => true,
-            (Operation::Read | Operation::Write | Operation::Delete | Operation::Alter, Operation::Describe) => true,
-            _ => self == wanted,
-        }
     }
 }
 
@@ -159,18 +148,6 @@ impl fmt::Display for Subject {
             Subject::Role(name) => write!(f, "Role:{name}"),
             Subject::AllUsers => f.write_str("User:*"),
         }
-    }
-}
-
-impl fmt::Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.as_str_name().to_lowercase().replace('_', "-"))
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.as_str_name().to_lowercase().replace('_', "-"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds a map from sorted entries in linear time.
 
 use super::{Child, Node, SharedMap, NODE_MAX};
-use crate::common::background;
+use crate::background;
 
 /// Collects entries into full leaves.
 pub struct MapBuilder<K, V> {

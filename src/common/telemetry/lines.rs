@@ -2,8 +2,8 @@
 
 use super::fields::{Fields, Value};
 use super::AUDIT;
-use crate::common::clock::{utc_date, utc_time_of_day, Clock};
-use crate::common::ids::TimestampMs;
+use crate::clock::{utc_date, utc_time_of_day, Clock};
+use crate::ids::TimestampMs;
 use serde_json::json;
 use slog::{Drain, Level, OwnedKVList, Record};
 use std::io::{self, IsTerminal, Write as _};

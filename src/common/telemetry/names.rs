@@ -5,7 +5,7 @@
 
 use super::fields::{Fields, Value};
 use super::{listed, AUDIT};
-use crate::common::ids::GroupId;
+use crate::ids::GroupId;
 use slog::{o, BorrowedKV, Drain, Level, Logger, OwnedKVList, Record, RecordStatic};
 use std::sync::{Arc, Mutex, PoisonError};
 

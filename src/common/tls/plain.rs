@@ -2,7 +2,7 @@
 //!
 //! Otherwise an unauthenticated client that connected earlier would be trusted as a peer indefinitely.
 
-use crate::common::watch;
+use crate::watch;
 use futures::future::{BoxFuture, FutureExt};
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,9 +1,9 @@
 //! Whom a connector trusts, what an authority issues, and when a connection may go without TLS.
 
 use super::*;
-use crate::common::clock::Clock;
-use crate::common::dial::{self, Stream};
-use crate::common::watch;
+use crate::clock::Clock;
+use crate::dial::{self, Stream};
+use crate::watch;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::io::{self, ErrorKind};

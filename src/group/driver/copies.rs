@@ -2,13 +2,13 @@
 
 use super::shell::DamageReports;
 use super::{CommandError, DriverHandle, DriverRequest};
-use crate::common::background;
-use crate::common::ids::{GroupId, LogIndex, Term};
-use crate::group::host::Hosted;
-use crate::group::machine::StateMachine;
-use crate::group::rebuild::{LogEnd, Remains};
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{BaseLocated, LocatedFrames, SegmentsError};
+use crate::host::Hosted;
+use crate::machine::StateMachine;
+use crate::rebuild::{LogEnd, Remains};
+use balsa_common::background;
+use balsa_common::ids::{GroupId, LogIndex, Term};
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{BaseLocated, LocatedFrames, SegmentsError};
 use bytes::Bytes;
 use raft::eraftpb::Entry;
 use std::any::Any;

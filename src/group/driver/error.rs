@@ -1,8 +1,8 @@
 //! The errors that stop a driver, and therefore the node.
 
-use crate::group::host::HostError;
-use crate::storage::journal::JournalError;
-use crate::storage::segments::SegmentsError;
+use crate::host::HostError;
+use balsa_storage::journal::JournalError;
+use balsa_storage::segments::SegmentsError;
 use std::sync::Arc;
 
 /// Why a driver ended. Each ends the node.

@@ -1,9 +1,9 @@
 //! Reports what the server needs to route consumers to followers. The request does not wake a quiescent group.
 
 use super::{DriverHandle, DriverRequest};
-use crate::common::ids::{GroupId, NodeId, ReplicaId};
-use crate::group::machine::StateMachine;
-use crate::group::replica::Replica;
+use crate::machine::StateMachine;
+use crate::replica::Replica;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use tokio::sync::oneshot;
 
 /// How well a group's followers keep up, according to the local replica.

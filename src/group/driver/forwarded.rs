@@ -2,9 +2,9 @@
 
 use super::handle::{CommitResult, Committed};
 use super::CommandError;
-use crate::common::results::CommandResult;
-use crate::group::effects::ProposeError;
-use crate::peers::{wire, ForwardError, NotSent, Responder};
+use crate::effects::ProposeError;
+use balsa_common::results::CommandResult;
+use balsa_peers::{wire, ForwardError, NotSent, Responder};
 use bytes::{Bytes, BytesMut};
 
 /// What a failure's code on the wire says. The numbers are part of the protocol between nodes.
@@ -99,7 +99,7 @@ pub fn is_disk_full(error: &ForwardError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
+    use balsa_common::ids::{GroupId, NodeId, ReplicaId, Term};
 
     const NODE: NodeId = NodeId(2);
 
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_result_goes_back_with_each_of_its_fields() {
-        use crate::common::ids::{Digest, LogIndex, TimestampMs};
+        use balsa_common::ids::{Digest, LogIndex, TimestampMs};
         let result = CommandResult::Done { value: 4, extra: 5 };
         let (index, term, timestamp, chain) = (LogIndex(1), Term(2), TimestampMs(3), Digest([6; 32]));
         let sent = applied(&Committed { index, term, timestamp, result, chain, answer: "answer".into() });

@@ -6,21 +6,21 @@
 
 use super::copies::CopyRequest;
 use super::status::DriverStatus;
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
-use crate::common::results::CommandResult;
-use crate::common::shared_map::SharedMap;
-use crate::common::watch;
-use crate::group::effects::Answer;
-use crate::group::entry::Commands;
-use crate::group::host::{CommandError, ReplicaMetrics};
-use crate::group::machine::StateMachine;
-use crate::group::membership::MemberChange;
-use crate::group::moving::Membership;
-use crate::group::rebuild::LogEnd;
-use crate::group::replica::Role;
-use crate::group::snapshot_file::OpenedLog;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{ReadBatch, Segments, SegmentsError, ToVerify, WalkAt};
+use crate::effects::Answer;
+use crate::entry::Commands;
+use crate::host::{CommandError, ReplicaMetrics};
+use crate::machine::StateMachine;
+use crate::membership::MemberChange;
+use crate::moving::Membership;
+use crate::rebuild::LogEnd;
+use crate::replica::Role;
+use crate::snapshot_file::OpenedLog;
+use balsa_common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
+use balsa_common::results::CommandResult;
+use balsa_common::shared_map::SharedMap;
+use balsa_common::watch;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{ReadBatch, Segments, SegmentsError, ToVerify, WalkAt};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -80,7 +80,7 @@ pub enum Waiter {
         to: mpsc::UnboundedSender<Settled>,
     },
     /// Another node passed it on.
-    Forwarded(crate::peers::Responder),
+    Forwarded(balsa_peers::Responder),
 }
 
 impl Waiter {
@@ -661,11 +661,11 @@ pub(super) fn outcome_of(answer: Answer) -> CommitResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Machine;
+    use crate::driver::tests::records::Records;
 
     #[tokio::test]
     async fn each_append_goes_to_the_loop_that_owns_its_group_in_order_and_what_is_not_taken_stays() {
-        let (loops, mut ends): (Vec<_>, Vec<_>) = (0..3).map(|_| queues::<Machine>()).unzip();
+        let (loops, mut ends): (Vec<_>, Vec<_>) = (0..3).map(|_| queues::<Records>()).unzip();
         let handle = DriverHandle::new(loops);
         let append = |(number, group): (u64, &u64)| {
             let (to, _) = mpsc::unbounded_channel();

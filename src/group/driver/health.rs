@@ -1,8 +1,8 @@
 //! Tracks the clocks and disk space that peers report, and derives the cluster time and the set of full nodes.
 
-use crate::common::ids::{NodeId, TimestampMs};
-use crate::group::host::Present;
-use crate::group::log_time::ClockTrust;
+use crate::host::Present;
+use crate::log_time::ClockTrust;
+use balsa_common::ids::{NodeId, TimestampMs};
 use std::collections::BTreeMap;
 
 /// Clocks further than this from each other disagree, in milliseconds.

@@ -21,8 +21,8 @@ mod shell;
 mod siblings;
 mod stalls;
 mod status;
-#[cfg(test)]
-pub(crate) mod stub;
+#[cfg(any(test, feature = "test-util"))]
+pub mod stub;
 
 pub use super::host::CommandError;
 pub use copies::Frames;
@@ -35,21 +35,21 @@ pub use handle::{
 pub use opening::{lacking, open, open_segments, Opened};
 pub use status::{DiskSpace, DriverStatus};
 
-use crate::common::clock::Clock;
-use crate::common::ids::{GroupId, ReplicaId, Term};
-use crate::common::limits::TAIL_CACHES_BYTES;
-use crate::common::metrics::Metrics;
-use crate::group::digests::{StateDigest, LEVEL_OF_DIGESTS};
-use crate::group::host::{replica_of_dir, DamagedReplica, Host, HostError, HostOptions, SyncState};
-use crate::group::jobs::JobDone;
-use crate::group::log_time::{JumpNotices, LEVEL_OF_JUMPS};
-use crate::group::machine::StateMachine;
-use crate::group::observe::Observer;
-use crate::group::quarantine::Quarantine;
-use crate::peers::{PeerEvent, Peers};
-use crate::storage::disk::Disk;
-use crate::storage::journal::{JournalHandle, JournalReport, Recovered};
-use crate::storage::segments::Segments;
+use crate::digests::{StateDigest, LEVEL_OF_DIGESTS};
+use crate::host::{replica_of_dir, DamagedReplica, Host, HostError, HostOptions, SyncState};
+use crate::jobs::JobDone;
+use crate::log_time::{JumpNotices, LEVEL_OF_JUMPS};
+use crate::machine::StateMachine;
+use crate::observe::Observer;
+use crate::quarantine::Quarantine;
+use balsa_common::clock::Clock;
+use balsa_common::ids::{GroupId, ReplicaId, Term};
+use balsa_common::limits::TAIL_CACHES_BYTES;
+use balsa_common::metrics::Metrics;
+use balsa_peers::{PeerEvent, Peers};
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::{JournalHandle, JournalReport, Recovered};
+use balsa_storage::segments::Segments;
 use futures::future::{select_all, BoxFuture};
 use futures::FutureExt;
 use handle::{queues, LoopHandle, Queues};
@@ -253,7 +253,7 @@ impl<S: StateMachine> Driver<S> {
         tokio::spawn(async move {
             if let Some(error) = driver.run(sources).await {
                 // The node exits, and its last log line gives the reason.
-                debug!(driver.log, "the Raft event loop exited"; "reason" => crate::common::telemetry::chain(&error));
+                debug!(driver.log, "the Raft event loop exited"; "reason" => balsa_common::telemetry::chain(&error));
                 let _ = ended.send(error);
             }
         });
@@ -546,7 +546,7 @@ impl<S: StateMachine> Driver<S> {
             }
             DriverRequest::Leftover { group, reply } => {
                 let end = self.host.leftover_end(group);
-                crate::common::background::spawn(async move { drop(reply.send(end.await)) });
+                balsa_common::background::spawn(async move { drop(reply.send(end.await)) });
             }
             DriverRequest::SetOmitted { group, is_omitted } => {
                 if let Some(hosted) = self.host.get(group) {

@@ -1,16 +1,16 @@
 //! Opens the segments of all groups that the journal recovered, before any of the groups runs.
 
 use super::DriverError;
-use crate::common::ids::GroupId;
-use crate::common::telemetry;
-use crate::group::host::{dir_name, HostError, HostOptions};
-use crate::group::machine::StateMachine;
-use crate::group::quarantine::{DivergenceKind, Quarantine};
-use crate::group::snapshot_file::OpenedLog;
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::Recovered;
-use crate::storage::segments::{make_groups_dir, Segments, SegmentsOptions};
+use crate::host::{dir_name, HostError, HostOptions};
+use crate::machine::StateMachine;
+use crate::quarantine::{DivergenceKind, Quarantine};
+use crate::snapshot_file::OpenedLog;
+use balsa_common::ids::GroupId;
+use balsa_common::telemetry;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::Recovered;
+use balsa_storage::segments::{make_groups_dir, Segments, SegmentsOptions};
 use futures::StreamExt;
 use slog::{info, warn, Logger};
 use std::collections::BTreeMap;

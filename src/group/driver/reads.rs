@@ -3,10 +3,10 @@
 use super::handle::ReadOutcome;
 use super::shell::DamageReports;
 use super::CommandError;
-use crate::common::ids::{GroupId, LogIndex, Offset, TimestampMs};
-use crate::group::host::Hosted;
-use crate::group::machine::StateMachine;
-use crate::storage::segments::{Located, LocatedEntries, MadeLocated, SegmentsError, TimeLocated};
+use crate::host::Hosted;
+use crate::machine::StateMachine;
+use balsa_common::ids::{GroupId, LogIndex, Offset, TimestampMs};
+use balsa_storage::segments::{Located, LocatedEntries, MadeLocated, SegmentsError, TimeLocated};
 use bytes::Bytes;
 use raft::eraftpb::Entry;
 use std::future::Future;

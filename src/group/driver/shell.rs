@@ -3,20 +3,20 @@
 
 use super::handle::{outcome_of, Directory, GroupView, Leadership, TailPoint, Waiter};
 use super::CommandError;
-use crate::common::background;
-use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
-use crate::common::watch;
-use crate::group::commit_notices::COMMIT_NOTICE_DELAY;
-use crate::group::digests::StateDigest;
-use crate::group::effects::{Answer, Token};
-use crate::group::host::{Hosted, Shell};
-use crate::group::jobs::{Job, JobDone};
-use crate::group::machine::StateMachine;
-use crate::group::observe::{Observed, Observer};
-use crate::group::repair::Ask;
-use crate::peers::wire::GroupMessage;
-use crate::peers::Peers;
-use crate::storage::disk::Disk;
+use crate::commit_notices::COMMIT_NOTICE_DELAY;
+use crate::digests::StateDigest;
+use crate::effects::{Answer, Token};
+use crate::host::{Hosted, Shell};
+use crate::jobs::{Job, JobDone};
+use crate::machine::StateMachine;
+use crate::observe::{Observed, Observer};
+use crate::repair::Ask;
+use balsa_common::background;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId, Term};
+use balsa_common::watch;
+use balsa_peers::wire::GroupMessage;
+use balsa_peers::Peers;
+use balsa_storage::disk::Disk;
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -239,7 +239,7 @@ impl<S: StateMachine> Shell for LoopShell<S> {
             leader: replica.leader(),
             term: replica.term(),
             applied: replica.applied_index(),
-            durable_commit: crate::common::ids::LogIndex(replica.durable_commit()),
+            durable_commit: balsa_common::ids::LogIndex(replica.durable_commit()),
             start: hosted.start(),
             // Segments count only records, so the tail of another log would advance only with each new segment.
             tail: if replica.machine().has_readers() { hosted.segments.tail() } else { replica.machine().tail() },

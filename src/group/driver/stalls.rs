@@ -4,8 +4,8 @@
 //! Either a computation blocked the loop's thread, which is a bug in Balsa, or the operating system gave the process no
 //! CPU time. The log reports which, at most once a minute.
 
-use crate::common::ids::GroupId;
-use crate::common::metrics::{Cause, Metrics};
+use balsa_common::ids::GroupId;
+use balsa_common::metrics::{Cause, Metrics};
 use slog::{warn, Logger};
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +92,7 @@ fn used_processor() -> Duration {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use crate::common::telemetry::silent_logger;
+    use balsa_common::telemetry::silent_logger;
 
     /// Milliseconds that were counted by cause, if the last tick was so long ago and the process had used so much then.
     fn counted(tick: Duration, ago: Option<Duration>, used: Duration) -> [u64; 2] {
@@ -126,7 +126,7 @@ mod tests {
         type Err = slog::Never;
 
         fn log(&self, record: &slog::Record<'_>, values: &slog::OwnedKVList) -> Result<(), slog::Never> {
-            let line = crate::common::telemetry::message(record, values).unwrap();
+            let line = balsa_common::telemetry::message(record, values).unwrap();
             self.0.lock().unwrap().push(line.split(", advice").next().unwrap().to_owned());
             Ok(())
         }

@@ -1,7 +1,7 @@
 //! The status that each loop reports about the node and its groups, and how the reports are merged.
 
-use crate::common::ids::{GroupId, NodeId, TimestampMs};
-use crate::group::host::{DamagedReplica, Differing, HealingCounts, LostRange};
+use crate::host::{DamagedReplica, Differing, HealingCounts, LostRange};
+use balsa_common::ids::{GroupId, NodeId, TimestampMs};
 use std::collections::BTreeMap;
 
 /// How this node and the groups that it leads stand.
@@ -114,8 +114,8 @@ mod tests {
 
     #[test]
     fn losses_and_differences_of_each_loop_count() {
-        use crate::common::ids::{LogIndex, Offset, ReplicaId};
-        use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
+        use crate::quarantine::{DivergenceKind, DivergenceMarker};
+        use balsa_common::ids::{LogIndex, Offset, ReplicaId};
         let of_loop = |group| {
             let verdict =
                 DivergenceMarker { kind: DivergenceKind::Disputed, index: LogIndex(2), digests: String::new() };

@@ -7,15 +7,15 @@ mod records;
 use super::handle::{queues, Queues};
 use super::{Append, CommandError, CommitResult, Committed, Directory, DriverHandle, DriverRequest, DriverStatus};
 use super::{GroupView, TailPoint};
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
-use crate::common::watch;
-use crate::group::effects::ProposeError;
-use crate::group::machine::{Applied, EntryStamp, StateMachine};
-use crate::group::moving::Membership;
-use crate::group::replica::Role;
-use crate::storage::disk::sim::SimDisk;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{Segments, SegmentsOptions};
+use crate::effects::ProposeError;
+use crate::machine::{Applied, EntryStamp, StateMachine};
+use crate::moving::Membership;
+use crate::replica::Role;
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
+use balsa_common::watch;
+use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{Segments, SegmentsOptions};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -150,7 +150,7 @@ impl<S: StateMachine> StubDriver<S> {
                 let _ = reply.send(self.groups.get_mut(&group).and_then(StubGroup::membership));
             }
             DriverRequest::ChangeMembers { group, changes, reply, .. } => {
-                self.told.push(format!("{group}: {}", crate::common::telemetry::listed(changes)));
+                self.told.push(format!("{group}: {}", balsa_common::telemetry::listed(changes)));
                 let outcome: CommitResult = self.with_majority(group).map(|hosted| hosted.agree(&Bytes::new()));
                 let _ = reply.send(outcome);
             }

@@ -8,13 +8,13 @@ mod loops;
 mod nodes;
 mod opening;
 mod reads;
-mod records;
+pub(super) mod records;
 mod ticks;
 mod turns;
 
 use super::*;
-use crate::common::telemetry::silent_logger;
-use crate::storage::disk::sim::SimDisk;
+use balsa_common::telemetry::silent_logger;
+use balsa_storage::disk::sim::SimDisk;
 
 #[tokio::test]
 async fn a_start_removes_the_other_directories_of_groups_that_it_hosts_and_of_no_others() {

@@ -6,15 +6,15 @@
 //! deleted.
 
 use super::{Common, HostError, Hosted, Shell};
-use crate::common::ids::LogIndex;
-use crate::common::limits::LARGE_SNAPSHOT_BYTES;
-use crate::common::telemetry;
-use crate::group::jobs;
-use crate::group::machine::StateMachine;
-use crate::group::observe::Observed;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::{GroupWrite, JournalError, StateFile};
-use crate::storage::segments::{DropJob, FlushDone, Needed, ResetDone, SegmentsError, Shortened};
+use crate::jobs;
+use crate::machine::StateMachine;
+use crate::observe::Observed;
+use balsa_common::ids::LogIndex;
+use balsa_common::limits::LARGE_SNAPSHOT_BYTES;
+use balsa_common::telemetry;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::{GroupWrite, JournalError, StateFile};
+use balsa_storage::segments::{DropJob, FlushDone, Needed, ResetDone, SegmentsError, Shortened};
 use bytes::Bytes;
 use slog::warn;
 

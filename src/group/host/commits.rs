@@ -1,7 +1,7 @@
 //! The group commits of one host: the writes for the next one, and the groups that wait for those in flight.
 
-use crate::common::ids::GroupId;
-use crate::storage::journal::GroupWrite;
+use balsa_common::ids::GroupId;
+use balsa_storage::journal::GroupWrite;
 use futures::channel::oneshot;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;

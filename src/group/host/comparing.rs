@@ -1,5 +1,5 @@
 //! Decides when a replica hashes its state, where it sends the digest, and what happens if the
-//! [digests](crate::group::digests) differ.
+//! [digests](crate::digests) differ.
 //!
 //! Besides its milestones, a replica hashes once when its log becomes idle and once after a restart, because all
 //! replicas of an idle group are at the same entry. After that an idle group costs nothing.
@@ -14,13 +14,13 @@
 //! serves, but sends no snapshots, because a copy of its state would count as independent confirmation.
 
 use super::{Common, Host, HostError, Hosted, Shell};
-use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
-use crate::common::limits::LARGE_SNAPSHOT_BYTES;
-use crate::group::digests::{Finding, Milestone, Round, Rounds, StateDigest};
-use crate::group::jobs::{self, JobDone};
-use crate::group::machine::StateMachine;
-use crate::group::observe::Observed;
-use crate::group::quarantine::{DivergenceKind, DivergenceMarker, DivergenceMarkers, Quarantine};
+use crate::digests::{Finding, Milestone, Round, Rounds, StateDigest};
+use crate::jobs::{self, JobDone};
+use crate::machine::StateMachine;
+use crate::observe::Observed;
+use crate::quarantine::{DivergenceKind, DivergenceMarker, DivergenceMarkers, Quarantine};
+use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
+use balsa_common::limits::LARGE_SNAPSHOT_BYTES;
 use slog::{error, info, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

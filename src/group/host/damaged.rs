@@ -5,10 +5,10 @@
 //! catalog no longer lists it.
 
 use super::Host;
-use crate::common::ids::{GroupId, ReplicaId};
-use crate::group::machine::StateMachine;
-use crate::group::rebuild::LogEnd;
-use crate::storage::segments::SegmentsError;
+use crate::machine::StateMachine;
+use crate::rebuild::LogEnd;
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_storage::segments::SegmentsError;
 use std::future::Future;
 
 /// A replica that could not be opened.

@@ -1,6 +1,6 @@
 //! The names of replicas' directories.
 
-use crate::common::ids::GroupId;
+use balsa_common::ids::GroupId;
 
 /// What the directory of a replica's segments is called: a later one never finds the files of an earlier one.
 #[must_use]

@@ -1,10 +1,10 @@
 //! The errors that stop a host, and therefore the node, and those with which it rejects a command.
 
-use crate::common::ids::{GroupId, LogIndex, NodeId};
-use crate::common::telemetry::listed;
-use crate::group::effects::{ProposeError, UnknownCommand};
-use crate::group::replica::ReplicaError;
-use crate::storage::segments::SegmentsError;
+use crate::effects::{ProposeError, UnknownCommand};
+use crate::replica::ReplicaError;
+use balsa_common::ids::{GroupId, LogIndex, NodeId};
+use balsa_common::telemetry::listed;
+use balsa_storage::segments::SegmentsError;
 
 /// Why a host cannot continue. Each of these makes the node exit.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! The metrics of a replica. Reading them does not wake its group.
 
-use crate::common::ids::{GroupId, Offset, ReplicaId, Term};
+use balsa_common::ids::{GroupId, Offset, ReplicaId, Term};
 use std::ops::AddAssign;
 
 /// What a replica holds, as far as it has applied its log.

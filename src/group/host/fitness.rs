@@ -2,8 +2,8 @@
 //! stopping.
 
 use super::{CommandError, Common, Host, Shell};
-use crate::common::ids::{GroupId, NodeId};
-use crate::group::machine::StateMachine;
+use crate::machine::StateMachine;
+use balsa_common::ids::{GroupId, NodeId};
 use slog::{info, warn};
 
 /// Ticks between two looks at free space, and at whether a leader should hand over because of it.

@@ -6,15 +6,15 @@
 //! sealed first.
 
 use super::{Common, Host, Hosted, Shell};
-use crate::common::ids::{GroupId, LogIndex, Offset};
-use crate::common::telemetry;
-use crate::group::host::HostError;
-use crate::group::jobs::JobDone;
-use crate::group::leftover;
-use crate::group::machine::StateMachine;
-use crate::group::repair::{self, Helpers, RepairOutcome};
-use crate::peers::{Asked, Piece};
-use crate::storage::segments::{Exchanged, LocatedFrames, SegmentsError};
+use crate::host::HostError;
+use crate::jobs::JobDone;
+use crate::leftover;
+use crate::machine::StateMachine;
+use crate::repair::{self, Helpers, RepairOutcome};
+use balsa_common::ids::{GroupId, LogIndex, Offset};
+use balsa_common::telemetry;
+use balsa_peers::{Asked, Piece};
+use balsa_storage::segments::{Exchanged, LocatedFrames, SegmentsError};
 use futures::channel::oneshot;
 use slog::{info, warn};
 use std::collections::BTreeMap;

@@ -64,11 +64,11 @@ use super::quiescence;
 use super::repair::Ask;
 use super::replica::{Replica, ReplicaError, ReplicaOptions};
 use super::snapshot_file::OpenedLog;
-use crate::common::ids::{GroupId, NodeId, ReplicaId, TimestampMs};
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::{GroupWrite, RecoveredGroup, StateWriter};
-use crate::storage::segments::{Segments, SegmentsOptions};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId, TimestampMs};
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::{GroupWrite, RecoveredGroup, StateWriter};
+use balsa_storage::segments::{Segments, SegmentsOptions};
 use commits::{GroupCommits, Removal};
 use comparing::Comparing;
 use futures::channel::oneshot;
@@ -139,7 +139,7 @@ pub struct HostOptions {
     /// Ticks between two looks at the room of trimmed records.
     pub reclaim_ticks: u64,
     /// The journal's cap, see
-    /// [`JournalOptions::restated_bytes_max`](crate::storage::journal::JournalOptions::restated_bytes_max).
+    /// [`JournalOptions::restated_bytes_max`](balsa_storage::journal::JournalOptions::restated_bytes_max).
     pub journal_cap_bytes: u64,
     /// Bytes of sealed segments that are read in the background in a tick; none if it is zero.
     pub scrub_tick_bytes: u64,

@@ -1,10 +1,10 @@
 //! Reclaims the disk space of trimmed records that share a segment with newer ones.
 
 use super::{Common, Host, Hosted, Shell};
-use crate::common::ids::{GroupId, ReplicaId};
-use crate::group::jobs;
-use crate::group::machine::StateMachine;
-use crate::storage::segments::Reclaim;
+use crate::jobs;
+use crate::machine::StateMachine;
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_storage::segments::Reclaim;
 use slog::o;
 
 /// How long [`Host::hold_files`] lasts, in units of `reclaim_ticks`.
@@ -118,7 +118,7 @@ fn wait_ticks(id: ReplicaId, voters: &[ReplicaId], reclaim_ticks: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::NodeId;
+    use balsa_common::ids::NodeId;
 
     #[test]
     fn replicas_copy_one_after_the_other_whenever_they_look() {

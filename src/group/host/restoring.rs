@@ -1,11 +1,11 @@
 //! Decodes a large snapshot in the background before the replica installs it, so that other groups are not delayed.
 
 use super::{Common, Host, Hosted, Shell};
-use crate::common::ids::{GroupId, NodeId};
-use crate::common::limits::LARGE_SNAPSHOT_BYTES;
-use crate::group::jobs::{Job, JobDone, Owner};
-use crate::group::machine::StateMachine;
-use crate::storage::journal::base::Base;
+use crate::jobs::{Job, JobDone, Owner};
+use crate::machine::StateMachine;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_common::limits::LARGE_SNAPSHOT_BYTES;
+use balsa_storage::journal::base::Base;
 use raft::eraftpb::{Message, MessageType};
 use std::any::Any;
 

@@ -1,8 +1,8 @@
 //! Logs the groups in which this node gained or lost leadership. One line covers a whole tick, because a node failure
 //! or a pause can affect thousands of groups.
 
-use crate::common::ids::{GroupId, Term};
-use crate::common::telemetry::some_groups;
+use balsa_common::ids::{GroupId, Term};
+use balsa_common::telemetry::some_groups;
 use slog::{info, Logger};
 
 /// Since the last tick.

@@ -5,10 +5,10 @@
 //! starts at an arbitrary group.
 
 use super::{Host, Shell};
-use crate::common::ids::{GroupId, LogIndex};
-use crate::group::machine::StateMachine;
-use crate::group::repair;
-use crate::storage::segments::{Scrubbing, SegmentsError};
+use crate::machine::StateMachine;
+use crate::repair;
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_storage::segments::{Scrubbing, SegmentsError};
 use slog::warn;
 
 #[derive(Default)]

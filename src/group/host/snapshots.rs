@@ -7,14 +7,14 @@
 //! replica would give up its log for a state that it cannot restore.
 
 use super::{Common, Host, HostError, Hosted, Shell};
-use crate::common::ids::{GroupId, LogIndex, NodeId};
-use crate::common::telemetry;
-use crate::group::jobs::Owner;
-use crate::group::machine::StateMachine;
-use crate::group::snapshot_file::write_job;
-use crate::group::transfer::{until_dropped, Outcome, Transfer, Transferred};
-use crate::storage::journal::base::Base;
-use crate::storage::segments::SegmentsError;
+use crate::jobs::Owner;
+use crate::machine::StateMachine;
+use crate::snapshot_file::write_job;
+use crate::transfer::{until_dropped, Outcome, Transfer, Transferred};
+use balsa_common::ids::{GroupId, LogIndex, NodeId};
+use balsa_common::telemetry;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::SegmentsError;
 use futures::channel::oneshot;
 use raft::eraftpb::Message;
 use slog::{debug, info, warn};

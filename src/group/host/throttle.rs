@@ -5,11 +5,11 @@
 //! for groups with learners are throttled: voters that were down catch up without delay.
 
 use super::{Common, Host, Hosted, Shell};
-use crate::common::ids::GroupId;
-use crate::common::limits::SMALL_BYTES_MAX;
-use crate::group::effects::Fetch;
-use crate::group::jobs::{self, Owner};
-use crate::group::machine::StateMachine;
+use crate::effects::Fetch;
+use crate::jobs::{self, Owner};
+use crate::machine::StateMachine;
+use balsa_common::ids::GroupId;
+use balsa_common::limits::SMALL_BYTES_MAX;
 use std::collections::VecDeque;
 
 /// For how long appends count as going on behind the last one.

@@ -1,10 +1,10 @@
 //! When a replica campaigns, and when it must not.
 
 use super::lone::*;
-use crate::common::ids::{GroupId, NodeId};
-use crate::group::inbound::StepRejection;
-use crate::group::log_time::ClockTrust;
-use crate::group::replica::{ReplicaOptions, Role};
+use crate::inbound::StepRejection;
+use crate::log_time::ClockTrust;
+use crate::replica::{ReplicaOptions, Role};
+use balsa_common::ids::{GroupId, NodeId};
 use raft::eraftpb::Message;
 use raft::eraftpb::MessageType::*;
 use std::collections::BTreeSet;

@@ -1,14 +1,14 @@
 //! What each error says, and what a caller may conclude from it.
 
 use super::lone::id;
-use crate::common::ids::{GroupId, LogIndex, NodeId, Term};
-use crate::common::level::Level;
-use crate::group::effects::{ProposeError, UnknownCommand};
-use crate::group::host::{CommandError, HostError};
-use crate::group::inbound::StepRejection;
-use crate::group::membership::{ChangeRejection, MemberChange};
-use crate::group::replica::ReplicaError;
-use crate::storage::segments::SegmentsError;
+use crate::effects::{ProposeError, UnknownCommand};
+use crate::host::{CommandError, HostError};
+use crate::inbound::StepRejection;
+use crate::membership::{ChangeRejection, MemberChange};
+use crate::replica::ReplicaError;
+use balsa_common::ids::{GroupId, LogIndex, NodeId, Term};
+use balsa_common::level::Level;
+use balsa_storage::segments::SegmentsError;
 
 const GROUP: GroupId = GroupId(7);
 

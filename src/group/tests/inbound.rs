@@ -1,10 +1,10 @@
 //! Which messages are refused, and which are merely late.
 
 use super::lone::*;
-use crate::common::ids::{NodeId, ReplicaId};
-use crate::common::limits::{ENTRY_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
-use crate::group::inbound::{self, StepRejection};
-use crate::group::replica::Role;
+use crate::inbound::{self, StepRejection};
+use crate::replica::Role;
+use balsa_common::ids::{NodeId, ReplicaId};
+use balsa_common::limits::{ENTRY_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
 use raft::eraftpb::MessageType::*;
 use raft::eraftpb::{Entry, EntryType, Message};
 

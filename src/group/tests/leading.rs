@@ -1,10 +1,10 @@
 //! What a leader tells its members and when, and how it gives up.
 
 use super::lone::*;
-use crate::common::ids::{LogIndex, NodeId, TimestampMs};
-use crate::group::effects::Answer;
-use crate::group::log_time::{ClockTrust, JumpNotices};
-use crate::group::replica::ReplicaOptions;
+use crate::effects::Answer;
+use crate::log_time::{ClockTrust, JumpNotices};
+use crate::replica::ReplicaOptions;
+use balsa_common::ids::{LogIndex, NodeId, TimestampMs};
 use raft::eraftpb::Message;
 use raft::eraftpb::MessageType::*;
 
@@ -117,7 +117,7 @@ fn each_leadership_may_catch_up_with_the_clock_once() {
 #[test]
 fn a_leader_whose_clock_is_behind_stamps_no_earlier_than_what_it_applied_or_installed() {
     let late = raft::eraftpb::Entry { index: 6, ..command(90_000, "trim 0") };
-    let base = crate::storage::journal::base::Base { timestamp: TimestampMs(90_000), ..base(9, voters(&[1, 2, 3])) };
+    let base = balsa_storage::journal::base::Base { timestamp: TimestampMs(90_000), ..base(9, voters(&[1, 2, 3])) };
     for news in [append(vec![late], 6), snapshot(&base)] {
         let mut lone = Lone::follower();
         lone.step(news);

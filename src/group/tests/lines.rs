@@ -1,6 +1,6 @@
 //! A log that keeps its lines, from `info` up.
 
-use crate::common::telemetry::message;
+use balsa_common::telemetry::message;
 use slog::{o, Drain, Level, Logger, Never, OwnedKVList, Record};
 use std::sync::{Arc, Mutex};
 

@@ -1,12 +1,12 @@
 //! Raft's window on the log: what is in memory, and what is believed of what comes back from the segments.
 
 use super::lone::{base, change, command, id, voters, BASE, TERM};
-use crate::common::ids::{LogIndex, Term};
-use crate::common::limits::REPLICAS_MAX;
-use crate::group::effects::Fetch;
-use crate::group::log_view::LogView;
-use crate::group::membership::MemberChange;
-use crate::group::terms::TermRuns;
+use crate::effects::Fetch;
+use crate::log_view::LogView;
+use crate::membership::MemberChange;
+use crate::terms::TermRuns;
+use balsa_common::ids::{LogIndex, Term};
+use balsa_common::limits::REPLICAS_MAX;
 use prost::Message as _;
 use raft::eraftpb::Entry;
 use raft::{Error, GetEntriesContext, Storage, StorageError};

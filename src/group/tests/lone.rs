@@ -1,16 +1,16 @@
 //! Replica 1 of a group whose other members a test plays.
 
 use super::notes::Notes;
-use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
-use crate::common::telemetry::silent_logger;
-use crate::group::effects::{Answer, Effects, Fetch, ProposeError, Token};
-use crate::group::entry;
-use crate::group::log_time::ClockTrust;
-use crate::group::machine::StateMachine;
-use crate::group::membership::{self, MemberChange};
-use crate::group::replica::{Replica, ReplicaError, ReplicaOptions, Role};
-use crate::storage::journal::base::Base;
-use crate::storage::journal::RecoveredGroup;
+use crate::effects::{Answer, Effects, Fetch, ProposeError, Token};
+use crate::entry;
+use crate::log_time::ClockTrust;
+use crate::machine::StateMachine;
+use crate::membership::{self, MemberChange};
+use crate::replica::{Replica, ReplicaError, ReplicaOptions, Role};
+use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
+use balsa_common::telemetry::silent_logger;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::RecoveredGroup;
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use raft::eraftpb::MessageType::{self, *};

@@ -1,13 +1,13 @@
 //! Which changes of members a leader proposes, and what it reports of them.
 
 use super::lone::*;
-use crate::common::ids::{NodeId, ReplicaId, Term, TimestampMs};
-use crate::common::limits::{NODES_MAX, REPLICAS_MAX};
-use crate::group::effects::ProposeError;
-use crate::group::membership::MemberChange::{self, AddLearner, Demote, Promote, Remove};
-use crate::group::membership::{self, ChangeRejection};
-use crate::group::moving::{next_step, Step};
-use crate::group::replica::ReplicaOptions;
+use crate::effects::ProposeError;
+use crate::membership::MemberChange::{self, AddLearner, Demote, Promote, Remove};
+use crate::membership::{self, ChangeRejection};
+use crate::moving::{next_step, Step};
+use crate::replica::ReplicaOptions;
+use balsa_common::ids::{NodeId, ReplicaId, Term, TimestampMs};
+use balsa_common::limits::{NODES_MAX, REPLICAS_MAX};
 use raft::eraftpb::MessageType::*;
 use raft::eraftpb::{ConfState, Message};
 
@@ -143,7 +143,7 @@ fn a_removed_replica_says_so_once_and_one_that_is_yet_to_be_added_never() {
 #[test]
 fn a_leader_that_an_earlier_one_took_out_leads_until_the_change_is_complete() {
     let entries = vec![change(6, &[Remove(id(1)), Promote(id(4))])];
-    let recovered = crate::storage::journal::RecoveredGroup { entries, ..recovered(voters(&[1, 2, 3])) };
+    let recovered = balsa_storage::journal::RecoveredGroup { entries, ..recovered(voters(&[1, 2, 3])) };
     let mut lone = Lone::open(options(), recovered).unwrap().elected().serving();
     assert!(lone.replica.status().joint && lone.replica.is_leader());
     lone.heard_ticks(&[2, 3], 1);

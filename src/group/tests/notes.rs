@@ -1,9 +1,9 @@
 //! The state machine of the tests of replicas and hosts. Its commands are words: `append ...`, `trim 5`, `weigh 300000`.
 
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::level::Level;
-use crate::common::results::CommandResult;
-use crate::group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
+use crate::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::results::CommandResult;
 use bytes::Bytes;
 
 #[derive(Clone, Default, PartialEq, Debug)]

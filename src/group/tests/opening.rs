@@ -1,12 +1,12 @@
 //! What a replica makes of what its journal recovered.
 
 use super::lone::*;
-use crate::common::ids::{LogIndex, Term, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::NODES_MAX;
-use crate::group::replica::{ReplicaError, Role};
-use crate::group::terms::TermRuns;
-use crate::storage::journal::RecoveredGroup;
+use crate::replica::{ReplicaError, Role};
+use crate::terms::TermRuns;
+use balsa_common::ids::{LogIndex, Term, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::NODES_MAX;
+use balsa_storage::journal::RecoveredGroup;
 use raft::eraftpb::MessageType::{MsgRequestVote, MsgRequestVoteResponse};
 use raft::eraftpb::{ConfState, Entry, Message};
 

@@ -1,12 +1,12 @@
 //! The bounds on commands, how they share entries, and what their proposers are told.
 
 use super::lone::*;
-use crate::common::ids::{LogIndex, Term, TimestampMs};
-use crate::common::limits::{COMMAND_BYTES_MAX, ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX, PROPOSALS_WAITING_MAX};
-use crate::group::effects::{Answer, ProposeError, UnknownCommand};
-use crate::group::entry::{self, Commands, CommandsBuilder, COMMAND_HEADER_LEN, HEADER_LEN};
-use crate::group::proposals::{Proposals, TokenWaiter};
-use crate::group::replica::ReplicaOptions;
+use crate::effects::{Answer, ProposeError, UnknownCommand};
+use crate::entry::{self, Commands, CommandsBuilder, COMMAND_HEADER_LEN, HEADER_LEN};
+use crate::proposals::{Proposals, TokenWaiter};
+use crate::replica::ReplicaOptions;
+use balsa_common::ids::{LogIndex, Term, TimestampMs};
+use balsa_common::limits::{COMMAND_BYTES_MAX, ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX, PROPOSALS_WAITING_MAX};
 use bytes::{BufMut, Bytes};
 use raft::eraftpb::Message;
 use raft::eraftpb::MessageType::*;
@@ -95,7 +95,7 @@ fn whoever_waits_at_a_replica_that_goes_learns_whether_it_may_have_happened() {
 fn a_command_that_a_snapshot_covers_may_have_happened() {
     let mut lone = Lone::leader();
     lone.propose("trim 0", 1);
-    let later = crate::storage::journal::base::Base { term: (TERM + 2).into(), ..base(9, voters(&[1, 2, 3])) };
+    let later = balsa_storage::journal::base::Base { term: (TERM + 2).into(), ..base(9, voters(&[1, 2, 3])) };
     lone.step(Message { term: TERM + 2, ..snapshot(&later) });
     assert!(lone.error(1).is_some_and(|error| error.may_have_happened()));
 }

@@ -1,12 +1,12 @@
 //! Milestones, verdicts on disk, and the segments that a condemned replica leaves.
 
 use super::lone::*;
-use crate::common::ids::{Digest, GroupId, LogIndex, TimestampMs};
-use crate::group::digests::{is_milestone, Round, Rounds, StateDigest};
-use crate::group::quarantine::{diverged_in, DivergenceKind, DivergenceMarker, Quarantine};
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
-use crate::storage::disk::{replace_file, Disk};
-use crate::storage::journal::RecoveredGroup;
+use crate::digests::{is_milestone, Round, Rounds, StateDigest};
+use crate::quarantine::{diverged_in, DivergenceKind, DivergenceMarker, Quarantine};
+use balsa_common::ids::{Digest, GroupId, LogIndex, TimestampMs};
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
+use balsa_storage::disk::{replace_file, Disk};
+use balsa_storage::journal::RecoveredGroup;
 use futures::FutureExt;
 use raft::eraftpb::Entry;
 use std::future::Future;

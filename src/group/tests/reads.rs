@@ -1,9 +1,9 @@
 //! A read is answered by its own confirmation alone, or fails within a bound.
 
 use super::lone::*;
-use crate::common::ids::{LogIndex, Offset};
-use crate::common::limits::READS_WAITING_MAX;
-use crate::group::effects::{Answer, ProposeError};
+use crate::effects::{Answer, ProposeError};
+use balsa_common::ids::{LogIndex, Offset};
+use balsa_common::limits::READS_WAITING_MAX;
 use raft::eraftpb::MessageType::*;
 use raft::eraftpb::{Entry, Message};
 

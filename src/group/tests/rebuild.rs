@@ -2,10 +2,10 @@
 
 use super::lone::*;
 use super::notes::Notes;
-use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
-use crate::group::membership::MemberChange::{AddLearner, Promote, Remove};
-use crate::group::rebuild::Rebuilding;
-use crate::storage::segments::Frame;
+use crate::membership::MemberChange::{AddLearner, Promote, Remove};
+use crate::rebuild::Rebuilding;
+use balsa_common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
+use balsa_storage::segments::Frame;
 use raft::eraftpb::Entry;
 
 fn begun() -> Rebuilding<Notes> {

@@ -1,8 +1,8 @@
 //! A replica rests only with nothing left to do, and whatever concerns it wakes it.
 
 use super::lone::*;
-use crate::common::ids::NodeId;
-use crate::group::membership::MemberChange;
+use crate::membership::MemberChange;
+use balsa_common::ids::NodeId;
 use raft::eraftpb::Message;
 use raft::eraftpb::MessageType::*;
 

@@ -2,10 +2,10 @@
 
 use super::lone::*;
 use super::notes::Notes;
-use crate::common::ids::{LogIndex, Term};
-use crate::group::effects::Fetch;
-use crate::group::machine::StateMachine;
-use crate::storage::journal::base::Base;
+use crate::effects::Fetch;
+use crate::machine::StateMachine;
+use balsa_common::ids::{LogIndex, Term};
+use balsa_storage::journal::base::Base;
 use raft::eraftpb::MessageType::*;
 use raft::eraftpb::{ConfState, Message, SnapshotMetadata};
 

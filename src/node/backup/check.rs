@@ -3,11 +3,11 @@
 
 use super::list::{backups_in, check_store, Backup, List, ListedLog, LogPosition};
 use super::restore::catalog_of;
-use crate::common::ids::{GroupId, LogIndex};
-use crate::common::telemetry::chain;
-use crate::node::recovery::copy::Layout;
-use crate::node::recovery::{Copier, RecoveryError};
-use crate::storage::segments::{backup_snapshot, SegmentSource};
+use crate::recovery::copy::Layout;
+use crate::recovery::{Copier, RecoveryError};
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_common::telemetry::chain;
+use balsa_storage::segments::{backup_snapshot, SegmentSource};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

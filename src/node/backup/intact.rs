@@ -1,11 +1,11 @@
 //! Reads the files of a log in a backup, and finds how far they are intact.
 
 use super::list::LogPosition;
-use crate::common::ids::{GroupId, LogIndex, TimestampMs};
-use crate::group::machine::StateMachine;
-use crate::node::recovery::copy::{Layout, LogCopy};
-use crate::node::recovery::{Copier, RecoveryError};
-use crate::storage::segments::SegmentSource;
+use crate::recovery::copy::{Layout, LogCopy};
+use crate::recovery::{Copier, RecoveryError};
+use balsa_common::ids::{GroupId, LogIndex, TimestampMs};
+use balsa_group::machine::StateMachine;
+use balsa_storage::segments::SegmentSource;
 use std::path::{Path, PathBuf};
 
 /// Files that follow each other, each with its last entry.

@@ -1,12 +1,12 @@
 //! The manifest of a backup (its `.list` file): one line of JSON, then a line with its BLAKE3 digest.
 
-use crate::common::clock::utc_text;
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
-use crate::node::recovery::copy::backup_file;
-use crate::node::recovery::RecoveryError;
-use crate::storage::disk::{self, Disk, LockGuard};
-use crate::storage::journal::base::{Base, WITHOUT_STATE};
-use crate::storage::segments::backup_snapshot;
+use crate::recovery::copy::backup_file;
+use crate::recovery::RecoveryError;
+use balsa_common::clock::utc_text;
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
+use balsa_storage::disk::{self, Disk, LockGuard};
+use balsa_storage::journal::base::{Base, WITHOUT_STATE};
+use balsa_storage::segments::backup_snapshot;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -22,17 +22,17 @@ use super::intact::Reading;
 use super::list::{
     self, backups_in, group_dir, Backup, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
 };
-use crate::client::{Client, ClientError, LogPiece, NodeState};
-use crate::common::clock::Clock;
-use crate::common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
-use crate::group::machine::StateMachine;
-use crate::node::recovery::copy::{backup_file, is_same_place, Layout, LogCopy};
-use crate::node::recovery::{Copier, RecoveryError};
-use crate::server::ConsumersSummary;
-use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
-use crate::state::Machine;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{SegmentSource, StoredFrame};
+use crate::recovery::copy::{backup_file, is_same_place, Layout, LogCopy};
+use crate::recovery::{Copier, RecoveryError};
+use balsa_client::{Client, ClientError, LogPiece, NodeState};
+use balsa_common::clock::Clock;
+use balsa_common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
+use balsa_group::machine::StateMachine;
+use balsa_server::hop::ConsumersSummary;
+use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};
+use balsa_state::Machine;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{SegmentSource, StoredFrame};
 use bytes::Bytes;
 use futures::future::try_join;
 use futures::{FutureExt, StreamExt};

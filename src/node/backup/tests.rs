@@ -6,13 +6,13 @@ mod transactions;
 
 use super::list::{group_dir, lock};
 use super::*;
-use crate::common::ids::{GroupId, TimestampMs};
-use crate::node::recovery::copy::Layout;
-use crate::node::recovery::{RecoveryError, SurvivingData};
-use crate::node::tests::stored::{copier, Log, Logs, KEYS};
-use crate::state::keys::command::KeysCommand;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival, Unsynced};
-use crate::storage::disk::{replace_file, Disk};
+use crate::recovery::copy::Layout;
+use crate::recovery::{RecoveryError, SurvivingData};
+use crate::tests::stored::{copier, Log, Logs, KEYS};
+use balsa_common::ids::{GroupId, TimestampMs};
+use balsa_state::keys::command::KeysCommand;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival, Unsynced};
+use balsa_storage::disk::{replace_file, Disk};
 use std::path::{Path, PathBuf};
 
 const CLUSTER: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";

@@ -4,15 +4,15 @@
 
 use super::list::{backups_in, Backup};
 use super::restore::{catalog_of, floor_among, of_one_cluster, remnant_of, Choice};
-use crate::common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
-use crate::group::machine::StateMachine;
-use crate::node::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
-use crate::state::catalog::{CatalogPartition, KeptSettings, Topic, TopicKind};
-use crate::state::consumers::Phase;
-use crate::state::loss::Ending;
-use crate::state::partition::{Abort, PartitionView};
-use crate::storage::disk::Disk;
-use crate::storage::segments::SegmentSource;
+use crate::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
+use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
+use balsa_group::machine::StateMachine;
+use balsa_state::catalog::{CatalogPartition, KeptSettings, Topic, TopicKind};
+use balsa_state::consumers::Phase;
+use balsa_state::loss::Ending;
+use balsa_state::partition::{Abort, PartitionView};
+use balsa_storage::disk::Disk;
+use balsa_storage::segments::SegmentSource;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;

@@ -4,12 +4,12 @@
 //! aborted. Only a few chunks of the log and one decompressed batch are in memory at a time.
 
 use super::topic::BackedUpPartition;
-use crate::batch::{self, Record, Records};
-use crate::common::ids::{LogIndex, Offset, TimestampMs};
-use crate::node::recovery::{Copier, RecoveryError, StoredLog};
-use crate::server::stable_reader::is_committed;
-use crate::state::partition::{Abort, AbortPage, PartitionView, Piece};
-use crate::storage::segments::{ReadBatch, SegmentSource, StoredFrame};
+use crate::recovery::{Copier, RecoveryError, StoredLog};
+use balsa_batch::{self as batch, Record, Records};
+use balsa_common::ids::{LogIndex, Offset, TimestampMs};
+use balsa_server::stable_reader::is_committed;
+use balsa_state::partition::{Abort, AbortPage, PartitionView, Piece};
+use balsa_storage::segments::{ReadBatch, SegmentSource, StoredFrame};
 use std::collections::VecDeque;
 use std::path::Path;
 

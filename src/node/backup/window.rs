@@ -3,7 +3,7 @@
 //! Backups must not age while the cluster is down. A node only knows that the cluster has been serving since the node
 //! started. So an earlier gap between two backups counts for at most twice their usual interval.
 
-use crate::common::ids::TimestampMs;
+use balsa_common::ids::TimestampMs;
 use std::ops::Range;
 
 /// The beginning of the last `keep_ms` in which the cluster served. `times` are those of its backups, ascending.

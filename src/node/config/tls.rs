@@ -1,7 +1,7 @@
 //! Validates the TLS settings and their combinations.
 
 use super::{Checker, ConfigError, Raw};
-use crate::server::tls::{NameRule, TlsMode, TlsOptions};
+use balsa_server::tls::{NameRule, TlsMode, TlsOptions};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use toml::Spanned;

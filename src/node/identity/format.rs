@@ -20,10 +20,10 @@
 //! A node that has no id yet is node 0.
 
 use super::{Genesis, InitialMember, Joined, LEVEL_OF_LIVES};
-use crate::common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
-use crate::common::level::Level;
-use crate::common::limits;
-use crate::state::catalog::LEVEL_OF_TLS;
+use balsa_common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
+use balsa_common::level::Level;
+use balsa_common::limits;
+use balsa_state::catalog::LEVEL_OF_TLS;
 use bytes::Bytes;
 use std::fmt::Write;
 use std::iter;

@@ -10,11 +10,11 @@
 
 mod format;
 
-use crate::common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
-use crate::common::level::Level;
-use crate::common::telemetry::listed_up_to;
-use crate::storage::disk::{self, Disk, LockGuard};
-use crate::storage::journal;
+use balsa_common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
+use balsa_common::level::Level;
+use balsa_common::telemetry::listed_up_to;
+use balsa_storage::disk::{self, Disk, LockGuard};
+use balsa_storage::journal;
 use format::{DecodeError, NodeIdentity, IDENTITY_BYTES_MAX};
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 const IDENTITY: &str = "IDENTITY";
 const IDENTITY_NEW: &str = "IDENTITY.new";
-pub(crate) const LOCK: &str = "LOCK";
+pub const LOCK: &str = "LOCK";
 /// The first feature level at which a directory may rejoin under a new incarnation.
 const LEVEL_OF_LIVES: Level = Level(2);
 /// From this level on it asks first.

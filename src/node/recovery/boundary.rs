@@ -10,10 +10,10 @@
 //! Queues go back to the settled entry, which precedes every copy and every cut. So a finished record has its dead letter
 //! and its worker's output. No order of copying could ensure that, because workers may write to each other's topics.
 
-use crate::common::ids::{LogIndex, Offset};
-use crate::group::entry::{self, Commands, Payload};
-use crate::state::partition::{CompactionCommand, Decision, PartitionCommand, QueueChange, TransactionCommand};
-use crate::storage::segments::{EntryKind, Frame};
+use balsa_common::ids::{LogIndex, Offset};
+use balsa_group::entry::{self, Commands, Payload};
+use balsa_state::partition::{CompactionCommand, Decision, PartitionCommand, QueueChange, TransactionCommand};
+use balsa_storage::segments::{EntryKind, Frame};
 use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug)]

@@ -4,19 +4,19 @@
 //! the state with which each new file starts. Only one chunk of the log is in memory at a time.
 
 use super::{Boundary, RecoveryError};
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
-use crate::common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
-use crate::group::leftover::LeftoverLog;
-use crate::group::machine::StateMachine;
-use crate::group::rebuild::Rebuilding;
-use crate::group::snapshot_file;
-use crate::state::partition::{Compaction, CompactionCommand, PartitionCommand};
-use crate::state::Machine;
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::JournalOptions;
-use crate::storage::segments::inspect::segments_in;
-use crate::storage::segments::{snapshot_path, EntryKind, Frame, SegmentCopy, SegmentSource, Segments, StoredFrame};
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
+use balsa_common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
+use balsa_group::leftover::LeftoverLog;
+use balsa_group::machine::StateMachine;
+use balsa_group::rebuild::Rebuilding;
+use balsa_group::snapshot_file;
+use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand};
+use balsa_state::Machine;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::JournalOptions;
+use balsa_storage::segments::inspect::segments_in;
+use balsa_storage::segments::{snapshot_path, EntryKind, Frame, SegmentCopy, SegmentSource, Segments, StoredFrame};
 use futures::future::{try_join, try_join_all};
 use raft::eraftpb::{ConfState, Entry, EntryType};
 use std::ops::Range;
@@ -69,7 +69,7 @@ pub struct StoredLog {
     /// `None` if transactions may be torn.
     pub boundary: Option<Boundary>,
     pub rest: Vec<Entry>,
-    /// See [`Ending::agreed`](crate::state::loss::Ending::agreed); `None` if all of it is.
+    /// See [`Ending::agreed`](balsa_state::loss::Ending::agreed); `None` if all of it is.
     pub agreed: Option<Offset>,
     /// The last term that is known, if it is beyond the last entry's.
     pub term: Term,
@@ -77,7 +77,7 @@ pub struct StoredLog {
 
 impl StoredLog {
     /// The log in files that a replica of `group` left.
-    pub(in crate::node) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredLog {
+    pub(crate) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredLog {
         let LeftoverLog { files, after_files: Base { chain, .. }, rest, begins, ends, agreed, .. } = left;
         let base = files.is_empty().then_some(begins);
         StoredLog {
@@ -98,7 +98,7 @@ impl StoredLog {
 ///
 /// Log time is left unchanged. The first leader sees a time jump, so nothing ages while the cluster is down.
 #[derive(Clone, Debug)]
-pub(in crate::node) struct Handover {
+pub(crate) struct Handover {
     pub term: Term,
     /// So many producer ids are skipped.
     pub leap: u64,
@@ -108,19 +108,19 @@ pub(in crate::node) struct Handover {
 }
 
 /// A log that was handed over.
-pub(in crate::node) struct HandedOver {
+pub(crate) struct HandedOver {
     pub base: Base,
-    /// See [`Ending::lacking`](crate::state::loss::Ending::lacking).
+    /// See [`Ending::lacking`](balsa_state::loss::Ending::lacking).
     pub lacking: Range<Offset>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) enum Layout {
+pub(crate) enum Layout {
     Replicas,
     Backup,
 }
 
-pub(in crate::node) struct LogCopy {
+pub(crate) struct LogCopy {
     copier: Copier,
     group: GroupId,
     dirs: Vec<PathBuf>,
@@ -140,12 +140,12 @@ pub(in crate::node) struct LogCopy {
 }
 
 /// A backup's file is named by its first and its last entry.
-pub(in crate::node) fn backup_file(dir: &Path, (first, last): (LogIndex, LogIndex)) -> PathBuf {
+pub(crate) fn backup_file(dir: &Path, (first, last): (LogIndex, LogIndex)) -> PathBuf {
     dir.join(format!("{:012}-{:012}.seg", first.0, last.0))
 }
 
 /// Whether two bases stand at the same place of the same log.
-pub(in crate::node) fn is_same_place(one: &Base, other: &Base) -> bool {
+pub(crate) fn is_same_place(one: &Base, other: &Base) -> bool {
     (one.index, one.term, one.tail, one.chain) == (other.index, other.term, other.tail, other.chain)
 }
 
@@ -161,12 +161,12 @@ impl Copier {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    pub(in crate::node) fn count(&self, bytes: u64) {
+    pub(crate) fn count(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Begins a copy of the log behind `base`, which came from `origin`. Without directories it only verifies.
-    pub(in crate::node) async fn begin(
+    pub(crate) async fn begin(
         &self,
         to: (GroupId, Layout, Vec<PathBuf>),
         base: &Base,
@@ -192,7 +192,7 @@ impl Copier {
     }
 
     /// Copies a stored log for the replicas of `group`.
-    pub(in crate::node) async fn of_stored(
+    pub(crate) async fn of_stored(
         &self,
         (group, dirs): (GroupId, Vec<PathBuf>),
         stored: &StoredLog,
@@ -217,7 +217,7 @@ impl Copier {
     }
 
     /// Writes the log of a machine that has no readers: its state alone, behind the last entry of `old`.
-    pub(in crate::node) async fn of_state(
+    pub(crate) async fn of_state(
         &self,
         (group, dirs): (GroupId, Vec<PathBuf>),
         (old, machine): (&Base, &Machine),

@@ -6,16 +6,16 @@
 //! are compared by the chain at the earlier base, and entry by entry from there.
 
 use super::RecoveryError;
-use crate::batch::digest;
-use crate::common::ids::{Digest, GroupId, LogIndex};
-use crate::group::host::dir_name;
-use crate::group::machine::StateMachine;
-use crate::group::rebuild::Rebuilding;
-use crate::state::Machine;
-use crate::storage::disk::Disk;
-use crate::storage::journal::RecoveredGroup;
-use crate::storage::segments::inspect::segments_in;
-use crate::storage::segments::{SegmentSource, Segments, SegmentsError};
+use balsa_batch::digest;
+use balsa_common::ids::{Digest, GroupId, LogIndex};
+use balsa_group::host::dir_name;
+use balsa_group::machine::StateMachine;
+use balsa_group::rebuild::Rebuilding;
+use balsa_state::Machine;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::RecoveredGroup;
+use balsa_storage::segments::inspect::segments_in;
+use balsa_storage::segments::{SegmentSource, Segments, SegmentsError};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -30,9 +30,9 @@ pub use new_cluster::{found, CreatedCluster, NewNode, SurvivingData};
 pub use state::StoredState;
 pub use survivors::Survivors;
 
-use crate::client::ClientError;
-use crate::storage::journal::JournalError;
-use crate::storage::segments::SegmentsError;
+use balsa_client::ClientError;
+use balsa_storage::journal::JournalError;
+use balsa_storage::segments::SegmentsError;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -63,7 +63,7 @@ impl RecoveryError {
     /// Whether a disk is full.
     #[must_use]
     pub fn is_no_room(&self) -> bool {
-        matches!(self, RecoveryError::Disk { source, .. } if crate::storage::disk::is_no_room(source))
+        matches!(self, RecoveryError::Disk { source, .. } if balsa_storage::disk::is_no_room(source))
     }
 
     pub(super) fn damaged(path: &Path, what: impl Into<String>) -> RecoveryError {

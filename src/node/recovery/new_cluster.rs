@@ -9,20 +9,20 @@
 use super::copy::{Copier, Handover, StoredLog};
 use super::state::{for_new_history, StoredState};
 use super::RecoveryError;
-use crate::common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ReplicaId, Term, TimestampMs, TopicId};
-use crate::common::level::{Level, Program};
-use crate::group::host::dir_name;
-use crate::group::machine::StateMachine;
-use crate::node::identity::{self, Genesis, InitialMember};
-use crate::node::tasks::first_base;
-use crate::node::{bootstrap, VERSION};
-use crate::state::catalog::{Catalog, CatalogPartition, Members, Restart};
-use crate::state::consumers::Consumers;
-use crate::state::loss::{account, Ending};
-use crate::state::Machine;
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::{self, GroupWrite, IdleProgress, Journal, JournalIdentity};
+use crate::identity::{self, Genesis, InitialMember};
+use crate::tasks::first_base;
+use crate::{bootstrap, VERSION};
+use balsa_common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ReplicaId, Term, TimestampMs, TopicId};
+use balsa_common::level::{Level, Program};
+use balsa_group::host::dir_name;
+use balsa_group::machine::StateMachine;
+use balsa_state::catalog::{Catalog, CatalogPartition, Members, Restart};
+use balsa_state::consumers::Consumers;
+use balsa_state::loss::{account, Ending};
+use balsa_state::Machine;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::{self, GroupWrite, IdleProgress, Journal, JournalIdentity};
 use futures::{FutureExt, StreamExt};
 use raft::eraftpb::HardState;
 use rand::rngs::StdRng;
@@ -142,7 +142,7 @@ fn genesis_of(nodes: &[NewNode], random: &mut StdRng) -> Genesis {
 }
 
 /// The initial members. They start at the newest feature level, because their logs contain commands of that level.
-fn registered(genesis: &Genesis) -> crate::state::catalog::Bootstrap {
+fn registered(genesis: &Genesis) -> balsa_state::catalog::Bootstrap {
     let program = Program { version: VERSION, written: Level::NEWEST, known: Level::NEWEST };
     let mut bootstrap = bootstrap(genesis);
     bootstrap.founders.iter_mut().for_each(|founder| founder.version = program.to_string().into());

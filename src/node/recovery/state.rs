@@ -4,17 +4,17 @@
 
 use super::copy::is_same_place;
 use super::{Copier, RecoveryError};
-use crate::common::ids::{GroupId, LogIndex};
-use crate::group::leftover::LeftoverLog;
-use crate::group::machine::StateMachine;
-use crate::group::rebuild::Rebuilding;
-use crate::group::snapshot_file::load_log;
-use crate::state::consumers::Consumers;
-use crate::state::keys::Keys;
-use crate::state::Machine;
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{backup_snapshot, SegmentSource, SnapshotReader};
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_group::leftover::LeftoverLog;
+use balsa_group::machine::StateMachine;
+use balsa_group::rebuild::Rebuilding;
+use balsa_group::snapshot_file::load_log;
+use balsa_state::consumers::Consumers;
+use balsa_state::keys::Keys;
+use balsa_state::Machine;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{backup_snapshot, SegmentSource, SnapshotReader};
 use raft::eraftpb::Entry;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,13 +29,13 @@ pub enum StoredState {
 }
 
 impl StoredState {
-    pub(in crate::node) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredState {
+    pub(crate) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredState {
         let dir = left.files.first().and_then(|(path, _)| path.parent()).map(Path::to_owned).unwrap_or_default();
         StoredState::Replica { group, dir, base: left.after_files, rest: left.rest }
     }
 
     /// The base and the state after the last entry.
-    pub(in crate::node) async fn load(&self, disk: &dyn Disk) -> Result<(Base, Machine), RecoveryError> {
+    pub(crate) async fn load(&self, disk: &dyn Disk) -> Result<(Base, Machine), RecoveryError> {
         let log = match self {
             StoredState::Backup { group, files, end } => replay(disk, *group, files, end).await?,
             StoredState::Replica { group, dir, base, rest } => {
@@ -93,7 +93,7 @@ async fn first_state(disk: &dyn Disk, segment: &Path, base: &Base) -> Result<Mac
 /// Prepares keys or consumer groups for a new history. `revision` maps the keys' last revision to their new one.
 ///
 /// The state is changed in place, because a copy would keep all that the change frees.
-pub(in crate::node) fn for_new_history(
+pub(crate) fn for_new_history(
     machine: Machine,
     revision: impl FnOnce(u64) -> u64,
     rewind: impl FnOnce(&mut Consumers),
@@ -124,7 +124,7 @@ fn into_state<S: Clone>(machine: impl StateMachine<View = Arc<S>>) -> S {
 
 impl Copier {
     /// Verifies that a snapshot file is intact and belongs to `base`, without loading it.
-    pub(in crate::node) async fn check_snapshot(&self, path: &Path, base: &Base) -> Result<(), RecoveryError> {
+    pub(crate) async fn check_snapshot(&self, path: &Path, base: &Base) -> Result<(), RecoveryError> {
         let mut reader = SnapshotReader::new(&*self.disk, path, base);
         while let Some(chunks) = reader.next().await? {
             self.count(chunks.iter().map(|chunk| chunk.len() as u64).sum());
@@ -133,7 +133,7 @@ impl Copier {
     }
 
     /// Verifies a segment's hash chain without applying its entries. Returns the base after them.
-    pub(in crate::node) async fn check_chain(
+    pub(crate) async fn check_chain(
         &self,
         group: GroupId,
         mut source: SegmentSource,

@@ -5,11 +5,11 @@
 //! transfers a few groups at a time, once that node has been up for a while and has caught up. If leadership comes back,
 //! the preferred node probably has a problem, such as a slow disk, and the next attempt is delayed for a long time.
 
-use crate::common::ids::{GroupId, NodeId};
-use crate::group::driver::Leadership;
-use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
-use crate::server::router::Router;
-use crate::state::catalog::LEVEL_OF_PLANS;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_group::driver::Leadership;
+use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
+use balsa_server::router::Router;
+use balsa_state::catalog::LEVEL_OF_PLANS;
 use slog::{debug, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -9,18 +9,18 @@
 //! Leftovers may be the last copy of a partition that has lost its majority. In that case they stay until it is
 //! recovered, and then move to the directory `unrecovered`, where only an operator deletes them.
 
-use crate::common::ids::{GroupId, ReplicaId};
-use crate::common::telemetry::chain;
-use crate::group::driver::{lacking, DiskSpace};
-use crate::group::host::{dir_name, replica_of_dir};
-use crate::group::quarantine::Quarantine;
-use crate::group::snapshot_file::OpenedLog;
-use crate::state::catalog::{Catalog, GroupStanding};
-use crate::state::Machine;
-use crate::storage::disk::{move_files, Disk, Lane, OpenMode};
-use crate::storage::journal::base::Base;
-use crate::storage::journal::Recovered;
-use crate::storage::segments::{Segments, SegmentsOptions};
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_common::telemetry::chain;
+use balsa_group::driver::{lacking, DiskSpace};
+use balsa_group::host::{dir_name, replica_of_dir};
+use balsa_group::quarantine::Quarantine;
+use balsa_group::snapshot_file::OpenedLog;
+use balsa_state::catalog::{Catalog, GroupStanding};
+use balsa_state::Machine;
+use balsa_storage::disk::{move_files, Disk, Lane, OpenMode};
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::Recovered;
+use balsa_storage::segments::{Segments, SegmentsOptions};
 use futures::channel::oneshot;
 use slog::{info, warn, Logger};
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ const LOADED_BYTES_MAX: u64 = 256 << 20;
 /// Beside the folder of the groups.
 const UNRECOVERED: &str = "unrecovered";
 
-pub(in crate::node) struct Leftovers {
+pub(crate) struct Leftovers {
     disk: Arc<dyn Disk>,
     groups_dir: PathBuf,
     /// How segments are laid out; the group is filled in.

@@ -16,11 +16,11 @@ pub(super) use nodes_tls::enforce_from_start;
 pub(super) use partition_recovery::{PartitionRecoverer, PartitionRecoveries};
 pub(super) use reconciler::{first_base, Reconciler};
 
-use crate::common::clock::Clock;
-use crate::group::driver::Leadership;
-use crate::server::coordinator::{leader_task, leases};
-use crate::server::service::{queues::QueueUpkeep, Service};
-use crate::storage::disk::Disk;
+use balsa_common::clock::Clock;
+use balsa_group::driver::Leadership;
+use balsa_server::coordinator::{leader_task, leases};
+use balsa_server::service::{queues::QueueUpkeep, Service};
+use balsa_storage::disk::Disk;
 use compaction::Cleaner;
 use leaders::Leaders;
 use moves::Moves;

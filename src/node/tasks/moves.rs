@@ -7,16 +7,16 @@
 //! A node with a diverged or damaged replica asks for it to be removed from the partition. The partition is then
 //! under-replicated, and gets a new replica in the usual way.
 
-use crate::common::ids::{GroupId, NodeId, Revision};
-use crate::common::results::CommandResult;
-use crate::group::driver::{DriverStatus, Leadership};
-use crate::group::host::{DamagedReplica, Differing};
-use crate::group::membership::MemberChange;
-use crate::group::moving::{next_step, Membership, Step};
-use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
-use crate::server::router::Router;
-use crate::state::catalog::balance::{self, DiskSpace, Standing};
-use crate::state::catalog::{Catalog, CatalogCommand, CatalogGroup, CatalogPartition, Members, ReplicaPlan};
+use balsa_common::ids::{GroupId, NodeId, Revision};
+use balsa_common::results::CommandResult;
+use balsa_group::driver::{DriverStatus, Leadership};
+use balsa_group::host::{DamagedReplica, Differing};
+use balsa_group::membership::MemberChange;
+use balsa_group::moving::{next_step, Membership, Step};
+use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
+use balsa_server::router::Router;
+use balsa_state::catalog::balance::{self, DiskSpace, Standing};
+use balsa_state::catalog::{Catalog, CatalogCommand, CatalogGroup, CatalogPartition, Members, ReplicaPlan};
 use futures::future::join_all;
 use slog::{debug, info, Logger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,7 +187,7 @@ impl Moves {
     }
 
     async fn change(&self, leader: Leadership, changes: Vec<MemberChange>) -> bool {
-        let (group, text) = (leader.group, crate::common::telemetry::listed(&changes));
+        let (group, text) = (leader.group, balsa_common::telemetry::listed(&changes));
         match self.router.driver().change_members(leader, changes).await {
             Ok(_) => {
                 info!(self.log, "changing Raft membership"; "group" => %group, "changes" => text);

@@ -4,13 +4,13 @@
 //! registers it. After a crash it therefore enforces TLS from the start, before it has a catalog. It stops enforcing
 //! only after the catalog has accepted that change, which the catalog refuses while access control is on.
 
-use crate::common::ids::{GroupId, Incarnation, NodeId};
-use crate::common::results::CommandResult;
-use crate::common::telemetry::{chain, listed};
-use crate::node::identity::{DataDir, IdentityError};
-use crate::server::router::Router;
-use crate::server::tls::{Tls, TlsMode};
-use crate::state::catalog::{Catalog, CatalogCommand, LEVEL_OF_TLS};
+use crate::identity::{DataDir, IdentityError};
+use balsa_common::ids::{GroupId, Incarnation, NodeId};
+use balsa_common::results::CommandResult;
+use balsa_common::telemetry::{chain, listed};
+use balsa_server::router::Router;
+use balsa_server::tls::{Tls, TlsMode};
+use balsa_state::catalog::{Catalog, CatalogCommand, LEVEL_OF_TLS};
 use slog::{info, warn, Logger};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Enforces TLS before the node listens, if it did when it stopped. A new directory does so as well if it is to: it
 /// can't know whether rights are on.
-pub(in crate::node) async fn enforce_from_start(tls: &Tls, dir: &mut DataDir) -> Result<(), IdentityError> {
+pub(crate) async fn enforce_from_start(tls: &Tls, dir: &mut DataDir) -> Result<(), IdentityError> {
     if dir.genesis().is_none() {
         dir.record_tls_only(tls.nodes_configured() == TlsMode::Only).await?;
     }

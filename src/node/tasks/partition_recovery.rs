@@ -8,25 +8,25 @@
 //! under-replicated partition.
 
 use super::first_base;
-use crate::common::background;
-use crate::common::ids::{GroupId, NodeId, ReplicaId};
-use crate::common::results::CommandResult;
-use crate::common::telemetry::chain;
-use crate::group::driver::{open_segments, Frames};
-use crate::group::host::dir_name;
-use crate::group::leftover::{former_journal, LeftoverLog};
-use crate::group::machine::StateMachine;
-use crate::group::snapshot_file::OpenedLog;
-use crate::node::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
-use crate::node::recovery::state::for_new_history;
-use crate::node::recovery::{Copier, StoredLog, StoredState};
-use crate::server::router::Router;
-use crate::state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
-use crate::state::consumers::{ConsumersCommand, CoordinatorCommand};
-use crate::state::partition::LEVEL_OF_TRANSACTIONS;
-use crate::state::Machine;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{Segments, SegmentsOptions, StoredFrame};
+use crate::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
+use crate::recovery::state::for_new_history;
+use crate::recovery::{Copier, StoredLog, StoredState};
+use balsa_common::background;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_common::results::CommandResult;
+use balsa_common::telemetry::chain;
+use balsa_group::driver::{open_segments, Frames};
+use balsa_group::host::dir_name;
+use balsa_group::leftover::{former_journal, LeftoverLog};
+use balsa_group::machine::StateMachine;
+use balsa_group::snapshot_file::OpenedLog;
+use balsa_server::router::Router;
+use balsa_state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
+use balsa_state::consumers::{ConsumersCommand, CoordinatorCommand};
+use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
+use balsa_state::Machine;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{Segments, SegmentsOptions, StoredFrame};
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -42,7 +42,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// The foundings under way. Each ends when it is dropped from here.
-pub(in crate::node) struct PartitionRecoveries {
+pub(crate) struct PartitionRecoveries {
     founder: PartitionRecoverer,
     under_way: BTreeMap<GroupId, oneshot::Sender<()>>,
     /// The groups whose replica on this node is taken over whole.
@@ -50,7 +50,7 @@ pub(in crate::node) struct PartitionRecoveries {
 }
 
 #[derive(Clone)]
-pub(in crate::node) struct PartitionRecoverer {
+pub(crate) struct PartitionRecoverer {
     pub router: Router,
     pub copier: Copier,
     pub groups_dir: PathBuf,

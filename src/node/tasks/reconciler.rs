@@ -7,24 +7,24 @@
 
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use super::partition_recovery::PartitionRecoveries;
-use crate::common::ids::{
+use crate::identity::DataDir;
+use balsa_common::ids::{
     Digest, GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Revision, Term, TimestampMs,
 };
-use crate::common::level::{self, Level, Program};
-use crate::common::telemetry::{some_groups, GroupNames};
-use crate::group::driver::{DiskSpace, Leadership};
-use crate::node::identity::DataDir;
-use crate::peers::PeerAddress;
-use crate::server::router::{Leader, Router};
-use crate::server::service::{command_for, defaults_text};
+use balsa_common::level::{self, Level, Program};
+use balsa_common::telemetry::{some_groups, GroupNames};
+use balsa_group::driver::{DiskSpace, Leadership};
+use balsa_peers::PeerAddress;
+use balsa_server::router::{Leader, Router};
+use balsa_server::service::{command_for, defaults_text};
 #[cfg(planted)]
-use crate::state::catalog::rehearsal;
-use crate::state::catalog::{
+use balsa_state::catalog::rehearsal;
+use balsa_state::catalog::{
     Bootstrap, Catalog, CatalogCommand, CatalogGroup, CatalogPartition, GroupStanding, NodeRegistration, SetZone,
     TopicDefaults, LEVEL_OF_SECTIONS,
 };
-use crate::state::Machine;
-use crate::storage::journal::base::Base;
+use balsa_state::Machine;
+use balsa_storage::journal::base::Base;
 use bytes::Bytes;
 use raft::eraftpb::ConfState;
 use slog::{debug, info, warn, Logger};
@@ -46,7 +46,7 @@ const REPORTS_AT_A_TIME: usize = 64;
 /// configuration.
 const FIRST: u64 = 1;
 
-pub(in crate::node) struct Reconciler {
+pub(crate) struct Reconciler {
     pub router: Router,
     /// What earlier replicas left here.
     pub left: Leftovers,
@@ -96,7 +96,7 @@ impl Progress {
 }
 
 /// The base from which the initial replicas of a group start.
-pub(in crate::node) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
+pub(crate) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
     Base {
         index: LogIndex(FIRST),
         term: Term(FIRST),
@@ -340,7 +340,7 @@ impl Reconciler {
                 true
             }
             Err(error) => {
-                warn!(self.log, "cannot save the cluster's feature level and node list; retrying"; "cluster_level" => %level, "reason" => crate::common::telemetry::chain(&error),
+                warn!(self.log, "cannot save the cluster's feature level and node list; retrying"; "cluster_level" => %level, "reason" => balsa_common::telemetry::chain(&error),
                     "advice" => "check the free space and the permissions of data_dir");
                 false
             }
@@ -372,7 +372,7 @@ impl Reconciler {
     async fn propose_encoded(&self, what: &str, command: Bytes) -> bool {
         match self.router.propose(GroupId::CATALOG, command).await {
             Ok(committed) => {
-                if let crate::common::results::CommandResult::Rejected(rejection) = committed.result {
+                if let balsa_common::results::CommandResult::Rejected(rejection) = committed.result {
                     warn!(self.log, "a cluster metadata update was rejected"; "what" => what, "reason" => %rejection,
                         "advice" => "compare this node's configuration with its entry in `balsa node list`");
                 }

@@ -14,14 +14,14 @@
 //! A partition without expired records costs one check per minute, and is not woken except for those occasional
 //! entries.
 
-use crate::common::clock::Clock;
-use crate::common::ids::{GroupId, Offset, ProducerId};
-use crate::common::results::CommandResult;
-use crate::group::driver::{Committed, Leadership};
-use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
-use crate::server::router::Router;
-use crate::state::catalog::{Topic, TopicKind, TopicSettings};
-use crate::state::partition::PartitionCommand;
+use balsa_common::clock::Clock;
+use balsa_common::ids::{GroupId, Offset, ProducerId};
+use balsa_common::results::CommandResult;
+use balsa_group::driver::{Committed, Leadership};
+use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
+use balsa_server::router::Router;
+use balsa_state::catalog::{Topic, TopicKind, TopicSettings};
+use balsa_state::partition::PartitionCommand;
 use slog::{debug, info, Logger};
 use std::time::Duration;
 

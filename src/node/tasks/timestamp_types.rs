@@ -1,8 +1,8 @@
 //! Gives a partition its topic's timestamp type if it missed the change: it had no leader, or the node that made it failed.
 
-use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
-use crate::server::router::Router;
-use crate::state::partition::PartitionCommand;
+use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
+use balsa_server::router::Router;
+use balsa_state::partition::PartitionCommand;
 use std::time::Duration;
 
 const ROUND: Duration = Duration::from_secs(10);
@@ -35,8 +35,8 @@ impl LeaderTask for MissedTimestampTypes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{Offset, Revision};
-    use crate::server::stub::serving::{small, ServingNode};
+    use balsa_common::ids::{Offset, Revision};
+    use balsa_server::stub::serving::{small, ServingNode};
 
     #[tokio::test]
     async fn a_partition_that_missed_a_change_gets_the_new_type_for_later_records() {

@@ -4,14 +4,14 @@
 //! The coordinator is asked through its log, and the marker names the transaction's number. So neither a stale coordinator
 //! nor a delay can abort a live transaction.
 
-use crate::common::ids::{GroupId, ProducerId};
-use crate::common::results::CommandResult;
-use crate::group::driver::Leadership;
-use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
-use crate::server::router::Router;
-use crate::state::catalog::TopicKind;
-use crate::state::consumers::CoordinatorCommand;
-use crate::state::partition::{Abort, Marker, TransactionCommand};
+use balsa_common::ids::{GroupId, ProducerId};
+use balsa_common::results::CommandResult;
+use balsa_group::driver::Leadership;
+use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
+use balsa_server::router::Router;
+use balsa_state::catalog::TopicKind;
+use balsa_state::consumers::CoordinatorCommand;
+use balsa_state::partition::{Abort, Marker, TransactionCommand};
 use futures::future::join_all;
 use slog::{info, Logger};
 use std::collections::{BTreeMap, BTreeSet};

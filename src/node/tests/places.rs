@@ -2,10 +2,10 @@
 
 use super::served::{until, Served, DEADLINE};
 use super::*;
-use crate::peers::{introduce, Introduction};
-use crate::server::stub::{registration, replica, ME};
-use crate::state::catalog::{CatalogCommand, NodeRegistration};
-use crate::storage::disk::replace_file;
+use balsa_peers::{introduce, Introduction};
+use balsa_server::stub::{registration, replica, ME};
+use balsa_state::catalog::{CatalogCommand, NodeRegistration};
+use balsa_storage::disk::replace_file;
 use futures::FutureExt;
 use identity::Joined;
 use tokio::time::timeout;
@@ -167,7 +167,7 @@ async fn a_directory_that_may_have_been_copied_joins_under_another_incarnation()
 
 #[tokio::test]
 async fn a_node_that_joins_says_once_what_it_waits_for() {
-    let (cluster, lines) = (Served::among(3).await, crate::server::stub::StubNode::unfounded().await);
+    let (cluster, lines) = (Served::among(3).await, balsa_server::stub::StubNode::unfounded().await);
     cluster.peer_server.introduce_as(Introduction { cluster_id: None, ..introduction(ME, &genesis(3)) });
     let mut dir = DataDir::open(world().disk, Path::new("/4"), NodeId(0), NEXT, Level::NEWEST).await.unwrap();
     let (options, mut proposed, began) = (cluster.join_options(), 0, Instant::now());
@@ -269,7 +269,7 @@ async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
 #[tokio::test]
 async fn the_question_whose_a_place_is_leaves_the_nodes_mark_alone() {
     let (cluster, mut dir) = (Served::among(3).await, founder(&world()).await);
-    let mark = crate::state::catalog::NodeMark::Draining;
+    let mark = balsa_state::catalog::NodeMark::Draining;
     cluster.node.change(CatalogCommand::MarkNode { node: NodeId(2), incarnation: OLD, mark });
     dir.record_next(NEXT).await.unwrap();
     let asking = async {

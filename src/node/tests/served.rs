@@ -1,16 +1,16 @@
 //! A stub node behind real ports, for the parts of a node that ask a cluster as its clients do.
 
-use crate::client::{Client, ClientOptions};
-use crate::common::ids::Incarnation;
-use crate::common::level::Level;
-use crate::node::joining::JoinOptions;
-use crate::node::VERSION;
-use crate::peers::PeerServer;
-use crate::server::listener::{Listener, ListenerOptions};
-use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{genesis, StubNode};
-use crate::server::tls::Tls;
-use crate::state::catalog::CatalogCommand;
+use crate::joining::JoinOptions;
+use crate::VERSION;
+use balsa_client::{Client, ClientOptions};
+use balsa_common::ids::Incarnation;
+use balsa_common::level::Level;
+use balsa_listener::{Listener, ListenerOptions};
+use balsa_peers::PeerServer;
+use balsa_server::stub::serving::ServingNode;
+use balsa_server::stub::{genesis, StubNode};
+use balsa_server::tls::Tls;
+use balsa_state::catalog::CatalogCommand;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,20 +3,20 @@
 
 use super::served::{until, Served, DEADLINE};
 use super::*;
-use crate::client::{Client, ClientOptions};
-use crate::common::access::AccessChange;
-use crate::common::dial;
-use crate::common::telemetry::silent_logger;
-use crate::group::driver::DriverRequest;
-use crate::group::effects::ProposeError;
-use crate::group::host::CommandError;
-use crate::group::membership::MemberChange;
-use crate::server::router::RouteError;
-use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{at_once, settle, StubNode, ME};
-use crate::server::tls::stub::{CertificateFile, LASTING};
-use crate::state::catalog::CatalogCommand;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, Survival};
+use balsa_client::{Client, ClientOptions};
+use balsa_common::access::AccessChange;
+use balsa_common::dial;
+use balsa_common::telemetry::silent_logger;
+use balsa_group::driver::DriverRequest;
+use balsa_group::effects::ProposeError;
+use balsa_group::host::CommandError;
+use balsa_group::membership::MemberChange;
+use balsa_server::router::RouteError;
+use balsa_server::stub::serving::ServingNode;
+use balsa_server::stub::{at_once, settle, StubNode, ME};
+use balsa_server::tls::stub::{CertificateFile, LASTING};
+use balsa_state::catalog::CatalogCommand;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, Survival};
 use futures::FutureExt;
 use std::future::{pending, ready};
 use std::pin::pin;
@@ -249,7 +249,7 @@ async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_direct
         let (me, (address, peers)) =
             (PeerIdentity { cluster_id: genesis(2).cluster_id, ..PeerIdentity::founder(1) }, Default::default());
         let options = PeersOptions { me, address, peers, seed: 0, sequences: Default::default(), log: silent_logger() };
-        let other = Peers::start(peer_server, options, mpsc::channel::<crate::peers::PeerEvent>(1).0);
+        let other = Peers::start(peer_server, options, mpsc::channel::<balsa_peers::PeerEvent>(1).0);
         other.set_given_up(Vec::from_iter(is_given_up.then_some([2; 16])));
 
         let ended = tokio::time::timeout(DEADLINE, run(config, on_disk(), lines.log.clone(), pending())).await.unwrap();

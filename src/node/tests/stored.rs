@@ -1,27 +1,27 @@
 //! Logs and whole directories of stopped nodes on a simulated disk, made without running any.
 
-use crate::batch::{self, BatchBuilder, RecordRef};
-use crate::common::ids::{
+use crate::identity::{write_founder, Genesis, InitialMember};
+use crate::recovery::copy::{backup_file, Layout};
+use crate::recovery::{Copier, CopySizes};
+use crate::tasks::first_base;
+use balsa_batch::{self as batch, BatchBuilder, RecordRef};
+use balsa_common::ids::{
     GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Revision, Term, TimestampMs, TopicId,
 };
-use crate::common::level::Level;
-use crate::common::results::CommandResult;
-use crate::group::entry;
-use crate::group::rebuild::Rebuilding;
-use crate::node::identity::{write_founder, Genesis, InitialMember};
-use crate::node::recovery::copy::{backup_file, Layout};
-use crate::node::recovery::{Copier, CopySizes};
-use crate::node::tasks::first_base;
-use crate::server::stub;
-use crate::state::catalog::{CatalogCommand, TopicKind, TopicSettings};
-use crate::state::consumers::{ConsumersCommand, Generation, OffsetCommit};
-use crate::state::keys::command::KeysCommand;
-use crate::state::partition::{AppendCommand, Begin, CompactionCommand, Keep, PartitionCommand};
-use crate::state::Machine;
-use crate::storage::disk::sim::SimDisk;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::{GroupWrite, IdleProgress, Journal, JournalIdentity, JournalOptions};
-use crate::storage::segments::{Erasure, ReadBatch};
+use balsa_common::level::Level;
+use balsa_common::results::CommandResult;
+use balsa_group::entry;
+use balsa_group::rebuild::Rebuilding;
+use balsa_server::stub;
+use balsa_state::catalog::{CatalogCommand, TopicKind, TopicSettings};
+use balsa_state::consumers::{ConsumersCommand, Generation, OffsetCommit};
+use balsa_state::keys::command::KeysCommand;
+use balsa_state::partition::{AppendCommand, Begin, CompactionCommand, Keep, PartitionCommand};
+use balsa_state::Machine;
+use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::{GroupWrite, IdleProgress, Journal, JournalIdentity, JournalOptions};
+use balsa_storage::segments::{Erasure, ReadBatch};
 use bytes::Bytes;
 use futures::FutureExt;
 use raft::eraftpb::{Entry, HardState};

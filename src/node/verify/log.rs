@@ -1,9 +1,9 @@
 //! Checks the segments of one group against each other and against the journal. Pure.
 
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
-use crate::storage::inspect::FileDamage;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::inspect::{Ending, SegmentHeader, SegmentReport};
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset};
+use balsa_storage::inspect::FileDamage;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::inspect::{Ending, SegmentHeader, SegmentReport};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 

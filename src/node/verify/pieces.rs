@@ -1,9 +1,9 @@
 //! Checks that the segments of a compacted log contain each piece that its state lists. Pure.
 
-use crate::common::ids::{LogIndex, Offset};
-use crate::group::machine::StateMachine;
-use crate::state::Machine;
-use crate::storage::inspect::FileDamage;
+use balsa_common::ids::{LogIndex, Offset};
+use balsa_group::machine::StateMachine;
+use balsa_state::Machine;
+use balsa_storage::inspect::FileDamage;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;

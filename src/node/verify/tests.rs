@@ -1,14 +1,14 @@
 //! What is called damaged in a stopped node's directory, with which records, and what is nobody's loss.
 
 use super::*;
-use crate::common::ids::Incarnation;
-use crate::node::identity::DataDir;
-use crate::node::recovery::copy::Layout;
-use crate::node::tests::stored::{copier, segment, Held, Log, Logs};
-use crate::state::partition::PartitionCommand;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
-use crate::storage::journal::base::Base;
-use crate::storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
+use crate::identity::DataDir;
+use crate::recovery::copy::Layout;
+use crate::tests::stored::{copier, segment, Held, Log, Logs};
+use balsa_common::ids::Incarnation;
+use balsa_state::partition::PartitionCommand;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
 
 /// The segments of `orders/0`. They begin with entries 3, 5, 7 and 9; the last one is empty.
 const DIR: &str = "/1/groups/1";

@@ -1,8 +1,8 @@
 //! How commands are numbered and put into frames, and what their askers are told.
 
 use super::*;
-use crate::peers::tests::by_hand::{at, poll, stream, undisturbed, Node, NO_URL, TWO};
-use crate::peers::PeerEvent;
+use crate::tests::by_hand::{at, poll, stream, undisturbed, Node, NO_URL, TWO};
+use crate::PeerEvent;
 use std::pin::pin;
 
 /// Node 1 and its lane to node 2, whose link stands at this address.

@@ -1,8 +1,8 @@
 //! What becomes of commands that another node passes on, and when its lane ends.
 
 use super::*;
-use crate::peers::tests::by_hand::{poll, stream, Node, DEADLINE, ONE, TWO};
-use crate::peers::{Events, PeerIdentity};
+use crate::tests::by_hand::{poll, stream, Node, DEADLINE, ONE, TWO};
+use crate::{Events, PeerIdentity};
 use std::pin::pin;
 use tokio::time::timeout;
 

@@ -1,9 +1,9 @@
 //! What the receiving end hands on, when it acknowledges that, and when it ends.
 
 use super::*;
-use crate::common::ids::{NodeId, ReplicaId, Revision};
-use crate::peers::tests::by_hand::{at, message, poll, stream, Node, NO_URL, ONE, TWO};
-use crate::peers::{PeerIdentity, Stage};
+use crate::tests::by_hand::{at, message, poll, stream, Node, NO_URL, ONE, TWO};
+use crate::{PeerIdentity, Stage};
+use balsa_common::ids::{NodeId, ReplicaId, Revision};
 use prost::Message;
 use raft::eraftpb::{self, Entry, Snapshot};
 use tokio::sync::Semaphore;

@@ -1,10 +1,10 @@
 //! What the dialing end sends, when it leaves a connection, what it tells the driver and the log, and when it tries again.
 
 use super::*;
-use crate::common::ids::{NodeId, Revision, TimestampMs};
-use crate::peers::outbox::weight_of;
-use crate::peers::tests::by_hand::{at, message, poll, stream, undisturbed, Node, DEADLINE, NO_URL, TWO};
-use crate::peers::PeerAddress;
+use crate::outbox::weight_of;
+use crate::tests::by_hand::{at, message, poll, stream, undisturbed, Node, DEADLINE, NO_URL, TWO};
+use crate::PeerAddress;
+use balsa_common::ids::{NodeId, Revision, TimestampMs};
 use std::future::Future;
 
 /// The other end of a connection.

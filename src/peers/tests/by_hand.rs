@@ -1,9 +1,9 @@
 //! A node whose links run only when the test polls them, and streams in memory.
 
-use crate::common::ids::{Incarnation, NodeId, ReplicaId, Revision};
-use crate::common::level::Level;
-use crate::peers::directory::{FarEnds, Peer};
-use crate::peers::{wire, PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions, Shared};
+use crate::directory::{FarEnds, Peer};
+use crate::{wire, PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions, Shared};
+use balsa_common::ids::{Incarnation, NodeId, ReplicaId, Revision};
+use balsa_common::level::Level;
 use futures::{FutureExt, StreamExt};
 use slog::{o, Drain, Key, Logger, Never, OwnedKVList, Record, Serializer, KV};
 use std::future::Future;

@@ -1,8 +1,9 @@
 //! The text of `bytes` and `fixed` values, which depends on their logical type.
 
 use super::{check_limit, excerpt, refuse, Violation};
-use apache_avro::{BigDecimal, Decimal, Schema, Uuid};
-use serde_json::{json, Value};
+use num_bigint::{BigInt, Sign};
+use serde_json::Value;
+use uuid::Uuid;
 
 /// For digits and for bytes, since converting between them takes quadratic time.
 const DECIMAL_LENGTH_MAX: usize = 1000;
@@ -21,17 +22,15 @@ pub enum Logical {
 impl Logical {
     /// `size` is that of a fixed. The specification says to ignore a logical type that is unknown or invalid.
     pub fn parse(json: &Value, size: Option<usize>) -> Logical {
-        let Some(logical_type) = json["logicalType"].as_str() else { return Logical::Plain };
-        // The library gets no names or nested values from the user.
-        let reduced = json!({
-            "type": json["type"], "name": "F", "size": size, "logicalType": logical_type,
-            "precision": json["precision"].as_u64(), "scale": json.get("scale").map_or(Some(0), Value::as_u64),
-        });
-        match Schema::parse(reduced) {
-            Ok(Schema::Decimal(decimal)) if decimal.precision.get().max(size.unwrap_or(0)) <= DECIMAL_LENGTH_MAX => {
-                Logical::Decimal { precision: decimal.precision.get(), scale: decimal.scale }
+        let number = |value: &Value| usize::try_from(value.as_u64()?).ok();
+        let digits = number(&json["precision"]).zip(json.get("scale").map_or(Some(0), number));
+        match (json["logicalType"].as_str(), digits) {
+            (Some("decimal"), Some((precision @ 1..=DECIMAL_LENGTH_MAX, scale)))
+                if scale <= precision && size.unwrap_or(0) <= DECIMAL_LENGTH_MAX =>
+            {
+                Logical::Decimal { precision, scale }
             }
-            Ok(Schema::Uuid(_)) if size.is_some() => Logical::Uuid,
+            (Some("uuid"), _) if size == Some(16) => Logical::Uuid,
             _ => Logical::Plain,
         }
     }
@@ -40,12 +39,14 @@ impl Logical {
         match self {
             Logical::Plain => Ok(bytes.iter().copied().map(char::from).collect()),
             Logical::Uuid => Ok(Uuid::from_slice(bytes).map_err(|_| refuse("a UUID has 16 bytes"))?.to_string()),
-            // Schemas often give a decimal an empty default.
-            Logical::Decimal { .. } if bytes.is_empty() => self.to_text(&[0]),
             Logical::Decimal { scale, .. } => {
                 check_limit("the decimal's size in bytes", bytes.len(), DECIMAL_LENGTH_MAX)?;
-                let unscaled = Decimal::new(bytes).map_err(|error| refuse(format!("invalid decimal: {error}")))?;
-                Ok(BigDecimal::new(unscaled.into(), scale as i64).to_plain_string())
+                // No bytes count as zero: schemas often give a decimal an empty default.
+                let unscaled = BigInt::from_signed_bytes_be(bytes);
+                let sign = if unscaled.sign() == Sign::Minus { "-" } else { "" };
+                let digits = format!("{:0>1$}", unscaled.magnitude().to_string(), scale + 1);
+                let (whole, fraction) = digits.split_at(digits.len() - scale);
+                Ok(format!("{sign}{whole}{}{fraction}", if scale > 0 { "." } else { "" }))
             }
         }
     }
@@ -81,6 +82,51 @@ fn unscaled(text: &str, precision: usize, scale: usize) -> Result<Vec<u8>, Viola
     let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
     check_limit("the number of digits before the point", whole.len(), precision - scale)?;
     check_limit("the number of digits after the point", fraction.len(), scale)?;
-    let integer: BigDecimal = format!("{sign}0{whole}{fraction:0<scale$}").parse().map_err(|_| invalid())?;
-    Ok(integer.into_bigint_and_exponent().0.to_signed_bytes_be())
+    let integer: BigInt = format!("{sign}0{whole}{fraction:0<scale$}").parse().map_err(|_| invalid())?;
+    Ok(integer.to_signed_bytes_be())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use apache_avro::{BigDecimal, Decimal, Schema};
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+    use serde_json::json;
+
+    #[test]
+    fn a_logical_type_applies_exactly_when_apache_avro_accepts_it() {
+        let numbers = [json!(null), json!(0), json!(2), json!(3), json!(-1), json!(2.5), json!("2")];
+        let digits = numbers.iter().flat_map(|precision| numbers.iter().map(move |scale| (precision, scale)));
+        for (precision, scale) in digits {
+            for (name, size) in [("decimal", None), ("decimal", Some(1)), ("uuid", Some(16)), ("uuid", Some(15))] {
+                let kind = if size.is_some() { "fixed" } else { "bytes" };
+                let mut json = json!({"type": kind, "name": "F", "size": size, "logicalType": name});
+                for (key, value) in [("precision", precision), ("scale", scale)] {
+                    if !value.is_null() {
+                        json[key] = value.clone();
+                    }
+                }
+                let expected = match Schema::parse(json.clone()).unwrap() {
+                    Schema::Decimal(it) => Logical::Decimal { precision: it.precision.get(), scale: it.scale },
+                    Schema::Uuid(_) => Logical::Uuid,
+                    _ => Logical::Plain,
+                };
+                assert!(Logical::parse(&json, size) == expected, "{json}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_decimal_is_printed_as_apache_avro_prints_it_and_is_read_back() {
+        for seed in 0..2_000 {
+            let random = &mut StdRng::seed_from_u64(seed);
+            let (length, scale) = (random.gen_range(1..12), random.gen_range(0..30));
+            let bytes = Vec::from_iter((0..length).map(|_| [0, 0xff, random.gen()][random.gen_range(0..3)]));
+            let decimal = Logical::Decimal { precision: 60, scale };
+            let expected = BigDecimal::new(Decimal::new(&bytes).unwrap().into(), scale as i64).to_plain_string();
+            assert_eq!(decimal.to_text(&bytes).unwrap(), expected, "seed {seed}");
+            assert_eq!(decimal.to_bytes(&expected, length).unwrap(), bytes, "seed {seed}");
+        }
+    }
 }

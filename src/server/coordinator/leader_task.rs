@@ -7,10 +7,10 @@
 //!
 //! Each runs in its own tokio task, so a slow one does not block the others.
 
-use crate::common::ids::GroupId;
-use crate::group::driver::Leadership;
-use crate::server::router::Router;
-use crate::state::catalog::Catalog;
+use crate::router::Router;
+use balsa_common::ids::GroupId;
+use balsa_group::driver::Leadership;
+use balsa_state::catalog::Catalog;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;

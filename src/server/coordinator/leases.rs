@@ -4,14 +4,14 @@
 //! can lengthen a lease but never shorten it. A new leader gives every lease its full TTL again.
 
 use super::{Coordinator, Loaded, Shard, TICK};
-use crate::common::ids::Term;
-use crate::group::driver::Leadership;
-use crate::server::router::Router;
-use crate::state::catalog::TopicKind;
-use crate::state::keys::command::LEASES_EXPIRED_MAX;
-use crate::state::keys::{Change, Keys, KeysCommand};
-use crate::state::stepped::SteppedState;
-use crate::state::MachineView;
+use crate::router::Router;
+use balsa_common::ids::Term;
+use balsa_group::driver::Leadership;
+use balsa_state::catalog::TopicKind;
+use balsa_state::keys::command::LEASES_EXPIRED_MAX;
+use balsa_state::keys::{Change, Keys, KeysCommand};
+use balsa_state::stepped::SteppedState;
+use balsa_state::MachineView;
 use slog::{debug, Logger};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -147,10 +147,10 @@ fn free_space(keys: &Keys) -> Option<KeysCommand> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{LogIndex, TimestampMs};
-    use crate::common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest, RequestOp, TxnRequest};
-    use crate::group::machine::{EntryStamp, StateMachine};
-    use crate::state::keys::KeysMachine;
+    use balsa_common::ids::{LogIndex, TimestampMs};
+    use balsa_common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest, RequestOp, TxnRequest};
+    use balsa_group::machine::{EntryStamp, StateMachine};
+    use balsa_state::keys::KeysMachine;
     use std::time::Duration;
     use tokio::time::Instant;
 

@@ -13,9 +13,9 @@ pub mod leases;
 mod tests;
 
 use super::router::Router;
-use crate::group::driver::{CommandError, Leadership};
-use crate::state::catalog::TopicKind;
-use crate::state::MachineView;
+use balsa_group::driver::{CommandError, Leadership};
+use balsa_state::catalog::TopicKind;
+use balsa_state::MachineView;
 use leader_task::{LeaderTask, Next, Tick};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

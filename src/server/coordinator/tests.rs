@@ -1,10 +1,10 @@
 //! A shard lives for one leadership, and begins with all that earlier leaders committed.
 
 use super::*;
-use crate::server::stub::callers::KEYS;
-use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{at_once, replica, settle};
-use crate::state::keys::{Keys, KeysCommand};
+use crate::stub::callers::KEYS;
+use crate::stub::serving::ServingNode;
+use crate::stub::{at_once, replica, settle};
+use balsa_state::keys::{Keys, KeysCommand};
 
 /// The leases that there were when it was loaded.
 struct Counted(usize);
@@ -121,7 +121,7 @@ async fn a_duty_ticks_when_the_catalog_changes_but_not_before_its_earliest_time_
     assert_eq!([changes.len(), patient.len(), later.len()], [0, 1, 1]);
     assert_eq!([patient.recv().await, later.recv().await], [Some(first); 2]);
 
-    node.driver().drop_replica(crate::common::ids::GroupId::CATALOG);
+    node.driver().drop_replica(balsa_common::ids::GroupId::CATALOG);
     assert_eq!(soon(&mut changes).await, None, "it ends with the node");
     on_change.await.unwrap();
 }
@@ -135,5 +135,5 @@ async fn a_lease_ends_at_the_leader_of_the_keys_though_its_first_commands_are_re
     let mut view = node.router.driver().view(KEYS).unwrap();
     let ended = view.wait_for(|view| view.machine.keys().unwrap().lease(7).is_none());
     assert!(tokio::time::timeout(Duration::from_secs(60), ended).await.is_ok());
-    assert_eq!(node.driver().group(KEYS).records.bound_to, Some(crate::common::ids::Term(1)));
+    assert_eq!(node.driver().group(KEYS).records.bound_to, Some(balsa_common::ids::Term(1)));
 }

@@ -1,9 +1,9 @@
 //! Requests between nodes about permissions, shared by all client protocols.
 
 use super::Hop;
-use crate::common::access::Refusals;
-use crate::common::ids::Revision;
-use crate::common::wire::{access_client::AccessClient, AwaitAccessRequest, ListRefusalsRequest};
+use balsa_common::access::Refusals;
+use balsa_common::ids::Revision;
+use balsa_common::wire::{access_client::AccessClient, AwaitAccessRequest, ListRefusalsRequest};
 
 /// A full list with the longest names.
 const REFUSALS_BYTES_MAX: usize = 16 << 20;

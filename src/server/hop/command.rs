@@ -1,10 +1,10 @@
 //! Forwards state machine commands for another node to propose. They use a separate stream on the peer port, and keep
 //! the order of these calls.
 
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Term, TimestampMs};
-use crate::common::results::CommandResult;
-use crate::group::driver::Committed;
-use crate::peers::{wire, ForwardError, Peers};
+use balsa_common::ids::{Digest, GroupId, LogIndex, NodeId, Term, TimestampMs};
+use balsa_common::results::CommandResult;
+use balsa_group::driver::Committed;
+use balsa_peers::{wire, ForwardError, Peers};
 use bytes::Bytes;
 use std::future::Future;
 

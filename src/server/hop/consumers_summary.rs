@@ -1,11 +1,11 @@
 //! What backups and recoveries need to know of `:consumers`, and the request with which a node gets it from another.
 
 use super::{Hop, LISTING_BYTES_MAX};
-use crate::client::LogPiece;
-use crate::common::ids::{GroupId, Offset, TopicId};
-use crate::common::wire::consumers_summary::{Consumed, Rewound};
-use crate::common::wire::{self, cluster_client::ClusterClient};
-use crate::state::consumers::{Consumers, TopicPartition};
+use balsa_client::LogPiece;
+use balsa_common::ids::{GroupId, Offset, TopicId};
+use balsa_common::wire::consumers_summary::{Consumed, Rewound};
+use balsa_common::wire::{self, cluster_client::ClusterClient};
+use balsa_state::consumers::{Consumers, TopicPartition};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeSet;

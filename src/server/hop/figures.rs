@@ -1,13 +1,13 @@
 //! Requests between nodes that collect cluster-wide metrics.
 
 use super::Hop;
-use crate::common::ids::{GroupId, LogIndex, Offset, ReplicaId, TimestampMs};
-use crate::common::wire::measure_replicas_response::{Consumers, Position, Queue, Replica};
-use crate::common::wire::{
+use balsa_common::ids::{GroupId, LogIndex, Offset, ReplicaId, TimestampMs};
+use balsa_common::wire::measure_replicas_response::{Consumers, Position, Queue, Replica};
+use balsa_common::wire::{
     cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse, PingRequest, QueueStatus,
 };
-use crate::group::host::{ReplicaMetrics, Volume};
-use crate::state::partition::QueueCounts;
+use balsa_group::host::{ReplicaMetrics, Volume};
+use balsa_state::partition::QueueCounts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

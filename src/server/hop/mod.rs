@@ -27,13 +27,13 @@ pub use figures::{GroupOffsets, Holdings, Pong, QueueProgress, ReplicaQueues};
 #[cfg(not(madsim))]
 pub use schema_changes::SchemaChanges;
 
-use crate::client::connections::for_much;
-use crate::common::dial::{self, Channels, Stream};
-use crate::common::ids::NodeId;
-use crate::common::level::Level;
-use crate::common::tls::Connector;
-use crate::peers::Peers;
-use crate::server::arrival::Port;
+use crate::arrival::Port;
+use balsa_client::connections::for_much;
+use balsa_common::dial::{self, Channels, Stream};
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
+use balsa_common::tls::Connector;
+use balsa_peers::Peers;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::error::Error;
 use std::future::Future;
@@ -262,7 +262,7 @@ fn was_sent(error: &(dyn Error + 'static)) -> bool {
     error.source().is_none()
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-util"))]
 mod stub;
 #[cfg(test)]
 mod tests;

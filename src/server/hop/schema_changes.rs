@@ -1,9 +1,9 @@
 //! A chunk of the schema registry's log, and the request with which a node gets it from another.
 
 use super::Hop;
-use crate::client::LogPiece;
-use crate::common::ids::{GroupId, Offset, TimestampMs};
-use crate::common::wire::{self, schema_changes::Change};
+use balsa_client::LogPiece;
+use balsa_common::ids::{GroupId, Offset, TimestampMs};
+use balsa_common::wire::{self, schema_changes::Change};
 use bytes::Bytes;
 use prost::Message;
 

@@ -1,14 +1,11 @@
 //! What the other node is told of a caller, and what that is told when the node says nothing.
 
 use super::*;
-use crate::common::access::Operation;
-use crate::common::ids::GroupId;
-use crate::common::wire::{cluster_client::ClusterClient, StatusRequest};
-use crate::server::arrival::{Arrival, Proof};
-use crate::server::listener::{Listener, ListenerOptions};
-use crate::server::stub::serving::{once_answered, ServingNode};
-use crate::server::stub::{at_once, StubNode};
-use crate::server::tls::stub::{CertificateFile, LASTING};
+use crate::arrival::{Arrival, Proof};
+use crate::stub::serving::ServingNode;
+use crate::stub::{at_once, StubNode};
+use crate::tls::stub::{CertificateFile, LASTING};
+use balsa_common::wire::{cluster_client::ClusterClient, StatusRequest};
 use std::future::{pending, ready};
 
 /// The way to a node to which no link stands.
@@ -55,8 +52,8 @@ async fn an_error_of_the_other_node_is_handed_on_and_a_broken_connection_is_in_d
 
 #[test]
 fn holdings_reach_another_node_whole() {
-    use crate::common::wire::measure_replicas_response::{Consumers, Position, Queue, Replica};
-    use crate::common::wire::{MeasureReplicasResponse, QueueStatus};
+    use balsa_common::wire::measure_replicas_response::{Consumers, Position, Queue, Replica};
+    use balsa_common::wire::{MeasureReplicasResponse, QueueStatus};
     let replicas =
         vec![Replica { group: 1, id: 2, start: 3, tail: 4, bytes: 5, led_records: 6, led_bytes: 7, gaps: 11 }];
     let consumers = vec![Consumers { name: "g".into(), members: 8, offsets: vec![Position { group: 9, offset: 10 }] }];
@@ -128,34 +125,6 @@ async fn a_change_for_which_no_connection_came_about_did_not_happen_and_the_text
 }
 
 #[tokio::test]
-async fn of_several_servers_one_is_taken_that_serves() {
-    let (node, mut listeners) = (ServingNode::among(1).await, Vec::new());
-    for _ in 0..2 {
-        let (address, (tls, others, origins, names, kafka)) = (([127, 0, 0, 1], 0).into(), Default::default());
-        let options = ListenerOptions { address, tls, others, origins, names, kafka };
-        listeners.push(Listener::start(options, Arc::default(), &node.log).await.unwrap());
-    }
-    let (hops, servers) = (Hops::new(None, None), Vec::from_iter(listeners.iter().map(|it| it.address().to_string())));
-    assert!(hops.to_any(&servers).await.is_none());
-    listeners[1].open(node.service.of_nobody()).await;
-    let hop = once_answered(async || hops.to_any(&servers).await).await;
-    assert_eq!(hop.address.as_deref(), Some(&*servers[1]));
-}
-
-#[tokio::test]
-async fn another_node_is_asked_for_its_own_refusals_and_whether_the_rights_of_a_revision_hold() {
-    let (node, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
-    let _ports = node.link(2, &other).await;
-    let hop = || node.router.hops().to(NodeId(2), String::new());
-    let refusals = once_answered(async || hop().refusals().await).await;
-    assert_eq!(refusals.silent_nodes, [], "it has asked nobody else");
-    let revision = other.catalog().revision();
-    once_answered(async || hop().await_access(revision).await.then_some(())).await;
-    other.driver().drop_replica(GroupId::CATALOG);
-    assert!(!hop().await_access(revision.next()).await);
-}
-
-#[tokio::test]
 async fn a_call_whose_caller_fits_no_header_is_not_sent_in_the_nodes_name() {
     let hop = Hop { port: Port::Nodes, ..Hop::to_a_stub(Channels::default()).await.0 }.on_behalf_of("two\nlines");
     let lost = hop.call((), |_, _| ready(Ok(()))).await.unwrap_err();
@@ -169,22 +138,4 @@ async fn a_call_whose_caller_fits_no_header_is_not_sent_in_the_nodes_name() {
 async fn a_change_for_a_node_whose_address_cannot_be_read_did_not_happen() {
     let hop = Hops::new(None, None).to(NodeId(2), "no address".into());
     assert!(!hop.call((), |_, _| ready(Ok(()))).await.unwrap_err().may_have_happened);
-}
-
-#[tokio::test]
-async fn holdings_and_refusals_that_are_larger_than_any_request_come_from_another_node() {
-    let (node, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
-    let _ports = node.link(2, &other).await;
-    let hop = || node.router.hops().to(NodeId(2), String::new());
-    other.set_figures(vec![(GroupId(u64::MAX), u64::MAX / 100); 80_000]);
-    assert_eq!(once_answered(async || hop().holdings(false).await).await.replicas.len(), 80_000);
-
-    other.administer([]).await;
-    for user in 0..12 {
-        let user = other.user(&user.to_string()).await;
-        for key in 0..200 {
-            user.permit_keys(Operation::Read, format!("{key:a>1024}").as_bytes(), &[b'z'; 1_024]).unwrap();
-        }
-    }
-    assert_eq!(once_answered(async || hop().refusals().await).await.counts.len(), 2_400);
 }

@@ -1,8 +1,8 @@
 //! Forwards HTTP requests without decoding them. Not used in the simulation.
 
 use super::{was_sent, Hop, Hops, Lost, ARRIVED, ON_BEHALF_OF, PASSED_ON};
-use crate::common::ids::NodeId;
-use crate::server::arrival::Arrival;
+use crate::arrival::Arrival;
+use balsa_common::ids::NodeId;
 use futures::future::ready;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::future::poll_fn;

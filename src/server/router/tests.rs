@@ -1,10 +1,10 @@
 //! Who leads, when a command is tried again, and that a catalog that lags is never taken for the newest.
 
 use super::*;
-use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{at_once, registration, settle, StubNode};
-use crate::state::access::AccessCommand;
-use crate::state::catalog::{CatalogCommand, TopicKind};
+use crate::stub::serving::ServingNode;
+use crate::stub::{at_once, registration, settle, StubNode};
+use balsa_state::access::AccessCommand;
+use balsa_state::catalog::{CatalogCommand, TopicKind};
 
 #[tokio::test]
 async fn a_fresh_catalog_has_the_last_change_or_there_is_none() {
@@ -163,7 +163,7 @@ async fn the_last_report_of_a_lost_partition_names_no_leader() {
     node.change(CatalogCommand::ReportLeader { group, node: host, term: Term(4) });
     assert_eq!(node.router.leader(group), Leader::At(host, Term(4)));
     let mut anew = registration(host.0, Level::NEWEST);
-    let former = std::mem::replace(&mut anew.incarnation, crate::common::ids::Incarnation([99; 16]));
+    let former = std::mem::replace(&mut anew.incarnation, balsa_common::ids::Incarnation([99; 16]));
     node.change(CatalogCommand::GiveUpNode { node: host, incarnation: former, forced: true });
     node.change(CatalogCommand::Join { node: anew, former });
     assert_eq!(node.router.leader(group), Leader::Nobody);

@@ -6,9 +6,9 @@
 use super::deadline::Expiry;
 use super::errors::CallError;
 use super::transport::{self, Answer, Failure, NamedService, Request};
-use crate::server::arrival::Port;
-use crate::server::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
-use crate::server::service::{table, Service, ServiceError};
+use crate::arrival::Port;
+use crate::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
+use crate::service::{table, Service, ServiceError};
 use std::future::{ready, Future};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -21,7 +21,7 @@ use tonic::Status;
 const OPENING_TIMEOUT: Duration = Duration::from_secs(3);
 
 const _: () = {
-    let mut calls = crate::common::wire::CALLS;
+    let mut calls = balsa_common::wire::CALLS;
     while let [call, others @ ..] = calls {
         assert!(table::row_of(call).is_some(), "a call has no row in the permission table");
         calls = others;

@@ -3,15 +3,16 @@
 //! An unknown outcome is `DEADLINE_EXCEEDED`, the only standard code whose definition allows that the operation
 //! completed. It is never `UNAVAILABLE`, which generic clients retry automatically.
 
-use crate::batch::{BatchError, PackedError};
-use crate::client::Leader;
-use crate::common::limits::ERROR_TEXT_BYTES_MAX;
-use crate::common::metrics::Failure;
-use crate::common::results::{KeysRejection, Rejection, TransactionRejection};
-use crate::common::wire;
-use crate::server::hop::Lost;
-use crate::server::service::{Cause, ServiceError};
-use crate::state::access::AccessFault;
+use crate::hop::Lost;
+use crate::service::transactions::TransactionError;
+use crate::service::{Cause, ServiceError};
+use balsa_batch::{BatchError, PackedError};
+use balsa_client::Leader;
+use balsa_common::limits::ERROR_TEXT_BYTES_MAX;
+use balsa_common::metrics::Failure;
+use balsa_common::results::{KeysRejection, Rejection, TransactionRejection};
+use balsa_common::wire;
+use balsa_state::access::AccessFault;
 use prost::Message;
 use tonic::{Code, Status};
 use wire::{Outcome, Reason};
@@ -61,6 +62,12 @@ impl From<ServiceError> for Status {
     fn from(error: ServiceError) -> Status {
         let (code, detail) = to_wire(&error);
         to_status(code, text(&error), detail)
+    }
+}
+
+impl From<TransactionError> for Status {
+    fn from(error: TransactionError) -> Status {
+        ServiceError::from(error).into()
     }
 }
 
@@ -238,11 +245,11 @@ fn of_rejection(rejection: &Rejection) -> Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{GroupId, NodeId, Offset, Term};
-    use crate::group::driver::CommandError;
-    use crate::group::effects::ProposeError;
-    use crate::server::service::Unproven;
-    use crate::storage::segments::SegmentsError;
+    use crate::service::Unproven;
+    use balsa_common::ids::{GroupId, NodeId, Offset, Term};
+    use balsa_group::driver::CommandError;
+    use balsa_group::effects::ProposeError;
+    use balsa_storage::segments::SegmentsError;
 
     #[test]
     fn an_error_fits_into_headers_whatever_it_quotes() {

@@ -13,3 +13,9 @@ pub use entrance::{Entrance, Handler, Protocol};
 
 /// What the handler of a call returns.
 pub type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
+
+impl<M: prost::Message> crate::service::ResponseSize for M {
+    fn encoded_bytes(&self) -> usize {
+        self.encoded_len()
+    }
+}

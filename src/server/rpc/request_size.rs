@@ -7,7 +7,7 @@
 //! Simulated messages are values without a length prefix, so only the other limits apply to them.
 
 use super::errors::CallError;
-use crate::common::limits::REQUEST_BYTES_MAX;
+use balsa_common::limits::REQUEST_BYTES_MAX;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use std::pin::Pin;

@@ -2,7 +2,7 @@
 
 use super::deadline::{self, Deadline, Expiry};
 use super::Handler;
-use crate::server::arrival::{simulated::proof_of, Arrival, Port, Proof};
+use crate::arrival::{simulated::proof_of, Arrival, Port, Proof};
 use std::future::Future;
 use tokio::time::Instant;
 use tonic::codegen::{http::uri::PathAndQuery, BoxFuture, BoxMessageStream};

@@ -2,7 +2,7 @@
 
 use super::deadline::{self, Deadline, Expiry};
 use super::{request_size, Handler};
-use crate::server::arrival::{Arrival, Port, Proof};
+use crate::arrival::{Arrival, Port, Proof};
 use bytes::Bytes;
 use futures::StreamExt;
 use http_body::{Body as HttpBody, Frame, SizeHint};

@@ -1,11 +1,11 @@
 //! Proposes a command on behalf of the service, waits for the commit, and decodes the result.
 
 use super::{Cause, Service};
-use crate::common::ids::{GroupId, Revision};
-use crate::common::results::CommandResult;
-use crate::group::driver::{Committed, Leadership};
-use crate::server::router::RouteError;
-use crate::state::proposal::Proposal;
+use crate::router::RouteError;
+use balsa_common::ids::{GroupId, Revision};
+use balsa_common::results::CommandResult;
+use balsa_group::driver::{Committed, Leadership};
+use balsa_state::proposal::Proposal;
 use bytes::Bytes;
 
 impl Service {

@@ -2,16 +2,16 @@
 
 use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};
-use crate::batch;
-use crate::client::{AppendConditions, Leader, Receipt};
-use crate::common::access::Operation;
-use crate::common::ids::Offset;
-use crate::common::limits::{NAME_BYTES_MAX, REQUEST_BATCHES_MAX};
-use crate::common::results::CommandResult;
-use crate::group::driver::Committed;
-use crate::group::entry::{Commands, CommandsBuilder};
-use crate::server::router::RouteError;
-use crate::state::partition::{AppendCommand, Fence, PartitionCommand};
+use crate::router::RouteError;
+use balsa_batch as batch;
+use balsa_client::{AppendConditions, Leader, Receipt};
+use balsa_common::access::Operation;
+use balsa_common::ids::Offset;
+use balsa_common::limits::{NAME_BYTES_MAX, REQUEST_BATCHES_MAX};
+use balsa_common::results::CommandResult;
+use balsa_group::driver::Committed;
+use balsa_group::entry::{Commands, CommandsBuilder};
+use balsa_state::partition::{AppendCommand, Fence, PartitionCommand};
 use bytes::Bytes;
 use tokio::time::Instant;
 

@@ -5,9 +5,9 @@
 
 use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError, Target};
-use crate::client::Bookmark;
-use crate::common::ids::{ClusterId, Digest, Offset};
-use crate::group::driver::{ReadOutcome, TailPoint};
+use balsa_client::Bookmark;
+use balsa_common::ids::{ClusterId, Digest, Offset};
+use balsa_group::driver::{ReadOutcome, TailPoint};
 
 impl Service {
     /// Checks a reader's bookmark against a log that ends at `point`, and fills in the parts that this node knows.

@@ -4,12 +4,12 @@
 //! retention that applies, and derives the policy from that retention and from whether the topic is compacted.
 
 use super::{Cause, Service, ServiceError, Target};
-use crate::client::{CompactionSettings, NewTopic, Retention, Topic};
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, Offset};
-use crate::state::catalog::{self, Catalog, ConfigureTopic, SettingsChange, TopicSettings};
-use crate::state::partition::Compaction;
-use crate::state::MachineView;
+use balsa_client::{CompactionSettings, NewTopic, Retention, Topic};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, Offset};
+use balsa_state::catalog::{self, Catalog, ConfigureTopic, SettingsChange, TopicSettings};
+use balsa_state::partition::Compaction;
+use balsa_state::MachineView;
 use std::sync::Arc;
 
 /// What the leader knows of a partition's compaction.
@@ -42,7 +42,7 @@ pub struct CleanupPolicy {
 impl CleanupPolicy {
     pub(super) fn of(catalog: &Catalog, topic: &catalog::Topic) -> CleanupPolicy {
         let cleanup = catalog.cleanup(topic.id);
-        let stored = Retention { age_ms: topic.settings.retention_ms, bytes: topic.settings.retention_bytes };
+        let stored = Retention::new(topic.settings.retention_ms, topic.settings.retention_bytes);
         let retention = if cleanup.deletes { stored } else { Retention::default() };
         CleanupPolicy { compacts: cleanup.compacts, retention, is_retention_suspended: !cleanup.deletes }
     }
@@ -142,13 +142,11 @@ impl Service {
         let catalog = self.router.catalog();
         let topic = catalog.topic(name)?;
         let cleanup = catalog.cleanup(topic.id);
-        let compaction = CompactionSettings {
-            enabled: Some(cleanup.compacts),
-            tombstone_retention_ms: Some(cleanup.delete_retention_ms),
-            lag_ms_min: Some(cleanup.lag_ms_min),
-            lag_ms_max: Some(cleanup.lag_ms_max.unwrap_or(CompactionSettings::UNLIMITED_MS)),
-            dirty_ratio_min: Some(cleanup.dirty_ratio_min),
-        };
+        let mut compaction = CompactionSettings::enabled(cleanup.compacts);
+        compaction.tombstone_retention_ms = Some(cleanup.delete_retention_ms);
+        compaction.lag_ms_min = Some(cleanup.lag_ms_min);
+        compaction.lag_ms_max = Some(cleanup.lag_ms_max.unwrap_or(CompactionSettings::UNLIMITED_MS));
+        compaction.dirty_ratio_min = Some(cleanup.dirty_ratio_min);
         Some((CleanupPolicy::of(&catalog, topic).retention, compaction))
     }
 
@@ -181,8 +179,8 @@ impl Service {
 mod tests {
     use super::*;
 
-    const UNLIMITED: Retention = Retention { age_ms: None, bytes: None };
-    const BRIEF: Retention = Retention { age_ms: Some(5), bytes: None };
+    const UNLIMITED: Retention = Retention::new(None, None);
+    const BRIEF: Retention = Retention::new(Some(5), None);
     const DELETE: CleanupPolicy = CleanupPolicy { compacts: false, retention: BRIEF, is_retention_suspended: false };
     const BOTH: CleanupPolicy = CleanupPolicy { compacts: true, ..DELETE };
     const COMPACT: CleanupPolicy = CleanupPolicy { compacts: true, retention: UNLIMITED, is_retention_suspended: true };
@@ -199,7 +197,7 @@ mod tests {
             ("a new retention applies", COMPACT, None, Some(BRIEF), Some("compact,delete"), Some(Some(5))),
             ("no retention, no `delete`", BOTH, None, Some(UNLIMITED), Some("compact"), Some(None)),
         ] {
-            let compaction = CompactionSettings { enabled, ..CompactionSettings::default() };
+            let compaction = enabled.map(CompactionSettings::enabled).unwrap_or_default();
             let command = CleanupChange { retention, compaction }.to_command("t", before);
             assert_eq!(command.kept.get("cleanup.policy").and_then(|value| value.as_deref()), policy, "{rule}");
             assert_eq!(command.change.retention_ms, retention_ms, "{rule}");

@@ -7,15 +7,15 @@
 use super::consumers::{assigned, INLINE_WALK_BYTES_MAX};
 use super::queues::QueueReports;
 use super::{Cause, Service, ServiceError};
-use crate::common::access::{Kind, Operation};
-use crate::common::background;
-use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId};
-use crate::group::host::{ReplicaMetrics, Volume};
-use crate::server::hop::{GroupOffsets, Holdings};
-use crate::state::catalog::{Catalog, Topic, TopicKind};
-use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
-use crate::state::partition::QueueCounts;
-use crate::state::stepped::SteppedSnapshot;
+use crate::hop::{GroupOffsets, Holdings};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::background;
+use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};
+use balsa_group::host::{ReplicaMetrics, Volume};
+use balsa_state::catalog::{Catalog, Topic, TopicKind};
+use balsa_state::consumers::{ConsumerGroup, NO_OFFSET};
+use balsa_state::partition::QueueCounts;
+use balsa_state::stepped::SteppedSnapshot;
 use futures::future::join_all;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -286,9 +286,9 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::level::Level;
-    use crate::server::stub::{replica, StubNode};
-    use crate::state::catalog::CatalogCommand;
+    use crate::stub::{replica, StubNode};
+    use balsa_common::level::Level;
+    use balsa_state::catalog::CatalogCommand;
 
     /// Topic `t` has the Raft groups 1 to 3, and `u` has 4.
     async fn catalog() -> Arc<Catalog> {

@@ -1,13 +1,13 @@
 //! Compacted topics: checks their settings and records, and takes requests for a pass.
 
 use super::{Cause, Service, ServiceError, Target};
-use crate::batch::OpenBatch;
-use crate::common::access::Operation;
-use crate::common::ids::{GroupId, LogIndex, Offset};
-use crate::common::metrics::Metrics;
-use crate::state::catalog::{Cleanup, ConfigureTopic, KeptSettings};
-use crate::state::partition::{Compaction, CompactionCommand, PartitionCommand};
-use crate::state::proposal::Proposal;
+use balsa_batch::OpenBatch;
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, LogIndex, Offset};
+use balsa_common::metrics::Metrics;
+use balsa_state::catalog::{Cleanup, ConfigureTopic, KeptSettings};
+use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand};
+use balsa_state::proposal::Proposal;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -102,11 +102,11 @@ impl Service {
         self.stuck_compactions.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn set_stuck_compactions(&self, stuck: BTreeMap<GroupId, String>) {
+    pub fn set_stuck_compactions(&self, stuck: BTreeMap<GroupId, String>) {
         *self.stuck_compactions.lock().unwrap_or_else(PoisonError::into_inner) = stuck;
     }
 
-    pub(crate) fn counters(&self) -> Arc<Metrics> {
+    pub fn counters(&self) -> Arc<Metrics> {
         self.metrics.clone()
     }
 }

@@ -1,9 +1,9 @@
 //! Reports what backups and recoveries need to know of `:consumers`, whose state may be too large to send to them.
 
 use super::{Cause, Service};
-use crate::common::background;
-use crate::common::ids::{GroupId, NodeId, Offset};
-use crate::server::hop::ConsumersSummary;
+use crate::hop::ConsumersSummary;
+use balsa_common::background;
+use balsa_common::ids::{GroupId, NodeId, Offset};
 use tokio::sync::oneshot;
 
 impl Service {

@@ -7,14 +7,14 @@
 //! state.
 
 use super::{Cause, Service, ServiceError};
-use crate::client::LogPiece;
-use crate::common::access::Operation;
-use crate::common::ids::{GroupId, LogIndex, TimestampMs};
-use crate::group::driver::{CommandError, Frames};
-use crate::group::quarantine::DivergenceKind;
-use crate::state::catalog::GroupStanding;
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{SegmentsError, StoredFrame};
+use balsa_client::LogPiece;
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, LogIndex, TimestampMs};
+use balsa_group::driver::{CommandError, Frames};
+use balsa_group::quarantine::DivergenceKind;
+use balsa_state::catalog::GroupStanding;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{SegmentsError, StoredFrame};
 use bytes::{Bytes, BytesMut};
 use std::future::Future;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Service {
     ///
     /// # Errors
     /// If the replica is not here, lags or is damaged: another one may do. `Newest` needs a majority.
-    pub(crate) async fn copy_log(&self, group: GroupId, piece: LogPiece) -> Result<Bytes, ServiceError> {
+    pub async fn copy_log(&self, group: GroupId, piece: LogPiece) -> Result<Bytes, ServiceError> {
         // The logs hold every record and key, and the secret that signs tokens.
         self.permit_administration(Operation::Alter)?;
         let catalog = self.router.catalog();
@@ -133,7 +133,7 @@ impl Service {
     ///
     /// # Errors
     /// Without the permission to take backups.
-    pub(crate) async fn cluster_time(&self) -> Result<(TimestampMs, Duration), ServiceError> {
+    pub async fn cluster_time(&self) -> Result<(TimestampMs, Duration), ServiceError> {
         self.permit_administration(Operation::Alter)?;
         Ok((self.router.driver().status().await.map_err(|_| Cause::ShuttingDown)?.time, self.started.elapsed()))
     }

@@ -2,11 +2,11 @@
 
 use super::status::zones::single_replica_note;
 use super::{Cause, Service, ServiceError};
-use crate::common::access::Operation;
-use crate::common::ids::NodeId;
-use crate::common::limits::TOPIC_PARTITIONS_MAX;
-use crate::common::telemetry::listed;
-use crate::state::catalog::{validate_zone, CatalogCommand, SetLeaderZones, TopicDefaults, LEVEL_OF_SECTIONS};
+use balsa_common::access::Operation;
+use balsa_common::ids::NodeId;
+use balsa_common::limits::TOPIC_PARTITIONS_MAX;
+use balsa_common::telemetry::listed;
+use balsa_state::catalog::{validate_zone, CatalogCommand, SetLeaderZones, TopicDefaults, LEVEL_OF_SECTIONS};
 
 /// What an operator knows the thing as.
 const WHAT: &str = "the topic defaults";

@@ -1,8 +1,8 @@
 //! The end offset of each leader epoch in a partition. Kafka consumers use it to detect log truncation.
 
 use super::{Cause, Service, ServiceError, Target};
-use crate::common::ids::{LogIndex, Offset, Term};
-use crate::storage::segments::Walk;
+use balsa_common::ids::{LogIndex, Offset, Term};
+use balsa_storage::segments::Walk;
 
 impl Service {
     /// The last term up to `term` that the log has, and the offset at which the next one begins; the tail if none does.

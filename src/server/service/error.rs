@@ -4,16 +4,16 @@
 //! the unreachable nodes that a client needs in order to continue.
 
 use super::Unproven;
-use crate::batch::{BatchError, PackedError};
-use crate::client::Leader;
-use crate::common::access::Permission;
-use crate::common::ids::{NodeId, Offset};
-use crate::common::metrics::Failure;
-use crate::common::results::Rejection;
-use crate::common::telemetry::nodes_text;
-use crate::group::driver::CommandError;
-use crate::state::access::AccessFault;
-use crate::storage::segments::SegmentsError;
+use balsa_batch::{BatchError, PackedError};
+use balsa_client::Leader;
+use balsa_common::access::Permission;
+use balsa_common::ids::{NodeId, Offset};
+use balsa_common::metrics::Failure;
+use balsa_common::results::Rejection;
+use balsa_common::telemetry::nodes_text;
+use balsa_group::driver::CommandError;
+use balsa_state::access::AccessFault;
+use balsa_storage::segments::SegmentsError;
 use std::sync::Arc;
 
 /// Why an operation failed.
@@ -213,7 +213,7 @@ fn rejection_text(rejection: &Rejection) -> String {
 
 /// What a bound of the state machines counts.
 fn bound_text(which: u64) -> &'static str {
-    use crate::state::{catalog, partition};
+    use balsa_state::{catalog, partition};
     if let Some(bound) = partition::Bound::from_code(which) {
         return match bound {
             partition::Bound::Sessions => "producer sessions in a partition",
@@ -238,11 +238,11 @@ fn bound_text(which: u64) -> &'static str {
         None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka topic settings",
         None if which == catalog::BOUND_OF_GROUP_SETTINGS => "bytes of group settings",
         None if which == catalog::BOUND_OF_QUOTAS => "bytes of client quotas",
-        None if which == crate::state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
-        None if which == crate::state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS => {
+        None if which == balsa_state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
+        None if which == balsa_state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS => {
             "bytes of transactional ids used within an hour"
         }
-        None if which == crate::state::consumers::machine::BOUND_OF_ONE_TRANSACTION => {
+        None if which == balsa_state::consumers::machine::BOUND_OF_ONE_TRANSACTION => {
             "bytes of one transaction's state"
         }
         None => "of its kind",
@@ -273,10 +273,10 @@ fn advice_for_unknown(topic: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{GroupId, LogIndex, Term};
-    use crate::common::results::KeysRejection;
-    use crate::group::effects::ProposeError;
-    use crate::state::{catalog, consumers, partition};
+    use balsa_common::ids::{GroupId, LogIndex, Term};
+    use balsa_common::results::KeysRejection;
+    use balsa_group::effects::ProposeError;
+    use balsa_state::{catalog, consumers, partition};
 
     #[test]
     fn an_error_names_the_nodes_that_are_missing() {

@@ -5,14 +5,14 @@
 
 use super::status::zones;
 use super::{KeysSize, NamedFigures, PeerTiming, Service};
-use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
-use crate::common::level::Level;
-use crate::group::driver::{DiskSpace, DriverStatus};
-use crate::group::replica::Role;
-use crate::peers::PeerStatus;
-use crate::state::catalog::{Catalog, CatalogPartition};
-use crate::state::stepped::SteppedSnapshot;
-use crate::state::MachineView;
+use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
+use balsa_common::level::Level;
+use balsa_group::driver::{DiskSpace, DriverStatus};
+use balsa_group::replica::Role;
+use balsa_peers::PeerStatus;
+use balsa_state::catalog::{Catalog, CatalogPartition};
+use balsa_state::stepped::SteppedSnapshot;
+use balsa_state::MachineView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -208,14 +208,14 @@ fn has_majority(partition: &CatalogPartition, nodes: &BTreeSet<NodeId>) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::TopicId;
-    use crate::group::driver::DriverRequest;
-    use crate::server::service::consumers::PartitionOffset;
-    use crate::server::service::tests::turns_given;
-    use crate::server::stub::replica;
-    use crate::server::stub::serving::{small, ServingNode};
-    use crate::state::catalog::{Members, TopicKind};
-    use crate::state::partition::PartitionCommand;
+    use crate::service::consumers::PartitionOffset;
+    use crate::service::tests::turns_given;
+    use crate::stub::replica;
+    use crate::stub::serving::{small, ServingNode};
+    use balsa_common::ids::TopicId;
+    use balsa_group::driver::DriverRequest;
+    use balsa_state::catalog::{Members, TopicKind};
+    use balsa_state::partition::PartitionCommand;
     use std::sync::Arc;
 
     #[test]

@@ -4,8 +4,8 @@
 //! the consumer whether it can connect. So the leader serves a consumer that returns without progress, for a while.
 
 use super::{Found, Position, Service, Target};
-use crate::common::ids::{GroupId, NodeId, Offset, Term};
-use crate::server::router::Leader;
+use crate::router::Leader;
+use balsa_common::ids::{GroupId, NodeId, Offset, Term};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

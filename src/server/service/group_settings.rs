@@ -2,10 +2,10 @@
 
 use super::queues::QueueStart;
 use super::{Cause, Service, ServiceError};
-use crate::common::access::{Kind, Operation};
-use crate::common::limits::CONSUMER_NAME_BYTES_MAX;
-use crate::common::telemetry::listed;
-use crate::state::catalog::{validate_topic_name, ConfigureGroup, GroupSettings, SettingType, LEVEL_OF_SECTIONS};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
+use balsa_common::telemetry::listed;
+use balsa_state::catalog::{validate_topic_name, ConfigureGroup, GroupSettings, SettingType, LEVEL_OF_SECTIONS};
 use std::sync::Arc;
 
 impl Service {

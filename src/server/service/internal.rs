@@ -1,9 +1,9 @@
 //! Internal topics. Each has one partition and is created when it is first needed.
 
 use super::{Cause, Service};
-use crate::common::ids::{GroupId, TopicId};
-use crate::state::catalog::balance::open_nodes;
-use crate::state::catalog::{CatalogCommand, CatalogPartition, TopicKind, LEVEL_OF_COUNTED};
+use balsa_common::ids::{GroupId, TopicId};
+use balsa_state::catalog::balance::open_nodes;
+use balsa_state::catalog::{CatalogCommand, CatalogPartition, TopicKind, LEVEL_OF_COUNTED};
 use std::sync::Arc;
 
 impl Service {

@@ -1,9 +1,9 @@
 //! Metrics of the key-value store: its size, and the requests that this node serves.
 
 use super::{Service, ServiceError};
-use crate::common::metrics::KeyOperation;
-use crate::state::catalog::TopicKind;
-use crate::state::keys::Keys;
+use balsa_common::metrics::KeyOperation;
+use balsa_state::catalog::TopicKind;
+use balsa_state::keys::Keys;
 use std::future::Future;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -55,10 +55,10 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::metrics::{Counter, Failure};
-    use crate::server::service::KeysAt;
-    use crate::server::stub::serving::ServingNode;
-    use crate::state::keys::{RangeRequest, TxnOperation, TxnRequest};
+    use crate::service::KeysAt;
+    use crate::stub::serving::ServingNode;
+    use balsa_common::metrics::{Counter, Failure};
+    use balsa_state::keys::{RangeRequest, TxnOperation, TxnRequest};
 
     fn put(key: i64) -> TxnRequest {
         let mut operation = TxnOperation::RequestPut(Default::default());

@@ -7,14 +7,14 @@
 use super::error::at_most;
 use super::memory::{MemoryBudget, Reservation};
 use super::{Cause, Service, ServiceError, Target};
-use crate::batch::{self, ContentLimits, PackedError};
-use crate::common::background;
-use crate::common::level::Level;
-use crate::common::limits::{
+use balsa_batch::{self as batch, ContentLimits, PackedError};
+use balsa_common::background;
+use balsa_common::level::Level;
+use balsa_common::limits::{
     BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, LARGE_APPENDS_INFLIGHT_BYTES, LARGE_READS_HELD_BYTES_MAX,
     LARGE_REQUESTS_HELD_BYTES_MAX, SMALL_BYTES_MAX,
 };
-use crate::storage::segments::ReadBatch;
+use balsa_storage::segments::ReadBatch;
 use bytes::Bytes;
 use std::time::Duration;
 

@@ -5,10 +5,10 @@
 //! file can only make the backup look older than it is.
 
 use super::{Service, ServiceError};
-use crate::common::access::Operation;
-use crate::common::ids::TimestampMs;
-use crate::common::watch;
-use crate::storage::disk::{self, Disk};
+use balsa_common::access::Operation;
+use balsa_common::ids::TimestampMs;
+use balsa_common::watch;
+use balsa_storage::disk::{self, Disk};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Service {
     ///
     /// # Errors
     /// Without the permission to take backups.
-    pub(crate) async fn report_backup(&self, time: TimestampMs) -> Result<(), ServiceError> {
+    pub async fn report_backup(&self, time: TimestampMs) -> Result<(), ServiceError> {
         self.permit_administration(Operation::Alter)?;
         self.learn_of_backup(time.min(self.clock.now()));
         let (known, mut saved) = (*self.last_backup.known.borrow(), self.last_backup.saved.subscribe());
@@ -67,7 +67,7 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn learn_of_backup(&self, time: TimestampMs) {
+    pub fn learn_of_backup(&self, time: TimestampMs) {
         self.last_backup.known.send_if_modified(|known| {
             let is_later = self.plausible(time) > self.plausible(*known);
             if is_later {
@@ -77,7 +77,7 @@ impl Service {
         });
     }
 
-    pub(super) fn last_backup(&self) -> Option<TimestampMs> {
+    pub fn last_backup(&self) -> Option<TimestampMs> {
         self.plausible(*self.last_backup.known.borrow())
     }
 
@@ -95,9 +95,9 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::access::Kind;
-    use crate::server::stub::serving::ServingNode;
-    use crate::storage::disk::sim::SimDisk;
+    use crate::stub::serving::ServingNode;
+    use balsa_common::access::Kind;
+    use balsa_storage::disk::sim::SimDisk;
 
     async fn started_on(disk: &SimDisk) -> ServingNode {
         let stub = ServingNode::among(1).await;

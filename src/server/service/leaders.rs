@@ -1,14 +1,14 @@
 //! Partition leaders and replicas, errors for a missing leader, and leadership transfers.
 
 use super::{Cause, Service, ServiceError, Target};
-use crate::client::Leader;
-use crate::common::access::Operation;
-use crate::common::ids::{GroupId, NodeId};
-use crate::group::driver::{forwarded, CommandError};
-use crate::group::effects::ProposeError;
-use crate::server::hop::Hop;
-use crate::server::router::{self, RouteError};
-use crate::state::catalog::{CatalogCommand, TopicKind, LEVEL_OF_PLANS};
+use crate::hop::Hop;
+use crate::router::{self, RouteError};
+use balsa_client::Leader;
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_group::driver::{forwarded, CommandError};
+use balsa_group::effects::ProposeError;
+use balsa_state::catalog::{CatalogCommand, TopicKind, LEVEL_OF_PLANS};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

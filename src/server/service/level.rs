@@ -1,8 +1,8 @@
 //! The cluster's feature level, as requests see it.
 
 use super::{Cause, Service};
-use crate::common::level::Level;
-use crate::state::catalog::Catalog;
+use balsa_common::level::Level;
+use balsa_state::catalog::Catalog;
 use std::sync::Arc;
 
 impl Service {

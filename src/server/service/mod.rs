@@ -8,7 +8,7 @@
 //! Most operations act on a partition that [`Service::target_for`] has resolved. Appends resolve it themselves, because
 //! they reserve memory first.
 //!
-//! Leaders, topics, receipts and the like use the public types of [`crate::client`]. Those types are frozen, so a
+//! Leaders, topics, receipts and the like use the public types of [`balsa_client`]. Those types are frozen, so a
 //! result that needs another field gets its own type here.
 //!
 //! The service keeps state only for requests in flight, and makes no decision that replicas must agree on.
@@ -94,15 +94,15 @@ pub use stream::{BatchRange, ClientGone, NumberedAppend, NumberedOutcome};
 pub use target::Target;
 pub use verify::{VerifyAnswer, VerifyDamage, VerifyRequest};
 
-use crate::common::clock::Clock;
-use crate::common::ids::GroupId;
-use crate::common::limits::{APPENDS_HELD_BYTES_MAX, KEYS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
-use crate::common::metrics::Metrics;
-use crate::common::watch as value;
-use crate::server::coordinator::Coordinator;
-use crate::server::once_a_minute::OnceAMinute;
-use crate::server::router::Router;
+use crate::coordinator::Coordinator;
+use crate::once_a_minute::OnceAMinute;
+use crate::router::Router;
 use access::{Caller, Guard};
+use balsa_common::clock::Clock;
+use balsa_common::ids::GroupId;
+use balsa_common::limits::{APPENDS_HELD_BYTES_MAX, KEYS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
+use balsa_common::metrics::Metrics;
+use balsa_common::watch as value;
 use consumers::ConsumerGroups;
 use copy::CopyPace;
 use keys::{CaughtUp, EarlyWrites};

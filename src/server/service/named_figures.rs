@@ -6,12 +6,12 @@
 
 use super::figures::ANSWER_TIMEOUT;
 use super::{ConsumerLag, Service};
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, ReplicaId};
-use crate::common::limits::METRICS_NAMED_MAX;
-use crate::group::host::{ReplicaMetrics, Volume};
-use crate::state::catalog::TopicKind;
-use crate::state::partition::QueueCounts;
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_common::limits::METRICS_NAMED_MAX;
+use balsa_group::host::{ReplicaMetrics, Volume};
+use balsa_state::catalog::TopicKind;
+use balsa_state::partition::QueueCounts;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -132,12 +132,12 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::Offset;
-    use crate::group::driver::DriverRequest;
-    use crate::server::service::consumers::PartitionOffset;
-    use crate::server::stub::callers::grant;
-    use crate::server::stub::replica;
-    use crate::server::stub::serving::ServingNode;
+    use crate::service::consumers::PartitionOffset;
+    use crate::stub::callers::grant;
+    use crate::stub::replica;
+    use crate::stub::serving::ServingNode;
+    use balsa_common::ids::Offset;
+    use balsa_group::driver::DriverRequest;
 
     #[test]
     fn a_topics_counter_neither_falls_when_a_replica_goes_nor_counts_twice() {

@@ -6,16 +6,16 @@
 use super::error::at_most;
 use super::status::zones;
 use super::{Cause, Service, ServiceError, Target};
-use crate::client::{self, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
-use crate::common::access::Operation;
-use crate::common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
-use crate::common::level::{Program, LEFT_BEHIND};
-use crate::common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
-use crate::common::results::Rejection;
-use crate::common::telemetry::{listed, listed_up_to};
-use crate::common::tls::TlsMode;
-use crate::peers::is_address;
-use crate::state::catalog::{
+use balsa_client::{self as client, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
+use balsa_common::level::{Program, LEFT_BEHIND};
+use balsa_common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
+use balsa_common::results::Rejection;
+use balsa_common::telemetry::{listed, listed_up_to};
+use balsa_common::tls::TlsMode;
+use balsa_peers::is_address;
+use balsa_state::catalog::{
     balance, Catalog, CatalogCommand, CatalogPartition, Node, NodeMark, NodeRegistration, RecoveryCommand,
     LEVEL_OF_PLANS, LEVEL_OF_SECTIONS,
 };
@@ -38,7 +38,7 @@ impl Service {
     ///
     /// # Errors
     /// If its number belongs to another directory, or to none any more; or the cluster can't take nodes in yet.
-    pub(crate) async fn join(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
+    pub async fn join(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
         self.permit_node()?;
         let action = format!("admit a node at {:.300}", asked.peer_address);
         self.audited_for(Some(asked.incarnation), action, self.admit_node(asked)).await
@@ -136,22 +136,11 @@ impl Service {
         for node in catalog.nodes() {
             let group = catalog.catalog_group();
             let state = if up.contains(&node.id) { NodeState::Up } else { NodeState::Down };
-            entries.insert(
-                node.id,
-                NodeEntry {
-                    id: node.id,
-                    address: node.client_address.to_string(),
-                    peer_address: node.peer_address.to_string(),
-                    state,
-                    mark: to_client_mark(node.mark),
-                    replicas: 0,
-                    leads: 0,
-                    coming: 0,
-                    going: 0,
-                    votes: group.members.voters.iter().any(|voter| voter.node() == node.id),
-                    zone: catalog.zones().of(node.id).map(ToString::to_string),
-                },
-            );
+            let (address, peer_address) = (node.client_address.to_string(), node.peer_address.to_string());
+            let mut entry = NodeEntry::new(node.id, address, peer_address, state, to_client_mark(node.mark));
+            entry.votes = group.members.voters.iter().any(|voter| voter.node() == node.id);
+            entry.zone = catalog.zones().of(node.id).map(ToString::to_string);
+            entries.insert(node.id, entry);
         }
         let mut count = |node: NodeId, which: fn(&mut NodeEntry) -> &mut u32| {
             if let Some(entry) = entries.get_mut(&node) {
@@ -178,7 +167,7 @@ impl Service {
         }
         let moving = catalog.moving().count() as u32;
         let moves = catalog.moving().take(MOVES_TOLD_MAX).map(|partition| move_of(partition, partition.nodes()));
-        Ok(Layout { moves: moves.collect(), moving, nodes: entries.into_values().collect() })
+        Ok(Layout::new(entries.into_values().collect(), moves.collect(), moving))
     }
 
     /// Sets a node's mark, and returns the resulting partition moves. `dry_run` changes nothing. `of` is the
@@ -249,7 +238,8 @@ impl Service {
             }
         }
         let marked = catalog.with_mark(node, mark);
-        let mut planned = PlannedMoves { incarnation: Some(known.incarnation), ..self.planned(&marked) };
+        let mut planned = self.planned(&marked);
+        planned.incarnation = Some(known.incarnation);
         planned.warnings.extend(zones::last_node_warning(&catalog, &marked));
         if !dry_run && known.mark != mark {
             if mark == NodeMark::Lost {
@@ -383,12 +373,7 @@ impl Service {
             self.audited(format!("move {target} to nodes {}", listed(to)), self.change(&target.to_string(), command))
                 .await?;
         }
-        Ok(PlannedMoves {
-            moves,
-            moving: 1,
-            warnings: zones::manual_move_warnings(&catalog, partition, to),
-            incarnation: None,
-        })
+        Ok(PlannedMoves::new(moves, 1, zones::manual_move_warnings(&catalog, partition, to)))
     }
 
     /// Changes how many replicas each partition of a topic has.
@@ -434,7 +419,7 @@ impl Service {
         let moves =
             changes.iter().filter_map(|(group, nodes)| Some(move_of(catalog.partition(*group)?, nodes.clone())));
         let (moving, warnings) = (changes.len() as u32, zones::move_warnings(catalog, &changes));
-        PlannedMoves { moves: moves.take(MOVES_TOLD_MAX).collect(), moving, warnings, incarnation: None }
+        PlannedMoves::new(moves.take(MOVES_TOLD_MAX).collect(), moving, warnings)
     }
 
     /// Partitions whose other voters that answer are no majority.
@@ -468,12 +453,7 @@ fn hold_tls(catalog: &Catalog, tls_nodes: TlsMode) -> Result<(), Cause> {
 }
 
 fn move_of(partition: &CatalogPartition, to: Vec<NodeId>) -> PlannedMove {
-    PlannedMove {
-        topic: partition.topic_name.to_string(),
-        partition: partition.number,
-        from: partition.members.nodes(),
-        to,
-    }
+    PlannedMove::new(partition.topic_name.to_string(), partition.number, partition.members.nodes(), to)
 }
 
 /// "access/0", "the cluster metadata, access/1, access/2 and 7 more".
@@ -504,11 +484,13 @@ fn shut_as(incarnation: Incarnation) -> Incarnation {
     Incarnation(incarnation.0.map(|byte| !byte))
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn to_catalog_mark(mark: client::NodeMark) -> NodeMark {
     match mark {
         client::NodeMark::None => NodeMark::None,
         client::NodeMark::Draining => NodeMark::Draining,
         client::NodeMark::Leaving => NodeMark::Leaving,
         client::NodeMark::Lost => NodeMark::Lost,
+        _ => unreachable!("the client is built with this program"),
     }
 }

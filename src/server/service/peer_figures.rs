@@ -5,11 +5,11 @@
 
 use super::cluster_figures::NODE_TIMEOUT;
 use super::{Service, ServiceError};
-use crate::common::access::Operation;
-use crate::common::ids::NodeId;
-use crate::common::level::Level;
-use crate::common::memory_limit;
-use crate::server::hop::Pong;
+use crate::hop::Pong;
+use balsa_common::access::Operation;
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
+use balsa_common::memory_limit;
 use futures::future::join_all;
 use std::time::Duration;
 use tokio::time::{timeout, Instant};
@@ -38,7 +38,7 @@ impl Service {
         Ok(Pong { clock: self.clock.now(), last_backup: self.last_backup().unwrap_or_default(), memory_bytes })
     }
 
-    pub(super) async fn ping_peers(&self) -> Vec<PeerTiming> {
+    pub async fn ping_peers(&self) -> Vec<PeerTiming> {
         let responds =
             |node: &NodeId| self.router.peers().reached_at(*node).is_some_and(|(_, level)| level >= LEVEL_OF_PINGS);
         join_all(self.up().into_iter().filter(responds).map(|node| self.ping(node)))
@@ -64,26 +64,5 @@ impl Service {
         };
         let timed_out = timeout(NODE_TIMEOUT, pings).await.is_err();
         (timed_out || best.skew_ms.is_some()).then_some(best)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::common::ids::TimestampMs;
-    use crate::server::stub::serving::{once_answered, ServingNode};
-
-    #[tokio::test]
-    async fn a_ping_measures_skew_and_fetches_the_last_backup_unless_the_peer_is_too_old() {
-        let (stub, peer) = (ServingNode::among(3).await, ServingNode::among(3).await);
-        let _ports = stub.link(2, &peer).await;
-        peer.clock.set_skew_ms(-7_000);
-        peer.service.learn_of_backup(TimestampMs(5));
-        let timing =
-            once_answered(async || stub.service.ping_peers().await.pop().filter(|it| it.skew_ms.is_some())).await;
-        assert!(timing.skew_ms.unwrap().abs_diff(-7_000) < 500 && timing.round_trip < NODE_TIMEOUT);
-        assert_eq!((timing.node, stub.service.last_backup()), (NodeId(2), Some(TimestampMs(5))));
-        stub.router.peers().set_level_of(NodeId(2), Level(3));
-        assert!(stub.service.ping_peers().await.is_empty());
     }
 }

@@ -2,10 +2,10 @@
 //! another node.
 
 use super::{CleanupPolicy, Service};
-use crate::common::access::{Kind, Names, Operation};
-use crate::common::ids::{NodeId, Revision};
-use crate::common::metrics::Metrics;
-use crate::state::catalog::{NodeMark, Topic, TopicKind};
+use balsa_common::access::{Kind, Names, Operation};
+use balsa_common::ids::{NodeId, Revision};
+use balsa_common::metrics::Metrics;
+use balsa_state::catalog::{NodeMark, Topic, TopicKind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

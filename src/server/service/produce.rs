@@ -7,15 +7,15 @@
 
 use super::memory::{MemoryBudget, Reservation};
 use super::{Acknowledgement, Cause, Service, ServiceError, Target};
-use crate::batch;
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, Offset, ProducerId};
-use crate::common::limits::{RAFT_UNCOMMITTED_BYTES_MAX, SMALL_BYTES_MAX};
-use crate::group::driver::{Append, CommandError, Waiter};
-use crate::server::router::RouteError;
-use crate::state::catalog::command::PRODUCERS_GIVEN_MAX;
-use crate::state::catalog::CatalogCommand;
-use crate::state::partition::{PartitionCommand, TransactionCommand, LEVEL_OF_PRODUCE_ON};
+use crate::router::RouteError;
+use balsa_batch as batch;
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, Offset, ProducerId};
+use balsa_common::limits::{RAFT_UNCOMMITTED_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_group::driver::{Append, CommandError, Waiter};
+use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
+use balsa_state::catalog::CatalogCommand;
+use balsa_state::partition::{PartitionCommand, TransactionCommand, LEVEL_OF_PRODUCE_ON};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -99,7 +99,7 @@ impl Service {
         &self,
         target: &Target,
         batch: Bytes,
-    ) -> Result<oneshot::Receiver<crate::group::driver::CommitResult>, Cause> {
+    ) -> Result<oneshot::Receiver<balsa_group::driver::CommitResult>, Cause> {
         let batch = self.admit_packed(target, batch).await?;
         if !self.router.leader(target.group()).is_here() {
             return Err(self.no_leader(target.to_string(), target.group()));

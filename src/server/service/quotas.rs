@@ -1,10 +1,10 @@
 //! Lists and changes client quotas. They are in the catalog, so any node serves them. `throttle` enforces them.
 
 use super::{Cause, Service, ServiceError};
-use crate::common::access::{Kind, Operation};
-use crate::common::limits::QUOTA_NAME_BYTES_MAX;
-use crate::common::telemetry::listed;
-use crate::state::catalog::{QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas, LEVEL_OF_SECTIONS};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::limits::QUOTA_NAME_BYTES_MAX;
+use balsa_common::telemetry::listed;
+use balsa_state::catalog::{QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas, LEVEL_OF_SECTIONS};
 
 /// Kafka's tools read rates as signed numbers.
 const RATE_MAX: u64 = i64::MAX as u64;

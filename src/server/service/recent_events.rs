@@ -5,9 +5,9 @@
 //! noticed it. Events are kept in memory, and filtered by the caller's permissions when they are read.
 
 use super::Service;
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, NodeId, TimestampMs};
-use crate::state::catalog::Catalog;
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, NodeId, TimestampMs};
+use balsa_state::catalog::Catalog;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -240,10 +240,10 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::Term;
-    use crate::server::stub::replica;
-    use crate::server::stub::serving::ServingNode;
-    use crate::state::catalog::CatalogCommand;
+    use crate::stub::replica;
+    use crate::stub::serving::ServingNode;
+    use balsa_common::ids::Term;
+    use balsa_state::catalog::CatalogCommand;
 
     fn texts(service: &Service) -> Vec<String> {
         service.recent_events().into_iter().rev().map(|event| event.text).collect()

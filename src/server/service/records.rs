@@ -4,11 +4,11 @@
 //! batch, so they are encoded before the first await.
 
 use super::{Acknowledgement, AppendRequest, Cause, ReadAnswer, Service, ServiceError};
-use crate::batch::{self, BatchBuilder, BatchError, Record, RecordRef};
-use crate::client::{partition_of_key, AppendConditions};
-use crate::common::access::Operation;
-use crate::common::ids::{ProducerId, TimestampMs};
-use crate::common::limits::BATCH_BYTES_MAX;
+use balsa_batch::{self as batch, BatchBuilder, BatchError, Record, RecordRef};
+use balsa_client::{partition_of_key, AppendConditions};
+use balsa_common::access::Operation;
+use balsa_common::ids::{ProducerId, TimestampMs};
+use balsa_common::limits::BATCH_BYTES_MAX;
 use bytes::Bytes;
 
 /// A session's sequence numbers wrap around at this value, as in Kafka.

@@ -4,21 +4,21 @@
 //! and that replica's node carries it out (`node::tasks::succession`).
 
 use super::{Cause, Service, ServiceError};
-use crate::common::access::Operation;
-use crate::common::clock::utc_text;
-use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId, Term};
-use crate::common::telemetry::listed;
-use crate::group::driver::CommandError;
-use crate::group::machine::StateMachine;
-use crate::group::rebuild::LogEnd;
-use crate::peers::Piece;
-use crate::server::hop::ConsumersSummary;
-use crate::state::catalog::balance::open_nodes;
-use crate::state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind};
-use crate::state::consumers::SetBack;
-use crate::state::loss::{account, with_torn_transactions, Ending};
-use crate::state::Machine;
-use crate::storage::segments::Segments;
+use crate::hop::ConsumersSummary;
+use balsa_common::access::Operation;
+use balsa_common::clock::utc_text;
+use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId, Term};
+use balsa_common::telemetry::listed;
+use balsa_group::driver::CommandError;
+use balsa_group::machine::StateMachine;
+use balsa_group::rebuild::LogEnd;
+use balsa_peers::Piece;
+use balsa_state::catalog::balance::open_nodes;
+use balsa_state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind};
+use balsa_state::consumers::SetBack;
+use balsa_state::loss::{account, with_torn_transactions, Ending};
+use balsa_state::Machine;
+use balsa_storage::segments::Segments;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 

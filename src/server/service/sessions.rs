@@ -2,11 +2,11 @@
 
 use super::append::check_name;
 use super::{Cause, Service, ServiceError, Target};
-use crate::client::Session;
-use crate::common::access::Operation;
-use crate::common::ids::{Offset, ProducerId};
-use crate::common::limits::{NAMED_SESSION_EXPIRY_MS, SESSION_EXPIRY_MS, SESSION_WINDOW_BATCHES};
-use crate::state::partition::PartitionCommand;
+use balsa_client::Session;
+use balsa_common::access::Operation;
+use balsa_common::ids::{Offset, ProducerId};
+use balsa_common::limits::{NAMED_SESSION_EXPIRY_MS, SESSION_EXPIRY_MS, SESSION_WINDOW_BATCHES};
+use balsa_state::partition::PartitionCommand;
 
 /// A session, and where it stands.
 pub struct OpenedSession {

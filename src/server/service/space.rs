@@ -1,10 +1,10 @@
 //! Estimates which nodes have enough disk space for a partition.
 
 use super::{Cause, Problem, ProblemKind, Service, ServiceError, Target};
-use crate::common::ids::{GroupId, NodeId};
-use crate::peers::Piece;
-use crate::server::router::Router;
-use crate::state::catalog::{balance, Catalog, CatalogPartition, NodeMark, TopicKind};
+use crate::router::Router;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_peers::Piece;
+use balsa_state::catalog::{balance, Catalog, CatalogPartition, NodeMark, TopicKind};
 use bytes::Buf;
 use futures::future::join_all;
 use std::collections::BTreeMap;

@@ -13,13 +13,13 @@
 
 use super::append::commands;
 use super::{Acknowledgement, AppendRequest, Cause, Reservation, Service, ServiceError, Target};
-use crate::batch;
-use crate::common::access::Operation;
-use crate::common::ids::GroupId;
-use crate::common::limits::{SMALL_BYTES_MAX, STREAM_APPENDS_INFLIGHT_MAX};
-use crate::group::driver::{Append, Committed, Settled, Waiter};
-use crate::group::entry::Commands;
-use crate::server::router::{Leader, RouteError};
+use crate::router::{Leader, RouteError};
+use balsa_batch as batch;
+use balsa_common::access::Operation;
+use balsa_common::ids::GroupId;
+use balsa_common::limits::{SMALL_BYTES_MAX, STREAM_APPENDS_INFLIGHT_MAX};
+use balsa_group::driver::{Append, Committed, Settled, Waiter};
+use balsa_group::entry::Commands;
 use futures::stream::{FuturesUnordered, Stream};
 use futures::{FutureExt, StreamExt};
 use std::collections::BTreeMap;

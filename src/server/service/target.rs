@@ -1,10 +1,10 @@
 //! Resolves a topic name and partition number to the catalog's entry.
 
 use super::{Cause, Service, ServiceError};
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, Offset, TopicId};
-use crate::common::level::Level;
-use crate::state::catalog::{validate_topic_name, CatalogPartition, Topic, TopicKind};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, Offset, TopicId};
+use balsa_common::level::Level;
+use balsa_state::catalog::{validate_topic_name, CatalogPartition, Topic, TopicKind};
 use std::fmt;
 use std::sync::Arc;
 

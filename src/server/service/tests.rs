@@ -8,14 +8,14 @@ mod readers;
 mod topics;
 
 use super::*;
-use crate::client::JoinRequest;
-use crate::common::access::Operation;
-use crate::common::ids::{GroupId, Incarnation, NodeId};
-use crate::common::level::Level;
-use crate::common::tls::TlsMode;
-use crate::server::stub::serving::{small, ServingNode};
-use crate::server::stub::{at_once, registration, settle};
-use crate::state::catalog::CatalogCommand;
+use crate::stub::serving::{small, ServingNode};
+use crate::stub::{at_once, registration, settle};
+use balsa_client::JoinRequest;
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, Incarnation, NodeId};
+use balsa_common::level::Level;
+use balsa_common::tls::TlsMode;
+use balsa_state::catalog::CatalogCommand;
 use futures::FutureExt;
 use std::future::Future;
 

@@ -2,11 +2,11 @@
 
 use super::consume::{unpacked, Position};
 use super::{Cause, Service, ServiceError, Target};
-use crate::batch;
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::READ_RESPONSE_BYTES_MAX;
-use crate::group::driver::TailPoint;
-use crate::state::partition::TimestampTypes;
+use balsa_batch as batch;
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
+use balsa_group::driver::TailPoint;
+use balsa_state::partition::TimestampTypes;
 use std::ops::Range;
 use std::sync::Arc;
 

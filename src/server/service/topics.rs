@@ -2,20 +2,20 @@
 
 use super::error::at_most;
 use super::{Cause, Service, ServiceError};
-use crate::client::{NewTopic, Partition, Topic};
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, Revision, TopicId};
-use crate::common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
-use crate::common::results::{CommandResult, Rejection};
-use crate::common::telemetry::listed;
-use crate::group::driver::CommandError;
-use crate::server::router::RouteError;
-use crate::state::catalog::{
+use crate::router::RouteError;
+use balsa_client::{NewTopic, Partition, Topic};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, Revision, TopicId};
+use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_common::telemetry::listed;
+use balsa_group::driver::CommandError;
+use balsa_state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, ConfigureTopic, KeptSettings, SettingsChange,
     TopicKind, TopicNameError, TopicSettings, LEVEL_OF_KEPT,
 };
-use crate::state::partition::{PartitionCommand, LEVEL_OF_TIMESTAMP_TYPES};
-use crate::state::proposal::Proposal;
+use balsa_state::partition::{PartitionCommand, LEVEL_OF_TIMESTAMP_TYPES};
+use balsa_state::proposal::Proposal;
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;

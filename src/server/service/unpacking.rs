@@ -1,9 +1,9 @@
 //! Turns stored batches into the uncompressed ones that `balsa.v1` readers get. Pure.
 
-use crate::batch::{self, BatchError, PackedError};
-use crate::common::ids::Offset;
-use crate::common::limits::{BATCH_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX, UNPACKED_BYTES_MAX};
-use crate::storage::segments::ReadBatch;
+use balsa_batch::{self as batch, BatchError, PackedError};
+use balsa_common::ids::Offset;
+use balsa_common::limits::{BATCH_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX, UNPACKED_BYTES_MAX};
+use balsa_storage::segments::ReadBatch;
 
 /// The largest batch in a response that gRPC's default limit lets through.
 const DEFAULT_READER_BYTES_MAX: usize = REQUEST_BYTES_MAX - (4 << 10);

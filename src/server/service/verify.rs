@@ -5,14 +5,14 @@
 
 use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
-use crate::common::access::Operation;
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
-use crate::common::telemetry::chain;
-use crate::group::quarantine::DivergenceMarker;
-use crate::state::catalog::TopicKind;
-use crate::state::stepped::SteppedSnapshot;
-use crate::state::MachineView;
-use crate::storage::segments::{SegmentsError, SnapshotCheck, ToVerify, Walk, WalkSum};
+use balsa_common::access::Operation;
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset};
+use balsa_common::telemetry::chain;
+use balsa_group::quarantine::DivergenceMarker;
+use balsa_state::catalog::TopicKind;
+use balsa_state::stepped::SteppedSnapshot;
+use balsa_state::MachineView;
+use balsa_storage::segments::{SegmentsError, SnapshotCheck, ToVerify, Walk, WalkSum};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ pub struct VerifyDamage {
 
 /// The outcome of verifying a range of a snapshot file.
 #[derive(Debug, Default)]
-pub(crate) struct VerifiedRange {
+pub struct VerifiedRange {
     pub bytes: u64,
     /// The base index and the position of the next range, if there is one.
     pub next: Option<(LogIndex, u64)>,
@@ -125,7 +125,7 @@ impl Service {
     }
 
     /// The Raft group of a partition, of an internal topic, or of the catalog if `topic` is empty.
-    pub(crate) async fn group_to_verify(&self, topic: &str, partition: u32) -> Result<GroupId, ServiceError> {
+    pub async fn group_to_verify(&self, topic: &str, partition: u32) -> Result<GroupId, ServiceError> {
         match self.internal_partition(TopicKind::of(topic)).filter(|it| it.kind() != TopicKind::Records) {
             _ if topic.is_empty() => Ok(GroupId::CATALOG),
             Some(internal) if partition == 0 => Ok(internal.group),
@@ -134,7 +134,7 @@ impl Service {
     }
 
     /// The internal topics whose replicas on this node have files to verify: a large state, or records.
-    pub(crate) fn large_states(&self) -> Vec<String> {
+    pub fn large_states(&self) -> Vec<String> {
         let is_large = |machine: &MachineView| match machine {
             MachineView::Keys(keys) => SteppedSnapshot::is_large(&**keys),
             MachineView::Consumers(consumers) => SteppedSnapshot::is_large(&**consumers),
@@ -153,7 +153,7 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::verify`].
-    pub(crate) async fn verify_snapshot(
+    pub async fn verify_snapshot(
         &self,
         group: GroupId,
         (index, position): (LogIndex, u64),
@@ -196,7 +196,7 @@ impl Service {
     }
 
     /// Why this node's replica of a group is fenced, if its state differs from that of others.
-    pub(crate) async fn verdict_on(&self, group: GroupId) -> Option<DivergenceMarker> {
+    pub async fn verdict_on(&self, group: GroupId) -> Option<DivergenceMarker> {
         let driver = self.router.driver();
         if driver.view(group).is_some() {
             return None;

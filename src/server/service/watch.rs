@@ -1,11 +1,11 @@
 //! Streams changes to the catalog and to partition leaders. A client can resume after a revision.
 
 use super::{Cause, Service, ServiceError};
-use crate::client::{CatalogChange, Leader};
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::Revision;
-use crate::server::router::catalog_of;
-use crate::state::catalog::{Catalog, CatalogEvent, Change, Node, TopicKind};
+use crate::router::catalog_of;
+use balsa_client::{CatalogChange, Leader};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::Revision;
+use balsa_state::catalog::{Catalog, CatalogEvent, Change, Node, TopicKind};
 use tokio::sync::mpsc;
 
 /// Changes that wait for the transport before the watcher waits.

@@ -2,13 +2,13 @@
 
 use super::serving::ServingNode;
 use super::{at_once, settle};
-use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
-use crate::common::ids::{GroupId, TopicId};
-use crate::common::tls::TlsMode;
-use crate::server::arrival::{Arrival, Port, Proof};
-use crate::server::service::{KeysAt, LocalKeys, Service};
-use crate::state::access::AccessCommand;
-use crate::state::catalog::{CatalogCommand, TopicKind};
+use crate::arrival::{Arrival, Port, Proof};
+use crate::service::{KeysAt, LocalKeys, Service};
+use balsa_common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
+use balsa_common::ids::{GroupId, TopicId};
+use balsa_common::tls::TlsMode;
+use balsa_state::access::AccessCommand;
+use balsa_state::catalog::{CatalogCommand, TopicKind};
 use bytes::Bytes;
 
 /// Where all callers come from.

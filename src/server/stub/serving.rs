@@ -1,24 +1,22 @@
 //! A stub node with its service, for the tests of protocols: topics with records, and other nodes.
 
 use super::{settle, StubNode, ME};
-use crate::batch::{self, BatchBuilder, RecordRef, HEADER_LEN};
-use crate::common::clock::Clock;
-use crate::common::ids::{GroupId, NodeId, Offset, ProducerId, ReplicaId, Term, TimestampMs, TopicId};
-use crate::common::level::Level;
-use crate::common::metrics::Metrics;
-use crate::common::telemetry::silent_logger;
-use crate::common::watch;
-use crate::group::driver::DriverRequest;
-use crate::group::host::{ReplicaMetrics, Volume};
-use crate::peers::{PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions, Piece};
-use crate::server::listener::{Listener, ListenerOptions};
-use crate::server::router::catalog_of;
-use crate::server::service::Service;
-use crate::state::catalog::{CatalogCommand, SettingsChange, TopicKind, TopicSettings};
-use crate::state::partition::PartitionCommand;
-use crate::state::Machine;
+use crate::router::catalog_of;
+use crate::service::Service;
+use balsa_batch::{self as batch, BatchBuilder, RecordRef, HEADER_LEN};
+use balsa_common::clock::Clock;
+use balsa_common::ids::{GroupId, NodeId, Offset, ProducerId, ReplicaId, Term, TimestampMs, TopicId};
+use balsa_common::level::Level;
+use balsa_common::metrics::Metrics;
+use balsa_common::telemetry::silent_logger;
+use balsa_common::watch;
+use balsa_group::driver::DriverRequest;
+use balsa_group::host::{ReplicaMetrics, Volume};
+use balsa_peers::{PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions, Piece};
+use balsa_state::catalog::{CatalogCommand, SettingsChange, TopicKind, TopicSettings};
+use balsa_state::partition::PartitionCommand;
+use balsa_state::Machine;
 use bytes::Bytes;
-use slog::Logger;
 use std::io::Write;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -30,12 +28,6 @@ pub struct ServingNode {
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub stopping: watch::Sender<bool>,
-}
-
-/// The ports of a node. They are served for as long as this lives.
-pub struct Ports {
-    _clients: Listener,
-    _nodes: PeerServer,
 }
 
 impl std::ops::Deref for ServingNode {
@@ -77,16 +69,10 @@ impl ServingNode {
         nodes.iter().for_each(|node| self.router.peers().set_link(NodeId(*node), Some("")));
     }
 
-    /// What is passed on to `node` goes to another stub, over a port of its own.
-    pub async fn link(&self, node: u32, to: &ServingNode) -> Ports {
-        let (clients, nodes) = self.listen_as(node, &to.log).await;
-        clients.open(to.service.of_nobody()).await;
-        Ports { _clients: clients, _nodes: nodes }
-    }
-
     /// `node` is up, and answers questions about its logs for as long as the result lives.
     pub async fn answer_as(&self, node: u32, answer: impl Fn(GroupId, Piece) -> Bytes + Send + 'static) -> impl Sized {
-        let ((clients, nodes), (events, mut heard)) = (self.listen_as(node, &self.log).await, mpsc::channel(1));
+        let (nodes, (events, mut heard)) = (PeerServer::on_loopback().await, mpsc::channel(1));
+        self.router.peers().set_link(NodeId(node), Some(&nodes.local_address().to_string()));
         let (me, peers) = (PeerIdentity::founder(node), [(ME, nowhere(Level::NEWEST))].into());
         let options = PeersOptions {
             me,
@@ -104,17 +90,7 @@ impl ServingNode {
                 }
             }
         });
-        (clients, Peers::start(nodes, options, events))
-    }
-
-    async fn listen_as(&self, node: u32, log: &Logger) -> (Listener, PeerServer) {
-        let address = ([127, 0, 0, 1], 0).into();
-        let (tls, others, origins, names, kafka) = Default::default();
-        let options = ListenerOptions { address, tls, others, origins, names, kafka };
-        let clients = Listener::start(options, Arc::default(), log).await.expect("a port is free");
-        let nodes = clients.for_nodes(address).await.expect("a port is free");
-        self.router.peers().set_link(NodeId(node), Some(&nodes.local_address().to_string()));
-        (clients, nodes)
+        Peers::start(nodes, options, events)
     }
 
     /// Creates a topic whose partitions are led here. Its id is its first letter, sixteen times.

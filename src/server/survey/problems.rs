@@ -1,8 +1,8 @@
 //! Converts problems to and from `balsa.v1`.
 
-use crate::common::ids::{LogIndex, NodeId, Offset};
-use crate::common::wire;
-use crate::server::service::{AffectedLog, Problem, ProblemKind, Severity};
+use crate::service::{AffectedLog, Problem, ProblemKind, Severity};
+use balsa_common::ids::{LogIndex, NodeId, Offset};
+use balsa_common::wire;
 
 impl From<Problem> for wire::Problem {
     fn from(problem: Problem) -> wire::Problem {

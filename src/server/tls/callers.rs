@@ -4,8 +4,8 @@
 //! kinds, and a client CA cannot issue node certificates.
 
 use super::NameRule;
-use crate::common::tls::{self, Subject, Unfit};
-use crate::server::arrival::Proof;
+use crate::arrival::Proof;
+use balsa_common::tls::{self, Subject, Unfit};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};

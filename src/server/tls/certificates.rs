@@ -2,11 +2,11 @@
 
 use super::callers::{verifier, Callers, Others};
 use super::{Advertised, TlsError, TlsMode, TlsOptions};
-use crate::common::clock::Clock;
-use crate::common::ids::TimestampMs;
-use crate::common::tls::{self, fingerprint, Connector, Identity, Subject, Unfit};
-use crate::common::wire;
-use crate::server::arrival::{Port, Proof};
+use crate::arrival::{Port, Proof};
+use balsa_common::clock::Clock;
+use balsa_common::ids::TimestampMs;
+use balsa_common::tls::{self, fingerprint, Connector, Identity, Subject, Unfit};
+use balsa_common::wire;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::{CertificateError, Error, ServerConfig};

@@ -15,18 +15,18 @@ mod renewal;
 #[path = "simulated.rs"]
 mod renewal;
 mod report;
-#[cfg(all(test, not(madsim)))]
+#[cfg(any(test, feature = "test-util"))]
 pub mod stub;
 
-pub use crate::common::tls::TlsMode;
+pub use balsa_common::tls::TlsMode;
 #[cfg(not(madsim))]
 pub use certificates::Certificates;
 pub use name_rule::NameRule;
 pub use report::{notes, problems, PlainClient};
 
-use crate::common::metrics::Metrics;
-use crate::common::tls::Connector;
-use crate::common::watch;
+use balsa_common::metrics::Metrics;
+use balsa_common::tls::Connector;
+use balsa_common::watch;
 use renewal::Renewal;
 use report::PlainClients;
 use slog::Logger;

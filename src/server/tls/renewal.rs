@@ -2,11 +2,11 @@
 
 use super::certificates::{Certificates, Files};
 use super::{Advertised, TlsError, TlsMode, TlsOptions};
-use crate::common::clock::Clock;
-use crate::common::ids::TimestampMs;
-use crate::common::metrics::Metrics;
-use crate::common::tls::Connector;
-use crate::common::{watch, wire};
+use balsa_common::clock::Clock;
+use balsa_common::ids::TimestampMs;
+use balsa_common::metrics::Metrics;
+use balsa_common::tls::Connector;
+use balsa_common::{watch, wire};
 use slog::{info, warn, Logger};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! The simulation has no certificates.
 
 use super::{Advertised, TlsError, TlsOptions};
-use crate::common::metrics::Metrics;
-use crate::common::tls::Connector;
-use crate::common::{watch, wire};
+use balsa_common::metrics::Metrics;
+use balsa_common::tls::Connector;
+use balsa_common::{watch, wire};
 use slog::Logger;
 use std::sync::Arc;
 

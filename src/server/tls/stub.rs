@@ -1,8 +1,8 @@
 //! A node's certificate for unit tests, in one file with its authority and its key.
 
 use super::{Advertised, Tls, TlsMode, TlsOptions};
-use crate::common::metrics::Metrics;
-use crate::common::tls::{authority, certificate, certificates, Connector, Holder, Identity, Span};
+use balsa_common::metrics::Metrics;
+use balsa_common::tls::{authority, certificate, certificates, Connector, Holder, Identity, Span};
 use slog::Logger;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,11 +1,11 @@
 //! Applies a command's changes to users, roles and permissions atomically.
 
 use super::{Access, AccessCommand, User, LEVEL_OF_ORDER};
-use crate::common::access::{AccessChange, Mechanism, Right, Subject, ROOT};
-use crate::common::ids::Revision;
-use crate::common::level::Level;
-use crate::common::limits::ACCESS_BYTES_MAX;
-use crate::common::results::Rejection;
+use balsa_common::access::{AccessChange, Mechanism, Right, Subject, ROOT};
+use balsa_common::ids::Revision;
+use balsa_common::level::Level;
+use balsa_common::limits::ACCESS_BYTES_MAX;
+use balsa_common::results::Rejection;
 
 /// Why a change is refused. The log keeps the number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

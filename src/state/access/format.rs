@@ -12,14 +12,14 @@
 //! A permission on transactional ids or subjects needs level 4, in a command and in a snapshot, which then begins with 108.
 
 use super::Access;
-use crate::common::access::{AccessChange, Kind, Right};
-use crate::common::ids::Revision;
-use crate::common::level::Level;
-use crate::common::limits::ACCESS_BYTES_MAX;
-use crate::common::wire;
-use crate::state::codec::{put_bytes, DecodeError, Reader};
-use crate::state::partition::LEVEL_OF_TRANSACTIONS;
-use crate::state::proposal::Proposal;
+use crate::codec::{put_bytes, DecodeError, Reader};
+use crate::partition::LEVEL_OF_TRANSACTIONS;
+use crate::proposal::Proposal;
+use balsa_common::access::{AccessChange, Kind, Right};
+use balsa_common::ids::Revision;
+use balsa_common::level::Level;
+use balsa_common::limits::ACCESS_BYTES_MAX;
+use balsa_common::wire;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
@@ -111,7 +111,7 @@ impl Access {
     }
 
     /// Writes nothing until there is something: programs of earlier levels can read the snapshot then.
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         if self.is_in_use() {
             self.to_command().encode(self.kind(), into);
             into.put_u64_le(self.revision.0);
@@ -135,7 +135,7 @@ impl Access {
         bytes.len()
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Access, DecodeError> {
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Access, DecodeError> {
         let Some(kind @ (KIND | KIND_WITH_ORDER)) = reader.peek() else { return Ok(Access::default()) };
         let command = AccessCommand::read(reader)?;
         let revision = Revision(reader.u64("revision of access")?);

@@ -12,9 +12,9 @@ mod tests;
 pub use apply::AccessFault;
 pub use format::{AccessCommand, KIND, KIND_WITH_ORDER, LEVEL_OF_ACCESS, LEVEL_OF_ORDER};
 
-use crate::common::access::{Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
-use crate::common::ids::Revision;
-use crate::state::catalog::validate_topic_name;
+use crate::catalog::validate_topic_name;
+use balsa_common::access::{Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
+use balsa_common::ids::Revision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

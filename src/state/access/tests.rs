@@ -1,10 +1,10 @@
 //! Judgement against a model that looks at every name, and what changes may and may not do.
 
 use super::*;
-use crate::common::access::{AccessChange, AccessChange::*, Names};
-use crate::common::level::Level;
-use crate::common::limits::{ACCESS_BYTES_MAX, RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
-use crate::state::codec::Reader;
+use crate::codec::Reader;
+use balsa_common::access::{AccessChange, AccessChange::*, Names};
+use balsa_common::level::Level;
+use balsa_common::limits::{ACCESS_BYTES_MAX, RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 

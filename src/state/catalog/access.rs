@@ -1,9 +1,9 @@
 //! Users and permissions in the catalog. The catalog's revision orders all changes to them.
 
 use super::view::{Catalog, Change};
-use crate::common::results::Rejection;
-use crate::state::access::{Access, AccessCommand};
-use crate::state::codec::{DecodeError, Reader};
+use crate::access::{Access, AccessCommand};
+use crate::codec::{DecodeError, Reader};
+use balsa_common::results::Rejection;
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -11,8 +11,8 @@ use super::kinds::TopicKind;
 use super::placement::{Load, Machines};
 use super::view::{Catalog, CatalogPartition, Node, NodeMark};
 use super::zones::Zones;
-use crate::common::ids::{GroupId, NodeId, ReplicaId};
-use crate::common::limits::CATALOG_VOTERS_MAX;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_common::limits::CATALOG_VOTERS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use super::kept::KeptSettings;
 use super::view::Catalog;
-use crate::common::ids::TopicId;
+use balsa_common::ids::TopicId;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 

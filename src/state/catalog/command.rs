@@ -41,15 +41,13 @@ use super::defaults::{self, TopicDefaults};
 use super::kinds::TopicKind;
 use super::settings::{SettingsChange, TopicSettings};
 use super::view::{Members, NodeMark};
-use crate::common::ids::{ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
-use crate::common::level::Level;
-use crate::common::limits::{
-    ADDRESS_BYTES_MAX, CATALOG_VOTERS_MAX, NODES_MAX, TOPIC_NAME_BYTES_MAX, VERSION_BYTES_MAX,
-};
-use crate::common::tls::TlsMode;
-use crate::group::machine::Command;
-use crate::state::access;
-use crate::state::codec::{put_text, text_len, DecodeError, Reader};
+use crate::access;
+use crate::codec::{put_text, text_len, DecodeError, Reader};
+use balsa_common::ids::{ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
+use balsa_common::level::Level;
+use balsa_common::limits::{ADDRESS_BYTES_MAX, CATALOG_VOTERS_MAX, NODES_MAX, TOPIC_NAME_BYTES_MAX, VERSION_BYTES_MAX};
+use balsa_common::tls::TlsMode;
+use balsa_group::machine::Command;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 

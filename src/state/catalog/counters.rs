@@ -5,7 +5,7 @@
 //! An id that only has to differ continues at a random number.
 
 use super::view::Catalog;
-use crate::common::ids::{Term, TimestampMs};
+use balsa_common::ids::{Term, TimestampMs};
 
 /// Terms, node numbers and generations continue at least this much higher. Kafka's clients keep them in 31 bits.
 pub const SMALL_LEAP: u64 = 1_000;

@@ -15,11 +15,11 @@
 //! defaults }`, ascending by node.
 
 use super::view::{Catalog, Change, NodeMark};
-use crate::common::ids::NodeId;
-use crate::common::level::Level;
-use crate::common::limits::{NODES_MAX, TOPIC_PARTITIONS_MAX};
-use crate::common::results::Rejection;
-use crate::state::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader};
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
+use balsa_common::limits::{NODES_MAX, TOPIC_PARTITIONS_MAX};
+use balsa_common::results::Rejection;
 use bytes::{BufMut, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -239,8 +239,8 @@ mod tests {
     use super::super::tests::{newest, node, Story};
     use super::super::{CatalogCommand, CatalogMachine};
     use super::*;
-    use crate::common::ids::Incarnation;
-    use crate::group::machine::StateMachine;
+    use balsa_common::ids::Incarnation;
+    use balsa_group::machine::StateMachine;
 
     fn says(create_topics: Option<bool>, topic_partitions: Option<u32>) -> TopicDefaults {
         TopicDefaults { create_topics, topic_partitions }

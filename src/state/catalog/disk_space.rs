@@ -1,6 +1,6 @@
 //! Whether a partition fits in a node's free disk space, as far as that is known.
 
-use crate::common::ids::{GroupId, NodeId};
+use balsa_common::ids::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
 /// What fits where.

@@ -9,9 +9,9 @@
 
 use super::kept::KeptSettings;
 use super::view::{Catalog, Change};
-use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX, QUEUE_RECORDS_MAX};
-use crate::common::results::Rejection;
-use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX, QUEUE_RECORDS_MAX};
+use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -289,9 +289,9 @@ mod tests {
     use super::super::tests::{genesis, Story};
     use super::super::{CatalogCommand, CatalogMachine, Restart};
     use super::*;
-    use crate::common::level::Level;
-    use crate::common::results::CommandResult;
-    use crate::group::machine::{Command, StateMachine};
+    use balsa_common::level::Level;
+    use balsa_common::results::CommandResult;
+    use balsa_group::machine::{Command, StateMachine};
 
     fn configure(group: &str, values: &[(&str, Option<&str>)]) -> Bytes {
         let values = values.iter().map(|(name, value)| ((*name).into(), value.map(Into::into))).collect();

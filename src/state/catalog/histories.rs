@@ -13,12 +13,12 @@ use super::settings::{SettingsChange, TopicSettings};
 use super::state::CatalogMachine;
 use super::tests::{commands, genesis, newest, node, topic_id, Story};
 use super::view::{Catalog, CatalogPartition, Change, GroupStanding, Leader, Members, NodeMark};
-use crate::common::access::AccessChange;
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
-use crate::common::tls::TlsMode;
-use crate::group::machine::StateMachine;
-use crate::state::access::AccessCommand;
-use crate::state::histories::{self, replicas_agree, History, Step};
+use crate::access::AccessCommand;
+use crate::histories::{self, replicas_agree, History, Step};
+use balsa_common::access::AccessChange;
+use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
+use balsa_common::tls::TlsMode;
+use balsa_group::machine::StateMachine;
 use bytes::Bytes;
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,7 +136,7 @@ fn any_command(rng: &mut StdRng) -> Bytes {
             let parts = [None, Some(QuotaName::Default), Some(QuotaName::Named(name(rng)))];
             let [user, client_id] = [(); 2].map(|()| parts.choose(rng).cloned().flatten());
             let rates = [(); 2].map(|()| rng.gen_range(0..4_u64).checked_sub(1));
-            return SetQuotas { entity: QuotaEntity { user, client_id }, rates }.encode();
+            return SetQuotas { entity: QuotaEntity::new(user, client_id), rates }.encode();
         }
         27 if rng.gen_bool(0.6) => {
             let values = (0..3).map(|_| (name(rng), rng.gen_bool(0.3).then(|| name(rng)))).collect();

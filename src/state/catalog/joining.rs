@@ -8,10 +8,10 @@
 //! If there are such nodes, the catalog's snapshot has the prefix `87 | nodes u32 x node id u32`, ascending.
 
 use super::view::{Catalog, NodeMark};
-use crate::common::ids::NodeId;
-use crate::common::level::Level;
-use crate::common::limits::NODES_MAX;
-use crate::state::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader};
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
+use balsa_common::limits::NODES_MAX;
 use bytes::{BufMut, BytesMut};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -95,9 +95,9 @@ mod tests {
     use super::super::tests::{newest, node, topic_id, Story};
     use super::super::{CatalogCommand, CatalogMachine, NodeRegistration, TopicDefaults, TopicSettings};
     use super::*;
-    use crate::common::ids::{GroupId, Incarnation, ReplicaId};
-    use crate::common::results::Rejection;
-    use crate::group::machine::StateMachine;
+    use balsa_common::ids::{GroupId, Incarnation, ReplicaId};
+    use balsa_common::results::Rejection;
+    use balsa_group::machine::StateMachine;
 
     fn create(number: u32, replication: u32) -> CatalogCommand {
         let (name, settings) = (format!("t{number}").into(), TopicSettings::default());

@@ -16,11 +16,11 @@ use super::command::CatalogCommand;
 use super::settings::SettingsChange;
 use super::state::batch_bytes;
 use super::view::{Catalog, Topic};
-use crate::common::ids::TopicId;
-use crate::common::level::Level;
-use crate::common::limits::{KEPT_SETTINGS_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX};
-use crate::common::results::Rejection;
-use crate::state::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};
+use crate::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};
+use balsa_common::ids::TopicId;
+use balsa_common::level::Level;
+use balsa_common::limits::{KEPT_SETTINGS_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX};
+use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -223,9 +223,9 @@ mod tests {
     use super::super::tests::Story;
     use super::super::{CatalogCommand, CatalogMachine, TopicSettings};
     use super::*;
-    use crate::common::ids::{LogIndex, Term, TimestampMs};
-    use crate::common::results::CommandResult;
-    use crate::group::machine::{Command, EntryStamp, StateMachine};
+    use balsa_common::ids::{LogIndex, Term, TimestampMs};
+    use balsa_common::results::CommandResult;
+    use balsa_group::machine::{Command, EntryStamp, StateMachine};
 
     fn configure(name: &str, kept: &[(&str, Option<&str>)]) -> ConfigureTopic {
         let change = SettingsChange { retention_ms: Some(Some(7)), ..SettingsChange::default() };

@@ -3,8 +3,8 @@
 //! An internal topic is identified by a name that is invalid for user topics. There is one of each kind, created on
 //! first use. It is hidden from topic lists, but is placed, moved and repaired like any other topic.
 
-use crate::common::ids::NodeId;
-use crate::common::level::Level;
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
 
 /// See the module's text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -74,7 +74,7 @@ impl TopicKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::catalog::validate_topic_name;
+    use crate::catalog::validate_topic_name;
 
     #[test]
     fn keys_have_the_largest_odd_number_of_replicas_up_to_five() {

@@ -1,6 +1,6 @@
 //! Validates topic names, for both the service and the state machine.
 
-use crate::common::limits::TOPIC_NAME_BYTES_MAX;
+use balsa_common::limits::TOPIC_NAME_BYTES_MAX;
 
 /// Why a topic can't have a name. Nothing happened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

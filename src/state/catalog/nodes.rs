@@ -7,10 +7,10 @@ use super::command::NodeRegistration;
 use super::plan::{ReplicaPlan, LEVEL_OF_REVISIONS};
 use super::state::{conflict, Bound};
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Members, Node, NodeMark};
-use crate::common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
-use crate::common::limits::{CATALOG_VOTERS_MAX, NODES_MAX, REPLICAS_MAX};
-use crate::common::results::Rejection;
-use crate::common::tls::TlsMode;
+use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
+use balsa_common::limits::{CATALOG_VOTERS_MAX, NODES_MAX, REPLICAS_MAX};
+use balsa_common::results::Rejection;
+use balsa_common::tls::TlsMode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

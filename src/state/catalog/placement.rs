@@ -8,7 +8,7 @@
 //! group commit and message (`docs/decisions/0020-one-leader-on-one-machine.md`).
 
 use super::zones::Zones;
-use crate::common::ids::NodeId;
+use balsa_common::ids::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -7,9 +7,9 @@
 //! tell which replicas are permanently gone; see [`ReplicaPlan::has_left`].
 
 use super::view::Members;
-use crate::common::ids::{NodeId, ReplicaId, Revision};
-use crate::common::level::Level;
-use crate::common::limits::REPLICAS_MAX;
+use balsa_common::ids::{NodeId, ReplicaId, Revision};
+use balsa_common::level::Level;
+use balsa_common::limits::REPLICAS_MAX;
 
 /// From this feature level, a group's replicas may differ from its initial ones.
 pub const LEVEL_OF_PLANS: Level = Level(2);
@@ -239,7 +239,7 @@ impl ReplicaPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::LogIndex;
+    use balsa_common::ids::LogIndex;
 
     fn nodes(ids: &[u32]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()

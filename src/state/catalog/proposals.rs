@@ -5,8 +5,8 @@ use super::group_settings::ConfigureGroup;
 use super::kept::ConfigureTopic;
 use super::quotas::SetQuotas;
 use super::zones::{SetLeaderZones, SetZone};
-use crate::common::ids::{ProducerId, ReplicaId, Revision};
-use crate::state::proposal::Proposal;
+use crate::proposal::Proposal;
+use balsa_common::ids::{ProducerId, ReplicaId, Revision};
 
 fn change(command: bytes::Bytes) -> Proposal<Revision> {
     Proposal { command, read: |revision, _, _| Some(Revision(revision)) }

@@ -10,12 +10,12 @@
 //! A rate of zero stands for no quota.
 
 use super::view::{Catalog, Change};
-use crate::common::limits::{CLIENT_QUOTAS_BYTES_MAX, QUOTA_NAME_BYTES_MAX};
-use crate::common::results::Rejection;
-use crate::state::codec::{ensure, put_numbers, put_option, put_text, text_len, DecodeError, Reader};
+use crate::codec::{ensure, put_numbers, put_option, put_text, text_len, DecodeError, Reader};
+use balsa_common::limits::{CLIENT_QUOTAS_BYTES_MAX, QUOTA_NAME_BYTES_MAX};
+use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes};
 
-pub use crate::common::quotas::{QuotaEntity, QuotaKind, QuotaName};
+pub use balsa_common::quotas::{QuotaEntity, QuotaKind, QuotaName};
 
 pub(super) const KIND: u8 = 113;
 /// The number of `CLIENT_QUOTAS_BYTES_MAX` in `Rejection::LimitReached`.
@@ -24,33 +24,31 @@ pub const BOUND_OF_QUOTAS: u64 = 50;
 /// A borrowed entity, so that a request can look up its quota without allocating.
 type Key<'a> = [Option<Option<&'a str>>; 2];
 
-impl QuotaEntity {
-    fn encode(&self, into: &mut Vec<u8>) {
-        for part in self.parts() {
-            into.put_u8(part.map_or(0, |name| name.map_or(1, |_| 2)));
-            if let Some(Some(name)) = part {
-                put_text(into, name);
-            }
+fn encode_entity(entity: &QuotaEntity, into: &mut Vec<u8>) {
+    for part in entity.parts() {
+        into.put_u8(part.map_or(0, |name| name.map_or(1, |_| 2)));
+        if let Some(Some(name)) = part {
+            put_text(into, name);
         }
     }
+}
 
-    fn decode(reader: &mut Reader<'_>) -> Result<QuotaEntity, DecodeError> {
-        let mut part = |field: &'static str| match reader.u8(field)? {
-            0 => Ok(None),
-            1 => Ok(Some(QuotaName::Default)),
-            2 => Ok(Some(QuotaName::Named(reader.text(field, QUOTA_NAME_BYTES_MAX)?))),
-            value => Err(DecodeError::Forbidden { field, value: value.into() }),
-        };
-        let entity = QuotaEntity { user: part("user")?, client_id: part("client id")? };
-        ensure(entity != QuotaEntity::default(), || "a quota has neither a user nor a client id".into())?;
-        Ok(entity)
-    }
+fn decode_entity(reader: &mut Reader<'_>) -> Result<QuotaEntity, DecodeError> {
+    let mut part = |field: &'static str| match reader.u8(field)? {
+        0 => Ok(None),
+        1 => Ok(Some(QuotaName::Default)),
+        2 => Ok(Some(QuotaName::Named(reader.text(field, QUOTA_NAME_BYTES_MAX)?))),
+        value => Err(DecodeError::Forbidden { field, value: value.into() }),
+    };
+    let entity = QuotaEntity::new(part("user")?, part("client id")?);
+    ensure(entity != QuotaEntity::default(), || "a quota has neither a user nor a client id".into())?;
+    Ok(entity)
+}
 
-    /// Its size in a snapshot, with the rates.
-    fn bytes(&self) -> usize {
-        let names = self.parts().into_iter().flatten().flatten().map(|name| text_len(name.len()));
-        2 + names.sum::<usize>() + size_of::<[u64; 2]>()
-    }
+/// An entity's size in a snapshot, with the rates.
+fn entity_bytes(entity: &QuotaEntity) -> usize {
+    let names = entity.parts().into_iter().flatten().flatten().map(|name| text_len(name.len()));
+    2 + names.sum::<usize>() + size_of::<[u64; 2]>()
 }
 
 /// The quotas of one entity.
@@ -87,7 +85,7 @@ pub struct SetQuotas {
 impl SetQuotas {
     pub(super) fn encode(&self) -> Bytes {
         let mut into = vec![KIND];
-        self.entity.encode(&mut into);
+        encode_entity(&self.entity, &mut into);
         for rate in self.rates {
             put_option(&mut into, rate, BufMut::put_u64_le);
         }
@@ -97,7 +95,7 @@ impl SetQuotas {
     fn decode(command: &Bytes) -> Result<SetQuotas, DecodeError> {
         let mut reader = Reader::new(command);
         reader.u8("kind")?;
-        let entity = QuotaEntity::decode(&mut reader)?;
+        let entity = decode_entity(&mut reader)?;
         let mut rate = || reader.option(|reader| reader.u64("rate"));
         let rates = [rate()?, rate()?];
         reader.finish()?;
@@ -113,7 +111,7 @@ impl ClientQuotas {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut into = Vec::new();
         for (entity, rates) in &self.0 {
-            entity.encode(&mut into);
+            encode_entity(entity, &mut into);
             put_numbers(&mut into, rates.0);
         }
         into
@@ -123,7 +121,7 @@ impl ClientQuotas {
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<ClientQuotas, DecodeError> {
         let mut quotas = ClientQuotas::default();
         while reader.peek().is_some() {
-            let entity = QuotaEntity::decode(reader)?;
+            let entity = decode_entity(reader)?;
             let rates = QuotaRates([reader.u64("produce rate")?, reader.u64("consume rate")?]);
             ensure(rates != QuotaRates::default(), || format!("{entity:?} has no quota"))?;
             ensure(quotas.find(entity.parts()) == Err(quotas.0.len()), || format!("{entity:?} is out of order"))?;
@@ -142,7 +140,7 @@ impl ClientQuotas {
     }
 
     fn bytes(&self) -> usize {
-        self.0.iter().map(|(entity, _)| entity.bytes()).sum()
+        self.0.iter().map(|(entity, _)| entity_bytes(entity)).sum()
     }
 }
 
@@ -177,7 +175,7 @@ impl Catalog {
         let (quotas, none) = (&self.sections.quotas, QuotaRates::default());
         let before = quotas.get(entity.parts());
         let after = QuotaRates([0, 1].map(|kind: usize| rates[kind].unwrap_or(before.0[kind])));
-        if before == none && after != none && quotas.bytes() + entity.bytes() > CLIENT_QUOTAS_BYTES_MAX {
+        if before == none && after != none && quotas.bytes() + entity_bytes(&entity) > CLIENT_QUOTAS_BYTES_MAX {
             return Err(Rejection::LimitReached { which: BOUND_OF_QUOTAS, limit: CLIENT_QUOTAS_BYTES_MAX as u64 });
         }
         Ok(after)
@@ -206,9 +204,9 @@ mod tests {
     use super::super::{CatalogCommand, CatalogMachine, Restart};
     use super::QuotaKind::{Consume, Produce};
     use super::*;
-    use crate::common::level::Level;
-    use crate::common::results::CommandResult;
-    use crate::group::machine::{Command, StateMachine};
+    use balsa_common::level::Level;
+    use balsa_common::results::CommandResult;
+    use balsa_group::machine::{Command, StateMachine};
 
     /// `-` is an absent part, and `*` the default.
     fn set(user: &str, client_id: &str, rates: [Option<u64>; 2]) -> Bytes {
@@ -217,7 +215,7 @@ mod tests {
             "*" => Some(QuotaName::Default),
             name => Some(QuotaName::Named(name.into())),
         });
-        SetQuotas { entity: QuotaEntity { user, client_id }, rates }.encode()
+        SetQuotas { entity: QuotaEntity::new(user, client_id), rates }.encode()
     }
 
     fn is_readable(section: Vec<u8>) -> bool {

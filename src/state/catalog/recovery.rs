@@ -22,12 +22,12 @@ use super::sections::LEVEL_OF_SECTIONS;
 use super::state::Bound;
 use super::view::{Catalog, CatalogPartition, Change, Members, NodeMark, Topic};
 use super::TopicKind;
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::{ACCOUNTS_BYTES_MAX, ACCOUNT_BYTES_MAX, GIVEN_UP_MAX, NODES_MAX, SUCCESSIONS_MAX};
-use crate::common::results::Rejection;
-use crate::state::codec::{put_text, text_len, DecodeError, Reader};
-use crate::state::proposal::Proposal;
+use crate::codec::{put_text, text_len, DecodeError, Reader};
+use crate::proposal::Proposal;
+use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::{ACCOUNTS_BYTES_MAX, ACCOUNT_BYTES_MAX, GIVEN_UP_MAX, NODES_MAX, SUCCESSIONS_MAX};
+use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -395,8 +395,8 @@ mod tests {
     use super::super::tests::{topic_id, Story};
     use super::super::{CatalogCommand, CatalogMachine, GroupStanding, TopicSettings};
     use super::*;
-    use crate::common::results::CommandResult;
-    use crate::group::machine::StateMachine;
+    use balsa_common::results::CommandResult;
+    use balsa_group::machine::StateMachine;
 
     /// A cluster of three with one partition, which is group 1.
     fn story() -> Story {

@@ -8,9 +8,9 @@
 
 use super::kinds::TopicKind;
 use super::view::{Catalog, Change};
-use crate::common::ids::Revision;
-use crate::common::level::Level;
-use crate::state::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader};
+use balsa_common::ids::Revision;
+use balsa_common::level::Level;
 use bytes::{BufMut, BytesMut};
 
 /// Since when it is counted.
@@ -69,9 +69,9 @@ mod tests {
     use super::super::tests::{topic_id, Story};
     use super::super::{CatalogCommand, CatalogMachine, TopicSettings};
     use super::*;
-    use crate::common::ids::{GroupId, NodeId, Term};
-    use crate::common::limits::CATALOG_EVENTS_MAX;
-    use crate::group::machine::StateMachine;
+    use balsa_common::ids::{GroupId, NodeId, Term};
+    use balsa_common::limits::CATALOG_EVENTS_MAX;
+    use balsa_group::machine::StateMachine;
 
     fn make_keys(story: &mut Story, is_counted: bool) -> u16 {
         let make = CatalogCommand::CreateInternalTopic {

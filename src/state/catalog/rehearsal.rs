@@ -4,10 +4,10 @@
 //! by which each node reports once that it has reached the level, and a snapshot format that lists those nodes.
 
 use super::view::Catalog;
-use crate::common::ids::NodeId;
-use crate::common::level::Level;
-use crate::common::limits::NODES_MAX;
-use crate::state::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader};
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
+use balsa_common::limits::NODES_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub const LEVEL: Level = Level(Level::NEWEST.0 + 1);

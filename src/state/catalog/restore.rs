@@ -10,9 +10,9 @@ use super::plan::ReplicaPlan;
 use super::sections::Sections;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Cluster, Members, Node};
 use super::{TopicKind, Zones};
-use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId, Revision, TimestampMs};
-use crate::common::shared_map::SharedMap;
-use crate::common::tls::TlsMode;
+use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId, Revision, TimestampMs};
+use balsa_common::shared_map::SharedMap;
+use balsa_common::tls::TlsMode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

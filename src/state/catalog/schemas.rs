@@ -5,8 +5,8 @@
 
 use super::counters::{Restart, FIRST_SECOND_OF_TERMS, TIME_MAX};
 use super::{Catalog, TopicKind};
-use crate::common::ids::TimestampMs;
-use crate::common::limits::{PARTITIONS_MAX, TOPICS_MAX};
+use balsa_common::ids::TimestampMs;
+use balsa_common::limits::{PARTITIONS_MAX, TOPICS_MAX};
 
 /// More ids than fit in a registry.
 pub const SCHEMA_ID_GAP: u32 = 1_000_000;
@@ -71,8 +71,8 @@ mod tests {
     use super::super::tests::{topic_id, Story};
     use super::super::{CatalogCommand, CatalogMachine};
     use super::*;
-    use crate::common::level::Level;
-    use crate::group::machine::{Command, StateMachine};
+    use balsa_common::level::Level;
+    use balsa_group::machine::{Command, StateMachine};
 
     #[test]
     fn the_topic_needs_level_4_and_its_ids_outlive_it() {

@@ -16,10 +16,10 @@ use super::group_settings::SettingsByGroup;
 use super::quotas::ClientQuotas;
 use super::view::Catalog;
 use super::zones::{self, Zones};
-use crate::common::ids::{GroupId, NodeId};
-use crate::common::level::Level;
-use crate::common::limits::{CLIENT_QUOTAS_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX, NODES_MAX, SUCCESSIONS_MAX};
-use crate::state::codec::{ensure, DecodeError, Reader};
+use crate::codec::{ensure, DecodeError, Reader};
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_common::level::Level;
+use balsa_common::limits::{CLIENT_QUOTAS_BYTES_MAX, GROUP_SETTINGS_BYTES_MAX, NODES_MAX, SUCCESSIONS_MAX};
 use bytes::{BufMut, BytesMut};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -150,7 +150,7 @@ mod tests {
     use super::super::tests::Story;
     use super::super::CatalogMachine;
     use super::*;
-    use crate::group::machine::StateMachine;
+    use balsa_group::machine::StateMachine;
 
     fn section(tag: u8, content: &[u8]) -> Vec<u8> {
         [&[tag][..], &(content.len() as u32).to_le_bytes(), content].concat()

@@ -1,6 +1,6 @@
 //! Topic settings: retention and timestamp type.
 
-use crate::state::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader};
 use bytes::{BufMut, BytesMut};
 
 const HAS_AGE: u8 = 1;

@@ -43,16 +43,16 @@ use super::placement;
 use super::plan::{ReplicaPlan, Wanted};
 use super::settings::TopicSettings;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Cluster, Leader, Members, Node, NodeMark, Topic};
-use crate::common::ids::{
+use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use balsa_common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
 };
-use crate::common::limits::{
+use balsa_common::limits::{
     ACCESS_BYTES_MAX, ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, KEPT_SETTINGS_BYTES_MAX, NODES_MAX,
     PARTITIONS_MAX, REPLICAS_MAX, SNAPSHOT_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX, TOPIC_PARTITIONS_MAX,
     VERSION_BYTES_MAX,
 };
-use crate::common::telemetry::listed;
-use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use balsa_common::telemetry::listed;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -117,7 +117,7 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 const COUNTER_MAX: u64 = 1 << 62;
 
 impl Catalog {
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
         self.encode_sections(into);
@@ -350,7 +350,7 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn decode(snapshot: &Bytes) -> Result<Catalog, DecodeError> {
+    pub fn decode(snapshot: &Bytes) -> Result<Catalog, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let mut catalog = Catalog::default();
         #[cfg(planted)]

@@ -12,16 +12,16 @@ use super::plan::ReplicaPlan;
 use super::settings::TopicSettings;
 use super::snapshot;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Cluster, Leader, Members, Node, NodeMark, Topic};
-use crate::common::ids::{GroupId, Incarnation, NodeId, Offset, Revision, Term, TimestampMs, TopicId};
-use crate::common::level::{Level, Program};
-use crate::common::limits::{
+use crate::access;
+use balsa_common::ids::{GroupId, Incarnation, NodeId, Offset, Revision, Term, TimestampMs, TopicId};
+use balsa_common::level::{Level, Program};
+use balsa_common::limits::{
     BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, REPLICAS_MAX, TOPICS_MAX,
     TOPIC_PARTITIONS_MAX,
 };
-use crate::common::results::{CommandResult, Rejection};
-use crate::common::tls::TlsMode;
-use crate::group::machine::{Applied, EntryStamp, StateMachine};
-use crate::state::access;
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_common::tls::TlsMode;
+use balsa_group::machine::{Applied, EntryStamp, StateMachine};
 use bytes::Bytes;
 use std::sync::Arc;
 

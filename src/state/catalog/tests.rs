@@ -10,13 +10,13 @@ use super::defaults::TopicDefaults;
 use super::settings::{SettingsChange, TopicSettings};
 use super::state::{Bound, CatalogMachine};
 use super::view::{CatalogEvent, Change, Compacted, GroupStanding, Leader, Members, NodeMark};
-use crate::common::ids::{
+use balsa_common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
 };
-use crate::common::level::Level;
-use crate::common::limits::{BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{EntryStamp, StateMachine};
+use balsa_common::level::Level;
+use balsa_common::limits::{BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 use raft::eraftpb::ConfState;
 use std::sync::Arc;

@@ -11,12 +11,12 @@
 
 use super::state::conflict;
 use super::view::{Catalog, Change};
-use crate::common::ids::{Incarnation, NodeId};
-use crate::common::level::Level;
-use crate::common::limits::NODES_MAX;
-use crate::common::results::Rejection;
-use crate::common::tls::TlsMode;
-use crate::state::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader};
+use balsa_common::ids::{Incarnation, NodeId};
+use balsa_common::level::Level;
+use balsa_common::limits::NODES_MAX;
+use balsa_common::results::Rejection;
+use balsa_common::tls::TlsMode;
 use bytes::{BufMut, BytesMut};
 use std::sync::Arc;
 
@@ -110,9 +110,9 @@ mod tests {
     use super::super::tests::{newest, node, Story};
     use super::super::{CatalogCommand, CatalogMachine, NodeRegistration};
     use super::*;
-    use crate::common::access::{AccessChange, ROOT};
-    use crate::group::machine::StateMachine;
-    use crate::state::access::AccessCommand;
+    use crate::access::AccessCommand;
+    use balsa_common::access::{AccessChange, ROOT};
+    use balsa_group::machine::StateMachine;
 
     fn register(id: u32, mode: TlsMode) -> CatalogCommand {
         CatalogCommand::RegisterTls { node: NodeId(id), incarnation: node(id).incarnation, mode }

@@ -16,13 +16,13 @@ use super::plan::{ReplicaPlan, LEVEL_OF_REVISIONS};
 use super::recovery::Recoveries;
 use super::sections::Sections;
 use super::settings::TopicSettings;
-use crate::common::ids::{
+use crate::access::Access;
+use balsa_common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
 };
-use crate::common::level::{Level, Program};
-use crate::common::shared_map::SharedMap;
-use crate::common::tls::TlsMode;
-use crate::state::access::Access;
+use balsa_common::level::{Level, Program};
+use balsa_common::shared_map::SharedMap;
+use balsa_common::tls::TlsMode;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -11,10 +11,10 @@
 //! `apply` places replicas as earlier feature levels do.
 
 use super::view::{Catalog, Change};
-use crate::common::ids::{Incarnation, NodeId};
-use crate::common::limits::{NODES_MAX, ZONE_BYTES_MAX};
-use crate::common::results::Rejection;
-use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use balsa_common::ids::{Incarnation, NodeId};
+use balsa_common::limits::{NODES_MAX, ZONE_BYTES_MAX};
+use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -223,9 +223,9 @@ mod tests {
     use super::super::tests::Story;
     use super::super::{CatalogCommand, CatalogMachine};
     use super::*;
-    use crate::common::level::Level;
-    use crate::common::results::CommandResult;
-    use crate::group::machine::{Command, StateMachine};
+    use balsa_common::level::Level;
+    use balsa_common::results::CommandResult;
+    use balsa_group::machine::{Command, StateMachine};
 
     fn set(node: u32, incarnation: u8, zone: &str) -> Bytes {
         SetZone { node: NodeId(node), incarnation: Incarnation([incarnation; 16]), zone: Some(zone.into()) }.encode()

@@ -22,13 +22,13 @@
 
 use super::subscribers::{SubscriberChange, LEVEL_OF_SUBSCRIBERS};
 use super::transactions::{self, CoordinatorCommand};
-use crate::common::ids::{GroupId, Offset, TopicId};
-use crate::common::level::Level;
-use crate::common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
-use crate::group::machine::Command;
-use crate::state::codec::{put_bytes, put_text, text_len, DecodeError, Reader};
-use crate::state::partition::LEVEL_OF_TRANSACTIONS;
-use crate::state::proposal::Proposal;
+use crate::codec::{put_bytes, put_text, text_len, DecodeError, Reader};
+use crate::partition::LEVEL_OF_TRANSACTIONS;
+use crate::proposal::Proposal;
+use balsa_common::ids::{GroupId, Offset, TopicId};
+use balsa_common::level::Level;
+use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_group::machine::Command;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 

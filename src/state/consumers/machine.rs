@@ -5,16 +5,16 @@
 use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
 use super::subscribers::{Subscribers, TAKEN};
 use super::TransactionalIds;
-use crate::common::background;
-use crate::common::ids::{Offset, TimestampMs, TopicId};
-use crate::common::limits::{
+use crate::codec::{text_len, DecodeError};
+use crate::stepped::{Decided, SteppedMachine, SteppedState};
+use balsa_common::background;
+use balsa_common::ids::{Offset, TimestampMs, TopicId};
+use balsa_common::limits::{
     CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_LARGE_BYTES_MAX, CONSUMERS_UNUSED_MS, SNAPSHOT_FILE_BYTES_MIN,
 };
-use crate::common::results::Rejection;
-use crate::common::shared_map::SharedMap;
-use crate::group::machine::EntryStamp;
-use crate::state::codec::{text_len, DecodeError};
-use crate::state::stepped::{Decided, SteppedMachine, SteppedState};
+use balsa_common::results::Rejection;
+use balsa_common::shared_map::SharedMap;
+use balsa_group::machine::EntryStamp;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::command::{Generation, NO_OFFSET};
 use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
-use crate::common::ids::{Offset, TopicId};
-use crate::state::catalog::SMALL_LEAP;
+use crate::catalog::SMALL_LEAP;
+use balsa_common::ids::{Offset, TopicId};
 use std::sync::Arc;
 
 /// A committed offset that lay beyond its partition's end.

@@ -4,11 +4,11 @@ mod model;
 mod snapshots;
 
 use super::*;
-use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Term, TimestampMs, TopicId};
-use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{EntryStamp, StateMachine};
-use crate::state::histories::{self, History, Step};
+use crate::histories::{self, History, Step};
+use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Term, TimestampMs, TopicId};
+use balsa_common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng};
 

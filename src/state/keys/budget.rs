@@ -2,9 +2,9 @@
 
 use super::range::KeyRange;
 use super::store::{Keys, VERSION_BYTES};
-use crate::common::limits::{KEYS_ANSWER_BYTES_MAX, KEYS_BYTES_MAX, KEYS_DELETED_MAX, KEYS_READ_BYTES_MAX};
-use crate::common::results::KeysRejection;
-use crate::common::wire::etcd::mvccpb::KeyValue;
+use balsa_common::limits::{KEYS_ANSWER_BYTES_MAX, KEYS_BYTES_MAX, KEYS_DELETED_MAX, KEYS_READ_BYTES_MAX};
+use balsa_common::results::KeysRejection;
+use balsa_common::wire::etcd::mvccpb::KeyValue;
 
 /// All that fits without a quota can be scanned once.
 const VISITS_MAX: usize = KEYS_BYTES_MAX / VERSION_BYTES + 1;

@@ -16,12 +16,12 @@
 //! Numbers are little-endian. Command codes start above the catalog's. A single put or delete is a transaction with one
 //! operation. A transaction without puts is accepted even when disks are full.
 
-use crate::common::ids::Term;
-use crate::common::level::Level;
-use crate::common::limits::{COMMAND_BYTES_MAX, KEYS_COMMAND_BYTES_MAX};
-use crate::common::wire::etcd::etcdserverpb::{request_op::Request, TxnRequest};
-use crate::group::machine::Command;
-use crate::state::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader};
+use balsa_common::ids::Term;
+use balsa_common::level::Level;
+use balsa_common::limits::{COMMAND_BYTES_MAX, KEYS_COMMAND_BYTES_MAX};
+use balsa_common::wire::etcd::etcdserverpb::{request_op::Request, TxnRequest};
+use balsa_group::machine::Command;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 

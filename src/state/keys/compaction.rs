@@ -10,7 +10,7 @@
 use super::quota::Size;
 use super::store::Keys;
 use super::version::{ChangeId, Version};
-use crate::common::results::KeysRejection;
+use balsa_common::results::KeysRejection;
 use std::ops::Add;
 
 /// The most tombstones, and the most replaced versions, that a `Sweep` or `Compact` command frees.

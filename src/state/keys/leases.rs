@@ -7,9 +7,9 @@
 
 use super::store::Keys;
 use super::version::Version;
-use crate::common::ids::{Term, TimestampMs};
-use crate::common::limits::KEYS_DELETED_MAX;
-use crate::common::results::KeysRejection;
+use balsa_common::ids::{Term, TimestampMs};
+use balsa_common::limits::KEYS_DELETED_MAX;
+use balsa_common::results::KeysRejection;
 use bytes::Bytes;
 
 /// Under a quota, a command expires no further lease once it has deleted this many keys. The leader proposes the rest again.

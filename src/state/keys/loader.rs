@@ -7,9 +7,9 @@ use super::compaction::Garbage;
 use super::quota::Size;
 use super::store::{Change, Keys};
 use super::version::{ChangeId, Version};
-use crate::common::shared_map::MapBuilder;
-use crate::group::machine::Loader;
-use crate::state::codec::{ensure, DecodeError, Reader};
+use crate::codec::{ensure, DecodeError, Reader};
+use balsa_common::shared_map::MapBuilder;
+use balsa_group::machine::Loader;
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -3,12 +3,12 @@
 use super::command::KeysCommand;
 use super::compaction::SWEPT_MAX;
 use super::store::Keys;
-use crate::common::limits::{KEYS_ANSWER_BYTES_MAX, SNAPSHOT_FILE_BYTES_MIN};
-use crate::common::results::{KeysRejection, Rejection};
-use crate::common::wire::etcd::etcdserverpb::request_op::Request;
-use crate::group::machine::EntryStamp;
-use crate::state::codec::DecodeError;
-use crate::state::stepped::{Decided, SteppedMachine, SteppedSnapshot, SteppedState};
+use crate::codec::DecodeError;
+use crate::stepped::{Decided, SteppedMachine, SteppedSnapshot, SteppedState};
+use balsa_common::limits::{KEYS_ANSWER_BYTES_MAX, SNAPSHOT_FILE_BYTES_MIN};
+use balsa_common::results::{KeysRejection, Rejection};
+use balsa_common::wire::etcd::etcdserverpb::request_op::Request;
+use balsa_group::machine::EntryStamp;
 use bytes::Bytes;
 use prost::Message;
 

@@ -27,7 +27,7 @@ mod proposals;
 mod quota;
 mod range;
 mod snapshot;
-pub mod store;
+pub(crate) mod store;
 mod transaction;
 mod version;
 
@@ -36,7 +36,7 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
-pub use crate::common::wire::etcd::etcdserverpb::{
+pub use balsa_common::wire::etcd::etcdserverpb::{
     request_op::Request as TxnOperation, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 pub use command::KeysCommand;

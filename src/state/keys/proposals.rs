@@ -1,9 +1,9 @@
 //! Typed results of the key-value store's commands.
 
 use super::command::KeysCommand;
-use crate::common::ids::Offset;
-use crate::common::wire::etcd::etcdserverpb::{TxnRequest, TxnResponse};
-use crate::state::proposal::Proposal;
+use crate::proposal::Proposal;
+use balsa_common::ids::Offset;
+use balsa_common::wire::etcd::etcdserverpb::{TxnRequest, TxnResponse};
 use prost::Message;
 
 impl KeysCommand {

@@ -5,8 +5,8 @@
 
 use super::store::{Keys, LEASE_BYTES, VERSION_BYTES};
 use super::version::Version;
-use crate::common::limits::{KEYS_BYTES_MAX, KEYS_OVERHEAD_BYTES, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
-use crate::common::results::KeysRejection;
+use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_OVERHEAD_BYTES, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
+use balsa_common::results::KeysRejection;
 use std::ops::{Add, Sub};
 
 /// Everything that fits without a quota fits into this one. Leases are the smallest items, so their charge grows most.

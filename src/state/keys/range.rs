@@ -3,13 +3,13 @@
 use super::budget::Budget;
 use super::store::Keys;
 use super::version::Version;
-use crate::common::results::KeysRejection;
-use crate::common::shared_map::SharedMap;
-use crate::common::wire::etcd::etcdserverpb::{
+use balsa_common::results::KeysRejection;
+use balsa_common::shared_map::SharedMap;
+use balsa_common::wire::etcd::etcdserverpb::{
     range_request::{SortOrder, SortTarget},
     RangeRequest, RangeResponse, ResponseHeader,
 };
-use crate::common::wire::etcd::mvccpb::KeyValue;
+use balsa_common::wire::etcd::mvccpb::KeyValue;
 use bytes::Bytes;
 
 /// Keys from one on.

@@ -9,10 +9,10 @@ use super::leases::Lease;
 use super::quota::Size;
 use super::range::KeyRange;
 use super::version::{ChangeId, Version};
-use crate::common::ids::{Term, TimestampMs};
-use crate::common::results::KeysRejection;
-use crate::common::shared_map::SharedMap;
-use crate::common::wire::etcd::mvccpb::KeyValue;
+use balsa_common::ids::{Term, TimestampMs};
+use balsa_common::results::KeysRejection;
+use balsa_common::shared_map::SharedMap;
+use balsa_common::wire::etcd::mvccpb::KeyValue;
 use std::ops::Deref;
 
 /// The revision before any change.

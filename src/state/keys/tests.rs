@@ -8,17 +8,17 @@ mod requests;
 pub(super) mod snapshots;
 
 use super::{KeysCommand, KeysMachine};
-use crate::common::ids::{LogIndex, Term, TimestampMs};
-use crate::common::limits::{KEYS_ANSWER_BYTES_MAX, KEYS_BYTES_MAX};
-use crate::common::results::{CommandResult, KeysRejection, Rejection};
-use crate::common::wire::etcd::etcdserverpb::{
+use crate::stepped::SteppedSnapshot;
+use balsa_common::ids::{LogIndex, Term, TimestampMs};
+use balsa_common::limits::{KEYS_ANSWER_BYTES_MAX, KEYS_BYTES_MAX};
+use balsa_common::results::{CommandResult, KeysRejection, Rejection};
+use balsa_common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
     request_op::Request,
     response_op::Response,
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::group::machine::{Applied, EntryStamp, StateMachine};
-use crate::state::stepped::SteppedSnapshot;
+use balsa_group::machine::{Applied, EntryStamp, StateMachine};
 use prost::Message;
 
 /// A machine and the moment of its next command.

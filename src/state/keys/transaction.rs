@@ -5,8 +5,8 @@ use super::budget::Budget;
 use super::range::KeyRange;
 use super::store::Keys;
 use super::version::Version;
-use crate::common::results::KeysRejection;
-use crate::common::wire::etcd::etcdserverpb::{
+use balsa_common::results::KeysRejection;
+use balsa_common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
     request_op::Request,
     response_op::Response,

@@ -6,8 +6,8 @@
 //!
 //! The key comes first, so a search reads it from the same cache line as the reference count.
 
-use crate::common::wire::etcd::mvccpb::KeyValue;
-use crate::state::codec::{ensure, put_bytes, DecodeError, Reader};
+use crate::codec::{ensure, put_bytes, DecodeError, Reader};
+use balsa_common::wire::etcd::mvccpb::KeyValue;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::borrow::Borrow;
 use std::cmp::Ordering;

@@ -29,13 +29,13 @@ use super::compaction::{self, CompactionCommand, LEVEL_OF_COMPACTION};
 use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
-use crate::batch;
-use crate::common::ids::{Offset, ProducerId, Revision, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::{COMMAND_BYTES_MAX, NAME_BYTES_MAX, PARTITION_COMMAND_BYTES_MAX};
-use crate::group::log_time::LEVEL_OF_JUMPS;
-use crate::group::machine::Command;
-use crate::state::codec::{put_text, text_len, DecodeError, Reader};
+use crate::codec::{put_text, text_len, DecodeError, Reader};
+use balsa_batch as batch;
+use balsa_common::ids::{Offset, ProducerId, Revision, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::{COMMAND_BYTES_MAX, NAME_BYTES_MAX, PARTITION_COMMAND_BYTES_MAX};
+use balsa_group::log_time::LEVEL_OF_JUMPS;
+use balsa_group::machine::Command;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 
@@ -333,7 +333,7 @@ impl AppendCommand {
     }
 
     /// Appends the encoded command to a buffer.
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         into.reserve(self.batch_at() + self.batch.len());
         into.put_u8(KIND_APPEND);
         let expected = if self.expected_offset.is_some() { FLAG_EXPECTED_OFFSET } else { 0 };

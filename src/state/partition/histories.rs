@@ -3,10 +3,10 @@
 use super::command::{AppendCommand, Fence, PartitionCommand};
 use super::tests::{append, batch, commands, Story, EXPIRY_MS, NAMED_EXPIRY_MS};
 use super::PartitionMachine;
-use crate::common::ids::{Offset, ProducerId, Revision, TimestampMs};
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::StateMachine;
-use crate::state::histories::{self, History, Step};
+use crate::histories::{self, History, Step};
+use balsa_common::ids::{Offset, ProducerId, Revision, TimestampMs};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::machine::StateMachine;
 use bytes::Bytes;
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 

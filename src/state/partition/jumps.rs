@@ -5,7 +5,7 @@
 //! time still lagged, would suddenly age by its length. A record's age is therefore the time that passed by the
 //! leaders' ticks.
 
-use crate::common::ids::{Offset, TimestampMs};
+use balsa_common::ids::{Offset, TimestampMs};
 
 /// The number of jumps tracked. Beyond it the two oldest are merged, which retains the records between them for longer.
 pub(super) const JUMPS_MAX: usize = 8;

@@ -1,8 +1,8 @@
 //! Typed results of a partition's session commands.
 
 use super::command::{opened, PartitionCommand};
-use crate::common::ids::{Offset, ProducerId};
-use crate::state::proposal::Proposal;
+use crate::proposal::Proposal;
+use balsa_common::ids::{Offset, ProducerId};
 use std::sync::Arc;
 
 /// A session that was opened.

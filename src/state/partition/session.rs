@@ -8,10 +8,10 @@
 //! offsets. It never accepts a batch after a gap, or the same sequence twice. A retry older than this window is
 //! rejected with an error that says whether it may have happened. Fences and expected offsets are checked elsewhere.
 
-use crate::batch::BatchProducer;
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::{BATCH_RECORDS_MAX, SESSION_WINDOW_BATCHES};
-use crate::common::results::Rejection;
+use balsa_batch::BatchProducer;
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::limits::{BATCH_RECORDS_MAX, SESSION_WINDOW_BATCHES};
+use balsa_common::results::Rejection;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(crate) struct Remembered {
 
 /// An open producer session.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Session {
+pub struct Session {
     pub(crate) name: Option<Arc<str>>,
     /// At most [`EPOCH_MAX`].
     pub(crate) epoch: u16,
@@ -73,7 +73,7 @@ impl Session {
     }
 
     /// Sequence of the next record.
-    pub(crate) fn next_sequence(&self) -> u32 {
+    pub fn next_sequence(&self) -> u32 {
         wrapped(self.records)
     }
 

@@ -42,12 +42,12 @@ use super::session::{Remembered, Session, EPOCH_MAX, SEQUENCE_MODULUS};
 use super::state::{PartitionMachine, PartitionSettings};
 use super::timestamp_types::{self, TimestampTypes};
 use super::transactions::{self, Transactions};
-use crate::common::ids::{GroupId, Offset, ProducerId, Revision, TimestampMs};
-use crate::common::limits::{
+use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use balsa_common::ids::{GroupId, Offset, ProducerId, Revision, TimestampMs};
+use balsa_common::limits::{
     FENCES_MAX, NAME_BYTES_MAX, PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES,
     SNAPSHOT_BYTES_MAX,
 };
-use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ const LEN_MAX: usize = HEADER_LEN
 const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 
 impl PartitionMachine {
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
             _ if self.queues.is_some() => VERSION_WITH_QUEUES,
             _ if self.transactions.is_some() => VERSION_WITH_TRANSACTIONS,
@@ -238,7 +238,7 @@ impl PartitionMachine {
         ensure(remembered <= PRODUCERS_REMEMBERED_MAX, || format!("{remembered} producers are remembered"))
     }
 
-    pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
+    pub fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
         ensure((VERSION..=VERSION_WITH_QUEUES).contains(&version), || {

@@ -17,13 +17,13 @@ use super::queues::{Queues, LEVEL_OF_QUEUES};
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
 use super::timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{Transactions, LEVEL_OF_TRANSACTIONS};
-use crate::batch::{self, BatchProducer};
-use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS};
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Applied, EntryStamp, StateMachine};
-use crate::storage::segments::Needed;
+use balsa_batch::{self as batch, BatchProducer};
+use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::machine::{Applied, EntryStamp, StateMachine};
+use balsa_storage::segments::Needed;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -131,7 +131,7 @@ pub struct PartitionMachine {
     pub(crate) settings: PartitionSettings,
     /// Invariant: `start <= tail <= i64::MAX`.
     pub(crate) start: Offset,
-    pub(crate) tail: Offset,
+    pub tail: Offset,
     /// Invariant: never decreases.
     pub(crate) timestamp: TimestampMs,
     /// Invariant: no session has or ever had a higher id.

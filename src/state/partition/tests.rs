@@ -6,11 +6,11 @@ mod snapshots;
 use super::command::{opened, AppendCommand, Fence, PartitionCommand};
 use super::state::{Bound, PartitionMachine, PartitionSettings};
 use super::SEQUENCE_MODULUS;
-use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, Term, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES};
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{EntryStamp, StateMachine};
+use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, Term, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 
 /// How long sessions last here, in the log's time.

@@ -4,10 +4,10 @@
 //! records. The partition records the old type before the first change, so a stored record never changes its type.
 
 use super::state::Bound;
-use crate::common::ids::{Offset, Revision};
-use crate::common::level::Level;
-use crate::common::results::Rejection;
-use crate::state::codec::{ensure, DecodeError, Reader};
+use crate::codec::{ensure, DecodeError, Reader};
+use balsa_common::ids::{Offset, Revision};
+use balsa_common::level::Level;
+use balsa_common::results::Rejection;
 use bytes::{BufMut, BytesMut};
 use std::ops::Range;
 
@@ -104,9 +104,9 @@ mod tests {
     use super::super::tests::Story;
     use super::super::{PartitionCommand, PartitionMachine};
     use super::*;
-    use crate::common::random::Random;
-    use crate::common::results::CommandResult;
-    use crate::group::machine::{Command, StateMachine};
+    use balsa_common::random::Random;
+    use balsa_common::results::CommandResult;
+    use balsa_group::machine::{Command, StateMachine};
 
     fn set(as_of: u64, was_log_time: bool, has_log_time: bool) -> PartitionCommand {
         PartitionCommand::SetTimestampType { as_of: Revision(as_of), was_log_time, has_log_time }

@@ -8,7 +8,7 @@
 //! has a name; a deletion removes the name and then takes an exclusive lock. One of them always notices the other.
 
 use super::threads::Threads;
-use crate::common::directories;
+use balsa_common::directories;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;

@@ -13,7 +13,7 @@
 use super::deletion::{self, Deletions};
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
 use super::{memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
-use crate::common::directories;
+use balsa_common::directories;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};

@@ -4,7 +4,7 @@ use super::real::RealDisk;
 use super::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 use super::threads::{LastWrite, Pace, Threads, PIECE_BYTES_MAX, SLOW_PIECE_BYTES, SPREAD_MAX};
 use super::{memory, read_file, replace_file, Disk, DiskFile, Lane, OpenMode};
-use crate::storage::tests::{fail, now};
+use crate::tests::{fail, now};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::FutureExt;

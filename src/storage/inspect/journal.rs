@@ -2,11 +2,11 @@
 //! and any contradictions.
 
 use super::Report;
-use crate::common::telemetry::chain;
-use crate::storage::disk::Disk;
-use crate::storage::journal::format::{Boundary, FrameHeader, FrameKind};
-use crate::storage::journal::inspect::{inspect, FileReport, FileStatus, Inspection};
-use crate::storage::journal::scan::{GroupCommit, JournalFrame};
+use crate::disk::Disk;
+use crate::journal::format::{Boundary, FrameHeader, FrameKind};
+use crate::journal::inspect::{inspect, FileReport, FileStatus, Inspection};
+use crate::journal::scan::{GroupCommit, JournalFrame};
+use balsa_common::telemetry::chain;
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -6,7 +6,7 @@
 mod journal;
 mod segments;
 
-use crate::storage::disk::Disk;
+use crate::disk::Disk;
 use std::fmt;
 use std::path::{Path, PathBuf};
 

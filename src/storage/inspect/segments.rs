@@ -4,15 +4,15 @@
 //! decide which: everything that its base covers was synced, and must be present.
 
 use super::Report;
-use crate::common::ids::{GroupId, LogIndex};
-use crate::common::telemetry::chain;
-use crate::storage::disk::Disk;
-use crate::storage::journal::format::FrameKind;
-use crate::storage::journal::{self, newest_dir};
-use crate::storage::segments::inspect::{
+use crate::disk::Disk;
+use crate::journal::format::FrameKind;
+use crate::journal::{self, newest_dir};
+use crate::segments::inspect::{
     inspect, inspect_snapshot, Ending, FrameReport, IndexStatus, SegmentHeader, SegmentReport,
 };
-use crate::storage::segments::{backup_snapshot, snapshot_path, EntryKind};
+use crate::segments::{backup_snapshot, snapshot_path, EntryKind};
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_common::telemetry::chain;
 use serde_json::{json, Value};
 use std::path::{Path, PathBuf};
 

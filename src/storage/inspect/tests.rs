@@ -1,16 +1,16 @@
 //! What the reports say of whole files, and which damage they name.
 
 use super::{journal_damage, report, FileDamage, Kind, Line};
-use crate::batch::{chain_next, digest};
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs};
-use crate::common::results::CommandResult;
-use crate::storage::disk::sim::SimDisk;
-use crate::storage::disk::{Disk, Lane, OpenMode};
-use crate::storage::journal::base::Base;
-use crate::storage::journal::format::FileHeader;
-use crate::storage::journal::{GroupWrite, IdleProgress, Journal, JournalIdentity, JournalOptions};
-use crate::storage::segments::{EntryKind, Frame, Item, Segments, SegmentsOptions};
-use crate::storage::tests::now;
+use crate::disk::sim::SimDisk;
+use crate::disk::{Disk, Lane, OpenMode};
+use crate::journal::base::Base;
+use crate::journal::format::FileHeader;
+use crate::journal::{GroupWrite, IdleProgress, Journal, JournalIdentity, JournalOptions};
+use crate::segments::{EntryKind, Frame, Item, Segments, SegmentsOptions};
+use crate::tests::now;
+use balsa_batch::{chain_next, digest};
+use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs};
+use balsa_common::results::CommandResult;
 use raft::eraftpb::{Entry, HardState};
 use serde_json::{json, Value};
 use std::path::{Path, PathBuf};

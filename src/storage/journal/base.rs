@@ -4,7 +4,7 @@
 //! base, and a Raft snapshot is one. To recover a group, truncate its segments to the base, load its state, and apply
 //! the later entries.
 
-use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
+use balsa_common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use raft::eraftpb::ConfState;

@@ -1,7 +1,7 @@
 //! Journal errors and damage reports.
 
-use crate::common::ids::GroupId;
-use crate::storage::disk;
+use crate::disk;
+use balsa_common::ids::GroupId;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;

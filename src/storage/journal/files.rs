@@ -13,8 +13,8 @@
 
 use super::error::{Corruption, JournalError};
 use super::format::{Boundary, FileHeader};
-use crate::common::ids::{Incarnation, NodeId};
-use crate::storage::disk::{read_file, replace_file, Disk, DiskFile, Lane, OpenMode};
+use crate::disk::{read_file, replace_file, Disk, DiskFile, Lane, OpenMode};
+use balsa_common::ids::{Incarnation, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_append};
 use std::collections::BTreeSet;

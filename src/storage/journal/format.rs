@@ -5,7 +5,7 @@
 //! Group commits fill whole sectors: a torn one cannot damage its neighbour, and a search for group commits after a
 //! damaged spot checks only sector boundaries. `docs/formats.md` shows the layouts.
 
-use crate::common::ids::{GroupId, Incarnation, NodeId};
+use balsa_common::ids::{GroupId, Incarnation, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_append};
 use std::borrow::Cow;

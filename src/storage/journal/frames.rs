@@ -3,7 +3,7 @@
 use super::base::Base;
 use super::format::{FrameDraft, FrameHeader, FrameKind, BASE_STATE_IN_FILE};
 use super::groups::{StateFile, StoredBase, STATE_REFERENCE_LEN};
-use crate::common::ids::{Digest, GroupId};
+use balsa_common::ids::{Digest, GroupId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{Entry, EntryType, HardState};
 use std::borrow::Cow;

@@ -6,7 +6,7 @@ use super::format::{
     Salt, FILE_HEADER_LEN, GROUP_COMMITS_START,
 };
 use super::scan::read_group_commit;
-use crate::common::ids::{GroupId, Incarnation, NodeId};
+use balsa_common::ids::{GroupId, Incarnation, NodeId};
 use bytes::{Bytes, BytesMut};
 use crc32c::crc32c;
 use std::borrow::Cow;

@@ -7,8 +7,8 @@
 use super::base::Base;
 use super::format::FRAME_HEADER_LEN;
 use super::{GroupWrite, JournalOptions};
-use crate::common::ids::{Digest, GroupId, LogIndex};
-use crate::common::kept_bytes::Room;
+use balsa_common::ids::{Digest, GroupId, LogIndex};
+use balsa_common::kept_bytes::Room;
 use raft::eraftpb::{Entry, HardState};
 use std::collections::{btree_map, vec_deque, BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;

@@ -5,7 +5,7 @@ use super::error::JournalError;
 use super::files::{read_mark, slot_of, IdentityFile};
 use super::format::{Boundary, FileHeader, Salt};
 use super::scan::{scan_file, GroupCommit};
-use crate::storage::disk::{Disk, Lane, OpenMode};
+use crate::disk::{Disk, Lane, OpenMode};
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, PartialEq, Eq, Debug)]

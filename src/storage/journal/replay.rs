@@ -11,7 +11,7 @@ use super::format::{FrameKind, BASE_VOIDS_ENTRIES, TOMBSTONES_WITH_GENERATIONS};
 use super::frames::{base_of, entry_of, generation_of, hard_state_of};
 use super::groups::{Group, Groups, StoredBase};
 use super::scan::{GroupCommit, JournalFrame};
-use crate::common::ids::GroupId;
+use balsa_common::ids::GroupId;
 use bytes::Buf;
 use raft::eraftpb::{Entry, HardState};
 use std::collections::{BTreeMap, VecDeque};

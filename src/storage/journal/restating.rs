@@ -10,7 +10,7 @@ use super::format::{FrameDraft, FrameKind, GroupCommitBuilder, FRAME_HEADER_LEN,
 use super::frames::{base_draft, entry_draft, hard_state_draft};
 use super::groups::{Group, Groups};
 use super::states::StateFiles;
-use crate::common::ids::GroupId;
+use balsa_common::ids::GroupId;
 use bytes::{BufMut, BytesMut};
 use std::borrow::Cow;
 

@@ -9,7 +9,7 @@ use super::format::{
     sector_up, Boundary, FrameHeader, FrameKind, GroupCommitHeader, Salt, FRAME_HEADER_LEN, FRAME_SEQUENCE_AT,
     GROUP_COMMITS_START, GROUP_COMMIT_HEADER_LEN, SECTOR,
 };
-use crate::common::ids::GroupId;
+use balsa_common::ids::GroupId;
 use bytes::Bytes;
 use crc32c::crc32c;
 

@@ -3,7 +3,7 @@
 use super::format::FRAME_HEADER_LEN;
 use super::groups::{entry_bytes, STATE_REFERENCE_LEN};
 use super::GroupWrite;
-use crate::common::ids::LogIndex;
+use balsa_common::ids::LogIndex;
 use raft::eraftpb::HardState;
 
 /// Bytes that a write takes in a group commit, at most: its hard state counts twice.

@@ -7,9 +7,9 @@
 use super::error::JournalError;
 use super::files::damage;
 use super::groups::StateFile;
-use crate::common::ids::{Digest, GroupId};
-use crate::common::limits;
-use crate::storage::disk::{read_file, Disk, Lane, OpenMode};
+use crate::disk::{read_file, Disk, Lane, OpenMode};
+use balsa_common::ids::{Digest, GroupId};
+use balsa_common::limits;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::io;

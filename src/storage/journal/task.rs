@@ -17,8 +17,8 @@
 use super::core::{IdleProgress, Journal};
 use super::error::JournalError;
 use super::GroupWrite;
-use crate::common::ids::GroupId;
-use crate::common::metrics::Metrics;
+use balsa_common::ids::GroupId;
+use balsa_common::metrics::Metrics;
 use slog::{debug, Logger};
 use std::sync::Arc;
 use std::time::Duration;

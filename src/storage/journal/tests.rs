@@ -14,12 +14,12 @@ use super::{
     spawn, GroupWrite, IdleProgress, Journal, JournalEnds, JournalError, JournalIdentity, JournalOptions,
     JournalReport, Recovered,
 };
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Term};
-use crate::common::telemetry::silent_logger;
-use crate::storage::disk::real::RealDisk;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
-use crate::storage::disk::Disk;
-use crate::storage::tests::{fail, now};
+use crate::disk::real::RealDisk;
+use crate::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
+use crate::disk::Disk;
+use crate::tests::{fail, now};
+use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId, Term};
+use balsa_common::telemetry::silent_logger;
 use bytes::Bytes;
 use futures::FutureExt;
 use raft::eraftpb::{Entry, HardState};

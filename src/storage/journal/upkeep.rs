@@ -11,7 +11,7 @@ use super::format::{sector_up, GROUP_COMMITS_START};
 use super::restating::{Checkpoint, Progress};
 use super::states::state_path;
 use super::JournalOptions;
-use crate::storage::disk::{BoxFuture, Disk};
+use crate::disk::{BoxFuture, Disk};
 use futures::FutureExt;
 use std::io;
 use std::path::PathBuf;

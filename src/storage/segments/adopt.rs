@@ -10,8 +10,8 @@
 
 use super::header::{first_index_of, open_segment};
 use super::{Segments, SegmentsError, SegmentsOptions};
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
+use crate::disk::Disk;
+use crate::journal::base::Base;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -5,8 +5,8 @@
 
 use super::frame::{self, FrameView};
 use super::{Frame, ReadBatch};
-use crate::common::ids::{Digest, LogIndex, Offset, TimestampMs};
-use crate::common::kept_bytes::Room;
+use balsa_common::ids::{Digest, LogIndex, Offset, TimestampMs};
+use balsa_common::kept_bytes::Room;
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
 

@@ -4,7 +4,7 @@
 //! of partitions are created without touching a file.
 
 use super::SegmentsError;
-use crate::storage::disk::Disk;
+use crate::disk::Disk;
 use futures::lock::Mutex;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Segment errors, classified by how the caller must handle them.
 
-use crate::common::ids::LogIndex;
-use crate::storage::disk;
+use crate::disk;
+use balsa_common::ids::LogIndex;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -41,7 +41,7 @@ pub enum SegmentsError {
     },
     /// The directory contains a file of another group.
     #[error("{} belongs to group {found}, not to group {wanted}", file.display())]
-    OtherGroup { file: PathBuf, found: crate::common::ids::GroupId, wanted: crate::common::ids::GroupId },
+    OtherGroup { file: PathBuf, found: balsa_common::ids::GroupId, wanted: balsa_common::ids::GroupId },
 }
 
 impl SegmentsError {

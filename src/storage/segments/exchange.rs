@@ -17,7 +17,7 @@ use super::repair::Repaired;
 use super::scan::write_index;
 use super::trim::remove;
 use super::{Segment, Segments, SegmentsError};
-use crate::storage::disk::Disk;
+use crate::disk::Disk;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -8,11 +8,11 @@
 //! Every length and count is range-checked, and every byte is checksummed, before it is used.
 
 use super::{EntryKind, Frame, Item, ReadBatch};
-use crate::batch;
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
-use crate::common::kept_bytes::Room;
-use crate::common::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
-use crate::common::results::CommandResult;
+use balsa_batch as batch;
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
+use balsa_common::kept_bytes::Room;
+use balsa_common::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
+use balsa_common::results::CommandResult;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{Entry, EntryType};
 

@@ -3,10 +3,10 @@
 //! Pure, except for [`open_segment`] and [`read_header`], which read the bytes.
 
 use super::SegmentsError;
-use crate::common::ids::{GroupId, LogIndex};
-use crate::common::limits::SNAPSHOT_BYTES_MAX;
-use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
-use crate::storage::journal::base::Base;
+use crate::disk::{Disk, DiskFile, Lane, OpenMode};
+use crate::journal::base::Base;
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_common::limits::SNAPSHOT_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -114,7 +114,7 @@ pub(super) async fn read(file: &dyn DiskFile, path: &Path, position: u64, len: u
 }
 
 /// The segment whose first frame has this index.
-pub(crate) fn segment_path(dir: &Path, first_index: LogIndex) -> PathBuf {
+pub fn segment_path(dir: &Path, first_index: LogIndex) -> PathBuf {
     dir.join(format!("{:020}.seg", first_index.0))
 }
 

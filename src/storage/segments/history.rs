@@ -4,9 +4,9 @@ use super::frame::FrameView;
 use super::header::open_segment;
 use super::scan::{FrameReader, SCAN_CHUNK_BYTES};
 use super::{Frame, Segments, SegmentsError};
-use crate::common::ids::{LogIndex, Offset};
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::journal::base::Base;
+use crate::disk::{Disk, DiskFile};
+use crate::journal::base::Base;
+use balsa_common::ids::{LogIndex, Offset};
 use std::path::Path;
 use std::sync::Arc;
 

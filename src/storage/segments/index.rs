@@ -11,7 +11,7 @@
 //! it, and older versions ignore it.
 
 use super::frame::FrameView;
-use crate::common::ids::{LogIndex, Offset, Term, TimestampMs};
+use balsa_common::ids::{LogIndex, Offset, Term, TimestampMs};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 const MAGIC: &[u8; 8] = b"balsaidx";
@@ -100,7 +100,7 @@ pub(super) struct SparseIndex {
 
 impl Summary {
     /// A segment without frames.
-    pub fn empty(base: &crate::storage::journal::base::Base, starts_log: bool, frames_at: u64) -> Summary {
+    pub fn empty(base: &crate::journal::base::Base, starts_log: bool, frames_at: u64) -> Summary {
         Summary {
             base_index: base.index,
             base_term: base.term,
@@ -342,8 +342,8 @@ pub(super) fn decode_entries(at: EntriesAt, file: &[u8]) -> Option<SparseIndex> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::Digest;
-    use crate::storage::journal::base::Base;
+    use crate::journal::base::Base;
+    use balsa_common::ids::Digest;
 
     /// Of ten stretches the sixth has records that were made at 600, and the log's time says nothing about it.
     fn known() -> (Summary, SparseIndex) {

@@ -10,9 +10,9 @@ use super::header::{first_index_of, read, read_header};
 use super::index::Summary;
 use super::scan::{add_frame, read_summary, FrameReader, SCAN_CHUNK_BYTES};
 use super::{frame, EntryKind, Item, SegmentsError, SnapshotReader, SparseIndex};
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
-use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
-use crate::storage::journal::base::Base;
+use crate::disk::{Disk, DiskFile, Lane, OpenMode};
+use crate::journal::base::Base;
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 

@@ -4,8 +4,8 @@
 //! its contents. Checksums show only that bytes are unchanged; this check shows that they belong at this place.
 
 use super::frame::FrameView;
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
-use crate::storage::journal::base::Base;
+use crate::journal::base::Base;
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Link {

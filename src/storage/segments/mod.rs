@@ -49,7 +49,7 @@ pub use dir::make_groups_dir;
 pub use error::SegmentsError;
 pub use exchange::{ExchangeJob, Exchanged};
 pub use flush::{FlushDone, FlushJob};
-pub(crate) use header::segment_path;
+pub use header::segment_path;
 pub use history::{History, HistoryTo};
 pub use needed::{Erasure, Needed};
 pub use open::OpenReport;
@@ -66,11 +66,11 @@ pub use snapshot_segment::NewSnapshot;
 pub use trim::DropJob;
 pub use verify::{ToVerify, VerifyPart, Walk, WalkAt, WalkSum};
 
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
-use crate::common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES};
-use crate::common::results::CommandResult;
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::journal::base::Base;
+use crate::disk::{Disk, DiskFile};
+use crate::journal::base::Base;
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
+use balsa_common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES};
+use balsa_common::results::CommandResult;
 use bytes::Bytes;
 use cache::{CachedFrame, TailCache};
 use index::{SparseIndex, Summary};
@@ -138,13 +138,13 @@ impl ReadBatch {
     /// `None` unless the bytes are a stamped batch.
     #[must_use]
     pub fn of(batch: Bytes, timestamp: TimestampMs, hash: u64) -> Option<ReadBatch> {
-        let offsets = crate::batch::offsets_of(&batch)?;
+        let offsets = balsa_batch::offsets_of(&batch)?;
         let count = (offsets.end.0 - offsets.start.0) as u32;
         Some(ReadBatch { batch, base_offset: offsets.start, count, timestamp, hash })
     }
 
     /// A batch that was built from this one's records.
-    pub(crate) fn with_batch(&self, batch: Bytes) -> ReadBatch {
+    pub fn with_batch(&self, batch: Bytes) -> ReadBatch {
         ReadBatch::of(batch, self.timestamp, self.hash).expect("it was just built")
     }
 

@@ -1,6 +1,6 @@
 //! The part of a log that its state machine still needs. Everything before it may be deleted.
 
-use crate::common::ids::{LogIndex, Offset};
+use balsa_common::ids::{LogIndex, Offset};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Needed {

@@ -17,8 +17,8 @@
 use super::dir::LogDir;
 use super::trim::DropJob;
 use super::{Segment, Segments, SegmentsError};
-use crate::storage::disk::{self, Disk};
-use crate::storage::journal::base::Base;
+use crate::disk::{self, Disk};
+use crate::journal::base::Base;
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;

@@ -6,8 +6,8 @@
 use super::frame::{self, FrameView, Parsed, FIXED_LEN, FRAME_BYTES_MAX};
 use super::index::{self, IndexEntry, SparseIndex, Summary};
 use super::SegmentsError;
-use crate::common::ids::LogIndex;
-use crate::storage::disk::{replace_file, Disk, DiskFile, Lane, OpenMode};
+use crate::disk::{replace_file, Disk, DiskFile, Lane, OpenMode};
+use balsa_common::ids::LogIndex;
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;

@@ -6,8 +6,8 @@ use super::link::Link;
 use super::scan::FrameReader;
 use super::snapshot::{read_range, snapshot_path};
 use super::{Segments, SegmentsError};
-use crate::common::ids::{GroupId, LogIndex};
-use crate::storage::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile};
+use balsa_common::ids::{GroupId, LogIndex};
 use std::path::Path;
 use std::sync::Arc;
 

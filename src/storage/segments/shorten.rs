@@ -24,9 +24,9 @@ use super::scan::{write_index, FrameReader, SCAN_CHUNK_BYTES};
 use super::trim::{remove, DropJob};
 use super::writer::SegmentWriter;
 use super::{Frame, Needed, Segment, Segments, SegmentsError};
-use crate::common::ids::{GroupId, Offset};
-use crate::storage::disk::Disk;
-use crate::storage::journal::base::Base;
+use crate::disk::Disk;
+use crate::journal::base::Base;
+use balsa_common::ids::{GroupId, Offset};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -14,10 +14,10 @@
 use super::header::first_index_of;
 use super::trim::remove;
 use super::SegmentsError;
-use crate::common::ids::LogIndex;
-use crate::common::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
-use crate::storage::disk::{BoxFuture, Disk, DiskFile, Lane, OpenMode};
-use crate::storage::journal::base::Base;
+use crate::disk::{BoxFuture, Disk, DiskFile, Lane, OpenMode};
+use crate::journal::base::Base;
+use balsa_common::ids::LogIndex;
+use balsa_common::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use bytes::{Buf, Bytes};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -307,8 +307,8 @@ impl SnapshotWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{Digest, Term};
-    use crate::storage::disk::sim::SimDisk;
+    use crate::disk::sim::SimDisk;
+    use balsa_common::ids::{Digest, Term};
     use futures::FutureExt;
 
     fn base() -> Base {

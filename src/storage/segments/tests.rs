@@ -15,12 +15,12 @@ mod walks;
 
 use super::inspect::{inspect, Ending, FrameReport, IndexStatus, SegmentReport};
 use super::*;
-use crate::batch::{self, BatchBuilder, RecordRef};
-use crate::common::kept_bytes::Room;
-use crate::common::results::Rejection;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
-use crate::storage::disk::{Lane, OpenMode};
-use crate::storage::tests::{fail, now};
+use crate::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
+use crate::disk::{Lane, OpenMode};
+use crate::tests::{fail, now};
+use balsa_batch::{self as batch, BatchBuilder, RecordRef};
+use balsa_common::kept_bytes::Room;
+use balsa_common::results::Rejection;
 use std::io;
 use std::path::PathBuf;
 
@@ -160,7 +160,7 @@ fn a_batch_lies_stamped_for_readers_and_comes_back_bare_for_raft() {
             Located::Cold(job) => now(job.run()).expect("it is there"),
             _ => panic!("{round}: the offset is there"),
         };
-        let header = crate::batch::BatchHeader::decode(&batches[0].batch).expect("it is whole");
+        let header = balsa_batch::BatchHeader::decode(&batches[0].batch).expect("it is whole");
         assert_eq!((header.base_offset, header.leader_epoch, batches.len()), (1, 1, 1), "{round}");
         let entries = match segments.entries(LogIndex(2), LogIndex(4), 1_000) {
             LocatedEntries::Cached(entries) => entries,
@@ -613,7 +613,7 @@ fn a_walk_ends_before_an_entry_that_is_not_the_agreed_one_though_its_checksums_h
 #[tokio::test]
 async fn real_files_hold_what_was_flushed() {
     let dir = std::env::temp_dir().join(format!("balsa-segments-{}", std::process::id()));
-    let disk: Arc<dyn Disk> = Arc::new(crate::storage::disk::real::RealDisk::new().expect("threads"));
+    let disk: Arc<dyn Disk> = Arc::new(crate::disk::real::RealDisk::new().expect("threads"));
     disk.remove_dir_all(&dir).await.expect("it can go");
     let options = SegmentsOptions { tail_cache_bytes: 0, ..options() };
     let opened = Segments::open(disk.clone(), dir.clone(), options, &founding()).await;

@@ -8,8 +8,8 @@
 use super::dir::LogDir;
 use super::exchange::DAMAGED;
 use super::{Needed, Segment, Segments, SegmentsError};
-use crate::common::ids::{LogIndex, Offset};
-use crate::storage::disk::Disk;
+use crate::disk::Disk;
+use balsa_common::ids::{LogIndex, Offset};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

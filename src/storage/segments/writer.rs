@@ -5,7 +5,7 @@ use super::header::SegmentHeader;
 use super::index::{SparseIndex, Summary};
 use super::scan::{add_frame, SCAN_CHUNK_BYTES};
 use super::SegmentsError;
-use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
+use crate::disk::{Disk, DiskFile, Lane, OpenMode};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

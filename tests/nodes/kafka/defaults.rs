@@ -3,9 +3,9 @@
 
 use super::connections::{ask, connect};
 use crate::support::{expect, free_address, json_lines, printed, wait_for, Cluster, Node};
-use balsa::server::kafka::apis;
-use balsa::server::kafka::errors::{NONE, UNKNOWN_TOPIC_OR_PARTITION};
-use balsa::server::kafka::messages::*;
+use balsa::kafka::apis;
+use balsa::kafka::errors::{NONE, UNKNOWN_TOPIC_OR_PARTITION};
+use balsa::kafka::messages::*;
 use std::fs;
 
 /// What a node tells a client that looks for a topic and would have it made: the code, and how many partitions there are.

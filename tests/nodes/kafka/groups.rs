@@ -4,9 +4,9 @@ use super::connections::{ask, connect};
 use crate::support::large_keys::wait_for_snapshots;
 use crate::support::{expect, json_lines, printed, wait_for, Cluster, Signal};
 use balsa::client::NewTopic;
-use balsa::server::kafka::apis;
-use balsa::server::kafka::errors;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::apis;
+use balsa::kafka::errors;
+use balsa::kafka::messages::*;
 use bytes::Bytes;
 use std::net::TcpStream;
 

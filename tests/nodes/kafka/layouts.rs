@@ -3,9 +3,9 @@
 //! without these jars.
 
 use crate::support::{in_repository, tools};
-use balsa::server::kafka::apis::{self, SERVED};
-use balsa::server::kafka::codec::{Field, Reader, Writer};
-use balsa::server::kafka::messages::*;
+use balsa::kafka::apis::{self, SERVED};
+use balsa::kafka::codec::{Field, Reader, Writer};
+use balsa::kafka::messages::*;
 use bytes::{BufMut, Bytes};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;

@@ -5,9 +5,9 @@ use crate::support::Cluster;
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::NewTopic;
 use balsa::ids::{ProducerId, TimestampMs};
-use balsa::server::kafka::apis;
-use balsa::server::kafka::errors::{NONE, OFFSET_OUT_OF_RANGE, OUT_OF_ORDER_SEQUENCE_NUMBER};
-use balsa::server::kafka::messages::*;
+use balsa::kafka::apis;
+use balsa::kafka::errors::{NONE, OFFSET_OUT_OF_RANGE, OUT_OF_ORDER_SEQUENCE_NUMBER};
+use balsa::kafka::messages::*;
 use std::net::TcpStream;
 
 const TOPIC: &str = "timed";

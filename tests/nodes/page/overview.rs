@@ -22,7 +22,7 @@ async fn browsers_get_the_page_and_others_some_lines() {
         page.starts_with("<!doctype html>") && head.contains("content-security-policy: default-src 'none';"),
         "{head}"
     );
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/http/page")).expect("its folder") {
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/page")).expect("its folder") {
         let name = file.expect("a file").file_name().into_string().expect("a name");
         assert_eq!(get(&format!("/page/{name}"), "*/*").0, if name == "index.html" { 404 } else { 200 }, "{name}");
     }

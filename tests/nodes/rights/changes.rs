@@ -4,8 +4,8 @@ use super::caller::{base64, Caller};
 use super::cases::kafka::{acls_of, reading_acl};
 use crate::support::secure::{Secure, ADMINISTRATOR, PASSWORD};
 use crate::support::{expect, json_lines, printed, wait_for, Cluster, Node, Signal};
-use balsa::server::kafka::apis::{CREATE_ACLS, DESCRIBE_ACLS, DESCRIBE_USER_SCRAM_CREDENTIALS};
-use balsa::server::kafka::messages::*;
+use balsa::kafka::apis::{CREATE_ACLS, DESCRIBE_ACLS, DESCRIBE_USER_SCRAM_CREDENTIALS};
+use balsa::kafka::messages::*;
 use serde_json::{json, Value};
 use tonic::Code;
 

@@ -1,4 +1,4 @@
-//! The REST API's transport and concurrency. The rules are tested in `src/server/registry`.
+//! The REST API's transport and concurrency. The rules are tested in `src/registry`.
 
 use super::{call, get, register};
 use crate::support::http::whole_answer;

@@ -5,9 +5,9 @@ use crate::kafka::connections::{ask, connect};
 use crate::recovery::{done, run};
 use crate::rights::cases::kafka::{fetch, produce};
 use crate::support::Cluster;
-use balsa::server::kafka::apis::{DELETE_TOPICS, FETCH, PRODUCE};
-use balsa::server::kafka::errors::NONE;
-use balsa::server::kafka::messages::{
+use balsa::kafka::apis::{DELETE_TOPICS, FETCH, PRODUCE};
+use balsa::kafka::errors::NONE;
+use balsa::kafka::messages::{
     DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, FetchResponse, ProduceResponse,
 };
 use serde_json::{json, Value};

@@ -2,8 +2,8 @@
 
 use crate::rights::caller::Caller;
 use crate::support::secure::Secure;
-use balsa::server::kafka::apis::DESCRIBE_ACLS;
-use balsa::server::kafka::messages::{AclFilter, DescribeAclsResponse};
+use balsa::kafka::apis::DESCRIBE_ACLS;
+use balsa::kafka::messages::{AclFilter, DescribeAclsResponse};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,8 +6,8 @@
 //! A field `batch` shows its records, `key=value` or `value` each. In a request the session stands before them, as
 //! producer, epoch and sequence: `"7/0/3: k=a b"`. In an answer offset and term do: `"5@1: k=a b"`.
 
-use balsa::batch::{peek, records, stamp, BatchBuilder, RecordRef};
-use balsa::ids::{Offset, Term};
+use balsa_batch::{peek, records, stamp, BatchBuilder, RecordRef};
+use balsa_common::ids::{Offset, Term};
 use bytes::Bytes;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 

@@ -2,9 +2,9 @@
 
 use super::super::{fields, Client};
 use super::fields::Request;
-use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::client_side::Asked;
-use balsa::server::kafka::codec::{Field, Reader};
+use balsa::kafka::apis::{self, Api};
+use balsa::kafka::client_side::Asked;
+use balsa::kafka::codec::{Field, Reader};
 use bytes::Bytes;
 use madsim::net::TcpStream;
 use madsim::time::timeout;

@@ -5,9 +5,9 @@
 //! has it.
 
 use super::super::fields::count;
-use balsa::server::kafka::apis::{self, SERVED};
-use balsa::server::kafka::codec::{Batches, Field};
-use balsa::server::kafka::messages::*;
+use balsa::kafka::apis::{self, SERVED};
+use balsa::kafka::codec::{Batches, Field};
+use balsa::kafka::messages::*;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -85,34 +85,34 @@ macro_rules! messages {
 use messages;
 
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/access.rs"]
+#[path = "../../../../src/kafka/messages/access.rs"]
 mod access;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/admin.rs"]
+#[path = "../../../../src/kafka/messages/admin.rs"]
 mod admin;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/cluster.rs"]
+#[path = "../../../../src/kafka/messages/cluster.rs"]
 mod cluster;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/consumers.rs"]
+#[path = "../../../../src/kafka/messages/consumers.rs"]
 mod consumers;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/queues.rs"]
+#[path = "../../../../src/kafka/messages/queues.rs"]
 mod queues;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/quotas.rs"]
+#[path = "../../../../src/kafka/messages/quotas.rs"]
 mod quotas;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/records.rs"]
+#[path = "../../../../src/kafka/messages/records.rs"]
 mod records;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/share_groups.rs"]
+#[path = "../../../../src/kafka/messages/share_groups.rs"]
 mod share_groups;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/subscribers.rs"]
+#[path = "../../../../src/kafka/messages/subscribers.rs"]
 mod subscribers;
 #[allow(unused_imports)]
-#[path = "../../../../src/server/kafka/messages/transactions.rs"]
+#[path = "../../../../src/kafka/messages/transactions.rs"]
 mod transactions;
 
 macro_rules! requests {

@@ -5,8 +5,8 @@
 use super::super::Client;
 use super::connection::Connection;
 use super::{done, to_coordinator};
-use balsa::server::kafka::errors;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::errors;
+use balsa::kafka::messages::*;
 use bytes::Bytes;
 use futures::future::join_all;
 use madsim::time::{sleep, timeout};

@@ -7,8 +7,8 @@ use super::connection::Connection;
 use super::members::{self, Member};
 use super::{done, to_any, to_coordinator, topics};
 use crate::rule;
-use balsa::server::kafka::errors;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::errors;
+use balsa::kafka::messages::*;
 use std::time::Duration;
 
 /// No member of these groups is ever given up for its silence.

@@ -14,8 +14,8 @@ pub mod users;
 
 use super::super::machine::client_address;
 use super::{Client, Log};
-use balsa::server::kafka::messages::*;
-use balsa::server::kafka::{codec, errors};
+use balsa::kafka::messages::*;
+use balsa::kafka::{codec, errors};
 use connection::Connection;
 use rand::Rng;
 

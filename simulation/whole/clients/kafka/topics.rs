@@ -6,8 +6,8 @@ use super::super::{stubs, Client};
 use super::connection::Connection;
 use super::{done, metadata_of, producer, reader, to_any, to_leader};
 use crate::rule;
-use balsa::server::kafka::messages::*;
-use balsa::server::kafka::{apis, errors};
+use balsa::kafka::messages::*;
+use balsa::kafka::{apis, errors};
 use rand::Rng;
 
 const OF_TOPIC: i8 = 2;

@@ -7,8 +7,8 @@ use super::connection::Connection;
 use super::{done, to_any};
 use crate::rule;
 use balsa::common::access::ITERATIONS_ALLOWED;
-use balsa::server::kafka::errors;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::errors;
+use balsa::kafka::messages::*;
 use bytes::Bytes;
 
 const SHA_256: i8 = 1;

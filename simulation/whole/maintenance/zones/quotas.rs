@@ -7,7 +7,7 @@ use super::super::Judged;
 use super::{Scene, COMMITTED, LATE_TOPIC};
 use crate::rule;
 use balsa::common::wire::{self, quotas_client::QuotasClient};
-use balsa::server::kafka::messages::*;
+use balsa::kafka::messages::*;
 use madsim::time::{sleep, timeout};
 use std::time::Duration;
 use tonic::Status;

@@ -2,11 +2,11 @@
 //! nothing is dialed.
 
 use super::*;
-use crate::batch::RecordRef;
-use crate::client::Outcome::{DidNotHappen, MayHaveHappened};
-use crate::client::{ClientOptions, ProducerOptions};
-use crate::common::ids::NodeId;
-use crate::common::wire::append_stream_response::Outcome as Answer;
+use crate::Outcome::{DidNotHappen, MayHaveHappened};
+use crate::{ClientOptions, ProducerOptions};
+use balsa_batch::RecordRef;
+use balsa_common::ids::NodeId;
+use balsa_common::wire::append_stream_response::Outcome as Answer;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Mutex, OnceLock};
 use tokio::sync::Semaphore;

@@ -1,14 +1,14 @@
 //! The records of a stub's partition, in memory, and what can go wrong with them.
 
 use super::{StubDriver, StubGroup};
-use crate::batch;
-use crate::common::ids::{LogIndex, Offset, ReplicaId, Term, TimestampMs};
-use crate::common::results::CommandResult;
-use crate::group::driver::copies::CopyRequest;
-use crate::group::driver::{CommandError, CommitResult, DriverRequest, ReadOutcome};
-use crate::group::machine::StateMachine;
-use crate::group::replica::Role;
-use crate::storage::segments::{ReadBatch, SegmentsError};
+use crate::driver::copies::CopyRequest;
+use crate::driver::{CommandError, CommitResult, DriverRequest, ReadOutcome};
+use crate::machine::StateMachine;
+use crate::replica::Role;
+use balsa_batch as batch;
+use balsa_common::ids::{LogIndex, Offset, ReplicaId, Term, TimestampMs};
+use balsa_common::results::CommandResult;
+use balsa_storage::segments::{ReadBatch, SegmentsError};
 use bytes::Bytes;
 use std::collections::VecDeque;
 

@@ -2,16 +2,16 @@
 
 use super::nodes::{alone, three, until, EVEN, GROUP};
 use super::records::{append, Records};
-use crate::common::clock::Clock;
-use crate::common::ids::{NodeId, Offset, ReplicaId, Term};
-use crate::common::level::Level;
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::driver::handle::queues;
-use crate::group::driver::{Append, CommandError, DriverHandle, Leadership, TailPoint, Waiter};
-use crate::group::entry::CommandsBuilder;
-use crate::group::membership::MemberChange;
-use crate::storage::disk::sim::OperationKind;
-use crate::storage::journal::{Journal, JournalOptions};
+use crate::driver::handle::queues;
+use crate::driver::{Append, CommandError, DriverHandle, Leadership, TailPoint, Waiter};
+use crate::entry::CommandsBuilder;
+use crate::membership::MemberChange;
+use balsa_common::clock::Clock;
+use balsa_common::ids::{NodeId, Offset, ReplicaId, Term};
+use balsa_common::level::Level;
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_storage::disk::sim::OperationKind;
+use balsa_storage::journal::{Journal, JournalOptions};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -2,15 +2,15 @@
 
 use super::nodes::{alone, found, founding_base, three, until, Node, EVEN, GROUP, ON_DISK, RESERVE_BYTES, TICK_MS};
 use super::records::append;
-use crate::common::ids::{GroupId, Offset, ReplicaId};
-use crate::common::level::Level;
-use crate::group::driver::{CommandError, DriverError};
-use crate::group::host::HostError;
-use crate::group::quarantine::DivergenceKind;
-use crate::storage::disk::sim::{OperationKind, SimDisk};
-use crate::storage::journal::base::Base;
-use crate::storage::journal::JournalError;
-use crate::storage::segments::{Segments, SegmentsError};
+use crate::driver::{CommandError, DriverError};
+use crate::host::HostError;
+use crate::quarantine::DivergenceKind;
+use balsa_common::ids::{GroupId, Offset, ReplicaId};
+use balsa_common::level::Level;
+use balsa_storage::disk::sim::{OperationKind, SimDisk};
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::JournalError;
+use balsa_storage::segments::{Segments, SegmentsError};
 use std::time::Duration;
 
 fn fill_disk(node: &Node) {

@@ -2,11 +2,11 @@
 
 use super::nodes::{alone, found, founding_base, three, until, Node, EVEN, GROUP, ON_DISK};
 use super::records::{append, trim};
-use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, TimestampMs};
-use crate::common::level::Level;
-use crate::group::driver::{CommandError, Leadership};
-use crate::group::quarantine::DivergenceKind;
-use crate::storage::journal::base::Base;
+use crate::driver::{CommandError, Leadership};
+use crate::quarantine::DivergenceKind;
+use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, TimestampMs};
+use balsa_common::level::Level;
+use balsa_storage::journal::base::Base;
 use raft::eraftpb::ConfState;
 use std::path::Path;
 

@@ -2,14 +2,14 @@
 
 use super::nodes::{found, run_loops, until, Node, EVEN, GROUP, ON_DISK};
 use super::records::append;
-use crate::common::ids::{Incarnation, NodeId, Offset};
-use crate::common::level::Level;
-use crate::common::results::CommandResult;
-use crate::common::telemetry::silent_logger;
-use crate::group::driver::forwarded::is_not_leader;
-use crate::group::driver::ReadOutcome;
-use crate::peers::{Events, ForwardError, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOptions};
-use crate::storage::disk::sim::SimDisk;
+use crate::driver::forwarded::is_not_leader;
+use crate::driver::ReadOutcome;
+use balsa_common::ids::{Incarnation, NodeId, Offset};
+use balsa_common::level::Level;
+use balsa_common::results::CommandResult;
+use balsa_common::telemetry::silent_logger;
+use balsa_peers::{Events, ForwardError, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOptions};
+use balsa_storage::disk::sim::SimDisk;
 use std::collections::BTreeMap;
 use tonic::transport::server::TcpIncoming;
 

@@ -2,12 +2,12 @@
 
 use super::nodes::{founding_base, Node, Parts, Tune, GROUP};
 use super::records::Records;
-use crate::common::ids::{GroupId, NodeId, ReplicaId};
-use crate::group::driver::{build_loops, loop_of, Driver, DriverHandle, DriverRequest, Sources};
-use crate::peers::Peers;
-use crate::storage::disk::sim::SimDisk;
-use crate::storage::journal::base::Base;
-use crate::storage::journal::JournalReport;
+use crate::driver::{build_loops, loop_of, Driver, DriverHandle, DriverRequest, Sources};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_peers::Peers;
+use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::JournalReport;
 use futures::FutureExt;
 use std::future::Future;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use super::loops::Loops;
 use super::nodes::{founding_base, Node, EVEN, GROUP, ON_DISK};
-use crate::common::ids::Offset;
-use crate::group::driver::DriverError;
-use crate::group::host::HostError;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
-use crate::storage::disk::{replace_file, Disk};
-use crate::storage::journal::base::Base;
+use crate::driver::DriverError;
+use crate::host::HostError;
+use balsa_common::ids::Offset;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use balsa_storage::disk::{replace_file, Disk};
+use balsa_storage::journal::base::Base;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 

@@ -2,11 +2,11 @@
 
 use super::loops::Loops;
 use super::nodes::{alone, founding_base, until, Node, Tune, GROUP, ON_DISK};
-use crate::batch::records;
-use crate::common::ids::{LogIndex, Offset, ReplicaId, Term, TimestampMs};
-use crate::group::driver::{Frames, ReadOutcome};
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind};
-use crate::storage::segments::{Segments, SegmentsError, StoredFrame, WalkAt};
+use crate::driver::{Frames, ReadOutcome};
+use balsa_batch::records;
+use balsa_common::ids::{LogIndex, Offset, ReplicaId, Term, TimestampMs};
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind};
+use balsa_storage::segments::{Segments, SegmentsError, StoredFrame, WalkAt};
 use std::io::ErrorKind;
 
 /// Forty records, the first ones of which are in files alone.

@@ -1,10 +1,10 @@
 //! The state machine of these tests: it appends batches of one record, and trims.
 
-use crate::batch::{BatchBuilder, RecordRef};
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::level::Level;
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
+use crate::machine::{Applied, Command, EntryStamp, StateMachine};
+use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::results::{CommandResult, Rejection};
 use bytes::{Buf, Bytes};
 
 const APPEND: u8 = 1;

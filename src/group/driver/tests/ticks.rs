@@ -2,19 +2,19 @@
 
 use super::loops::Loops;
 use super::nodes::{founding_base, EVEN, GROUP, ON_DISK};
-use crate::common::ids::{Digest, NodeId, Offset, ReplicaId, TimestampMs};
-use crate::common::level::Level;
-use crate::group::digests::StateDigest;
-use crate::group::driver::shell::Finished;
-use crate::group::driver::{DiskSpace, DriverError, DriverRequest, Leadership};
-use crate::group::host::HostError;
-use crate::group::jobs::{JobDone, Owner};
-use crate::group::log_time::ClockTrust;
-use crate::group::membership::MemberChange;
-use crate::peers::wire::GroupMessage;
-use crate::peers::{PeerEvent, PeerIdentity, Peers};
-use crate::storage::journal::base::Base;
-use crate::storage::journal::JournalReport;
+use crate::digests::StateDigest;
+use crate::driver::shell::Finished;
+use crate::driver::{DiskSpace, DriverError, DriverRequest, Leadership};
+use crate::host::HostError;
+use crate::jobs::{JobDone, Owner};
+use crate::log_time::ClockTrust;
+use crate::membership::MemberChange;
+use balsa_common::ids::{Digest, NodeId, Offset, ReplicaId, TimestampMs};
+use balsa_common::level::Level;
+use balsa_peers::wire::GroupMessage;
+use balsa_peers::{PeerEvent, PeerIdentity, Peers};
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::JournalReport;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 

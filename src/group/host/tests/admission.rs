@@ -2,8 +2,8 @@
 
 use super::cluster::{commands, record, Cluster};
 use super::node::{Node, GROUP, RESERVE_BYTES};
-use crate::common::ids::{GroupId, NodeId};
-use crate::group::host::CommandError;
+use crate::host::CommandError;
+use balsa_common::ids::{GroupId, NodeId};
 
 const CATALOG: GroupId = GroupId::CATALOG;
 

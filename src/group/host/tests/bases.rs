@@ -2,9 +2,9 @@
 
 use super::cluster::{record, Cluster, LARGE};
 use super::node::{Node, GROUP, RESERVE_BYTES, SEGMENT_BYTES};
-use crate::common::ids::{LogIndex, Offset};
-use crate::group::host::HostError;
-use crate::storage::disk::sim::OperationKind;
+use crate::host::HostError;
+use balsa_common::ids::{LogIndex, Offset};
+use balsa_storage::disk::sim::OperationKind;
 use std::io::ErrorKind;
 
 const FOUNDING: LogIndex = LogIndex(1);

@@ -1,24 +1,24 @@
 //! Some nodes and the links between them. Nothing happens unless a test lets it.
 
 use super::node::{Node, Tune, GROUP};
-use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
-use crate::group::digests::StateDigest;
-use crate::group::effects::{Answer, Token};
-use crate::group::entry::Commands;
-use crate::group::host::{CommandError, HostError, Present};
-use crate::group::log_time::ClockTrust;
-use crate::group::machine::StateMachine;
-use crate::group::membership::MemberChange;
-use crate::group::tests::notes::Notes;
-use crate::storage::disk::sim::{SimDisk, Survival};
-use crate::storage::journal::base::Base;
+use crate::digests::StateDigest;
+use crate::effects::{Answer, Token};
+use crate::entry::Commands;
+use crate::host::{CommandError, HostError, Present};
+use crate::log_time::ClockTrust;
+use crate::machine::StateMachine;
+use crate::membership::MemberChange;
+use crate::tests::notes::Notes;
+use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
+use balsa_storage::disk::sim::{SimDisk, Survival};
+use balsa_storage::journal::base::Base;
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Message, MessageType};
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 
 /// A state of this size is written, read and hashed aside.
-pub const LARGE: usize = crate::common::limits::LARGE_SNAPSHOT_BYTES;
+pub const LARGE: usize = balsa_common::limits::LARGE_SNAPSHOT_BYTES;
 
 pub fn id(node: u32) -> ReplicaId {
     ReplicaId::founding(NodeId(node))

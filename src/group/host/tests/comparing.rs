@@ -3,14 +3,14 @@
 use super::cluster::{id, record, Cluster, LARGE};
 use super::healing::ask;
 use super::node::{Node, GROUP};
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, ReplicaId};
-use crate::group::digests::StateDigest;
-use crate::group::effects::Answer;
-use crate::group::host::{CommandError, HostError};
-use crate::group::membership::MemberChange;
-use crate::group::quarantine::DivergenceKind::{self, Condemned, Disputed};
-use crate::peers::Piece;
-use crate::storage::disk::sim::OperationKind;
+use crate::digests::StateDigest;
+use crate::effects::Answer;
+use crate::host::{CommandError, HostError};
+use crate::membership::MemberChange;
+use crate::quarantine::DivergenceKind::{self, Condemned, Disputed};
+use balsa_common::ids::{Digest, GroupId, LogIndex, NodeId, ReplicaId};
+use balsa_peers::Piece;
+use balsa_storage::disk::sim::OperationKind;
 use futures::channel::oneshot;
 use raft::eraftpb::MessageType;
 use std::io::ErrorKind;
@@ -56,7 +56,7 @@ fn hear(cluster: &mut Cluster, (from, to): (u32, u32), index: LogIndex, digest: 
 }
 
 fn digest(cluster: &Cluster, node: u32) -> Digest {
-    crate::group::machine::StateMachine::digest(cluster[node].notes())
+    crate::machine::StateMachine::digest(cluster[node].notes())
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use super::cluster::{id, record, Cluster};
 use super::node::{GROUP, RESERVE_BYTES, SLOW_TICKS};
-use crate::common::ids::{GroupId, NodeId};
-use crate::group::host::CommandError;
-use crate::group::membership::MemberChange;
+use crate::host::CommandError;
+use crate::membership::MemberChange;
+use balsa_common::ids::{GroupId, NodeId};
 
 fn rests(cluster: &Cluster, node: u32) -> bool {
     cluster[node].hosted().replica.is_quiescent()

@@ -2,13 +2,13 @@
 
 use super::cluster::Cluster;
 use super::node::{now, question, Node, GROUP, RESERVE_BYTES};
-use crate::common::ids::{GroupId, LogIndex, Offset};
-use crate::group::host::{HealingCounts, HostError};
-use crate::group::jobs::JobDone;
-use crate::group::rebuild::LogEnd;
-use crate::peers::Piece;
-use crate::storage::disk::sim::OperationKind;
-use crate::storage::journal::base::Base;
+use crate::host::{HealingCounts, HostError};
+use crate::jobs::JobDone;
+use crate::rebuild::LogEnd;
+use balsa_common::ids::{GroupId, LogIndex, Offset};
+use balsa_peers::Piece;
+use balsa_storage::disk::sim::OperationKind;
+use balsa_storage::journal::base::Base;
 use bytes::Bytes;
 use futures::channel::oneshot;
 use std::io::ErrorKind;

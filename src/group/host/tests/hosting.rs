@@ -2,14 +2,14 @@
 
 use super::cluster::{founding_base, id, record, Cluster};
 use super::node::{Node, GROUP, RESERVE_BYTES};
-use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId};
-use crate::common::level::Level;
-use crate::group::effects::Answer;
-use crate::group::host::{dir_name, replica_of_dir, HostError, Volume};
-use crate::group::log_time::JumpNotices;
-use crate::group::membership::MemberChange;
-use crate::storage::disk::sim::OperationKind;
-use crate::storage::journal::base::Base;
+use crate::effects::Answer;
+use crate::host::{dir_name, replica_of_dir, HostError, Volume};
+use crate::log_time::JumpNotices;
+use crate::membership::MemberChange;
+use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};
+use balsa_common::level::Level;
+use balsa_storage::disk::sim::OperationKind;
+use balsa_storage::journal::base::Base;
 use futures::channel::oneshot;
 use raft::eraftpb::{Message, MessageType};
 use std::io::ErrorKind;
@@ -269,7 +269,7 @@ fn a_bound_of_memory_holds_for_groups_that_are_there_and_for_those_that_come() {
     let in_memory = |cluster: &Cluster, group| {
         let hosted = cluster[1].host.get(group).unwrap();
         let frames = hosted.segments.frames(hosted.segments.first_index()..hosted.replica.applied_index(), 1);
-        (hosted.replica.held().applied_bytes > 0, matches!(frames, crate::storage::segments::LocatedFrames::Cached(_)))
+        (hosted.replica.held().applied_bytes > 0, matches!(frames, balsa_storage::segments::LocatedFrames::Cached(_)))
     };
     assert_eq!(in_memory(&cluster, GROUP), (true, true));
     cluster[1].host.set_cache_bytes(0, 0);

@@ -3,8 +3,8 @@
 use super::cluster::{id, Cluster};
 use super::healing::{ask, reader, rot};
 use super::node::{Node, GROUP, RESERVE_BYTES};
-use crate::common::ids::{GroupId, LogIndex, NodeId};
-use crate::peers::Piece;
+use balsa_common::ids::{GroupId, LogIndex, NodeId};
+use balsa_peers::Piece;
 
 #[test]
 fn leaderships_of_one_tick_are_told_in_one_line_and_the_lost_ones_first() {

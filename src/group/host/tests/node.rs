@@ -1,22 +1,22 @@
 //! One node of these tests: a host, its journal and disk, and a shell that keeps what the host wants done.
 
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Term};
-use crate::group::digests::StateDigest;
-use crate::group::driver;
-use crate::group::effects::{Answer, Token};
-use crate::group::host::{Host, HostError, HostOptions, Hosted, Present, Shell, SyncState};
-use crate::group::jobs::Job;
-use crate::group::observe::Observed;
-use crate::group::quarantine::Quarantine;
-use crate::group::repair::Ask;
-use crate::group::replica::ReplicaOptions;
-use crate::group::tests::lines::Lines;
-use crate::group::tests::notes::Notes;
-use crate::peers::Asked;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
-use crate::storage::disk::Disk;
-use crate::storage::journal::{GroupWrite, Journal, JournalIdentity, JournalOptions, Recovered};
-use crate::storage::segments::SegmentsOptions;
+use crate::digests::StateDigest;
+use crate::driver;
+use crate::effects::{Answer, Token};
+use crate::host::{Host, HostError, HostOptions, Hosted, Present, Shell, SyncState};
+use crate::jobs::Job;
+use crate::observe::Observed;
+use crate::quarantine::Quarantine;
+use crate::repair::Ask;
+use crate::replica::ReplicaOptions;
+use crate::tests::lines::Lines;
+use crate::tests::notes::Notes;
+use balsa_common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Term};
+use balsa_peers::Asked;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::{GroupWrite, Journal, JournalIdentity, JournalOptions, Recovered};
+use balsa_storage::segments::SegmentsOptions;
 use futures::FutureExt;
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, VecDeque};
@@ -130,7 +130,7 @@ impl Shell for Wanted {
     }
 }
 
-pub fn question(group: GroupId, piece: crate::peers::Piece) -> (Asked, tokio::sync::oneshot::Receiver<bytes::Bytes>) {
+pub fn question(group: GroupId, piece: balsa_peers::Piece) -> (Asked, tokio::sync::oneshot::Receiver<bytes::Bytes>) {
     Asked::new(group, piece, Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap())
 }
 

@@ -3,9 +3,9 @@
 use super::cluster::{record, Cluster};
 use super::healing::rot;
 use super::node::{Node, GROUP, RESERVE_BYTES};
-use crate::common::ids::{GroupId, Offset};
-use crate::group::host::HostError;
-use crate::storage::disk::sim::OperationKind;
+use crate::host::HostError;
+use balsa_common::ids::{GroupId, Offset};
+use balsa_storage::disk::sim::OperationKind;
 use std::io::ErrorKind;
 
 const RECLAIM_TICKS: u64 = 5;

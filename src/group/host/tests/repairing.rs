@@ -3,9 +3,9 @@
 use super::cluster::{record, Cluster};
 use super::healing::{ask, reader, rot};
 use super::node::{Node, GROUP};
-use crate::common::ids::{GroupId, LogIndex, Offset};
-use crate::group::host::LostRange;
-use crate::peers::Piece;
+use crate::host::LostRange;
+use balsa_common::ids::{GroupId, LogIndex, Offset};
+use balsa_peers::Piece;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 

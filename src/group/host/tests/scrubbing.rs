@@ -3,7 +3,7 @@
 use super::cluster::{record, Cluster};
 use super::healing::rot;
 use super::node::{Node, GROUP};
-use crate::common::ids::GroupId;
+use balsa_common::ids::GroupId;
 
 const PIECE_BYTES: u64 = 6 << 10;
 const ROUND_TICKS: u64 = 100;

@@ -2,11 +2,11 @@
 
 use super::cluster::Cluster;
 use super::node::{now, Node, Tune, GROUP, RESERVE_BYTES};
-use crate::group::snapshot_file::load_log;
-use crate::group::tests::notes::Notes;
-use crate::peers::Piece;
-use crate::storage::disk::sim::{OperationKind, SimDisk};
-use crate::storage::segments::SegmentsError;
+use crate::snapshot_file::load_log;
+use crate::tests::notes::Notes;
+use balsa_peers::Piece;
+use balsa_storage::disk::sim::{OperationKind, SimDisk};
+use balsa_storage::segments::SegmentsError;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 

@@ -2,9 +2,9 @@
 
 use super::cluster::{Cluster, LARGE};
 use super::node::{Node, GROUP};
-use crate::common::ids::NodeId;
-use crate::group::host::HostError;
-use crate::storage::disk::sim::OperationKind;
+use crate::host::HostError;
+use balsa_common::ids::NodeId;
+use balsa_storage::disk::sim::OperationKind;
 use raft::eraftpb::MessageType;
 use std::io::ErrorKind;
 
@@ -140,7 +140,7 @@ fn a_snapshot_for_a_replica_that_has_gone_does_not_reach_the_next_one() {
     cluster.silent.insert(3);
     let Node { host, wanted, .. } = &mut cluster[3];
     host.remove(GROUP, 1, wanted);
-    cluster.host(GROUP, crate::common::ids::ReplicaId::new(NodeId(3), 2), &[1, 2, 3]);
+    cluster.host(GROUP, balsa_common::ids::ReplicaId::new(NodeId(3), 2), &[1, 2, 3]);
     cluster.release(3);
     assert_eq!(cluster[3].notes().tail, 0);
 }

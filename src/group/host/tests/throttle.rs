@@ -2,10 +2,10 @@
 
 use super::cluster::{id, Cluster};
 use super::node::{now, Node, GROUP};
-use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
-use crate::group::effects::Fetch;
-use crate::group::jobs::{JobDone, Owner};
-use crate::group::membership::MemberChange;
+use crate::effects::Fetch;
+use crate::jobs::{JobDone, Owner};
+use crate::membership::MemberChange;
+use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
 
 const RECORDS: u64 = 8;
 const OTHER: GroupId = GroupId(8);

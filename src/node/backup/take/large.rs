@@ -4,15 +4,15 @@
 //! files, until they outweigh the snapshot. It then starts again from the replica's current snapshot.
 
 use super::{Files, Source, Taking, TRIES};
-use crate::client::LogPiece;
-use crate::common::ids::{GroupId, LogIndex};
-use crate::node::backup::list::{group_dir, ListedLog, LogPosition};
-use crate::node::recovery::copy::{backup_file, is_same_place};
-use crate::node::recovery::RecoveryError;
-use crate::state::catalog::CatalogPartition;
-use crate::storage::disk::{Lane, OpenMode};
-use crate::storage::journal::base::Base;
-use crate::storage::segments::{
+use crate::backup::list::{group_dir, ListedLog, LogPosition};
+use crate::recovery::copy::{backup_file, is_same_place};
+use crate::recovery::RecoveryError;
+use balsa_client::LogPiece;
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_state::catalog::CatalogPartition;
+use balsa_storage::disk::{Lane, OpenMode};
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::{
     backup_snapshot, SegmentCopy, SegmentSource, SnapshotCheck, SnapshotWriter, StoredFrame,
 };
 use futures::future::try_join;

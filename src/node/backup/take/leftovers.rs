@@ -3,12 +3,12 @@
 //! A local file gets its name only when it is complete. Some object stores keep the beginning of a broken upload.
 
 use super::Taking;
-use crate::common::ids::{GroupId, LogIndex};
-use crate::node::backup::list::{check_store, group_dir};
-use crate::node::recovery::copy::backup_file;
-use crate::node::recovery::{Copier, RecoveryError};
-use crate::state::catalog::Catalog;
-use crate::storage::segments::SegmentSource;
+use crate::backup::list::{check_store, group_dir};
+use crate::recovery::copy::backup_file;
+use crate::recovery::{Copier, RecoveryError};
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_state::catalog::Catalog;
+use balsa_storage::segments::SegmentSource;
 use std::path::Path;
 
 impl Taking<'_> {

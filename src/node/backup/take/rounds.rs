@@ -5,17 +5,17 @@
 //! deleted files too early, another round follows. It starts with those partitions, and copies only what is new.
 
 use super::{is_deleted, Source, States, Taking};
-use crate::client::LogPiece;
-use crate::common::ids::{GroupId, LogIndex};
-use crate::group::machine::StateMachine;
-use crate::node::backup::intact::is_complete_at;
-use crate::node::backup::{List, ListedLog};
-use crate::node::recovery::RecoveryError;
-use crate::server::ConsumersSummary;
-use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
-use crate::state::consumers::TopicPartition;
-use crate::state::Machine;
-use crate::storage::journal::base::Base;
+use crate::backup::intact::is_complete_at;
+use crate::backup::{List, ListedLog};
+use crate::recovery::RecoveryError;
+use balsa_client::LogPiece;
+use balsa_common::ids::{GroupId, LogIndex};
+use balsa_group::machine::StateMachine;
+use balsa_server::hop::ConsumersSummary;
+use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};
+use balsa_state::consumers::TopicPartition;
+use balsa_state::Machine;
+use balsa_storage::journal::base::Base;
 use futures::{FutureExt, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,17 +1,17 @@
 //! What a backup asks a cluster for, and what it makes of logs that are trimmed, change or are other ones.
 
 use super::*;
-use crate::common::ids::{Offset, ProducerId, Term};
-use crate::group::driver::stub::CopyRequest;
-use crate::group::driver::{DriverRequest, Frames};
-use crate::node::backup::check;
-use crate::node::tests::served::{until, Served};
-use crate::node::tests::stored::{copier, one_record, Log, Logs, CONSUMERS, KEYS};
-use crate::state::catalog::{CatalogCommand, Leader};
-use crate::state::consumers::CoordinatorCommand;
-use crate::state::partition::{PartitionCommand, QueueChange, QueueCommand};
-use crate::storage::disk::sim::SimDisk;
-use crate::storage::disk::Disk;
+use crate::backup::check;
+use crate::tests::served::{until, Served};
+use crate::tests::stored::{copier, one_record, Log, Logs, CONSUMERS, KEYS};
+use balsa_common::ids::{Offset, ProducerId, Term};
+use balsa_group::driver::stub::CopyRequest;
+use balsa_group::driver::{DriverRequest, Frames};
+use balsa_state::catalog::{CatalogCommand, Leader};
+use balsa_state::consumers::CoordinatorCommand;
+use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand};
+use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::disk::Disk;
 use std::sync::{Mutex, MutexGuard};
 
 /// `orders/0`.

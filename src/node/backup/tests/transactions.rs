@@ -1,13 +1,13 @@
 //! A restore aligns `orders/0` with the backup's `:consumers`, which ends with entry 4 of term 2.
 
 use super::*;
-use crate::batch;
-use crate::common::ids::{LogIndex, Offset, ProducerId, Term};
-use crate::group::machine::StateMachine;
-use crate::node::recovery::copy::LogCopy;
-use crate::node::tests::stored::{begin_pass, keep_last, one_batch, one_record};
-use crate::state::partition::{Ack, AckType, Acquire, Holder, QueueChange, QueueCommand, Run};
-use crate::state::partition::{Decision, Marker, PartitionCommand, TransactionCommand};
+use crate::recovery::copy::LogCopy;
+use crate::tests::stored::{begin_pass, keep_last, one_batch, one_record};
+use balsa_batch as batch;
+use balsa_common::ids::{LogIndex, Offset, ProducerId, Term};
+use balsa_group::machine::StateMachine;
+use balsa_state::partition::{Ack, AckType, Acquire, Holder, QueueChange, QueueCommand, Run};
+use balsa_state::partition::{Decision, Marker, PartitionCommand, TransactionCommand};
 use bytes::Bytes;
 
 const TORN: &str = "Transactions may be torn";

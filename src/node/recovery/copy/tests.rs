@@ -1,9 +1,9 @@
 //! What the files of a copy are like, what a log is handed over with, and which failures are damage.
 
 use super::*;
-use crate::node::tests::stored::{copier, segment, Log, Logs, KEYS};
-use crate::server::stub::replica;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
+use crate::tests::stored::{copier, segment, Log, Logs, KEYS};
+use balsa_server::stub::replica;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 use std::io::ErrorKind;
 
 const GROUP: GroupId = GroupId(1);

@@ -1,16 +1,16 @@
 //! What the directories of a new cluster hold: all that was left, with whatever is counted far above the old.
 
 use super::*;
-use crate::common::tls::TlsMode;
-use crate::node::identity::DataDir;
-use crate::node::recovery::Survivors;
-use crate::node::tests::stored::{copier, segment, Held, Logs, CONSUMERS, KEYS, ORDERS, TERM};
-use crate::node::verify::verify;
-use crate::state::catalog::{CatalogCommand, RecoveryCommand, TopicKind};
-use crate::state::MachineView;
-use crate::storage::disk::sim::{SimDisk, Survival};
-use crate::storage::disk::Disk;
-use crate::storage::journal::RecoveredGroup;
+use crate::identity::DataDir;
+use crate::recovery::Survivors;
+use crate::tests::stored::{copier, segment, Held, Logs, CONSUMERS, KEYS, ORDERS, TERM};
+use crate::verify::verify;
+use balsa_common::tls::TlsMode;
+use balsa_state::catalog::{CatalogCommand, RecoveryCommand, TopicKind};
+use balsa_state::MachineView;
+use balsa_storage::disk::sim::{SimDisk, Survival};
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::RecoveredGroup;
 use std::sync::Arc;
 
 /// 100 seconds behind the catalog's last entry.

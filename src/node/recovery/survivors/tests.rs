@@ -2,14 +2,14 @@
 //! that none of them runs again.
 
 use super::*;
-use crate::common::ids::TimestampMs;
-use crate::group::quarantine::{DivergenceKind, DivergenceMarker, Quarantine};
-use crate::node::recovery::copy::Layout;
-use crate::node::tests::stored::{copier, genesis, one_record, segment, write_dir, Held, Log, Logs, KEYS, TERM};
-use crate::state::catalog::RecoveryCommand;
-use crate::state::consumers::ConsumersCommand;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
-use crate::storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
+use crate::recovery::copy::Layout;
+use crate::tests::stored::{copier, genesis, one_record, segment, write_dir, Held, Log, Logs, KEYS, TERM};
+use balsa_common::ids::TimestampMs;
+use balsa_group::quarantine::{DivergenceKind, DivergenceMarker, Quarantine};
+use balsa_state::catalog::RecoveryCommand;
+use balsa_state::consumers::ConsumersCommand;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use balsa_storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
 use raft::eraftpb::{Entry, HardState};
 use std::sync::Arc;
 

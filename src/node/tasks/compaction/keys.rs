@@ -3,9 +3,9 @@
 //! A bounded map holds each key's newest offset. When it is full, the caller rereads the older records, which marks the
 //! superseded ones in a bitmap, and clears the map. So more keys cost reads, but hardly memory, and no extra writes.
 
-use crate::batch::StoredRecord;
-use crate::common::ids::Offset;
-use crate::common::limits::COMPACTION_KEYS_MAX;
+use balsa_batch::StoredRecord;
+use balsa_common::ids::Offset;
+use balsa_common::limits::COMPACTION_KEYS_MAX;
 use roaring::RoaringTreemap;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Throttles compaction while clients append, because their writes queue behind each piece.
 
-use crate::common::limits::COMPACTION_SECOND_BYTES;
-use crate::common::metrics::Metrics;
+use balsa_common::limits::COMPACTION_SECOND_BYTES;
+use balsa_common::metrics::Metrics;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, Instant};

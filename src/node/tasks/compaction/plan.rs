@@ -1,11 +1,11 @@
 //! Decides whether a partition needs a pass, and how far it reaches.
 
 use super::Stop;
-use crate::common::ids::{GroupId, LogIndex, Offset, TimestampMs, TopicId};
-use crate::server::router::Router;
-use crate::state::catalog::{Catalog, Cleanup};
-use crate::state::partition::{Begin, Compaction, PartitionView};
-use crate::storage::segments::Erasure;
+use balsa_common::ids::{GroupId, LogIndex, Offset, TimestampMs, TopicId};
+use balsa_server::router::Router;
+use balsa_state::catalog::{Catalog, Cleanup};
+use balsa_state::partition::{Begin, Compaction, PartitionView};
+use balsa_storage::segments::Erasure;
 
 /// Fewer uncompacted bytes are not worth a pass, unless the topic has small or short-lived segments.
 const DIRTY_BYTES_MIN: u64 = 16 << 20;

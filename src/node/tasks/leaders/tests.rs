@@ -1,12 +1,12 @@
 //! When a leader hands a group over to the node that should lead it, and when it keeps it.
 
 use super::*;
-use crate::common::ids::{LogIndex, Term};
-use crate::common::level::Level;
-use crate::group::driver::DriverRequest;
-use crate::group::moving::Membership;
-use crate::server::stub::{at_once, replica, StubNode};
-use crate::state::catalog::TopicKind;
+use balsa_common::ids::{LogIndex, Term};
+use balsa_common::level::Level;
+use balsa_group::driver::DriverRequest;
+use balsa_group::moving::Membership;
+use balsa_server::stub::{at_once, replica, StubNode};
+use balsa_state::catalog::TopicKind;
 use std::sync::mpsc;
 
 const ALL: &[u32] = &[1, 2, 3];

@@ -1,15 +1,15 @@
 //! Which files that replicas left are kept, who goes on with them, and when they go.
 
 use super::*;
-use crate::common::ids::LogIndex;
-use crate::common::level::Level;
-use crate::common::telemetry::silent_logger;
-use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
-use crate::node::recovery::copy::Layout;
-use crate::node::tests::stored::{segment, Log};
-use crate::server::stub::{replica, StubNode};
-use crate::state::catalog::CatalogCommand;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use crate::recovery::copy::Layout;
+use crate::tests::stored::{segment, Log};
+use balsa_common::ids::LogIndex;
+use balsa_common::level::Level;
+use balsa_common::telemetry::silent_logger;
+use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
+use balsa_server::stub::{replica, StubNode};
+use balsa_state::catalog::CatalogCommand;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 
 const GROUP: GroupId = GroupId(1);
 

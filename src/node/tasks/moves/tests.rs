@@ -1,12 +1,12 @@
 //! Who is away or gone, what is planned where there is room, which groups take a step, and when members are reported.
 
 use super::*;
-use crate::common::ids::{Incarnation, LogIndex, ReplicaId, Term};
-use crate::common::level::Level;
-use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
-use crate::server::stub::{at_once, registration, replica, StubNode, ME};
-use crate::state::catalog::NodeMark;
-use crate::state::catalog::{NodeRegistration, TopicKind};
+use balsa_common::ids::{Incarnation, LogIndex, ReplicaId, Term};
+use balsa_common::level::Level;
+use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
+use balsa_server::stub::{at_once, registration, replica, StubNode, ME};
+use balsa_state::catalog::NodeMark;
+use balsa_state::catalog::{NodeRegistration, TopicKind};
 use raft::eraftpb::ConfState;
 
 const CATALOG: GroupId = GroupId::CATALOG;

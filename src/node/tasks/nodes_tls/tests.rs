@@ -1,14 +1,14 @@
 //! A node takes others by TLS alone once they all speak it, and the catalog never says more of that than holds.
 
 use super::*;
-use crate::common::access::{AccessChange, ROOT};
-use crate::common::level::Level;
-use crate::node::tests::served::until;
-use crate::node::tests::stored::genesis;
-use crate::server::stub::{at_once, registration, settle, StubNode, ME};
-use crate::server::tls::stub::{CertificateFile, LASTING};
-use crate::state::access::AccessCommand;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use crate::tests::served::until;
+use crate::tests::stored::genesis;
+use balsa_common::access::{AccessChange, ROOT};
+use balsa_common::level::Level;
+use balsa_server::stub::{at_once, registration, settle, StubNode, ME};
+use balsa_server::tls::stub::{CertificateFile, LASTING};
+use balsa_state::access::AccessCommand;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 use TlsMode::{Also, Off, Only};
 
 struct Story {
@@ -59,7 +59,7 @@ async fn a_new_directory_takes_tls_alone_from_its_first_moment_if_it_is_to() {
     for (configured, is_only) in [(Also, false), (Only, true)] {
         let (disk, incarnation) = (Arc::new(SimDisk::new()), Incarnation([1; 16]));
         let mut dir = DataDir::open(disk, "/1".as_ref(), ME, incarnation, Level::NEWEST).await.unwrap();
-        let tls = CertificateFile::new(LASTING).tls(Off, configured, &crate::common::telemetry::silent_logger());
+        let tls = CertificateFile::new(LASTING).tls(Off, configured, &balsa_common::telemetry::silent_logger());
         enforce_from_start(&tls, &mut dir).await.unwrap();
         assert_eq!((tls.nodes(), dir.is_tls_only()), (configured, is_only));
     }

@@ -1,18 +1,18 @@
 //! What the group begins with that takes the place of a lost one, and what has to be done before it serves.
 
 use super::*;
-use crate::common::ids::{Incarnation, LogIndex, Offset, ProducerId, Term, TopicId};
-use crate::common::level::Level;
-use crate::group::driver::stub::CopyRequest;
-use crate::group::driver::DriverRequest;
-use crate::group::rebuild::LogEnd;
-use crate::node::tests::served::until;
-use crate::node::tests::stored::{copier, Log, Logs, CONSUMERS, KEYS, ORDERS};
-use crate::server::stub::{registration, replica, StubNode, ME};
-use crate::state::catalog::{CatalogCommand, NodeRegistration, RecoveryCommand};
-use crate::state::consumers::{Holder, Phase};
-use crate::state::MachineView;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use crate::tests::served::until;
+use crate::tests::stored::{copier, Log, Logs, CONSUMERS, KEYS, ORDERS};
+use balsa_common::ids::{Incarnation, LogIndex, Offset, ProducerId, Term, TopicId};
+use balsa_common::level::Level;
+use balsa_group::driver::stub::CopyRequest;
+use balsa_group::driver::DriverRequest;
+use balsa_group::rebuild::LogEnd;
+use balsa_server::stub::{registration, replica, StubNode, ME};
+use balsa_state::catalog::{CatalogCommand, NodeRegistration, RecoveryCommand};
+use balsa_state::consumers::{Holder, Phase};
+use balsa_state::MachineView;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 
 const SUCCESSOR: GroupId = GroupId(5);
 
@@ -27,7 +27,7 @@ impl Story {
     async fn new(logs: &Logs) -> Story {
         let (node, disk) = (StubNode::unfounded().await, SimDisk::new());
         for entry in logs.catalog.entries(2, logs.catalog.last()) {
-            node.agree(GroupId::CATALOG, &crate::group::entry::decode(&entry.data).unwrap().commands[0].bytes);
+            node.agree(GroupId::CATALOG, &balsa_group::entry::decode(&entry.data).unwrap().commands[0].bytes);
         }
         node.driver().host(CONSUMERS, replica(1, 1), &logs.consumers.base(logs.consumers.last()).state);
         let (router, log, segments) = (node.router.clone(), node.log.clone(), SegmentsOptions::of(GroupId::CATALOG));
@@ -199,7 +199,7 @@ async fn offsets_that_were_not_set_back_are_asked_for_again_each_second_and_warn
         _ = story.found() => panic!("it is not hosted"),
         () = until(|| (story.node.driver().group(CONSUMERS).proposed.len() >= 2).then_some(())) => {}
     }
-    crate::server::stub::settle().await;
+    balsa_server::stub::settle().await;
     assert!(began.elapsed().as_secs() >= 1);
     assert_eq!(story.node.logged("is waiting until committed offsets can be rewound").len(), 1);
 }

@@ -1,14 +1,14 @@
 //! Which replicas a node hosts, drops and sets aside as the catalog changes, and what it tells the catalog.
 
 use super::*;
-use crate::node::recovery::{Copier, CopySizes};
-use crate::node::tasks::PartitionRecoverer;
-use crate::server::stub::{at_once, genesis, registration, replica, settle, StubNode, ME};
-use crate::state::catalog::{Members, RecoveryCommand};
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
-use crate::storage::disk::{Disk, Lane, OpenMode};
-use crate::storage::journal::Recovered;
-use crate::storage::segments::SegmentsOptions;
+use crate::recovery::{Copier, CopySizes};
+use crate::tasks::PartitionRecoverer;
+use balsa_server::stub::{at_once, genesis, registration, replica, settle, StubNode, ME};
+use balsa_state::catalog::{Members, RecoveryCommand};
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use balsa_storage::disk::{Disk, Lane, OpenMode};
+use balsa_storage::journal::Recovered;
+use balsa_storage::segments::SegmentsOptions;
 use std::path::{Path, PathBuf};
 use tokio::time::timeout;
 
@@ -442,7 +442,7 @@ async fn a_replica_that_the_catalog_omits_without_proof_stays_and_serves_nobody_
 async fn a_replica_that_is_omitted_is_told_so_though_an_earlier_one_of_its_group_was() {
     let (mut story, group) = Story::hosting().await;
     for index in [9, 10] {
-        story.node.host(group, crate::state::catalog::TopicKind::Records);
+        story.node.host(group, balsa_state::catalog::TopicKind::Records);
         let members = Members { index: LogIndex(index), voters: vec![replica(2, 1)], ..Members::default() };
         story.node.change(CatalogCommand::ReportMembers { group, members, as_of: None });
         story.orders().await;

@@ -1,15 +1,15 @@
 //! Which records go by their age and by their size, by whose clock and under which settings.
 
 use super::*;
-use crate::common::ids::{GroupId, TimestampMs};
-use crate::common::level::Level;
-use crate::group::driver::DriverRequest;
-use crate::node::recovery::copy::Layout;
-use crate::node::tests::stored::{one_record, Log};
-use crate::server::stub::{at_once, replica, StubNode};
-use crate::state::catalog::{CatalogCommand, ConfigureTopic, SettingsChange};
-use crate::storage::disk::sim::SimDisk;
-use crate::storage::segments::{Segments, SegmentsOptions};
+use crate::recovery::copy::Layout;
+use crate::tests::stored::{one_record, Log};
+use balsa_common::ids::{GroupId, TimestampMs};
+use balsa_common::level::Level;
+use balsa_group::driver::DriverRequest;
+use balsa_server::stub::{at_once, replica, StubNode};
+use balsa_state::catalog::{CatalogCommand, ConfigureTopic, SettingsChange};
+use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::segments::{Segments, SegmentsOptions};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

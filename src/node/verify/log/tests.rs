@@ -1,7 +1,7 @@
 //! At which file and position damage is told, and with which records. Entry N holds the ten records below offset 10 N.
 
 use super::*;
-use crate::storage::segments::inspect::{Damage, IndexStatus};
+use balsa_storage::segments::inspect::{Damage, IndexStatus};
 
 const GROUP: GroupId = GroupId(1);
 

@@ -4,12 +4,12 @@
 //! unauthenticated clients can fill them.
 
 use super::caller::{Caller, Identity};
-use crate::common::access::{Permission, Refusal, Refusals};
-use crate::common::ids::Incarnation;
-use crate::common::limits::{ERROR_TEXT_BYTES_MAX, REFUSALS_MAX, RIGHT_NAME_BYTES_MAX};
-use crate::common::telemetry::AUDIT;
-use crate::server::service::{Service, ServiceError};
-use crate::state::access::Access;
+use crate::service::{Service, ServiceError};
+use balsa_common::access::{Permission, Refusal, Refusals};
+use balsa_common::ids::Incarnation;
+use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, REFUSALS_MAX, RIGHT_NAME_BYTES_MAX};
+use balsa_common::telemetry::AUDIT;
+use balsa_state::access::Access;
 use serde_json::{json, Value};
 use slog::{info, Logger};
 use std::collections::BTreeMap;
@@ -120,7 +120,7 @@ impl Service {
 
     /// Carries out a change, and writes down who asked for it and what came of it. A caller that hangs up half way leaves
     /// its line all the same.
-    pub(in crate::server::service) async fn audited<T, E: Into<ServiceError>>(
+    pub(in crate::service) async fn audited<T, E: Into<ServiceError>>(
         &self,
         action: String,
         change: impl std::future::Future<Output = Result<T, E>>,
@@ -129,7 +129,7 @@ impl Service {
     }
 
     /// The same for what a node's directory asks again and again while it waits: each outcome has one line.
-    pub(in crate::server::service) async fn audited_for<T, E: Into<ServiceError>>(
+    pub(in crate::service) async fn audited_for<T, E: Into<ServiceError>>(
         &self,
         directory: Option<Incarnation>,
         action: String,
@@ -217,7 +217,7 @@ impl Drop for PendingCounts<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::access::{Names, Operation};
+    use balsa_common::access::{Names, Operation};
 
     #[test]
     fn one_caller_leaves_room_for_others_and_all_is_forgotten_after_a_day() {

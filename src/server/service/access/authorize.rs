@@ -4,9 +4,9 @@
 //! permissions are disabled, both allow everything, and `permit` records what it would have refused.
 
 use super::caller::Identity;
-use crate::common::access::{Kind, Names, Operation, Permission};
-use crate::server::service::{Cause, Service, ServiceError, Target};
-use crate::state::access::Access;
+use crate::service::{Cause, Service, ServiceError, Target};
+use balsa_common::access::{Kind, Names, Operation, Permission};
+use balsa_state::access::Access;
 use std::sync::Arc;
 
 impl Service {
@@ -51,7 +51,7 @@ impl Service {
     }
 
     /// The same for a partition's topic.
-    pub(in crate::server::service) fn permit_at(&self, operation: Operation, at: &Target) -> Result<(), ServiceError> {
+    pub(in crate::service) fn permit_at(&self, operation: Operation, at: &Target) -> Result<(), ServiceError> {
         self.permit(operation, Kind::Topic, &at.topic.name)
     }
 
@@ -89,7 +89,7 @@ impl Service {
     }
 
     /// The same for what a node asks before it has a place. Its key counts: that opens the nodes' port anyway.
-    pub(in crate::server::service) fn permit_node(&self) -> Result<(), ServiceError> {
+    pub(in crate::service) fn permit_node(&self) -> Result<(), ServiceError> {
         match self.caller.identity {
             Identity::KeyHolder => Ok(()),
             _ => self.permit_administration(Operation::Alter),
@@ -108,7 +108,7 @@ impl Service {
     }
 
     /// As in Kafka, a caller that may write to some topic may have a producer's id.
-    pub(in crate::server::service) fn permit_producer(&self) -> Result<(), ServiceError> {
+    pub(in crate::service) fn permit_producer(&self) -> Result<(), ServiceError> {
         let access = self.access();
         match self.caller.user(&access) {
             Ok(user) if access.permits_some(user, Operation::Write, Kind::Topic) => Ok(()),
@@ -152,7 +152,7 @@ impl Service {
     }
 
     /// Whether [`Service::permit_cluster`] would let it pass.
-    pub(in crate::server::service) fn may_on_cluster(&self, operation: Operation) -> bool {
+    pub(in crate::service) fn may_on_cluster(&self, operation: Operation) -> bool {
         !self.rights_are_on(Kind::Cluster) || self.has(&Permission::cluster(operation))
     }
 

@@ -1,13 +1,13 @@
 //! The identity of a request's caller, and its encoding in forwarded requests.
 
-use crate::common::dial::Channels;
-use crate::common::ids::Revision;
-use crate::state::access::Access;
+use balsa_common::dial::Channels;
+use balsa_common::ids::Revision;
+use balsa_state::access::Access;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::Arc;
 
 #[derive(Clone, Debug)]
-pub(in crate::server::service) struct Caller {
+pub(in crate::service) struct Caller {
     pub(super) identity: Identity,
     pub(super) host: Arc<str>,
     pub(super) is_by_tls: bool,

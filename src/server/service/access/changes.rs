@@ -5,15 +5,15 @@
 
 use super::caller::Identity;
 use super::implied::{check_password_holder, implied_by};
-use crate::common::access::{AccessChange, Operation, Permission, Refusals};
-use crate::common::ids::{NodeId, Revision};
-use crate::common::limits::ACCESS_BYTES_MAX;
-use crate::common::telemetry::listed;
-use crate::server::hop::Hop;
-use crate::server::router::catalog_of;
-use crate::server::service::error::at_most;
-use crate::server::service::{Cause, Service, ServiceError};
-use crate::state::access::{Access, AccessCommand, AccessFault};
+use crate::hop::Hop;
+use crate::router::catalog_of;
+use crate::service::error::at_most;
+use crate::service::{Cause, Service, ServiceError};
+use balsa_common::access::{AccessChange, Operation, Permission, Refusals};
+use balsa_common::ids::{NodeId, Revision};
+use balsa_common::limits::ACCESS_BYTES_MAX;
+use balsa_common::telemetry::listed;
+use balsa_state::access::{Access, AccessCommand, AccessFault};
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;

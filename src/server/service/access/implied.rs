@@ -1,7 +1,7 @@
 //! Additional changes implied by the requested ones. They are proposed together, so `apply` needs no rule for them.
 
-use crate::common::access::{AccessChange, Mechanism, Right, Subject};
-use crate::state::access::Access;
+use balsa_common::access::{AccessChange, Mechanism, Right, Subject};
+use balsa_state::access::Access;
 
 /// What has to go with `changes`, so that an old password stops working and a removed user gains no access.
 pub(super) fn implied_by(changes: &[AccessChange], access: &Access) -> Vec<AccessChange> {

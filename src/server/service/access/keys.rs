@@ -3,9 +3,9 @@
 //! A transaction needs the permissions for both branches, at every depth. Returning a previous value counts as a read.
 //! Revoking or renewing a lease needs permission on its keys, because it controls their lifetime.
 
-use crate::common::access::{Kind, Names, Operation, Permission};
-use crate::server::service::{LocalKeys, Service, ServiceError};
-use crate::state::keys::{Keys, TxnOperation, TxnRequest};
+use crate::service::{LocalKeys, Service, ServiceError};
+use balsa_common::access::{Kind, Names, Operation, Permission};
+use balsa_state::keys::{Keys, TxnOperation, TxnRequest};
 use std::collections::BTreeSet;
 
 impl Service {
@@ -65,17 +65,14 @@ impl Service {
 }
 
 impl LocalKeys {
-    pub(in crate::server::service) async fn permit_transaction(
-        &self,
-        request: &TxnRequest,
-    ) -> Result<(), ServiceError> {
+    pub(in crate::service) async fn permit_transaction(&self, request: &TxnRequest) -> Result<(), ServiceError> {
         let mut leases = BTreeSet::new();
         self.service().permit_operations(request, &mut leases)?;
         self.permit_leases(leases).await
     }
 
     /// Lets the caller change leases. This replica may lag behind, and lack a key that another user has attached.
-    pub(in crate::server::service) async fn permit_leases(&self, leases: BTreeSet<i64>) -> Result<(), ServiceError> {
+    pub(in crate::service) async fn permit_leases(&self, leases: BTreeSet<i64>) -> Result<(), ServiceError> {
         let service = self.service();
         let writes_all = || service.has(&Permission::keys(Operation::Write, Names::ALL));
         if leases.is_empty() || !service.rights_are_on(Kind::Keys) || writes_all() {

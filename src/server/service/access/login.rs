@@ -5,13 +5,13 @@
 
 use super::caller::{Caller, Credential, Identity, Unproven};
 use super::token::{sign, Token};
-use crate::common::access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
-use crate::common::background;
-use crate::common::ids::{GroupId, Revision, TimestampMs};
-use crate::common::limits::{PASSWORD_BYTES_MAX, TOKEN_MS, TOKEN_MS_MAX};
-use crate::server::arrival::Arrival;
-use crate::server::service::{Cause, Service, ServiceError};
-use crate::state::access::Access;
+use crate::arrival::Arrival;
+use crate::service::{Cause, Service, ServiceError};
+use balsa_common::access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
+use balsa_common::background;
+use balsa_common::ids::{GroupId, Revision, TimestampMs};
+use balsa_common::limits::{PASSWORD_BYTES_MAX, TOKEN_MS, TOKEN_MS_MAX};
+use balsa_state::access::Access;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -101,7 +101,7 @@ impl Service {
     }
 
     /// What another node is told of the caller.
-    pub(in crate::server::service) fn caller_header(&self) -> String {
+    pub(in crate::service) fn caller_header(&self) -> String {
         self.caller.to_header(self.access().revision())
     }
 
@@ -227,10 +227,10 @@ impl Service {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-util"))]
 impl Service {
     /// No password is checked while this is held.
-    pub(in crate::server) async fn hold_passwords(&self) -> OwnedMutexGuard<()> {
+    pub async fn hold_passwords(&self) -> OwnedMutexGuard<()> {
         self.guard.passwords.turn.clone().lock_owned().await
     }
 }

@@ -25,10 +25,10 @@ pub use scram::Scram;
 pub(super) use caller::Caller;
 
 use super::Service;
-use crate::common::ids::Revision;
-use crate::common::watch;
-use crate::server::router::catalog_of;
-use crate::state::access::Access;
+use crate::router::catalog_of;
+use balsa_common::ids::Revision;
+use balsa_common::watch;
+use balsa_state::access::Access;
 use slog::Logger;
 use std::sync::Arc;
 

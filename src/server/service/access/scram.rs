@@ -9,9 +9,9 @@
 
 use super::caller::{Credential, Identity};
 use super::login::verifier_of;
-use crate::common::access::{Mechanism, Verifier};
-use crate::common::ids::Revision;
-use crate::server::service::{Cause, Service, ServiceError};
+use crate::service::{Cause, Service, ServiceError};
+use balsa_common::access::{Mechanism, Verifier};
+use balsa_common::ids::Revision;
 use base64::prelude::{Engine, BASE64_STANDARD};
 
 /// An exchange that waits for the client's proof.

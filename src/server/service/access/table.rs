@@ -3,8 +3,8 @@
 //! The protocols use this table to refuse anonymous callers before reading their requests. The operations check the
 //! rest. `tests/nodes/rights` tests them against the table, and writes the table into `docs/security.md`.
 
-use crate::common::access::Kind;
-use crate::server::service::{Service, ServiceError};
+use crate::service::{Service, ServiceError};
+use balsa_common::access::Kind;
 
 pub struct Row {
     /// While the rights on this kind are on, a caller must be a user to come further.

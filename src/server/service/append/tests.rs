@@ -1,19 +1,17 @@
 //! Appends over a stream: which batches of which request get which outcome.
 
-use crate::client::AppendConditions;
-use crate::common::access::{AccessChange, Kind, Operation};
-use crate::common::ids::{GroupId, NodeId, Offset};
-use crate::common::limits::STREAM_APPENDS_INFLIGHT_MAX;
-use crate::common::metrics::Failure;
-use crate::group::driver::DriverRequest;
-use crate::peers::{ForwardError, NotSent};
-use crate::server::service::{
-    AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, Service, ServiceError,
-};
-use crate::server::stub::callers::right;
-use crate::server::stub::serving::{large, small, ServingNode};
-use crate::server::stub::{at_once, settle};
-use crate::state::catalog::{CatalogCommand, TopicKind};
+use crate::service::{AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, Service, ServiceError};
+use crate::stub::callers::right;
+use crate::stub::serving::{large, small, ServingNode};
+use crate::stub::{at_once, settle};
+use balsa_client::AppendConditions;
+use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_common::ids::{GroupId, NodeId, Offset};
+use balsa_common::limits::STREAM_APPENDS_INFLIGHT_MAX;
+use balsa_common::metrics::Failure;
+use balsa_group::driver::DriverRequest;
+use balsa_peers::{ForwardError, NotSent};
+use balsa_state::catalog::{CatalogCommand, TopicKind};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;

@@ -64,7 +64,7 @@ impl Who {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::telemetry::message;
+    use balsa_common::telemetry::message;
     use slog::{Drain, Never, OwnedKVList, Record};
     use std::sync::Mutex;
 

@@ -1,8 +1,8 @@
 //! A consumer group's committed offsets by topic name.
 
 use super::{GroupError, PartitionOffset};
-use crate::state::catalog::Catalog;
-use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
+use balsa_state::catalog::Catalog;
+use balsa_state::consumers::{ConsumerGroup, NO_OFFSET};
 use std::future::Future;
 use std::sync::Arc;
 
@@ -27,10 +27,10 @@ pub(super) async fn named(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{ClusterId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs, TopicId};
-    use crate::group::machine::{EntryStamp, StateMachine};
-    use crate::state::catalog::{Bootstrap, CatalogCommand, CatalogMachine, NodeRegistration, TopicSettings};
-    use crate::state::consumers::{ConsumersCommand, ConsumersMachine, OffsetCommit};
+    use balsa_common::ids::{ClusterId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs, TopicId};
+    use balsa_group::machine::{EntryStamp, StateMachine};
+    use balsa_state::catalog::{Bootstrap, CatalogCommand, CatalogMachine, NodeRegistration, TopicSettings};
+    use balsa_state::consumers::{ConsumersCommand, ConsumersMachine, OffsetCommit};
     use bytes::Bytes;
 
     const PLACE: EntryStamp = EntryStamp { index: LogIndex(9), term: Term(1), timestamp: TimestampMs(1) };

@@ -15,8 +15,8 @@
 
 use super::events::{Event, Who};
 use super::GroupError;
-use crate::common::ids::GroupId;
-use crate::state::consumers::{self, Generation};
+use balsa_common::ids::GroupId;
+use balsa_state::consumers::{self, Generation};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;

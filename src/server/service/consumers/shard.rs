@@ -7,18 +7,18 @@ use super::events::Event;
 use super::rebalance::{Phase, Rebalance, Reply};
 use super::subscribers::LiveGroup;
 use super::{assigned, is_since, GroupDescription, GroupError, CONSUMERS};
-use crate::common::background;
-use crate::common::ids::{GroupId, TopicId};
-use crate::common::limits::COMMAND_BYTES_MAX;
-use crate::common::results::Rejection;
-use crate::group::driver::{CommandError, Leadership};
-use crate::server::coordinator::{Loaded, Shard};
-use crate::server::service::{Cause, Service, ServiceError};
-use crate::state::catalog::{Catalog, TopicKind};
-use crate::state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
-use crate::state::proposal::Proposal;
-use crate::state::stepped::{SteppedSnapshot, SteppedState};
-use crate::state::MachineView;
+use crate::coordinator::{Loaded, Shard};
+use crate::service::{Cause, Service, ServiceError};
+use balsa_common::background;
+use balsa_common::ids::{GroupId, TopicId};
+use balsa_common::limits::COMMAND_BYTES_MAX;
+use balsa_common::results::Rejection;
+use balsa_group::driver::{CommandError, Leadership};
+use balsa_state::catalog::{Catalog, TopicKind};
+use balsa_state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
+use balsa_state::proposal::Proposal;
+use balsa_state::stepped::{SteppedSnapshot, SteppedState};
+use balsa_state::MachineView;
 use slog::{warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(super) const GROUPS_PER_TURN: usize = 1_024;
 pub(super) type Here = Loaded<ConsumerGroups>;
 
 /// The groups that have members, or differ from what is agreed on.
-pub(in crate::server::service) struct ConsumerGroups {
+pub(in crate::service) struct ConsumerGroups {
     groups: BTreeMap<Arc<str>, Rebalance>,
     /// The groups with subscribers. Any other is dropped at the next tick.
     live: BTreeMap<Arc<str>, LiveGroup>,
@@ -289,7 +289,7 @@ impl Service {
         newest.map_err(|error| self.unconfirmed(error))?.ok_or(GroupError::NotHere)
     }
 
-    pub(in crate::server::service) fn unconfirmed(&self, error: CommandError) -> GroupError {
+    pub(in crate::service) fn unconfirmed(&self, error: CommandError) -> GroupError {
         let Some(group) = self.router.catalog().internal_group(TopicKind::Consumers) else {
             return GroupError::NotHere;
         };

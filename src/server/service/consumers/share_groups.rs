@@ -5,14 +5,14 @@
 
 use super::shard::Here;
 use super::{check_name, GroupError, PartitionOffset, CONSUMERS};
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::Offset;
-use crate::common::results::Rejection;
-use crate::group::driver::Leadership;
-use crate::server::service::queues::QueueStatus;
-use crate::server::service::{Cause, Service, ServiceError, Target};
-use crate::state::catalog::TopicKind;
-use crate::state::consumers::{Consumers, ConsumersCommand};
+use crate::service::queues::QueueStatus;
+use crate::service::{Cause, Service, ServiceError, Target};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::Offset;
+use balsa_common::results::Rejection;
+use balsa_group::driver::Leadership;
+use balsa_state::catalog::TopicKind;
+use balsa_state::consumers::{Consumers, ConsumersCommand};
 use futures::future::join_all;
 use std::sync::Arc;
 

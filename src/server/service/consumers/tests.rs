@@ -1,18 +1,18 @@
 //! What consumers and operators are told by a coordinator: names, rights, offsets, and groups that are deleted.
 
 use super::*;
-use crate::common::access::{AccessChange, Names, Permission, Right, Subject, ROOT};
-use crate::common::clock::Clock;
-use crate::common::ids::{Term, TopicId};
-use crate::common::level::Level;
-use crate::common::tls::TlsMode;
-use crate::common::watch;
-use crate::group::driver::DriverRequest;
-use crate::server::arrival::{Arrival, Port, Proof};
-use crate::server::stub::{at_once, registration, replica, settle, StubNode, ME};
-use crate::state::access::AccessCommand;
-use crate::state::catalog::CatalogCommand;
-use crate::state::consumers::{Consumers, Member};
+use crate::arrival::{Arrival, Port, Proof};
+use crate::stub::{at_once, registration, replica, settle, StubNode, ME};
+use balsa_common::access::{AccessChange, Names, Permission, Right, Subject, ROOT};
+use balsa_common::clock::Clock;
+use balsa_common::ids::{Term, TopicId};
+use balsa_common::level::Level;
+use balsa_common::tls::TlsMode;
+use balsa_common::watch;
+use balsa_group::driver::DriverRequest;
+use balsa_state::access::AccessCommand;
+use balsa_state::catalog::CatalogCommand;
+use balsa_state::consumers::{Consumers, Member};
 use bytes::Bytes;
 
 /// The Raft group of the consumers' topic.
@@ -273,7 +273,7 @@ async fn a_coordinator_that_may_be_deposed_tells_no_offsets() {
 #[tokio::test]
 async fn a_coordinator_that_may_be_deposed_does_not_say_that_there_is_no_such_group() {
     let story = Story::new().await;
-    let describe = || crate::server::survey::consumer_group(&story.service, "g".into(), true);
+    let describe = || crate::survey::consumer_group(&story.service, "g".into(), true);
     assert_eq!(describe().await.unwrap(), None);
     story.node.set_majority(OFFSETS, false);
     assert!(describe().await.is_err());

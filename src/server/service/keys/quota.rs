@@ -4,16 +4,16 @@
 //! proposes it too. That is safe, because a default never replaces a quota.
 
 use super::{LocalKeys, ELECTION_TIMEOUT, KEYS};
-use crate::common::access::Operation;
-use crate::common::ids::{GroupId, NodeId};
-use crate::common::limits::{KEYS_BYTES_MAX, KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
-use crate::common::memory_limit;
-use crate::server::coordinator::leader_task::{self, LeaderTask, Next, Tick};
-use crate::server::coordinator::TICK;
-use crate::server::service::cluster_figures::NODE_TIMEOUT;
-use crate::server::service::{Cause, KeysSize, Service, ServiceError};
-use crate::state::catalog::TopicKind;
-use crate::state::keys::KeysCommand;
+use crate::coordinator::leader_task::{self, LeaderTask, Next, Tick};
+use crate::coordinator::TICK;
+use crate::service::cluster_figures::NODE_TIMEOUT;
+use crate::service::{Cause, KeysSize, Service, ServiceError};
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
+use balsa_common::memory_limit;
+use balsa_state::catalog::TopicKind;
+use balsa_state::keys::KeysCommand;
 use futures::future::join_all;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,7 +24,7 @@ const EARLY_BYTES_MAX: u64 = KEYS_BYTES_MAX as u64 / 8;
 
 /// This node's writes to keys that have no quota yet.
 #[derive(Default)]
-pub(in crate::server::service) struct EarlyWrites {
+pub(in crate::service) struct EarlyWrites {
     bytes: AtomicU64,
     /// One writer proposes the default, and the others wait for it.
     proposing: tokio::sync::Mutex<()>,
@@ -155,9 +155,9 @@ fn check(bytes: u64, is_forced: bool, size: &KeysSize, memory: Option<(u64, Node
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::level::Level;
-    use crate::server::stub::callers::KEYS as GROUP;
-    use crate::server::stub::serving::ServingNode;
+    use crate::stub::callers::KEYS as GROUP;
+    use crate::stub::serving::ServingNode;
+    use balsa_common::level::Level;
 
     const GIB: u64 = 1 << 30;
 

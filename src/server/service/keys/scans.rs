@@ -3,10 +3,10 @@
 //! A response shares its keys and values with the state until it is encoded, so its size is known before it is copied.
 
 use super::LocalKeys;
-use crate::common::background;
-use crate::common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX, READ_RESPONSE_BYTES_MAX};
-use crate::server::service::{Cause, Reservation, ServiceError};
-use crate::state::keys::{Keys, RangeRequest, TxnOperation, TxnRequest};
+use crate::service::{Cause, Reservation, ServiceError};
+use balsa_common::background;
+use balsa_common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX, READ_RESPONSE_BYTES_MAX};
+use balsa_state::keys::{Keys, RangeRequest, TxnOperation, TxnRequest};
 
 /// What a response takes for each key before it is encoded.
 const VISIT_BYTES: usize = 160;

@@ -1,14 +1,14 @@
 //! What a node answers while its replica of the keys lags, and how their topic is made.
 
 use super::*;
-use crate::common::clock::Clock;
-use crate::common::ids::{ClusterId, TopicId};
-use crate::common::level::Level;
-use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{at_once, genesis, replica, settle, StubNode};
-use crate::state::catalog::{Bootstrap, CatalogCommand};
-use crate::state::keys::TxnOperation;
-use crate::state::Machine;
+use crate::stub::serving::ServingNode;
+use crate::stub::{at_once, genesis, replica, settle, StubNode};
+use balsa_common::clock::Clock;
+use balsa_common::ids::{ClusterId, TopicId};
+use balsa_common::level::Level;
+use balsa_state::catalog::{Bootstrap, CatalogCommand};
+use balsa_state::keys::TxnOperation;
+use balsa_state::Machine;
 use std::future::Future;
 
 const GROUP: GroupId = GroupId(1);

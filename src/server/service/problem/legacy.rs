@@ -4,7 +4,7 @@
 //! sentences must never change.
 
 use super::{split_template, AffectedLog, LogNames, Problem, ProblemKind};
-use crate::common::ids::{LogIndex, NodeId, Offset};
+use balsa_common::ids::{LogIndex, NodeId, Offset};
 
 const NAMES: LogNames = LogNames { metadata: "the catalog", deleted: "a partition that is gone" };
 

@@ -4,14 +4,37 @@
 
 mod kinds;
 mod legacy;
+#[cfg(any(test, feature = "test-util"))]
+impl Problem {
+    /// A problem that has every field.
+    pub fn sample(kind: ProblemKind) -> Problem {
+        Problem {
+            kind,
+            node: Some(NodeId(1)),
+            peer: Some(NodeId(2)),
+            nodes: vec![NodeId(3), NodeId(4)],
+            log: Some(AffectedLog::Partition { topic: "secret".into(), partition: 0 }),
+            zone: "a".into(),
+            count: Some(5),
+            total: Some(6),
+            bytes: Some(7),
+            start: Some(Offset(0)),
+            end: Some(Offset(9)),
+            index: Some(LogIndex(10)),
+            age_ms: Some(11),
+            detail: "secret {node}".into(),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests;
 
 pub use kinds::{ProblemKind, Severity};
 
-use crate::common::ids::{GroupId, LogIndex, NodeId, Offset};
-use crate::common::telemetry::listed;
-use crate::state::catalog::{Catalog, CatalogPartition};
+use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset};
+use balsa_common::telemetry::listed;
+use balsa_state::catalog::{Catalog, CatalogPartition};
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,28 +5,6 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
-impl Problem {
-    /// A problem that has every field.
-    pub fn sample(kind: ProblemKind) -> Problem {
-        Problem {
-            kind,
-            node: Some(NodeId(1)),
-            peer: Some(NodeId(2)),
-            nodes: vec![NodeId(3), NodeId(4)],
-            log: Some(AffectedLog::Partition { topic: "secret".into(), partition: 0 }),
-            zone: "a".into(),
-            count: Some(5),
-            total: Some(6),
-            bytes: Some(7),
-            start: Some(Offset(0)),
-            end: Some(Offset(9)),
-            index: Some(LogIndex(10)),
-            age_ms: Some(11),
-            detail: "secret {node}".into(),
-        }
-    }
-}
-
 fn samples() -> impl Iterator<Item = Problem> {
     ProblemKind::ALL.iter().copied().map(Problem::sample)
 }
@@ -48,7 +26,8 @@ fn a_problem_that_every_user_may_see_has_neither_a_topic_nor_free_text() {
 
 #[test]
 fn the_manual_lists_every_kind() {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/troubleshooting.md")).unwrap();
+    let manual =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/troubleshooting.md")).unwrap();
     let names = ProblemKind::ALL.iter().map(|kind| kind.definition().name);
     assert_eq!(Vec::from_iter(names.filter(|name| !manual.contains(&format!("`{name}`")))), [""; 0]);
 }

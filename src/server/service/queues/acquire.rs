@@ -5,16 +5,14 @@
 
 use super::selection::{Budget, Selection};
 use super::{QueueSettings, QueueStart, Submitted};
-use crate::common::access::Operation;
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::READ_RESPONSE_BYTES_MAX;
-use crate::group::driver::Leadership;
-use crate::server::service::large::{aside, begins_large};
-use crate::server::service::{
-    Cause, Found, Position, Reservation, Service, ServiceError, Target, CONFIRMATIONS_AT_ONCE,
-};
-use crate::state::partition::{Acquire, Delivery, Holder, PartitionView, Queue, QueueChange, LEVEL_OF_QUEUES};
-use crate::storage::segments::ReadBatch;
+use crate::service::large::{aside, begins_large};
+use crate::service::{Cause, Found, Position, Reservation, Service, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use balsa_common::access::Operation;
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
+use balsa_group::driver::Leadership;
+use balsa_state::partition::{Acquire, Delivery, Holder, PartitionView, Queue, QueueChange, LEVEL_OF_QUEUES};
+use balsa_storage::segments::ReadBatch;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;

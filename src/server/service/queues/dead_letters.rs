@@ -4,15 +4,15 @@
 //! loses it.
 
 use super::upkeep::RETRY;
-use crate::batch::{self, BatchBuilder, Record, RecordRef};
-use crate::common::access::Operation;
-use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::READ_RESPONSE_BYTES_MAX;
-use crate::group::driver::Leadership;
-use crate::server::service::consume::unpacked;
-use crate::server::service::large::aside;
-use crate::server::service::{AppendRequest, Cause, Position, Service, ServiceError, Target};
-use crate::state::partition::{QueueChange, RecordState};
+use crate::service::consume::unpacked;
+use crate::service::large::aside;
+use crate::service::{AppendRequest, Cause, Position, Service, ServiceError, Target};
+use balsa_batch::{self as batch, BatchBuilder, Record, RecordRef};
+use balsa_common::access::Operation;
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
+use balsa_group::driver::Leadership;
+use balsa_state::partition::{QueueChange, RecordState};
 use bytes::Bytes;
 use slog::warn;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Finds the leaders for a worker that names only a topic, and checks whether their queues are empty.
 
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::NodeId;
-use crate::server::service::consumers::check_name;
-use crate::server::service::{Cause, Service, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
-use crate::state::partition::{QueueCounts, LEVEL_OF_QUEUES};
+use crate::service::consumers::check_name;
+use crate::service::{Cause, Service, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::NodeId;
+use balsa_state::partition::{QueueCounts, LEVEL_OF_QUEUES};
 use futures::future::try_join_all;
 
 /// The partitions that one node is asked for.

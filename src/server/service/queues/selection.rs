@@ -2,12 +2,12 @@
 //!
 //! A batch that is chosen in full is sent as it is stored. Of any other, only the chosen records are sent.
 
-use crate::batch::{self, OpenBatch, PackedError};
-use crate::common::ids::Offset;
-use crate::server::service::large::begins_large;
-use crate::server::stable_reader::is_committed;
-use crate::state::partition::{Abort, Queue, Run, Span};
-use crate::storage::segments::ReadBatch;
+use crate::service::large::begins_large;
+use crate::stable_reader::is_committed;
+use balsa_batch::{self as batch, OpenBatch, PackedError};
+use balsa_common::ids::Offset;
+use balsa_state::partition::{Abort, Queue, Run, Span};
+use balsa_storage::segments::ReadBatch;
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The settings of a share group, decoded from the catalog.
 
-use crate::server::service::Service;
-use crate::state::catalog::GroupSettings;
+use crate::service::Service;
+use balsa_state::catalog::GroupSettings;
 use std::sync::Arc;
 
 /// The text is stored as it was given.
@@ -55,7 +55,7 @@ impl Service {
 
 impl QueueStart {
     /// Reads a value of `share.auto.offset.reset`.
-    pub(in crate::server::service) fn parse(value: &str) -> Option<QueueStart> {
+    pub(in crate::service) fn parse(value: &str) -> Option<QueueStart> {
         match value {
             "earliest" => Some(QueueStart::Earliest),
             "latest" => Some(QueueStart::Latest),

@@ -4,13 +4,13 @@
 //! applied, and the most advanced replica counts. It has every acknowledged change, unless the leader that acknowledged
 //! it has just become unreachable.
 
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, NodeId, Offset, TopicId};
-use crate::server::hop::{Holdings, QueueProgress, ReplicaQueues};
-use crate::server::service::consumers::check_name;
-use crate::server::service::{Service, ServiceError};
-use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
-use crate::state::partition::{QueueCounts, LEVEL_OF_QUEUES};
+use crate::hop::{Holdings, QueueProgress, ReplicaQueues};
+use crate::service::consumers::check_name;
+use crate::service::{Service, ServiceError};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, NodeId, Offset, TopicId};
+use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};
+use balsa_state::partition::{QueueCounts, LEVEL_OF_QUEUES};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct QueueStatus {
 
 /// The most advanced report of each partition. `is_leader` says whether any report came from a leader.
 #[derive(Default)]
-pub(in crate::server::service) struct QueueReports(BTreeMap<GroupId, ReplicaQueues>);
+pub(in crate::service) struct QueueReports(BTreeMap<GroupId, ReplicaQueues>);
 
 impl QueueReports {
     pub fn add(&mut self, replicas: BTreeMap<GroupId, ReplicaQueues>) {
@@ -87,10 +87,7 @@ impl Service {
     }
 
     /// All of a group's queues, whatever the caller may see. Fails unless the leader of every partition responds.
-    pub(in crate::server::service) async fn all_queue_statuses(
-        &self,
-        group: &str,
-    ) -> Result<Vec<QueueStatus>, ServiceError> {
+    pub(in crate::service) async fn all_queue_statuses(&self, group: &str) -> Result<Vec<QueueStatus>, ServiceError> {
         self.of_node().await_queue_statuses(group, true).await
     }
 
@@ -114,7 +111,7 @@ impl Service {
     }
 
     /// For one group it lists every replica, and otherwise only those that have ever had a queue.
-    pub(in crate::server::service) fn local_queues(&self, group: Option<&str>) -> BTreeMap<GroupId, ReplicaQueues> {
+    pub(in crate::service) fn local_queues(&self, group: Option<&str>) -> BTreeMap<GroupId, ReplicaQueues> {
         let report = |partition: &Arc<CatalogPartition>| {
             let local = self.router.driver().look(partition.group, |view| (view.applied, view.machine.partition()));
             let (applied, view) = local?;
@@ -134,7 +131,7 @@ impl Service {
         reports.collect()
     }
 
-    pub(in crate::server::service) fn may_see_queue(&self, group: &str, topic: &str) -> bool {
+    pub(in crate::service) fn may_see_queue(&self, group: &str, topic: &str) -> bool {
         self.may(Operation::Describe, Kind::Group, group) && self.may(Operation::Describe, Kind::Topic, topic)
     }
 
@@ -190,9 +187,9 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::LogIndex;
-    use crate::common::level::Level;
-    use crate::server::stub::StubNode;
+    use crate::stub::StubNode;
+    use balsa_common::ids::LogIndex;
+    use balsa_common::level::Level;
 
     #[tokio::test]
     async fn the_most_advanced_replica_counts_even_if_its_queue_is_deleted() {

@@ -2,15 +2,15 @@
 
 use super::selection::{Budget, Selection};
 use super::*;
-use crate::batch::{self, OpenBatch, Record};
-use crate::common::ids::{GroupId, LogIndex, ProducerId, Term, TimestampMs};
-use crate::group::driver::ReadOutcome;
-use crate::group::machine::{EntryStamp, StateMachine};
-use crate::server::coordinator::leader_task::{LeaderTask, Tick};
-use crate::server::stub::serving::{gzipped, large, small, ServingNode};
-use crate::server::stub::{at_once, settle};
-use crate::state::partition::{Abort, Acquire, Delivery, PartitionMachine, PartitionSettings, QueueCounts, Run};
-use crate::storage::segments::ReadBatch;
+use crate::coordinator::leader_task::{LeaderTask, Tick};
+use crate::stub::serving::{gzipped, large, small, ServingNode};
+use crate::stub::{at_once, settle};
+use balsa_batch::{self as batch, OpenBatch, Record};
+use balsa_common::ids::{GroupId, LogIndex, ProducerId, Term, TimestampMs};
+use balsa_group::driver::ReadOutcome;
+use balsa_group::machine::{EntryStamp, StateMachine};
+use balsa_state::partition::{Abort, Acquire, Delivery, PartitionMachine, PartitionSettings, QueueCounts, Run};
+use balsa_storage::segments::ReadBatch;
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng, SeedableRng};
 use std::ops::Range;

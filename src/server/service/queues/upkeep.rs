@@ -4,12 +4,12 @@
 //! expects, whatever the wall clocks say, and a new leader grants the full duration again. Idle queues are not tracked.
 
 use super::acquire::Turn;
-use crate::common::ids::{GroupId, Term};
-use crate::group::driver::Leadership;
-use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
-use crate::server::coordinator::TICK;
-use crate::server::service::Service;
-use crate::state::partition::{Queue, Span};
+use crate::coordinator::leader_task::{LeaderTask, Next, Tick};
+use crate::coordinator::TICK;
+use crate::service::Service;
+use balsa_common::ids::{GroupId, Term};
+use balsa_group::driver::Leadership;
+use balsa_state::partition::{Queue, Span};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;

@@ -3,12 +3,12 @@
 mod survivors;
 
 use super::*;
-use crate::client::LogPiece;
-use crate::common::access::{AccessChange, Kind};
-use crate::common::ids::{TimestampMs, TopicId};
-use crate::server::stub::callers::grant;
-use crate::server::stub::serving::ServingNode;
-use crate::state::catalog::CatalogCommand;
+use crate::stub::callers::grant;
+use crate::stub::serving::ServingNode;
+use balsa_client::LogPiece;
+use balsa_common::access::{AccessChange, Kind};
+use balsa_common::ids::{TimestampMs, TopicId};
+use balsa_state::catalog::CatalogCommand;
 
 fn give_up(stub: &ServingNode, node: u32) {
     let incarnation = stub.node.catalog().node(NodeId(node)).unwrap().incarnation;
@@ -139,7 +139,7 @@ async fn a_partition_is_not_judged_by_a_catalog_that_does_not_have_it_yet() {
     let mut recovery = Box::pin(stub.service.recover_partition(("t", 0), None));
     for _looks_at_the_catalog in 0..2 {
         assert!(futures::poll!(&mut recovery).is_pending());
-        crate::server::stub::settle().await;
+        crate::stub::settle().await;
     }
     stub.create_topic("t", 1);
     assert_eq!(recovery.await.unwrap_err().to_string(), "t/0 was recovered or recreated in the meantime");

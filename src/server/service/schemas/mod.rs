@@ -8,15 +8,16 @@
 
 mod read;
 mod snapshot;
+pub mod state;
 
 pub use snapshot::{RegistrySnapshot, REGISTRY_BYTES_MAX, REGISTRY_RESERVE_BYTES};
 
 use super::{Cause, Service, ServiceError};
-use crate::common::ids::TimestampMs;
-use crate::common::results::{CommandResult, Rejection};
-use crate::server::registry::state::Change;
-use crate::state::catalog::{schema_id_at, TopicKind};
-use crate::state::partition::{AppendCommand, PartitionCommand};
+use balsa_common::ids::TimestampMs;
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_state::catalog::{schema_id_at, TopicKind};
+use balsa_state::partition::{AppendCommand, PartitionCommand};
+use state::Change;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
@@ -96,7 +97,7 @@ fn wait_for_id(id: u32, seen: &RegistrySnapshot, now: TimestampMs) -> Option<Dur
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::GroupId;
+    use balsa_common::ids::GroupId;
 
     const NOW: TimestampMs = TimestampMs(1_800_000_000_300);
 

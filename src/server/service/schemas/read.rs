@@ -1,13 +1,13 @@
 //! Brings this node's snapshot of the registry up to date, from its own replica or from another node's.
 
 use super::{RegistrySnapshot, REGISTRY};
-use crate::client::ReadFrom;
-use crate::common::ids::{GroupId, Offset};
-use crate::common::metrics::Failure;
-use crate::server::hop::SchemaChanges;
-use crate::server::service::large::aside;
-use crate::server::service::{Cause, Service, ServiceError, Target};
-use crate::state::catalog::{CatalogPartition, TopicKind};
+use crate::hop::SchemaChanges;
+use crate::service::large::aside;
+use crate::service::{Cause, Service, ServiceError, Target};
+use balsa_client::ReadFrom;
+use balsa_common::ids::{GroupId, Offset};
+use balsa_common::metrics::Failure;
+use balsa_state::catalog::{CatalogPartition, TopicKind};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{timeout, Instant};
@@ -122,7 +122,7 @@ impl Service {
     }
 
     /// A chunk of this node's replica, with a linearizable end offset.
-    pub(in crate::server::service) async fn local_schema_changes(
+    pub(in crate::service) async fn local_schema_changes(
         &self,
         group: GroupId,
         from: Offset,

@@ -1,13 +1,13 @@
 //! The registry at one offset of its log: the encoding of changes, the size limit and the next id. Pure.
 
-use crate::batch::{BatchBuilder, RecordRef};
-use crate::common::ids::{GroupId, Offset, TimestampMs};
-use crate::common::shared_map::SharedMap;
-use crate::server::hop::SchemaChanges;
-use crate::server::registry::state::{Change, Registry, NUMBER_MAX};
-use crate::server::service::error::at_most;
-use crate::server::service::{Cause, ServiceError};
-use crate::state::catalog::{schema_id_at, SCHEMA_ID_GAP};
+use crate::hop::SchemaChanges;
+use crate::service::error::at_most;
+use crate::service::schemas::state::{Change, Registry, NUMBER_MAX};
+use crate::service::{Cause, ServiceError};
+use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_common::ids::{GroupId, Offset, TimestampMs};
+use balsa_common::shared_map::SharedMap;
+use balsa_state::catalog::{schema_id_at, SCHEMA_ID_GAP};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -114,8 +114,8 @@ fn counted_bytes(change: &Change, json: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::Format;
-    use crate::server::registry::state::Definition;
+    use crate::service::schemas::state::Definition;
+    use balsa_schema::Format;
 
     const NOW: TimestampMs = TimestampMs(1_800_000_000_000);
 
@@ -130,7 +130,7 @@ mod tests {
 
     fn after(snapshot: RegistrySnapshot, change: Change) -> RegistrySnapshot {
         let batch = snapshot.batch_of(&[change], NOW).unwrap();
-        let record = crate::batch::records(&batch).next().unwrap();
+        let record = balsa_batch::records(&batch).next().unwrap();
         snapshot.fold(&chunk(record.value.unwrap())).unwrap()
     }
 

@@ -1,13 +1,13 @@
 //! Detects the problems that a status reports.
 
-use crate::client::{NodeState, NodeStatus, PartitionStatus};
-use crate::common::ids::{GroupId, NodeId, ReplicaId};
-use crate::group::driver::DriverStatus;
-use crate::group::host::{DamagedReplica, Differing, LostRange};
-use crate::group::quarantine::DivergenceKind;
-use crate::server::router::Leader;
-use crate::server::service::{AffectedLog, Problem, ProblemKind as Kind, Service};
-use crate::state::catalog::{balance, Catalog, CatalogPartition};
+use crate::router::Leader;
+use crate::service::{AffectedLog, Problem, ProblemKind as Kind, Service};
+use balsa_client::{NodeState, NodeStatus, PartitionStatus};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_group::driver::DriverStatus;
+use balsa_group::host::{DamagedReplica, Differing, LostRange};
+use balsa_group::quarantine::DivergenceKind;
+use balsa_state::catalog::{balance, Catalog, CatalogPartition};
 use std::collections::BTreeMap;
 
 /// The most partitions that are listed for one kind of problem.

@@ -1,20 +1,20 @@
 //! What a status says of nodes and partitions, and when it reports each problem.
 
 use super::*;
-use crate::common::ids::ReplicaId;
-use crate::common::ids::{ClusterId, Incarnation, LogIndex, Offset, Term};
-use crate::common::level::Level;
-use crate::group::driver::DriverStatus;
-use crate::group::host::{Differing, LostRange};
-use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
-use crate::server::service::tests::turns_given;
-use crate::server::service::{AffectedLog, ProblemKind, ProblemKind::*};
-use crate::server::stub::callers::KEYS;
-use crate::server::stub::serving::{small, ServingNode};
-use crate::server::stub::{at_once, registration, replica, StubNode};
-use crate::state::catalog::NodeMark;
-use crate::state::catalog::{CatalogCommand, Members, NodeRegistration};
-use crate::state::consumers::{ConsumersCommand, Generation, Member};
+use crate::service::tests::turns_given;
+use crate::service::{AffectedLog, ProblemKind, ProblemKind::*};
+use crate::stub::callers::KEYS;
+use crate::stub::serving::{small, ServingNode};
+use crate::stub::{at_once, registration, replica, StubNode};
+use balsa_common::ids::ReplicaId;
+use balsa_common::ids::{ClusterId, Incarnation, LogIndex, Offset, Term};
+use balsa_common::level::Level;
+use balsa_group::driver::DriverStatus;
+use balsa_group::host::{Differing, LostRange};
+use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
+use balsa_state::catalog::NodeMark;
+use balsa_state::catalog::{CatalogCommand, Members, NodeRegistration};
+use balsa_state::consumers::{ConsumersCommand, Generation, Member};
 use std::future::ready;
 
 const GROUPS_FULL_IN_0_3: &str = "groups of consumers take nearly all the room that there is for them, and new ones \

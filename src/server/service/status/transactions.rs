@@ -2,13 +2,13 @@
 //!
 //! The partitions are the source, because the coordinator may be unavailable or may have lost the transaction.
 
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::ProducerId;
-use crate::group::replica::Role;
-use crate::server::service::{Problem, ProblemKind, Service};
-use crate::state::catalog::Catalog;
-use crate::state::partition::PartitionView;
-use crate::state::MachineView;
+use crate::service::{Problem, ProblemKind, Service};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::ProducerId;
+use balsa_group::replica::Role;
+use balsa_state::catalog::Catalog;
+use balsa_state::partition::PartitionView;
+use balsa_state::MachineView;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ const NOTE_AGE_MS: u64 = 5_000;
 const WARNING_AGE_MS: u64 = 15 * 60 * 1_000;
 
 /// An open transaction that has records in a partition.
-pub(in crate::server::service) struct Blocker {
+pub(in crate::service) struct Blocker {
     producer: ProducerId,
     number: u64,
     /// Since it added the partition, by this node's clock.
@@ -26,7 +26,7 @@ pub(in crate::server::service) struct Blocker {
 }
 
 impl Service {
-    pub(in crate::server::service) fn oldest_blocker(&self, partition: &PartitionView) -> Option<Blocker> {
+    pub(in crate::service) fn oldest_blocker(&self, partition: &PartitionView) -> Option<Blocker> {
         let with_records = partition.transactions.as_ref()?.open.iter().filter(|(_, open)| open.first.is_some());
         let (&producer, open) = with_records.min_by_key(|(_, open)| open.began)?;
         Some(Blocker { producer, number: open.number, age_ms: self.clock.now().0.saturating_sub(open.began.0) })
@@ -66,11 +66,11 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch;
-    use crate::common::ids::Offset;
-    use crate::server::stub::serving::{small, ServingNode};
-    use crate::state::consumers::{CoordinatorCommand, Holder};
-    use crate::state::partition::TransactionCommand;
+    use crate::stub::serving::{small, ServingNode};
+    use balsa_batch as batch;
+    use balsa_common::ids::Offset;
+    use balsa_state::consumers::{CoordinatorCommand, Holder};
+    use balsa_state::partition::TransactionCommand;
 
     /// The id `job` has a transaction open in both partitions of `t`.
     async fn with_transaction(has_records: bool) -> ServingNode {

@@ -2,11 +2,11 @@
 //!
 //! Only placement counts here. Nodes that are down have their own problems and alerts.
 
-use crate::common::ids::{GroupId, NodeId, ReplicaId};
-use crate::common::telemetry::listed;
-use crate::server::service::nodes::named;
-use crate::server::service::{Problem, ProblemKind as Kind};
-use crate::state::catalog::{Catalog, CatalogPartition, Members, NodeMark, Topic, TopicKind};
+use crate::service::nodes::named;
+use crate::service::{Problem, ProblemKind as Kind};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_common::telemetry::listed;
+use balsa_state::catalog::{Catalog, CatalogPartition, Members, NodeMark, Topic, TopicKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -133,9 +133,9 @@ pub fn last_node_warning(before: &Catalog, after: &Catalog) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::level::Level;
-    use crate::server::stub::{replica, StubNode};
-    use crate::state::catalog::SetZone;
+    use crate::stub::{replica, StubNode};
+    use balsa_common::level::Level;
+    use balsa_state::catalog::SetZone;
 
     /// One node for each letter; a dash has no zone.
     async fn in_zones(zones: &str) -> StubNode {

@@ -1,7 +1,7 @@
 //! What callers are told by a node whose driver has ended: whether their requests may have happened.
 
 use super::*;
-use crate::common::metrics::Failure;
+use balsa_common::metrics::Failure;
 use tokio::runtime::{Builder, Runtime};
 
 fn runtime() -> Runtime {

@@ -1,11 +1,11 @@
 //! Large batches, keys and header lists: which clusters accept them, and which readers get them.
 
 use super::*;
-use crate::batch::{self, BatchBuilder, RecordRef};
-use crate::client::{AppendConditions, ReadFrom};
-use crate::common::limits::{LARGE_APPENDS_INFLIGHT_BYTES, READ_RESPONSE_BYTES_MAX};
-use crate::server::stub::serving::{gzipped, large};
-use crate::state::catalog::ConfigureTopic;
+use crate::stub::serving::{gzipped, large};
+use balsa_batch::{self as batch, BatchBuilder, RecordRef};
+use balsa_client::{AppendConditions, ReadFrom};
+use balsa_common::limits::{LARGE_APPENDS_INFLIGHT_BYTES, READ_RESPONSE_BYTES_MAX};
+use balsa_state::catalog::ConfigureTopic;
 use bytes::Bytes;
 
 fn wide(key_bytes: usize, headers: usize) -> Bytes {

@@ -1,12 +1,12 @@
 //! Nodes join, drain and are given up, and partitions move, while the catalog changes.
 
 use super::*;
-use crate::client::NodeMark;
-use crate::common::ids::LogIndex;
-use crate::common::level::Program;
-use crate::group::driver::DiskSpace;
-use crate::server::stub::serving::once_answered;
-use crate::state::catalog::{self, Members, NodeRegistration};
+use crate::stub::serving::once_answered;
+use balsa_client::NodeMark;
+use balsa_common::ids::LogIndex;
+use balsa_common::level::Program;
+use balsa_group::driver::DiskSpace;
+use balsa_state::catalog::{self, Members, NodeRegistration};
 
 #[tokio::test]
 async fn a_node_that_joins_has_a_version_of_64_bytes_at_most_and_a_line_in_the_audit() {

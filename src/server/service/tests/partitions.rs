@@ -1,14 +1,14 @@
 //! What goes wrong on the way to a partition, and how callers are told.
 
 use super::*;
-use crate::client::Receipt;
-use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
-use crate::common::results::CommandResult;
-use crate::group::driver::Committed;
-use crate::peers::ForwardError;
-use crate::server::router::RouteError;
-use crate::server::stub::replica;
-use crate::server::stub::serving::large;
+use crate::router::RouteError;
+use crate::stub::replica;
+use crate::stub::serving::large;
+use balsa_client::Receipt;
+use balsa_common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
+use balsa_common::results::CommandResult;
+use balsa_group::driver::Committed;
+use balsa_peers::ForwardError;
 
 #[tokio::test]
 async fn what_needs_a_higher_level_is_refused_and_not_to_be_tried_again() {

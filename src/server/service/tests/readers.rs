@@ -1,9 +1,9 @@
 //! What a reader costs while it waits, and the tail that it is told.
 
 use super::*;
-use crate::client::ReadFrom;
-use crate::common::ids::{Offset, Term};
-use crate::group::driver::ReadOutcome;
+use balsa_client::ReadFrom;
+use balsa_common::ids::{Offset, Term};
+use balsa_group::driver::ReadOutcome;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);

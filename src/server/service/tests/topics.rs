@@ -1,9 +1,9 @@
 //! Settings of a topic that come together, in clusters of each level.
 
 use super::*;
-use crate::common::level::Program;
-use crate::server::stub::registration;
-use crate::state::catalog::{ConfigureTopic, NodeRegistration, SettingsChange};
+use crate::stub::registration;
+use balsa_common::level::Program;
+use balsa_state::catalog::{ConfigureTopic, NodeRegistration, SettingsChange};
 
 fn configure(name: &str, batch_bytes_max: Option<u32>) -> ConfigureTopic {
     ConfigureTopic { name: name.into(), batch_bytes_max, ..ConfigureTopic::default() }
@@ -59,7 +59,7 @@ async fn a_new_cluster_keeps_settings_that_arrive_before_its_feature_level() {
     stub.topic("t", 1, 1);
     let kept = [("flush.ms".into(), Some("7".into()))].into();
     let raise = async {
-        crate::server::stub::settle().await;
+        crate::stub::settle().await;
         stub.change(CatalogCommand::RegisterNode(running(Level::NEWEST)));
     };
     let configure = stub.service.configure_topic(ConfigureTopic { kept, ..configure("t", None) });

@@ -2,7 +2,7 @@
 //!
 //! A request may overdraw its bucket, so a batch of any size gets through. The next request waits until the debt is paid.
 
-use crate::common::limits::QUOTA_BUCKETS_MAX;
+use balsa_common::limits::QUOTA_BUCKETS_MAX;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ impl Bucket {
 }
 
 #[derive(Default)]
-pub(in crate::server::service) struct Buckets {
+pub(in crate::service) struct Buckets {
     by_key: BTreeMap<BucketKey, Bucket>,
     swept: Option<Instant>,
 }

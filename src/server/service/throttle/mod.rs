@@ -11,8 +11,8 @@ mod buckets;
 pub(super) use buckets::Buckets;
 
 use super::{Cause, Service, ServiceError};
-use crate::common::metrics::Counter;
-use crate::state::catalog::QuotaKind;
+use balsa_common::metrics::Counter;
+use balsa_state::catalog::QuotaKind;
 use buckets::{Bucket, BucketKey, Waiters};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
@@ -63,7 +63,7 @@ impl Service {
     /// `None` if the caller has no such quota.
     fn with_bucket<T>(&self, kind: QuotaKind, change: impl FnOnce(&mut Bucket) -> T) -> Option<T> {
         let key = self.bucket_key(kind)?;
-        let mut buckets = self.quota_buckets[index_of(kind)].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.quota_buckets[kind as usize].lock().unwrap_or_else(PoisonError::into_inner);
         Some(change(buckets.get(key, Instant::now())))
     }
 
@@ -104,7 +104,7 @@ impl Service {
 
     async fn queue_for_quota(&self, kind: QuotaKind, bytes: usize) {
         let Some(waiters) = self.with_bucket(kind, |bucket| bucket.waiters.clone()) else { return };
-        let counts = &self.metrics.throttled[index_of(kind)];
+        let counts = &self.metrics.throttled[kind as usize];
         counts.waits.add(1);
         waiters.bytes.fetch_add(bytes, Relaxed);
         let waiting = Waiting { waiters, bytes, since: Instant::now(), waited_ms: &counts.waited_ms };
@@ -122,7 +122,7 @@ impl Service {
     /// The error for a request that cannot wait any longer.
     #[must_use]
     pub fn over_quota(&self, kind: QuotaKind) -> ServiceError {
-        let (id, name) = (self.client_id.as_deref().unwrap_or_default(), ["produce", "consume"][index_of(kind)]);
+        let (id, name) = (self.client_id.as_deref().unwrap_or_default(), ["produce", "consume"][kind as usize]);
         Cause::Overloaded(format!("client id `{id:.100}` is over its {name} quota (see `balsa quota list`)")).into()
     }
 
@@ -144,12 +144,5 @@ impl Service {
             let bytes = sizes.sum();
             self.with_bucket(QuotaKind::Consume, |bucket| bucket.charge(bytes));
         }
-    }
-}
-
-fn index_of(kind: QuotaKind) -> usize {
-    match kind {
-        QuotaKind::Produce => 0,
-        QuotaKind::Consume => 1,
     }
 }

@@ -1,14 +1,14 @@
 //! Lists, describes and aborts transactions for operators.
 
 use super::{TransactionError, Transactions, MARKERS_WAIT};
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::ProducerId;
-use crate::common::results::TransactionRejection;
-use crate::group::driver::Leadership;
-use crate::server::service::consumers::GroupError;
-use crate::server::service::{ServiceError, Target};
-use crate::state::consumers::{Consumers, CoordinatorCommand, Transactional};
-use crate::state::partition::OpenTransaction;
+use crate::service::consumers::GroupError;
+use crate::service::{ServiceError, Target};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::ProducerId;
+use balsa_common::results::TransactionRejection;
+use balsa_group::driver::Leadership;
+use balsa_state::consumers::{Consumers, CoordinatorCommand, Transactional};
+use balsa_state::partition::OpenTransaction;
 use std::sync::Arc;
 
 pub struct TransactionDescription {

@@ -3,9 +3,9 @@
 //! A client sends a request after it has received the connection's first response. If another connection has used the
 //! transactional id since then, and since this one last did, the request may be a delayed one that the client has abandoned.
 
-use crate::common::ids::GroupId;
-use crate::server::service::Service;
-use crate::state::catalog::TopicKind;
+use crate::service::Service;
+use balsa_common::ids::GroupId;
+use balsa_state::catalog::TopicKind;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

@@ -4,14 +4,14 @@
 //! elections must not keep one open for ever, so it grants no more than twice the timeout in all, by the log's time.
 
 use super::Transactions;
-use crate::common::ids::ProducerId;
-use crate::common::results::CommandResult;
-use crate::group::driver::Leadership;
-use crate::server::coordinator::{Shard, TICK};
-use crate::state::catalog::{Catalog, TopicKind};
-use crate::state::consumers::{Consumers, CoordinatorCommand, Phase, TopicPartition, Transactional};
-use crate::state::partition::{Marker, TransactionCommand};
-use crate::state::MachineView;
+use crate::coordinator::{Shard, TICK};
+use balsa_common::ids::ProducerId;
+use balsa_common::results::CommandResult;
+use balsa_group::driver::Leadership;
+use balsa_state::catalog::{Catalog, TopicKind};
+use balsa_state::consumers::{Consumers, CoordinatorCommand, Phase, TopicPartition, Transactional};
+use balsa_state::partition::{Marker, TransactionCommand};
+use balsa_state::MachineView;
 use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::future::{join_all, FutureExt, Shared};
@@ -30,7 +30,7 @@ type Written = Shared<oneshot::Receiver<()>>;
 
 /// The coordinator's memory for one term, by producer id and transaction number.
 #[derive(Default)]
-pub(in crate::server::service) struct Unfinished {
+pub(in crate::service) struct Unfinished {
     /// Counted in ticks, so a stalled node times nobody out.
     time_left: BTreeMap<(ProducerId, u64), Duration>,
     ending: BTreeMap<(ProducerId, u64), Written>,
@@ -70,7 +70,7 @@ impl Unfinished {
 
 impl Transactions {
     /// Called on each tick of the coordinator.
-    pub(in crate::server::service) async fn tick(&self) {
+    pub(in crate::service) async fn tick(&self) {
         let shard = &self.service.unfinished_transactions;
         let Ok(Some(here)) = shard.load().await else { return };
         for (id, expired) in shard.with(here.leadership, |it| it.tick(&here.state)).unwrap_or_default() {

@@ -1,14 +1,14 @@
 //! What a watcher of the catalog hears.
 
 use super::*;
-use crate::common::access::AccessChange;
-use crate::common::ids::{GroupId, NodeId, Term};
-use crate::common::level::Level;
-use crate::common::limits::CATALOG_EVENTS_MAX;
-use crate::server::stub::callers::{grant, KEYS};
-use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{genesis, settle, StubNode};
-use crate::state::catalog::CatalogCommand;
+use crate::stub::callers::{grant, KEYS};
+use crate::stub::serving::ServingNode;
+use crate::stub::{genesis, settle, StubNode};
+use balsa_common::access::AccessChange;
+use balsa_common::ids::{GroupId, NodeId, Term};
+use balsa_common::level::Level;
+use balsa_common::limits::CATALOG_EVENTS_MAX;
+use balsa_state::catalog::CatalogCommand;
 
 /// All that has come, in words, and the last revision among it.
 async fn heard(changes: &mut mpsc::Receiver<Watched>) -> (Vec<String>, Revision) {

@@ -1,7 +1,7 @@
 //! Whom each port takes by which authority, and what a node finds wrong with its own certificate.
 
 use super::*;
-use crate::common::tls::{Holder, Issued, Span};
+use balsa_common::tls::{Holder, Issued, Span};
 use rustls::server::danger::ClientCertVerifier;
 use TlsMode::{Also, Off, Only};
 
@@ -179,7 +179,7 @@ fn a_certificate_for_servers_alone_does_only_where_the_node_never_has_to_show_it
 
 #[test]
 fn a_file_that_is_missing_too_large_or_no_use_is_blamed_on_its_own_setting() {
-    use crate::server::tls::stub::CertificateFile;
+    use crate::tls::stub::CertificateFile;
     let [good, missing, large, empty] = [(); 4].map(|()| CertificateFile::new(LASTING));
     std::fs::remove_file(&missing.path).unwrap();
     std::fs::File::create(&large.path).unwrap().set_len(FILE_BYTES_MAX + 1).unwrap();
@@ -229,7 +229,7 @@ fn a_certificate_without_its_authority_is_told_to_name_that_unless_another_was_n
 
 #[test]
 fn a_file_may_have_four_mebibytes_and_a_folder_is_none() {
-    let file = crate::server::tls::stub::CertificateFile::new(LASTING);
+    let file = crate::tls::stub::CertificateFile::new(LASTING);
     std::fs::File::create(&file.path).unwrap().set_len(4 << 20).unwrap();
     assert_eq!(read("tls_ca", &file.path).map(|bytes| bytes.len()), Ok(4 << 20));
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -1,10 +1,10 @@
 //! What a node makes of the files that it finds at each look.
 
 use super::*;
-use crate::common::tls::Span;
-use crate::server::stub::{StubNode, ME};
-use crate::server::tls::stub::{CertificateFile, LASTING};
-use crate::server::tls::Tls;
+use crate::stub::{StubNode, ME};
+use crate::tls::stub::{CertificateFile, LASTING};
+use crate::tls::Tls;
+use balsa_common::tls::Span;
 use rustls::pki_types::UnixTime;
 
 const ENDED: Span = Span { from: 0, until: 1_000_000_000 };

@@ -5,9 +5,9 @@ use super::super::settings::TopicSettings;
 use super::super::state::CatalogMachine;
 use super::super::view::Members;
 use super::*;
-use crate::common::ids::{ClusterId, Incarnation, LogIndex, Term, TimestampMs, TopicId};
-use crate::common::results::CommandResult;
-use crate::group::machine::{EntryStamp, StateMachine};
+use balsa_common::ids::{ClusterId, Incarnation, LogIndex, Term, TimestampMs, TopicId};
+use balsa_common::results::CommandResult;
+use balsa_group::machine::{EntryStamp, StateMachine};
 
 /// A cluster that carries out whatever is proposed, at once.
 pub(super) struct Cluster {

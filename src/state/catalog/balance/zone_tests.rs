@@ -3,7 +3,7 @@
 use super::super::{SetLeaderZones, SetZone};
 use super::tests::Cluster;
 use super::*;
-use crate::common::ids::{Incarnation, TopicId};
+use balsa_common::ids::{Incarnation, TopicId};
 
 impl Cluster {
     fn without_zones(nodes: usize) -> Cluster {

@@ -1,8 +1,8 @@
 //! Which replica is to go where next, one decision at a time.
 
 use super::*;
-use crate::state::catalog::balance::{is_stuck, needed_changes, next_changes, stuck_on, without, DiskSpace, Standing};
-use crate::state::catalog::TopicKind;
+use crate::catalog::balance::{is_stuck, needed_changes, next_changes, stuck_on, without, DiskSpace, Standing};
+use crate::catalog::TopicKind;
 use std::collections::BTreeSet;
 
 fn set(nodes: &[u32]) -> BTreeSet<NodeId> {

@@ -1,11 +1,11 @@
 //! Which nodes may come, go, be given up or be forgotten.
 
 use super::*;
-use crate::common::access::{AccessChange, ROOT};
-use crate::common::limits::{CATALOG_VOTERS_MAX, REPLICAS_MAX};
-use crate::common::tls::TlsMode;
-use crate::state::access::AccessCommand;
-use crate::state::catalog::{RecoveryCommand, TopicKind, LEAP};
+use crate::access::AccessCommand;
+use crate::catalog::{RecoveryCommand, TopicKind, LEAP};
+use balsa_common::access::{AccessChange, ROOT};
+use balsa_common::limits::{CATALOG_VOTERS_MAX, REPLICAS_MAX};
+use balsa_common::tls::TlsMode;
 
 fn remove(node: u32) -> CatalogCommand {
     CatalogCommand::RemoveNode { node: NodeId(node) }
@@ -406,7 +406,7 @@ fn a_lost_node_that_is_drained_or_removed_stays_lost_until_that_is_taken_back() 
     let empty = |node, mark| RecoveryCommand::EmptyLost { node: NodeId(node), mark }.encode();
     assert_eq!(empty(3, NodeMark::Draining), [107, 3, 0, 0, 0, NodeMark::Draining as u8][..]);
     assert_eq!(
-        <CatalogCommand as crate::group::machine::Command>::level_of(&empty(3, NodeMark::Draining)),
+        <CatalogCommand as balsa_group::machine::Command>::level_of(&empty(3, NodeMark::Draining)),
         Some(Level(4))
     );
     let mut story = Story::of_level_3(5);
@@ -481,7 +481,7 @@ fn a_lost_node_that_is_being_drained_is_no_longer_lost_once_it_is_replaced() {
 
 #[test]
 fn a_snapshot_that_records_the_newer_of_two_passwords_is_of_level_4() {
-    let snapshot = Bytes::from_static(&[crate::state::access::KIND_WITH_ORDER]);
+    let snapshot = Bytes::from_static(&[crate::access::KIND_WITH_ORDER]);
     assert_eq!(CatalogMachine::level_of_snapshot(&snapshot), Level(4));
 }
 
@@ -497,11 +497,7 @@ fn internal_topics_keep_their_replicas_while_a_node_awaits_its_replacement() {
         });
         story.done(mark(nodes, NodeMark::Lost));
         let up = (1..nodes).map(NodeId).collect();
-        assert_eq!(
-            crate::state::catalog::balance::needed_changes(story.machine.catalog(), &up),
-            [],
-            "{kind:?} on {nodes}"
-        );
+        assert_eq!(crate::catalog::balance::needed_changes(story.machine.catalog(), &up), [], "{kind:?} on {nodes}");
     }
 }
 
@@ -511,6 +507,6 @@ fn internal_topics_shrink_when_a_node_is_drained() {
     story.done(CatalogCommand::CreateInternalTopic { topic, kind: TopicKind::Keys, replication: 5, is_counted: true });
     story.done(mark(5, NodeMark::Draining));
     let up = (1..=5).map(NodeId).collect();
-    let changes = crate::state::catalog::balance::needed_changes(story.machine.catalog(), &up);
+    let changes = crate::catalog::balance::needed_changes(story.machine.catalog(), &up);
     assert_eq!(Vec::from_iter(changes.iter().map(|(_, voters)| voters.len())), [3]);
 }

@@ -1,14 +1,14 @@
 //! A catalog comes back whole from its snapshot: with one thing alone in it, and with everything at its limit.
 
 use super::*;
-use crate::common::access::AccessChange;
-use crate::common::limits::{
+use crate::access::AccessCommand;
+use crate::catalog::{ConfigureTopic, KeptSettings, RecoveryCommand, TopicKind};
+use balsa_common::access::AccessChange;
+use balsa_common::limits::{
     ACCOUNT_BYTES_MAX, ADDRESS_BYTES_MAX, GIVEN_UP_MAX, REPLICAS_MAX, SUCCESSIONS_MAX, TOPICS_MAX,
     TOPIC_NAME_BYTES_MAX, VERSION_BYTES_MAX,
 };
-use crate::common::tls::TlsMode;
-use crate::state::access::AccessCommand;
-use crate::state::catalog::{ConfigureTopic, KeptSettings, RecoveryCommand, TopicKind};
+use balsa_common::tls::TlsMode;
 
 impl Story {
     /// Applies commands that must be done.

@@ -1,12 +1,12 @@
 //! Topics, their settings and producers' ids, up to their bounds.
 
 use super::*;
-use crate::common::limits::{
+use crate::catalog::command::{PRODUCERS_GIVEN_MAX, TOPIC_NAME_BYTES_FIRST};
+use crate::catalog::{ConfigureTopic, RecoveryCommand, Topic, TopicKind};
+use balsa_common::limits::{
     GIVEN_UP_MAX, KEPT_SETTINGS_BYTES_MAX, NODES_MAX, SUCCESSIONS_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX,
 };
-use crate::group::machine::Command;
-use crate::state::catalog::command::{PRODUCERS_GIVEN_MAX, TOPIC_NAME_BYTES_FIRST};
-use crate::state::catalog::{ConfigureTopic, RecoveryCommand, Topic, TopicKind};
+use balsa_group::machine::Command;
 
 fn set(name: &str, change: SettingsChange) -> CatalogCommand {
     CatalogCommand::SetTopic { name: name.into(), change }

@@ -13,9 +13,9 @@
 //! All lists ascend. The protocol that was used last is 0 for classic, 1 for consumer, and 2 for share.
 
 use super::{Ownership, Subscriber, SubscriberChange, Subscribers, TopicSelection};
-use crate::common::ids::{GroupId, TopicId};
-use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX, TOPIC_PATTERN_BYTES_MAX};
-use crate::state::codec::{ensure, put_numbers, put_text, text_len, DecodeError, Reader};
+use crate::codec::{ensure, put_numbers, put_text, text_len, DecodeError, Reader};
+use balsa_common::ids::{GroupId, TopicId};
+use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX, TOPIC_PATTERN_BYTES_MAX};
 use bytes::{BufMut, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,7 +107,7 @@ impl Subscriber {
 }
 
 impl SubscriberChange {
-    pub(in crate::state::consumers) fn encode(&self, into: &mut BytesMut) {
+    pub(in crate::consumers) fn encode(&self, into: &mut BytesMut) {
         match self {
             SubscriberChange::Remove { id, version } => {
                 put_text(into, id);
@@ -123,7 +123,7 @@ impl SubscriberChange {
         }
     }
 
-    pub(in crate::state::consumers) fn decode(reader: &mut Reader<'_>) -> Result<SubscriberChange, DecodeError> {
+    pub(in crate::consumers) fn decode(reader: &mut Reader<'_>) -> Result<SubscriberChange, DecodeError> {
         let id = read_name(reader, "member")?;
         if !reader.flag("kind of change")? {
             return Ok(SubscriberChange::Remove { id, version: reader.u64("version of a member")? });
@@ -138,7 +138,7 @@ impl SubscriberChange {
 
 impl Subscribers {
     /// Their size in a snapshot. A group that never had any counts as it did in earlier releases.
-    pub(in crate::state::consumers) fn bytes(&self) -> usize {
+    pub(in crate::consumers) fn bytes(&self) -> usize {
         match self.epoch {
             0 => 0,
             _ => SUBSCRIBERS_LEN_MIN + self.members_bytes,
@@ -146,7 +146,7 @@ impl Subscribers {
     }
 
     /// Encodes everything up to the number of members. A chunk may end after it, and after each member.
-    pub(in crate::state::consumers) fn encode_header(&self, into: &mut BytesMut) {
+    pub(in crate::consumers) fn encode_header(&self, into: &mut BytesMut) {
         into.put_u32_le(self.epoch);
         if self.epoch != 0 {
             into.put_u64_le(self.changed);
@@ -155,13 +155,13 @@ impl Subscribers {
         }
     }
 
-    pub(in crate::state::consumers) fn encode_member(into: &mut BytesMut, id: &str, member: &Subscriber) {
+    pub(in crate::consumers) fn encode_member(into: &mut BytesMut, id: &str, member: &Subscriber) {
         put_text(into, id);
         member.encode(into);
     }
 
     /// Also returns how many members follow.
-    pub(in crate::state::consumers) fn decode_header(reader: &mut Reader<'_>) -> Result<(Self, u32), DecodeError> {
+    pub(in crate::consumers) fn decode_header(reader: &mut Reader<'_>) -> Result<(Self, u32), DecodeError> {
         let epoch = reader.u32("group epoch")?;
         if epoch == 0 {
             return Ok(Default::default());
@@ -172,7 +172,7 @@ impl Subscribers {
         Ok((Subscribers { epoch, changed, are_latest, is_share, ..Subscribers::default() }, reader.u32("members")?))
     }
 
-    pub(in crate::state::consumers) fn decode_member(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    pub(in crate::consumers) fn decode_member(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         let (id, member) = (read_name(reader, "member")?, Subscriber::decode(reader)?);
         ensure(self.members.last().is_none_or(|(last, _)| *last < id), || format!("member {id:?} is out of order"))?;
         ensure(member.epoch <= self.epoch, || format!("member {id:?} has an epoch above its group's"))?;

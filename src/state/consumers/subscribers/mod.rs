@@ -10,10 +10,10 @@ mod encoding;
 mod tests;
 
 use super::{ConsumerGroup, Consumers, OffsetCommit, TopicPartition};
-use crate::common::ids::{GroupId, TopicId};
-use crate::common::level::Level;
-use crate::common::results::Rejection;
-use crate::common::shared_map::SharedMap;
+use balsa_common::ids::{GroupId, TopicId};
+use balsa_common::level::Level;
+use balsa_common::results::Rejection;
+use balsa_common::shared_map::SharedMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,12 +1,12 @@
 //! Rules of ownership and commits for subscribers, and their formats.
 
 use super::*;
-use crate::common::ids::{LogIndex, Offset, ProducerId, Term, TimestampMs};
-use crate::common::results::CommandResult;
-use crate::group::machine::{EntryStamp, StateMachine};
-use crate::state::consumers::{ConsumersCommand, ConsumersMachine, CoordinatorCommand, Generation, Holder, Member};
-use crate::state::histories;
-use crate::state::stepped::SteppedSnapshot;
+use crate::consumers::{ConsumersCommand, ConsumersMachine, CoordinatorCommand, Generation, Holder, Member};
+use crate::histories;
+use crate::stepped::SteppedSnapshot;
+use balsa_common::ids::{LogIndex, Offset, ProducerId, Term, TimestampMs};
+use balsa_common::results::CommandResult;
+use balsa_group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 
 const TOPIC: TopicId = TopicId([7; 16]);

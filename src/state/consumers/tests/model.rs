@@ -1,9 +1,9 @@
 //! Groups with little room, over weeks: what must stay does, and what goes is what was unused longest.
 
 use super::*;
-use crate::common::level::Level;
-use crate::group::machine::Command;
-use crate::state::catalog::SMALL_LEAP;
+use crate::catalog::SMALL_LEAP;
+use balsa_common::level::Level;
+use balsa_group::machine::Command;
 use rand::SeedableRng;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Groups come back whole from their snapshot: with one thing alone in it, and with everything at its limit.
 
 use super::*;
-use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
-use crate::state::stepped::SteppedSnapshot;
+use crate::stepped::SteppedSnapshot;
+use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 
 impl Story {
     #[track_caller]

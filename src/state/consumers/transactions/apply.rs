@@ -1,15 +1,15 @@
 //! Applies the transaction coordinator's commands. The caller undoes the changes of one that is rejected.
 
 use super::{CoordinatorCommand, Holder, Phase, TopicPartition, Transactional, LAST_EPOCH};
-use crate::common::ids::ProducerId;
-use crate::common::limits::{TRANSACTIONAL_IDS_BYTES_MAX, TRANSACTIONAL_ID_KEPT_MS, TRANSACTION_STATE_BYTES_MAX};
-use crate::common::results::Rejection;
-use crate::common::results::TransactionRejection::{Concurrent, Fenced, InvalidState, Stale, UnknownProducer};
-use crate::group::machine::EntryStamp;
-use crate::state::consumers::machine::{BOUND_OF_ONE_TRANSACTION, BOUND_OF_TRANSACTIONAL_IDS};
-use crate::state::consumers::{Consumers, OffsetCommit};
-use crate::state::partition::Decision;
-use crate::state::stepped::Decided;
+use crate::consumers::machine::{BOUND_OF_ONE_TRANSACTION, BOUND_OF_TRANSACTIONAL_IDS};
+use crate::consumers::{Consumers, OffsetCommit};
+use crate::partition::Decision;
+use crate::stepped::Decided;
+use balsa_common::ids::ProducerId;
+use balsa_common::limits::{TRANSACTIONAL_IDS_BYTES_MAX, TRANSACTIONAL_ID_KEPT_MS, TRANSACTION_STATE_BYTES_MAX};
+use balsa_common::results::Rejection;
+use balsa_common::results::TransactionRejection::{Concurrent, Fenced, InvalidState, Stale, UnknownProducer};
+use balsa_group::machine::EntryStamp;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -19,11 +19,7 @@ type Identity = (ProducerId, u16);
 const EVICTED_MAX: usize = 5_000;
 
 impl Consumers {
-    pub(in crate::state::consumers) fn coordinate(
-        &mut self,
-        place: EntryStamp,
-        command: CoordinatorCommand,
-    ) -> Decided {
+    pub(in crate::consumers) fn coordinate(&mut self, place: EntryStamp, command: CoordinatorCommand) -> Decided {
         let value = match command {
             CoordinatorCommand::Init { id, timeout_ms, current, unused } => {
                 let assigned = self.init(&id, timeout_ms, current, unused)?;

@@ -14,10 +14,10 @@
 //! ```
 
 use super::TopicPartition;
-use crate::common::ids::{ProducerId, TopicId};
-use crate::common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX};
-use crate::state::codec::{ensure, put_numbers, put_option, put_text, DecodeError, Reader};
-use crate::state::consumers::OffsetCommit;
+use crate::codec::{ensure, put_numbers, put_option, put_text, DecodeError, Reader};
+use crate::consumers::OffsetCommit;
+use balsa_common::ids::{ProducerId, TopicId};
+use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -160,7 +160,7 @@ impl CoordinatorCommand {
         into.split().freeze()
     }
 
-    pub(crate) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<CoordinatorCommand, DecodeError> {
+    pub fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<CoordinatorCommand, DecodeError> {
         let producer = |reader: &mut Reader<'_>| reader.u64("producer id").map(ProducerId);
         Ok(match kind {
             KIND_INIT => CoordinatorCommand::Init {

@@ -20,9 +20,9 @@ pub(super) use command::KINDS;
 pub use command::{CoordinatorCommand, Holder};
 
 use super::{Consumers, OffsetCommit};
-use crate::common::ids::{ProducerId, TimestampMs, TopicId};
-use crate::common::shared_map::SharedMap;
-use crate::state::partition::{Decision, Marker};
+use crate::partition::{Decision, Marker};
+use balsa_common::ids::{ProducerId, TimestampMs, TopicId};
+use balsa_common::shared_map::SharedMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

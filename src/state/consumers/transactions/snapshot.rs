@@ -11,11 +11,11 @@
 
 use super::command::*;
 use super::{Phase, Transactional, LAST_EPOCH};
-use crate::common::ids::TimestampMs;
-use crate::common::limits::CONSUMERS_BYTES_MAX;
-use crate::state::codec::{ensure, put_numbers, put_option, put_text, text_len, DecodeError, Reader};
-use crate::state::consumers::{ConsumerGroup, Consumers, OffsetCommit};
-use crate::state::partition::Decision;
+use crate::codec::{ensure, put_numbers, put_option, put_text, text_len, DecodeError, Reader};
+use crate::consumers::{ConsumerGroup, Consumers, OffsetCommit};
+use crate::partition::Decision;
+use balsa_common::ids::TimestampMs;
+use balsa_common::limits::CONSUMERS_BYTES_MAX;
 use bytes::{BufMut, BytesMut};
 
 /// Without its name and lists, and with both optional parts.
@@ -31,7 +31,7 @@ impl Transactional {
         text_len(id.len()) + ID_LEN + self.partitions.len() * PARTITION_LEN + pending + reserved
     }
 
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         put_identity(into, (self.producer, self.epoch));
         into.put_u32_le(self.timeout_ms);
         put_numbers(into, [self.number, self.began.0, self.used.0, self.last_step, self.last_offsets_step]);

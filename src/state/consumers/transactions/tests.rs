@@ -2,16 +2,16 @@
 
 use super::CoordinatorCommand::{Abort, AbortAt, Add, Complete, End, Init, Offsets, Query};
 use super::*;
-use crate::common::ids::{LogIndex, Offset, Term};
-use crate::common::limits::{
+use crate::consumers::machine::{BOUND_OF_ONE_TRANSACTION, BOUND_OF_TRANSACTIONAL_IDS};
+use crate::consumers::{ConsumersCommand, ConsumersMachine, Generation, Member};
+use crate::histories::{self, History, Step};
+use balsa_common::ids::{LogIndex, Offset, Term};
+use balsa_common::limits::{
     CONSUMERS_BYTES_MAX, TRANSACTIONAL_IDS_BYTES_MAX, TRANSACTIONAL_ID_KEPT_MS, TRANSACTION_STATE_BYTES_MAX,
 };
-use crate::common::results::TransactionRejection::{Concurrent, Fenced, InvalidState, Stale, UnknownProducer};
-use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{EntryStamp, StateMachine};
-use crate::state::consumers::machine::{BOUND_OF_ONE_TRANSACTION, BOUND_OF_TRANSACTIONAL_IDS};
-use crate::state::consumers::{ConsumersCommand, ConsumersMachine, Generation, Member};
-use crate::state::histories::{self, History, Step};
+use balsa_common::results::TransactionRejection::{Concurrent, Fenced, InvalidState, Stale, UnknownProducer};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng};
 

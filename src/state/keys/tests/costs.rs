@@ -1,11 +1,11 @@
 //! What a request is charged. A command's charge decides its result, so all releases must agree on it.
 
 use super::*;
-use crate::common::limits::{KEYS_DELETED_MAX, KEYS_OVERHEAD_BYTES, KEYS_QUOTA_BYTES_MAX};
-use crate::common::wire::etcd::mvccpb::KeyValue;
-use crate::state::keys::budget::Budget;
-use crate::state::keys::quota::Size;
-use crate::state::keys::{KeyRange, Keys};
+use crate::keys::budget::Budget;
+use crate::keys::quota::Size;
+use crate::keys::{KeyRange, Keys};
+use balsa_common::limits::{KEYS_DELETED_MAX, KEYS_OVERHEAD_BYTES, KEYS_QUOTA_BYTES_MAX};
+use balsa_common::wire::etcd::mvccpb::KeyValue;
 
 /// Revision 2 creates `a` to `e`, revisions 3 and 4 change `a`, and revision 5 deletes `e`.
 fn with_history(quota: Option<u64>) -> Keys {

@@ -1,10 +1,10 @@
 //! What the loader of snapshots refuses, indexes and shares.
 
 use super::*;
-use crate::common::limits::KEYS_QUOTA_BYTES_MIN;
-use crate::state::codec::{put_bytes, put_numbers};
-use crate::state::histories::loaded_from_chunks;
-use crate::state::keys::{Keys, Version};
+use crate::codec::{put_bytes, put_numbers};
+use crate::histories::loaded_from_chunks;
+use crate::keys::{Keys, Version};
+use balsa_common::limits::KEYS_QUOTA_BYTES_MIN;
 use bytes::{BufMut, BytesMut};
 use std::sync::Arc;
 

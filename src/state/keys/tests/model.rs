@@ -1,9 +1,9 @@
 //! Keys with little room, against a plain map: history may go for want of room, a key or a lease never.
 
 use super::*;
-use crate::state::keys::quota::Size;
-use crate::state::keys::store::{LEASE_BYTES, VERSION_BYTES};
-use crate::state::keys::Keys;
+use crate::keys::quota::Size;
+use crate::keys::store::{LEASE_BYTES, VERSION_BYTES};
+use crate::keys::Keys;
 use rand::{rngs::StdRng, Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,12 +1,12 @@
 //! The rules that apply once a quota is set.
 
 use super::*;
-use crate::common::limits::{KEYS_DELETED_MAX, KEYS_OVERHEAD_BYTES, KEYS_QUOTA_BYTES_MIN, SNAPSHOT_FILE_BYTES_MIN};
-use crate::common::shared_map::MapBuilder;
-use crate::state::histories::loaded_from_chunks;
-use crate::state::keys::compaction::SWEPT_MAX;
-use crate::state::keys::store::LEASE_BYTES;
-use crate::state::keys::{Keys, Version};
+use crate::histories::loaded_from_chunks;
+use crate::keys::compaction::SWEPT_MAX;
+use crate::keys::store::LEASE_BYTES;
+use crate::keys::{Keys, Version};
+use balsa_common::limits::{KEYS_DELETED_MAX, KEYS_OVERHEAD_BYTES, KEYS_QUOTA_BYTES_MIN, SNAPSHOT_FILE_BYTES_MIN};
+use balsa_common::shared_map::MapBuilder;
 
 const QUOTA: u64 = KEYS_QUOTA_BYTES_MIN;
 

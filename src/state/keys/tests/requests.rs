@@ -1,10 +1,10 @@
 //! Each option of a read, a comparison, a put and a deletion.
 
 use super::*;
-use crate::common::wire::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::common::wire::etcd::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader};
-use crate::state::keys::command::Needs;
-use crate::state::keys::{KeyRange, Keys};
+use crate::keys::command::Needs;
+use crate::keys::{KeyRange, Keys};
+use balsa_common::wire::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
+use balsa_common::wire::etcd::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader};
 use bytes::Bytes;
 
 /// | key | value | created | changed | version | lease |

@@ -1,14 +1,14 @@
 //! The keys come back whole from their snapshot: with one thing alone in it, and with everything at its limit.
 
 use super::*;
-use crate::common::limits::KEYS_REQUEST_BYTES_MAX;
-use crate::state::keys::command::LEASES_EXPIRED_MAX;
-use crate::state::keys::store::{LEASE_BYTES, VERSION_BYTES};
-use crate::state::keys::Keys;
+use crate::keys::command::LEASES_EXPIRED_MAX;
+use crate::keys::store::{LEASE_BYTES, VERSION_BYTES};
+use crate::keys::Keys;
+use balsa_common::limits::KEYS_REQUEST_BYTES_MAX;
 
 /// Compares all that readers, watchers and later commands depend on.
 #[track_caller]
-pub(in crate::state::keys) fn assert_restored(machine: &KeysMachine) {
+pub(in crate::keys) fn assert_restored(machine: &KeysMachine) {
     let seen = |keys: &Keys| {
         let numbers = (keys.revision, keys.compacted, keys.steps, keys.term, keys.used_bytes(), keys.live_bytes());
         let live = Vec::from_iter(keys.live.iter().map(|(newest, ())| newest.to_wire()));

@@ -8,10 +8,10 @@
 //! forget   17 | index u64 | offset u64
 //! ```
 
-use crate::batch;
-use crate::common::ids::{LogIndex, Offset, Revision, TimestampMs};
-use crate::state::codec::{ensure, put_bytes, put_numbers, DecodeError, Reader};
-use crate::storage::segments::{Erasure, ReadBatch};
+use crate::codec::{ensure, put_bytes, put_numbers, DecodeError, Reader};
+use balsa_batch as batch;
+use balsa_common::ids::{LogIndex, Offset, Revision, TimestampMs};
+use balsa_storage::segments::{Erasure, ReadBatch};
 use bytes::{BufMut, BytesMut};
 use std::ops::RangeInclusive;
 
@@ -59,11 +59,11 @@ pub struct Keep {
 }
 
 impl CompactionCommand {
-    pub(in crate::state::partition) fn adds_data(kind: u8) -> bool {
+    pub(in crate::partition) fn adds_data(kind: u8) -> bool {
         kind == KIND_KEEP
     }
 
-    pub(in crate::state::partition) fn encode(&self, into: &mut BytesMut) {
+    pub(in crate::partition) fn encode(&self, into: &mut BytesMut) {
         match self {
             CompactionCommand::Request => into.put_u8(KIND_REQUEST),
             CompactionCommand::Begin(Begin { as_of, planned_at, through, delete_retention_ms, erasure }) => {
@@ -79,7 +79,7 @@ impl CompactionCommand {
         }
     }
 
-    pub(in crate::state::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(in crate::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match kind {
             KIND_REQUEST => CompactionCommand::Request,
             KIND_BEGIN => CompactionCommand::Begin(Begin {

@@ -19,11 +19,11 @@ pub use piece::Piece;
 pub(super) use snapshot::LEN_MAX;
 
 use super::state::{Bound, PartitionMachine, PartitionView};
-use crate::common::ids::{LogIndex, Offset, Revision, Term, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::COMPACTED_PIECES_MAX;
-use crate::common::results::{CommandResult, Rejection};
-use crate::storage::segments::{Erasure, Needed};
+use balsa_common::ids::{LogIndex, Offset, Revision, Term, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::COMPACTED_PIECES_MAX;
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_storage::segments::{Erasure, Needed};
 use bytes::Bytes;
 use piece::Pieces;
 use std::ops::Range;

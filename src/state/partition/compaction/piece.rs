@@ -1,11 +1,11 @@
 //! Pieces: the entries that hold a partition's compacted records.
 
 use super::{CompactionCommand, Keep};
-use crate::batch;
-use crate::common::ids::{LogIndex, Offset, TimestampMs};
-use crate::group::entry;
-use crate::state::partition::PartitionCommand;
-use crate::storage::segments::ReadBatch;
+use crate::partition::PartitionCommand;
+use balsa_batch as batch;
+use balsa_common::ids::{LogIndex, Offset, TimestampMs};
+use balsa_group::entry;
+use balsa_storage::segments::ReadBatch;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;

@@ -10,9 +10,9 @@
 
 use super::command::decode_erasure;
 use super::{Compaction, FinishedPass, Pass, Piece, RESTORES_MAX};
-use crate::common::ids::{LogIndex, Offset, Revision, Term, TimestampMs};
-use crate::common::limits::COMPACTED_PIECES_MAX;
-use crate::state::codec::{ensure, put_numbers, DecodeError, Reader};
+use crate::codec::{ensure, put_numbers, DecodeError, Reader};
+use balsa_common::ids::{LogIndex, Offset, Revision, Term, TimestampMs};
+use balsa_common::limits::COMPACTED_PIECES_MAX;
 use bytes::{BufMut, BytesMut};
 use std::ops::Range;
 
@@ -22,11 +22,11 @@ const PIECE_LEN: usize = 5 * 8 + 3 * 4 + 1;
 pub const LEN_MAX: usize = FIXED_LEN_MAX + COMPACTED_PIECES_MAX * PIECE_LEN;
 
 impl Compaction {
-    pub(in crate::state::partition) fn snapshot_bytes(&self) -> usize {
+    pub(in crate::partition) fn snapshot_bytes(&self) -> usize {
         self.pieces().len() * PIECE_LEN
     }
 
-    pub(in crate::state::partition) fn encode(&self, into: &mut BytesMut) {
+    pub(in crate::partition) fn encode(&self, into: &mut BytesMut) {
         put_numbers(into, [self.clean.0, self.horizon.0, self.saved_bytes, self.requested.0, self.served.0]);
         put_numbers(into, [self.written_at.0, self.appended_bytes, self.passes_begun]);
         put_numbers(into, [self.erasure.below.0, self.erasure.through.0]);
@@ -49,10 +49,7 @@ impl Compaction {
         self.restores.iter().for_each(|(term, offset)| put_numbers(into, [term.0, offset.0]));
     }
 
-    pub(in crate::state::partition) fn decode(
-        reader: &mut Reader<'_>,
-        log: Range<Offset>,
-    ) -> Result<Self, DecodeError> {
+    pub(in crate::partition) fn decode(reader: &mut Reader<'_>, log: Range<Offset>) -> Result<Self, DecodeError> {
         let decoded = Compaction {
             clean: Offset(reader.u64("end of the compacted records")?),
             horizon: Offset(reader.u64("tombstone horizon")?),

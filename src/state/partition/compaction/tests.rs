@@ -1,13 +1,13 @@
 //! The rules of passes, pieces and tombstones.
 
 use super::*;
-use crate::common::ids::{GroupId, Term};
-use crate::group::entry;
-use crate::group::machine::{Command, EntryStamp, StateMachine};
-use crate::state::machine::Machine;
-use crate::state::partition::tests::{append, batch};
-use crate::state::partition::{PartitionCommand, PartitionSettings};
-use crate::storage::segments::ReadBatch;
+use crate::machine::Machine;
+use crate::partition::tests::{append, batch};
+use crate::partition::{PartitionCommand, PartitionSettings};
+use balsa_common::ids::{GroupId, Term};
+use balsa_group::entry;
+use balsa_group::machine::{Command, EntryStamp, StateMachine};
+use balsa_storage::segments::ReadBatch;
 use rand::rngs::StdRng;
 use rand::Rng;
 
@@ -15,7 +15,7 @@ const DAY: u64 = 24;
 
 fn record_at(offset: u64) -> ReadBatch {
     let mut stamped = batch(None, 1).to_vec();
-    crate::batch::stamp(&mut stamped, Offset(offset), Term(1));
+    balsa_batch::stamp(&mut stamped, Offset(offset), Term(1));
     ReadBatch::of(stamped.into(), TimestampMs(offset), !offset).unwrap()
 }
 
@@ -328,7 +328,7 @@ fn a_piece_has_no_empty_batch_and_knows_its_highest_create_time() {
             ..Keep::default()
         }))
     };
-    assert_eq!(story.apply(of(vec![record_at(0).with_batch(crate::batch::empty_batch(Offset(0)..Offset(5)))])), None);
+    assert_eq!(story.apply(of(vec![record_at(0).with_batch(balsa_batch::empty_batch(Offset(0)..Offset(5)))])), None);
     story.apply(of(vec![created_at(1, 9), created_at(99, 3)])).unwrap();
     assert_eq!(story.state().pieces()[0].create_time, TimestampMs(9));
 }

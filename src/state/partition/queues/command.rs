@@ -13,9 +13,9 @@
 //! ```
 
 use super::queue::Holder;
-use crate::common::ids::Offset;
-use crate::common::limits::CONSUMER_NAME_BYTES_MAX;
-use crate::state::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
+use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
+use balsa_common::ids::Offset;
+use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -158,7 +158,7 @@ impl QueueCommand {
     }
 
     /// Reads what follows the kind.
-    pub(in crate::state::partition) fn decode(reader: &mut Reader<'_>) -> Result<QueueCommand, DecodeError> {
+    pub(in crate::partition) fn decode(reader: &mut Reader<'_>) -> Result<QueueCommand, DecodeError> {
         let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
         let change = match reader.u8("queue change")? {
             1 => QueueChange::Open { start: Offset(reader.u64("start offset")?) },

@@ -15,9 +15,9 @@ pub use queue::{Holder, Lock, Queue, QueueCounts, RecordState, Span};
 pub(super) use snapshot::LEN_MAX;
 
 use super::state::{Bound, PartitionMachine, PartitionView};
-use crate::common::level::Level;
-use crate::common::limits::{QUEUES_MAX, QUEUES_SHARED_RECORDS, QUEUE_RECORDS_MAX, QUEUE_RESERVED_RECORDS};
-use crate::common::results::{CommandResult, Rejection};
+use balsa_common::level::Level;
+use balsa_common::limits::{QUEUES_MAX, QUEUES_SHARED_RECORDS, QUEUE_RECORDS_MAX, QUEUE_RESERVED_RECORDS};
+use balsa_common::results::{CommandResult, Rejection};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,8 +9,8 @@
 //! Only unfinished records are stored, and only they count towards the limit. So one slow record holds up no others.
 
 use super::command::{Ack, AckType, Acquire, Delivery, Run};
-use crate::common::ids::Offset;
-use crate::common::results::Rejection;
+use balsa_common::ids::Offset;
+use balsa_common::results::Rejection;
 use std::collections::BTreeSet;
 use std::ops::Range;
 

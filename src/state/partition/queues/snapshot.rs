@@ -8,11 +8,11 @@
 //! States: 0 = available, 1 = locked, and the lock follows, 2 = out of deliveries, 3 = rejected.
 
 use super::{Holder, Lock, Queue, Queues, RecordState, Span};
-use crate::common::ids::Offset;
-use crate::common::limits::{
+use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
+use balsa_common::ids::Offset;
+use balsa_common::limits::{
     CONSUMER_NAME_BYTES_MAX, QUEUES_MAX, QUEUES_SHARED_RECORDS, QUEUE_RECORDS_MAX, QUEUE_RESERVED_RECORDS,
 };
-use crate::state::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
 use bytes::{BufMut, BytesMut};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ pub const LEN_MAX: usize = HEADER_LEN
 const _: () = assert!(QUEUE_RECORDS_MAX <= u16::MAX as usize);
 
 impl Queues {
-    pub(in crate::state::partition) fn snapshot_bytes(&self) -> usize {
+    pub(in crate::partition) fn snapshot_bytes(&self) -> usize {
         self.by_group.values().map(|queue| queue.spans.len() * SPAN_LEN_MAX).sum()
     }
 
-    pub(in crate::state::partition) fn encode(&self, into: &mut BytesMut) {
+    pub(in crate::partition) fn encode(&self, into: &mut BytesMut) {
         into.put_u64_le(self.last_lock);
         into.put_u32_le(self.by_group.len() as u32);
         for (group, queue) in &self.by_group {
@@ -43,7 +43,7 @@ impl Queues {
     }
 
     /// `log` runs from the start offset to the end offset.
-    pub(in crate::state::partition) fn decode(
+    pub(in crate::partition) fn decode(
         reader: &mut Reader<'_>,
         log: RangeInclusive<Offset>,
     ) -> Result<Queues, DecodeError> {

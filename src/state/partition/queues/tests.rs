@@ -2,11 +2,11 @@
 
 use super::AckType::{Accept, Reject, Release, Renew, Return};
 use super::*;
-use crate::common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs};
-use crate::common::limits::CONSUMER_NAME_BYTES_MAX;
-use crate::group::machine::{EntryStamp, StateMachine};
-use crate::state::codec::Reader;
-use crate::state::partition::{PartitionCommand, PartitionSettings};
+use crate::codec::Reader;
+use crate::partition::{PartitionCommand, PartitionSettings};
+use balsa_common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs};
+use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
+use balsa_group::machine::{EntryStamp, StateMachine};
 use bytes::BytesMut;
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 use std::ops::Range;

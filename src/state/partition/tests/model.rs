@@ -1,7 +1,7 @@
 //! Producers without a session over weeks, with jumps of the time and restarts, against a plain model.
 
 use super::*;
-use crate::common::limits::{PRODUCERS_REMEMBERED_MAX, PRODUCER_EXPIRY_MS};
+use balsa_common::limits::{PRODUCERS_REMEMBERED_MAX, PRODUCER_EXPIRY_MS};
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! A partition comes back whole from its snapshot: with one thing alone in it, and with everything at its limit.
 
 use super::*;
-use crate::common::limits::{NAME_BYTES_MAX, PRODUCERS_MAX};
-use crate::state::partition::jumps::JUMPS_MAX;
-use crate::state::partition::producers;
-use crate::state::partition::session::EPOCH_MAX;
+use crate::partition::jumps::JUMPS_MAX;
+use crate::partition::producers;
+use crate::partition::session::EPOCH_MAX;
+use balsa_common::limits::{NAME_BYTES_MAX, PRODUCERS_MAX};
 
 impl Story {
     #[track_caller]

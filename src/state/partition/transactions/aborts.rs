@@ -1,12 +1,12 @@
 //! Finds the aborted transactions that overlap a range of offsets.
 
 use super::{TransactionCommand, Transactions};
-use crate::batch;
-use crate::common::ids::{LogIndex, Offset, ProducerId};
-use crate::common::limits::{ABORT_PAGES_MAX, ABORT_PAGE_LEN};
-use crate::group::entry;
-use crate::state::partition::PartitionCommand;
-use crate::storage::segments::ReadBatch;
+use crate::partition::PartitionCommand;
+use balsa_batch as batch;
+use balsa_common::ids::{LogIndex, Offset, ProducerId};
+use balsa_common::limits::{ABORT_PAGES_MAX, ABORT_PAGE_LEN};
+use balsa_group::entry;
+use balsa_storage::segments::ReadBatch;
 use bytes::Bytes;
 use std::ops::Range;
 

@@ -8,11 +8,11 @@
 //! ```
 
 use super::Abort;
-use crate::batch;
-use crate::common::ids::{LogIndex, Offset, ProducerId, Term, TimestampMs};
-use crate::common::limits::ABORTS_MAX;
-use crate::state::codec::{ensure, put_numbers, DecodeError, Reader};
-use crate::state::partition::command::{PartitionCommand, PRODUCED_AT};
+use crate::codec::{ensure, put_numbers, DecodeError, Reader};
+use crate::partition::command::{PartitionCommand, PRODUCED_AT};
+use balsa_batch as batch;
+use balsa_common::ids::{LogIndex, Offset, ProducerId, Term, TimestampMs};
+use balsa_common::limits::ABORTS_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::RangeInclusive;
 
@@ -56,11 +56,11 @@ pub enum TransactionCommand {
 }
 
 impl Decision {
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         put_numbers(into, [self.term.0, self.index.0]);
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Decision, DecodeError> {
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Decision, DecodeError> {
         Ok(Decision {
             term: Term(reader.u64("term of a decision")?),
             index: LogIndex(reader.u64("index of a decision")?),
@@ -81,7 +81,7 @@ impl TransactionCommand {
         PartitionCommand::Transaction(self).encode()
     }
 
-    pub(crate) fn adds_data(kind: u8) -> bool {
+    pub fn adds_data(kind: u8) -> bool {
         kind == KIND_PRODUCE
     }
 
@@ -91,7 +91,7 @@ impl TransactionCommand {
     }
 
     /// Where its batch starts in the encoded command.
-    pub(crate) fn batch_at(&self) -> Option<u32> {
+    pub fn batch_at(&self) -> Option<u32> {
         match self {
             TransactionCommand::Produce { .. } => Some(PRODUCED_AT as u32),
             TransactionCommand::Marker(_) => Some(MARKER_AT as u32),
@@ -99,7 +99,7 @@ impl TransactionCommand {
         }
     }
 
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         match self {
             TransactionCommand::Begin { producer, epoch, number } => {
                 into.put_u8(KIND_BEGIN);
@@ -125,7 +125,7 @@ impl TransactionCommand {
         }
     }
 
-    pub(crate) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<TransactionCommand, DecodeError> {
+    pub fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<TransactionCommand, DecodeError> {
         match kind {
             KIND_BEGIN => {
                 read_name(reader).map(|(producer, number, epoch)| TransactionCommand::Begin { producer, epoch, number })

@@ -19,13 +19,13 @@ pub use command::{Decision, Marker, TransactionCommand};
 pub(super) use snapshot::LEN_MAX;
 
 use super::state::{Bound, PartitionMachine, PartitionView};
-use crate::batch;
-use crate::common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
-use crate::common::level::Level;
-use crate::common::limits::{ABORTS_MAX, ABORT_PAGES_MAX, OPEN_TRANSACTIONS_MAX};
-use crate::common::results::{CommandResult, Rejection, TransactionRejection};
-use crate::common::shared_map::SharedMap;
-use crate::group::machine::StateMachine;
+use balsa_batch as batch;
+use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::{ABORTS_MAX, ABORT_PAGES_MAX, OPEN_TRANSACTIONS_MAX};
+use balsa_common::results::{CommandResult, Rejection, TransactionRejection};
+use balsa_common::shared_map::SharedMap;
+use balsa_group::machine::StateMachine;
 use std::sync::Arc;
 
 pub const LEVEL_OF_TRANSACTIONS: Level = Level(4);

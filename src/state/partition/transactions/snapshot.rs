@@ -10,9 +10,9 @@
 
 use super::command::{put_aborts, put_name, read_aborts, read_name, ABORT_LEN};
 use super::{AbortPage, Ended, OpenTransaction, Transactions, ENDED_MAX, INTERRUPTED_MAX};
-use crate::common::ids::{LogIndex, Offset, TimestampMs};
-use crate::common::limits::{ABORTS_MAX, ABORT_PAGES_MAX, OPEN_TRANSACTIONS_MAX};
-use crate::state::codec::{ensure, push_ascending, put_numbers, DecodeError, Reader};
+use crate::codec::{ensure, push_ascending, put_numbers, DecodeError, Reader};
+use balsa_common::ids::{LogIndex, Offset, TimestampMs};
+use balsa_common::limits::{ABORTS_MAX, ABORT_PAGES_MAX, OPEN_TRANSACTIONS_MAX};
 use bytes::{BufMut, BytesMut};
 
 const ENDED_LEN: usize = 8 + 8 + 2 + 8;
@@ -27,12 +27,12 @@ const fn len(open: usize, ended: usize, pages: usize, aborts: usize) -> usize {
 }
 
 impl Transactions {
-    pub(crate) fn snapshot_bytes(&self) -> usize {
+    pub fn snapshot_bytes(&self) -> usize {
         len(self.open.len(), self.ended.len(), self.pages.len(), self.aborts.len())
             + self.interrupted.len() * INTERRUPTED_LEN
     }
 
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         into.put_u32_le(self.open.len() as u32);
         for (producer, open) in self.open.iter() {
             put_name(into, *producer, open.number, open.epoch);
@@ -50,7 +50,7 @@ impl Transactions {
         self.interrupted.iter().for_each(|(stable, tail)| put_numbers(into, [stable.0, tail.0]));
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>, tail: Offset) -> Result<Transactions, DecodeError> {
+    pub fn decode(reader: &mut Reader<'_>, tail: Offset) -> Result<Transactions, DecodeError> {
         let mut state = Transactions::default();
         let in_log = |first: Offset, last: Offset| {
             ensure(first <= last && last < tail, || {

@@ -1,15 +1,13 @@
 //! Rules of transactions in a partition.
 
 use super::*;
-use crate::common::ids::{GroupId, Revision, Term};
-use crate::common::limits::ABORT_PAGE_LEN;
-use crate::common::results::TransactionRejection::{Concurrent, InvalidState};
-use crate::group::entry;
-use crate::group::machine::EntryStamp;
-use crate::state::partition::{
-    tests::batch as plain, Begin, CompactionCommand, Keep, PartitionCommand, PartitionSettings,
-};
-use crate::storage::segments::{Erasure, ReadBatch};
+use crate::partition::{tests::batch as plain, Begin, CompactionCommand, Keep, PartitionCommand, PartitionSettings};
+use balsa_common::ids::{GroupId, Revision, Term};
+use balsa_common::limits::ABORT_PAGE_LEN;
+use balsa_common::results::TransactionRejection::{Concurrent, InvalidState};
+use balsa_group::entry;
+use balsa_group::machine::EntryStamp;
+use balsa_storage::segments::{Erasure, ReadBatch};
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng};
 
@@ -184,8 +182,9 @@ fn old_aborts_move_into_a_page_that_readers_find() {
     let mut encoded = bytes::BytesMut::new();
     story.state().encode(&mut encoded);
     assert_eq!(encoded.len(), story.state().snapshot_bytes());
-    assert!(Transactions::decode(&mut crate::state::codec::Reader::new(&encoded.freeze()), Offset(story.0.tail.0 - 1))
-        .is_err());
+    assert!(
+        Transactions::decode(&mut crate::codec::Reader::new(&encoded.freeze()), Offset(story.0.tail.0 - 1)).is_err()
+    );
     story.trim(end);
     assert_eq!(story.aborts(0, end).1, []);
 }
@@ -247,7 +246,7 @@ fn the_offsets_in_a_snapshot_are_in_order_and_below_the_tail() {
     let loads = |state: &Transactions, tail| {
         let mut encoded = bytes::BytesMut::new();
         state.encode(&mut encoded);
-        Transactions::decode(&mut crate::state::codec::Reader::new(&encoded.freeze()), Offset(tail)).is_ok()
+        Transactions::decode(&mut crate::codec::Reader::new(&encoded.freeze()), Offset(tail)).is_ok()
     };
     let open = Story::of([begin(1, 1), produce(1, 1, 0)]).state();
     assert_eq!([0, 2].map(|tail| loads(&open, tail)), [false, true]);

@@ -1,7 +1,7 @@
 //! Files that are whole by themselves but not this journal's, states in files of their own, and looks that change nothing.
 
 use super::*;
-use crate::storage::journal::{dir_of, newest_dir, Corruption};
+use crate::journal::{dir_of, newest_dir, Corruption};
 use std::path::Path;
 
 pub(super) fn damage_in(disk: &SimDisk) -> Corruption {

@@ -2,15 +2,13 @@
 
 use super::damage::damage_in;
 use super::*;
-use crate::storage::disk::replace_file;
-use crate::storage::journal::files::{FileEntry, IdentityFile, Marks};
-use crate::storage::journal::format::{
-    Boundary, FileHeader, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt,
-};
-use crate::storage::journal::frames::{base_draft, entry_draft, hard_state_draft};
-use crate::storage::journal::groups::StoredBase;
-use crate::storage::journal::inspect::FileStatus;
-use crate::storage::journal::scan::{scan_file, Defect, FileScan};
+use crate::disk::replace_file;
+use crate::journal::files::{FileEntry, IdentityFile, Marks};
+use crate::journal::format::{Boundary, FileHeader, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt};
+use crate::journal::frames::{base_draft, entry_draft, hard_state_draft};
+use crate::journal::groups::StoredBase;
+use crate::journal::inspect::FileStatus;
+use crate::journal::scan::{scan_file, Defect, FileScan};
 use std::borrow::Cow;
 use std::path::Path;
 

@@ -1,12 +1,12 @@
 //! What a journal holds of its groups, when that is too much, and how a checkpoint restates it.
 
 use super::*;
-use crate::storage::journal::format::{Boundary, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt};
-use crate::storage::journal::restating::{Allowance, Checkpoint, Progress};
-use crate::storage::journal::scan::{read_group_commit, JournalFrame};
-use crate::storage::journal::split::split;
-use crate::storage::journal::states::StateFiles;
-use crate::storage::journal::RecoveredGroup;
+use crate::journal::format::{Boundary, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt};
+use crate::journal::restating::{Allowance, Checkpoint, Progress};
+use crate::journal::scan::{read_group_commit, JournalFrame};
+use crate::journal::split::split;
+use crate::journal::states::StateFiles;
+use crate::journal::RecoveredGroup;
 
 fn with_state(group: u64, index: u64, len: usize) -> GroupWrite {
     GroupWrite::of_base(GroupId(group), Base { state: vec![3; len].into(), ..base(index) })

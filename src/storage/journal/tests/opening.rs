@@ -2,10 +2,10 @@
 
 use super::damage::{damage_in, files};
 use super::*;
-use crate::storage::disk::{Lane, OpenMode};
-use crate::storage::journal::format::{Boundary, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt};
-use crate::storage::journal::inspect::FileStatus;
-use crate::storage::journal::{Corruption, Cut};
+use crate::disk::{Lane, OpenMode};
+use crate::journal::format::{Boundary, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt};
+use crate::journal::inspect::FileStatus;
+use crate::journal::{Corruption, Cut};
 use std::path::Path;
 
 /// Where the last two group commits of [`written`] begin, and where they end.

@@ -1,9 +1,9 @@
 //! What the journal's task does between writes: it leaves marks, and asks quiet groups for bases.
 
 use super::*;
-use crate::common::metrics::Metrics;
-use crate::storage::disk::sim::Operation;
-use crate::storage::journal::task::spawn_with;
+use crate::disk::sim::Operation;
+use crate::journal::task::spawn_with;
+use balsa_common::metrics::Metrics;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 

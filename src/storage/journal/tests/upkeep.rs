@@ -2,8 +2,8 @@
 
 use super::damage::{damage_in, files};
 use super::*;
-use crate::storage::disk::{Lane, OpenMode};
-use crate::storage::journal::restating::Progress;
+use crate::disk::{Lane, OpenMode};
+use crate::journal::restating::Progress;
 use std::io::ErrorKind;
 use std::path::Path;
 

@@ -2,8 +2,8 @@
 
 use super::damage::files;
 use super::*;
-use crate::storage::journal::split::{encoded_len_max, split};
-use crate::storage::journal::Pressure;
+use crate::journal::split::{encoded_len_max, split};
+use crate::journal::Pressure;
 use std::path::Path;
 
 fn with_state(group: u64, len: usize) -> GroupWrite {

@@ -4,8 +4,8 @@ use super::inspect::Damage;
 use super::opening::set_len;
 use super::repairing::{position_of, sealed};
 use super::*;
-use crate::common::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
-use crate::storage::segments::link::Link;
+use crate::segments::link::Link;
+use balsa_common::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
 
 fn numbers(all: &[u64]) -> Vec<u8> {
     all.iter().flat_map(|number| number.to_le_bytes()).collect()

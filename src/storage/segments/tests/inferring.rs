@@ -3,7 +3,7 @@
 use super::opening::{in_one_term, index_of, log_of, opened, set_len};
 use super::repairing::position_of;
 use super::*;
-use crate::storage::disk::replace_file;
+use crate::disk::replace_file;
 
 fn write(disk: &SimDisk, first: u64, position: u64, bytes: Bytes) {
     let file = now(disk.open(&segment(first), OpenMode::Existing, Lane::Bulk)).expect("it is there");

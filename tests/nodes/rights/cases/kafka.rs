@@ -5,9 +5,9 @@ use super::{Case, Outcome, Request, GROUP, SECRET, TOPIC};
 use crate::support::secure::{ADMINISTRATOR, PASSWORD};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::ids::TimestampMs;
-use balsa::server::kafka::apis::{self, SERVED};
-use balsa::server::kafka::codec::Field;
-use balsa::server::kafka::messages::*;
+use balsa::kafka::apis::{self, SERVED};
+use balsa::kafka::codec::Field;
+use balsa::kafka::messages::*;
 use bytes::Bytes;
 use std::fmt::Debug;
 

@@ -1,12 +1,12 @@
 //! What the log and the list of refusals say.
 
 use super::*;
-use crate::client::{NewTopic, NodeMark};
-use crate::common::ids::{Incarnation, NodeId, Offset};
-use crate::server::arrival::{Arrival, Port};
-use crate::server::service::Cause;
-use crate::server::stub::callers::HOST;
-use crate::state::catalog::{SettingsChange, TopicDefaults};
+use crate::arrival::{Arrival, Port};
+use crate::service::Cause;
+use crate::stub::callers::HOST;
+use balsa_client::{NewTopic, NodeMark};
+use balsa_common::ids::{Incarnation, NodeId, Offset};
+use balsa_state::catalog::{SettingsChange, TopicDefaults};
 use serde_json::{json, Value};
 use std::future::{pending, ready};
 

@@ -1,14 +1,10 @@
 //! Who may change and see users and rights, and what a change answers.
 
 use super::*;
-use crate::common::access::{Right, ROOT};
-use crate::common::ids::{NodeId, Revision, TimestampMs};
-use crate::common::level::Level;
-use crate::server::router::Router;
-use crate::server::stub::callers::right;
-use crate::server::stub::{at_once, StubNode};
-use crate::server::tls::Tls;
-use std::time::Duration;
+use crate::stub::at_once;
+use crate::stub::callers::right;
+use balsa_common::access::{Right, ROOT};
+use balsa_common::ids::{NodeId, Revision, TimestampMs};
 
 fn assign(user: &str, role: &str) -> AccessChange {
     AccessChange::Assign { user: user.into(), role: role.into() }
@@ -144,17 +140,6 @@ async fn a_cluster_that_never_had_rights_waits_for_no_disk() {
     assert_eq!((changed.revision, changed.lagging), (Revision::ZERO, vec![]));
 }
 
-#[tokio::test]
-async fn a_node_that_is_up_and_does_not_confirm_in_time_lags() {
-    let (stub, mut other) = (ServingNode::among(2).await, StubNode::among(2, Level::NEWEST).await);
-    let (old, for_ever) = (&other.router, Duration::from_secs(3_600));
-    other.router =
-        Router::new(NodeId(2), old.driver().clone(), old.peers().clone(), Tls::default(), old.catalog_view(), for_ever);
-    let other = ServingNode::of(other);
-    let _ports = stub.link(2, &other).await;
-    assert_eq!(stub.service.change_access(vec![AddUser("ann".into())]).await.unwrap().lagging, [NodeId(2)]);
-}
-
 /// Whoever knew it could sign tokens.
 #[tokio::test]
 async fn each_cluster_draws_its_own_secret_with_its_first_user() {
@@ -170,8 +155,8 @@ async fn each_cluster_draws_its_own_secret_with_its_first_user() {
 
 #[tokio::test]
 async fn a_password_that_is_changed_or_deleted_for_one_mechanism_stops_working_for_the_other() {
-    use crate::common::access::Mechanism::{Sha256, Sha512};
-    use crate::common::access::Verifier;
+    use balsa_common::access::Mechanism::{Sha256, Sha512};
+    use balsa_common::access::Verifier;
     let set = |mechanism, salt: &str| {
         AccessChange::SetVerifier("ann".into(), Verifier::from_salted_password(mechanism, b"", salt.as_bytes(), 4_096))
     };

@@ -1,8 +1,8 @@
 //! Which switch guards what, and what each kind of caller gets through.
 
 use super::*;
-use crate::common::access::Right;
-use crate::server::stub::callers::right;
+use crate::stub::callers::right;
+use balsa_common::access::Right;
 
 #[tokio::test]
 async fn each_switch_guards_its_own_kinds_and_either_guards_administration() {
@@ -80,7 +80,7 @@ async fn open_streams_are_woken_by_rights_and_by_no_other_change_of_the_catalog(
     let stub = guarded([]).await;
     let mut changes = stub.service.access_changes();
     stub.node.create_topic("t", 1);
-    crate::server::stub::settle().await;
+    crate::stub::settle().await;
     assert!(futures::poll!(Box::pin(changes.changed())).is_pending());
     stub.change_rights([AddUser("ann".into())]).await;
     assert!(futures::poll!(Box::pin(changes.changed())).is_ready());

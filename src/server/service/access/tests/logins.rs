@@ -1,16 +1,16 @@
 //! Certificates, passwords and tokens become callers.
 
 use super::*;
-use crate::common::access::Mechanism;
-use crate::common::ids::{LogIndex, Revision, TimestampMs};
-use crate::common::level::Level;
-use crate::common::watch;
-use crate::server::arrival::{Arrival, Port};
-use crate::server::router::Router;
-use crate::server::service::access::token::Token;
-use crate::server::stub::callers::client;
-use crate::server::stub::{at_once, StubNode, ME};
-use crate::server::tls::Tls;
+use crate::arrival::{Arrival, Port};
+use crate::router::Router;
+use crate::service::access::token::Token;
+use crate::stub::callers::client;
+use crate::stub::{at_once, StubNode, ME};
+use crate::tls::Tls;
+use balsa_common::access::Mechanism;
+use balsa_common::ids::{LogIndex, Revision, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::watch;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::time::Duration;
 

@@ -6,12 +6,12 @@ mod judging;
 mod logins;
 mod operations;
 
-use crate::common::access::{AccessChange, Kind, Operation};
-use crate::common::ids::GroupId;
-use crate::server::arrival::Proof;
-use crate::server::service::{Service, ServiceError};
-use crate::server::stub::callers::grant;
-use crate::server::stub::serving::ServingNode;
+use crate::arrival::Proof;
+use crate::service::{Service, ServiceError};
+use crate::stub::callers::grant;
+use crate::stub::serving::ServingNode;
+use balsa_common::access::{AccessChange, Kind, Operation};
+use balsa_common::ids::GroupId;
 use AccessChange::{AddRole, AddUser, SwitchKeys, SwitchRest};
 
 const NO_NAME: &str = "authentication is required, but the request has no credentials";

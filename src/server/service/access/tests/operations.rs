@@ -1,17 +1,15 @@
 //! Each operation asks for the right that `docs/security.md` names, whichever protocol calls it.
 
 use super::*;
-use crate::client::{AppendConditions, LogPiece, NewTopic, NodeMark, ReadFrom};
-use crate::common::ids::{LogIndex, NodeId, Offset, ProducerId, Revision};
-use crate::server::service::consumers::{Claim, JoinRequest, PartitionOffset};
-use crate::server::service::{
-    AppendRequest, KeysAt, LocalKeys, PlainRecord, Position, ReadRequest, Target, VerifyRequest,
-};
-use crate::server::stub::at_once;
-use crate::server::stub::callers::KEYS;
-use crate::server::stub::serving::small;
-use crate::state::catalog::{CatalogCommand, ConfigureTopic, SettingsChange, TopicDefaults};
-use crate::state::keys::{RangeRequest, TxnOperation, TxnRequest};
+use crate::service::consumers::{Claim, JoinRequest, PartitionOffset};
+use crate::service::{AppendRequest, KeysAt, LocalKeys, PlainRecord, Position, ReadRequest, Target, VerifyRequest};
+use crate::stub::at_once;
+use crate::stub::callers::KEYS;
+use crate::stub::serving::small;
+use balsa_client::{AppendConditions, LogPiece, NewTopic, NodeMark, ReadFrom};
+use balsa_common::ids::{LogIndex, NodeId, Offset, ProducerId, Revision};
+use balsa_state::catalog::{CatalogCommand, ConfigureTopic, SettingsChange, TopicDefaults};
+use balsa_state::keys::{RangeRequest, TxnOperation, TxnRequest};
 use std::future::Future;
 use std::time::Duration;
 
@@ -142,7 +140,7 @@ async fn the_cluster_is_looked_at_by_one_right_and_changed_by_another() {
     needs(alter, ann.accounts(1));
     needs(alter, ann.change_access(Vec::new()));
     needs(alter, ann.delete_topic(":consumers", true));
-    needs(alter, ann.join(crate::server::service::tests::newcomer(2)));
+    needs(alter, ann.join(crate::service::tests::newcomer(2)));
     needs("alter-configs cluster", ann.set_topic_defaults(TopicDefaults::default()));
 
     stub.change_rights([grant("ann", Operation::Alter, Kind::Cluster, "*")]).await;

@@ -2,13 +2,13 @@
 
 use super::super::tests::{claim, offset, request, Story, OFFSETS, READS_T};
 use super::*;
-use crate::common::ids::{Offset, Term};
-use crate::common::level::Level;
-use crate::common::limits::{CONSUMERS_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
-use crate::server::service::consumers::{Claim, Committed, JoinRequest, ShareHeartbeat};
-use crate::server::stub::{at_once, replica, settle};
-use crate::state::catalog::CatalogCommand;
-use crate::state::consumers::OffsetCommit;
+use crate::service::consumers::{Claim, Committed, JoinRequest, ShareHeartbeat};
+use crate::stub::{at_once, replica, settle};
+use balsa_common::ids::{Offset, Term};
+use balsa_common::level::Level;
+use balsa_common::limits::{CONSUMERS_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_state::catalog::CatalogCommand;
+use balsa_state::consumers::OffsetCommit;
 use bytes::Bytes;
 use futures::FutureExt;
 use std::time::Duration;

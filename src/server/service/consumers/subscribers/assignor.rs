@@ -1,7 +1,7 @@
 //! The server-side assignors. They are pure: members and topics go in, and each member's target partitions come out.
 
-use crate::common::ids::TopicId;
-use crate::state::consumers::TopicPartition;
+use balsa_common::ids::TopicId;
+use balsa_state::consumers::TopicPartition;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 

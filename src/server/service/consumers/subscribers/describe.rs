@@ -2,13 +2,13 @@
 
 use super::live::{assignor_of, topics_of, LiveGroup};
 use super::share;
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::TopicId;
-use crate::server::service::consumers::assignment::{encode_assignment, encode_subscription};
-use crate::server::service::consumers::{check_name, GroupDescription, GroupError};
-use crate::server::service::Service;
-use crate::state::catalog::Catalog;
-use crate::state::consumers::{ConsumerGroup, Member, Subscriber, Subscribers, TopicPartition};
+use crate::service::consumers::assignment::{encode_assignment, encode_subscription};
+use crate::service::consumers::{check_name, GroupDescription, GroupError};
+use crate::service::Service;
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::TopicId;
+use balsa_state::catalog::Catalog;
+use balsa_state::consumers::{ConsumerGroup, Member, Subscriber, Subscribers, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -79,12 +79,7 @@ impl LiveGroup {
     }
 
     /// Adds the subscribers to the description of a group's classic members.
-    pub(in crate::server::service) fn add_to(
-        &mut self,
-        to: &mut GroupDescription,
-        group: &ConsumerGroup,
-        catalog: &Catalog,
-    ) {
+    pub(in crate::service) fn add_to(&mut self, to: &mut GroupDescription, group: &ConsumerGroup, catalog: &Catalog) {
         let SubscribersDescription { state, assignor, members, .. } = self.describe(&group.subscribers, catalog);
         if !group.is_classic() && to.generation.members.is_empty() {
             (to.state, to.is_classic, to.is_share) = (state, false, group.is_share());

@@ -3,11 +3,11 @@
 //! A new coordinator restarts every timer, and computes the target again from who owns what.
 
 use super::assignor::{self, Candidate, RANGE, UNIFORM};
-use crate::common::ids::{GroupId, TopicId};
-use crate::server::service::consumers::events::{Event, Who};
-use crate::server::service::consumers::is_since;
-use crate::state::catalog::Catalog;
-use crate::state::consumers::{Subscriber, SubscriberChange, Subscribers, TopicPartition};
+use crate::service::consumers::events::{Event, Who};
+use crate::service::consumers::is_since;
+use balsa_common::ids::{GroupId, TopicId};
+use balsa_state::catalog::Catalog;
+use balsa_state::consumers::{Subscriber, SubscriberChange, Subscribers, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(super) struct MemberSession {
 }
 
 #[derive(Default)]
-pub(in crate::server::service) struct LiveGroup {
+pub(in crate::service) struct LiveGroup {
     sessions: BTreeMap<Arc<str>, MemberSession>,
     targets: BTreeMap<Arc<str>, BTreeSet<TopicPartition>>,
     computed_for: Option<(u64, TopicsVersion, GroupId)>,

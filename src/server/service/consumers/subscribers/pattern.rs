@@ -1,12 +1,12 @@
 //! Subscriptions by regular expression. As in Kafka, a pattern has RE2's syntax, and must match a topic's whole name.
 
-use crate::common::access::{Kind, Operation};
-use crate::common::background;
-use crate::common::ids::TopicId;
-use crate::common::limits::TOPIC_PATTERN_BYTES_MAX;
-use crate::server::service::consumers::GroupError;
-use crate::server::service::Service;
-use crate::state::catalog::Catalog;
+use crate::service::consumers::GroupError;
+use crate::service::Service;
+use balsa_common::access::{Kind, Operation};
+use balsa_common::background;
+use balsa_common::ids::TopicId;
+use balsa_common::limits::TOPIC_PATTERN_BYTES_MAX;
+use balsa_state::catalog::Catalog;
 use regex_lite::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
 

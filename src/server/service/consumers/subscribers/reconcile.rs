@@ -3,9 +3,9 @@
 //! Each change of partitions has a new epoch, and only a heartbeat with the current epoch can release partitions or lead to the
 //! next assignment. So a delayed heartbeat frees nothing, and lost responses leave a member at most one epoch behind.
 
-use crate::common::ids::{GroupId, TopicId};
-use crate::server::service::consumers::GroupError;
-use crate::state::consumers::{Ownership, Subscriber, SubscriberChange, Subscribers, TopicPartition};
+use crate::service::consumers::GroupError;
+use balsa_common::ids::{GroupId, TopicId};
+use balsa_state::consumers::{Ownership, Subscriber, SubscriberChange, Subscribers, TopicPartition};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -3,14 +3,14 @@
 //! A member's record lists no partitions. Its topic ids and `topics_below` suffice to notice that the assignment has changed.
 
 use super::{live, reconcile, validate, Intent, MemberAssignment, SubscriberHeartbeat, RECONCILING_INTERVAL_MS};
-use crate::common::access::{Kind, Operation};
-use crate::server::service::consumers::events::Event;
-use crate::server::service::consumers::shard::Here;
-use crate::server::service::consumers::GroupError;
-use crate::server::service::{Service, ServiceError};
-use crate::state::catalog::Catalog;
-use crate::state::consumers::{ConsumersCommand, Subscriber, SubscriberChange, Subscribers};
-use crate::state::consumers::{TopicPartition, LEVEL_OF_SUBSCRIBERS};
+use crate::service::consumers::events::Event;
+use crate::service::consumers::shard::Here;
+use crate::service::consumers::GroupError;
+use crate::service::{Service, ServiceError};
+use balsa_common::access::{Kind, Operation};
+use balsa_state::catalog::Catalog;
+use balsa_state::consumers::{ConsumersCommand, Subscriber, SubscriberChange, Subscribers};
+use balsa_state::consumers::{TopicPartition, LEVEL_OF_SUBSCRIBERS};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,17 +1,17 @@
 //! Which replica's log goes on, and what the account says of its end.
 
 use super::*;
-use crate::common::ids::{Incarnation, LogIndex, Offset};
-use crate::common::level::Level;
-use crate::group::driver::stub::CopyRequest;
-use crate::group::driver::DriverRequest;
-use crate::group::machine::EntryStamp;
-use crate::server::service::consumers::PartitionOffset;
-use crate::server::stub::registration;
-use crate::server::stub::serving::once_answered;
-use crate::state::catalog::NodeMark;
-use crate::state::catalog::NodeRegistration;
-use crate::storage::journal::base::Base;
+use crate::service::consumers::PartitionOffset;
+use crate::stub::registration;
+use crate::stub::serving::once_answered;
+use balsa_common::ids::{Incarnation, LogIndex, Offset};
+use balsa_common::level::Level;
+use balsa_group::driver::stub::CopyRequest;
+use balsa_group::driver::DriverRequest;
+use balsa_group::machine::EntryStamp;
+use balsa_state::catalog::NodeMark;
+use balsa_state::catalog::NodeRegistration;
+use balsa_storage::journal::base::Base;
 
 /// A founder's log. It ends at offset ten times its index, and the last two records are not known to be committed.
 fn log_of(node: u32, (term, index): (u64, u64), voters: &[u32], outgoing: &[u32]) -> LogEnd {

@@ -1,9 +1,9 @@
 //! The session timeout and the rebalance timeout of a subscriber.
 
 use super::{Event, LiveGroup};
-use crate::common::ids::{LogIndex, Term, TimestampMs, TopicId};
-use crate::group::machine::{EntryStamp, StateMachine};
-use crate::state::consumers::{
+use balsa_common::ids::{LogIndex, Term, TimestampMs, TopicId};
+use balsa_group::machine::{EntryStamp, StateMachine};
+use balsa_state::consumers::{
     ConsumersCommand, ConsumersMachine, Ownership, Subscriber, SubscriberChange, Subscribers,
 };
 

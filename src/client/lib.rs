@@ -1,0 +1,622 @@
+//! The Rust client. It finds leaders, retries when that is safe, and reports for every other failure whether the
+//! operation may have happened.
+//!
+//! A [`Client`] is a cheap handle. It sends requests directly to a partition's leader if it knows one, updates its
+//! routes from each response, and falls back to the other servers. Every operation has a deadline. An operation that
+//! *did not happen* is retried until then. One that *may have happened* is retried only if that is harmless: a read, or
+//! an append in a producer session, which the log deduplicates. A [`Producer`] appends many records through pipelined
+//! streams. A [`Subscription`] reads and follows a topic across reconnects, and returns each record once.
+//! A [`LogTransaction`] appends to several partitions, all or nothing. A [`Worker`] takes jobs from a queue.
+//!
+//! The client decodes as little as possible: readers get batches as slices of the network buffer.
+
+#![warn(missing_docs)]
+
+#[cfg(not(madsim))]
+mod access;
+mod bookmark;
+mod catalog;
+mod channel;
+mod compaction;
+#[doc(hidden)]
+pub mod connections;
+mod consumers;
+mod error;
+#[cfg(not(madsim))]
+mod greeting;
+#[cfg(all(feature = "server", not(madsim)))]
+#[doc(hidden)]
+pub mod json_record;
+mod keys;
+// Users know it as `balsa::machine`. It is in this crate because `Client` has a method that opens one.
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod machine;
+mod nodes;
+mod older;
+mod partitioner;
+mod producer;
+mod queues;
+mod quotas;
+mod recovery;
+mod retry;
+#[cfg(all(feature = "server", not(madsim)))]
+mod schemas;
+mod silence;
+mod subscription;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+#[cfg(not(madsim))]
+mod tls;
+mod transaction;
+mod types;
+mod verify;
+#[cfg(all(feature = "views", not(madsim)))]
+pub mod views;
+// What the simulation runs is in this repository, and nothing here uses it.
+#[cfg(not(madsim))]
+pub mod wire;
+
+#[doc(hidden)]
+pub use bookmark::TailOffsets;
+pub use bookmark::{Bookmark, BookmarkError};
+pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
+pub use compaction::{CompactionPass, CompactionSettings, CompactionStatus};
+pub use consumers::{ConsumerGroup, GroupMember, GroupPosition, QueueStatus};
+#[doc(hidden)]
+pub use error::check_partition;
+pub use error::{ClientError, Outcome, Reason};
+pub use keys::{
+    Campaign, Condition, Is, KeyEntry, KeyEvent, KeyPages, KeyRange, KeyWatch, Keys, KeysQuota, KeysRead, Lease, Lock,
+    LockOptions, Operation, Outcome as KeyOutcome, Transacted, Transaction,
+};
+#[doc(hidden)]
+pub use nodes::{JoinAnswer, JoinRequest};
+pub use nodes::{Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
+pub use partitioner::partition_of_key;
+pub use producer::{Deliveries, Delivery, Outgoing, Producer, ProducerOptions, SessionChoice};
+pub use queues::{Acknowledged, Job, Worker};
+pub use quotas::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
+#[doc(hidden)]
+pub use recovery::LogPiece;
+#[cfg(all(feature = "server", not(madsim)))]
+#[doc(hidden)]
+pub use schemas::RegistryVerb;
+pub use subscription::{Chunk, ReadFrom, Subscription, SubscriptionOptions};
+#[cfg(not(madsim))]
+pub use tls::{Tls, TlsError};
+pub use transaction::{LogTransaction, TransactionStatus, TransactionalProducer};
+pub use types::{
+    AppendConditions, ClusterStatus, Leader, NewTopic, NodeState, NodeStatus, Partition, PartitionStatus, Receipt,
+    Session, Tail, Topic,
+};
+pub use verify::{
+    Finding, Verification, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep,
+};
+
+use balsa_batch as batch;
+use balsa_common::backoff::Backoff;
+use balsa_common::ids::{Digest, Offset, Term, TimestampMs};
+use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
+use balsa_common::tls::Connector;
+use balsa_common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
+use balsa_common::wire::{
+    AppendRequest, CloseSessionRequest, Fence, OffsetForTimeRequest, OpenSessionRequest, RaiseFenceRequest,
+    StatusRequest, StatusResponse, TransferLeaderRequest, TrimRequest,
+};
+use bytes::Bytes;
+use channel::Channel;
+use connections::Connections;
+use retry::{Deadline, Jitter};
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::{Response, Status};
+
+/// How a client behaves.
+#[derive(Clone, Debug)]
+pub struct ClientOptions {
+    /// Each operation ends after so long.
+    pub timeout: Duration,
+    /// Making one connection ends after so long.
+    pub connect_timeout: Duration,
+    /// While no server can be reached, or none of those that can serves and sees a majority, a single operation gives
+    /// up after so long, if that is sooner.
+    pub unreachable_timeout: Duration,
+    /// An idempotent request that gets no response for this long is sent to another server, and the timeout triples. A
+    /// request that cannot be retried keeps waiting, while the client asks the other servers for the current leader.
+    pub attempt_timeout: Duration,
+    /// Seed of the jitter in retries.
+    pub seed: u64,
+}
+
+impl Default for ClientOptions {
+    fn default() -> ClientOptions {
+        ClientOptions {
+            timeout: Duration::from_secs(30),
+            connect_timeout: Duration::from_secs(2),
+            unreachable_timeout: Duration::from_secs(3),
+            attempt_timeout: Duration::from_secs(1),
+            seed: rand::random(),
+        }
+    }
+}
+
+/// A handle to a cluster. Clones share connections and what was learned.
+#[derive(Clone, Debug)]
+pub struct Client {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    connections: Connections,
+    options: ClientOptions,
+    jitter: Jitter,
+    idle_ids: transaction::IdleIds,
+}
+
+/// Whether repeating a request that may have been done is harmless.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Repeat {
+    /// It changes nothing, or doing it twice is doing it once.
+    Harmless,
+    /// Harmless, and giving up would lose earlier work. It is retried through any node until the deadline, even in an outage.
+    Persistent,
+    /// It would be done twice.
+    Harmful,
+}
+
+/// The partition whose leader is called, if it is known; refusals say who it is. With `None` any server will do.
+type Route<'a> = Option<(&'a str, u32)>;
+
+impl Client {
+    /// A client of the cluster that `servers` (host:port each) belong to. Connections are made when first needed.
+    ///
+    /// # Errors
+    /// If no server is given or an address cannot be used.
+    pub fn connect(servers: Vec<String>, options: ClientOptions) -> Result<Client, ClientError> {
+        Client::through(servers, options, None)
+    }
+
+    /// The same by TLS, with all servers.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    #[cfg(not(madsim))]
+    pub fn connect_by_tls(servers: Vec<String>, options: ClientOptions, tls: &Tls) -> Result<Client, ClientError> {
+        let connections = Connections::new(servers, options.connect_timeout, Some(tls.connector.clone()))?;
+        Ok(Client::over(connections.authorized(tls.authorization.clone()), options))
+    }
+
+    /// The same, as nodes ask each other.
+    #[doc(hidden)]
+    pub fn through(
+        servers: Vec<String>,
+        options: ClientOptions,
+        tls: Option<Connector>,
+    ) -> Result<Client, ClientError> {
+        Ok(Client::over(Connections::new(servers, options.connect_timeout, tls)?, options))
+    }
+
+    fn over(connections: Connections, options: ClientOptions) -> Client {
+        let jitter = Jitter::new(options.seed);
+        Client { shared: Arc::new(Shared { connections, options, jitter, idle_ids: Default::default() }) }
+    }
+
+    /// What this client was told to do.
+    #[must_use]
+    pub fn options(&self) -> &ClientOptions {
+        &self.shared.options
+    }
+
+    /// Appends one batch, as [`batch::BatchBuilder`] makes it. If the batch belongs to a session it is tried again
+    /// whatever happens; otherwise only while it is known not to have happened.
+    ///
+    /// # Errors
+    /// Whatever the server refuses; an outcome of *may have happened* if the answer was lost.
+    pub async fn append(
+        &self,
+        topic: &str,
+        partition: u32,
+        batch: Bytes,
+        conditions: &AppendConditions,
+    ) -> Result<Receipt, ClientError> {
+        let in_session = batch::peek(&batch).is_some_and(|summary| summary.producer().is_some());
+        let unconditional = conditions.expected_offset.is_none();
+        let repeat = if in_session && unconditional { Repeat::Harmless } else { Repeat::Harmful };
+        let request = AppendRequest {
+            topic: topic.to_string(),
+            partition,
+            batch,
+            expected_offset: conditions.expected_offset.map(|offset| offset.0),
+            fence: conditions.fence.clone().map(|(name, token)| Fence { name, token }),
+        };
+        let call = |channel, request| async move { log_client(channel).append(request).await };
+        // Repeating it was harmless; whether it was done at all still matters to the caller.
+        let receipt = self.call(Some((topic, partition)), repeat, request, call).await?;
+        self.learn(topic, partition, receipt.leader.as_ref());
+        Receipt::from_wire(receipt, topic, partition)
+    }
+
+    /// Start and tail of a partition. Linearizable, unless `stale` asks for what the answering node knows by itself.
+    ///
+    /// # Errors
+    /// Whatever the server refuses; never *may have happened*.
+    pub async fn tail(&self, topic: &str, partition: u32, stale: bool) -> Result<Tail, ClientError> {
+        Ok(self.ask_tail((topic, partition), stale, None).await?.to_tail())
+    }
+
+    /// The last stable offset, where readers end: the first offset of the oldest open transaction, or else the tail.
+    ///
+    /// # Errors
+    /// As [`Client::tail`].
+    pub async fn stable_offset(&self, topic: &str, partition: u32, stale: bool) -> Result<Offset, ClientError> {
+        Ok(self.ask_tail((topic, partition), stale, None).await?.stable_offset())
+    }
+
+    /// The first offset whose log timestamp is at or after `time`; the tail if nothing is that young.
+    ///
+    /// # Errors
+    /// Whatever the server refuses; never *may have happened*.
+    pub async fn offset_for_time(&self, topic: &str, partition: u32, time: TimestampMs) -> Result<Offset, ClientError> {
+        let request = OffsetForTimeRequest { topic: topic.to_string(), partition, time_ms: time.0 };
+        let call = |channel, request| async move { log_client(channel).offset_for_time(request).await };
+        let answer = self.ask(Some((topic, partition)), request, call).await?;
+        Ok(Offset(answer.offset))
+    }
+
+    /// Advances the start of a partition to `offset`; earlier records can no longer be read. Returns the start offset,
+    /// which is higher if the partition was already trimmed further.
+    ///
+    /// # Errors
+    /// If the server refuses, in particular if the partition ends below `offset`.
+    pub async fn trim(&self, topic: &str, partition: u32, offset: Offset) -> Result<Offset, ClientError> {
+        let request = TrimRequest { topic: topic.to_string(), partition, offset: offset.0 };
+        let call = |channel, request| async move { log_client(channel).trim(request).await };
+        let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
+        Ok(Offset(answer.start))
+    }
+
+    /// Raises a fence of a partition: appends under lower tokens are refused from here on.
+    ///
+    /// # Errors
+    /// Whatever the server refuses: above all, a higher token was seen.
+    pub async fn raise_fence(&self, topic: &str, partition: u32, name: &str, token: u64) -> Result<(), ClientError> {
+        let fence = Some(Fence { name: name.to_string(), token });
+        let request = RaiseFenceRequest { topic: topic.to_string(), partition, fence };
+        let call = |channel, request| async move { log_client(channel).raise_fence(request).await };
+        self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
+    }
+
+    /// Opens a producer session in one partition. Reopening a name raises its epoch, which fences off the previous
+    /// holder, and keeps its sequence numbers. An empty name opens a new session each time.
+    ///
+    /// # Errors
+    /// If the server refuses. An open that may have happened leaves at most a session that expires unused.
+    pub async fn open_session(&self, topic: &str, partition: u32, name: &str) -> Result<Session, ClientError> {
+        let request = OpenSessionRequest { topic: topic.to_string(), partition, name: name.to_string() };
+        let call = |channel, request| async move { ProducersClient::new(channel).open_session(request).await };
+        let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
+        let epoch = u16::try_from(answer.epoch).ok().filter(|epoch| *epoch <= i16::MAX as u16);
+        let Some(epoch) = epoch else {
+            let what =
+                format!("producer session {name:?} has epoch {}; the maximum in a batch is {}", answer.epoch, i16::MAX);
+            return Err(ClientError::BadAnswer { address: topic.to_string(), what, outcome: Outcome::MayHaveHappened });
+        };
+        Ok(Session {
+            producer_id: answer.producer_id,
+            epoch,
+            next_sequence: answer.next_sequence,
+            records: answer.records,
+            window_batches: answer.window_batches.max(1),
+            expires_after_ms: answer.expires_after_ms,
+        })
+    }
+
+    /// Forgets a session, so that its place in the partition is free at once. Late repetitions of its batches are
+    /// refused.
+    ///
+    /// # Errors
+    /// Whatever the server refuses. A session that stays open expires by itself.
+    pub async fn close_session(&self, topic: &str, partition: u32, session: &Session) -> Result<(), ClientError> {
+        let (producer_id, epoch) = (session.producer_id, u32::from(session.epoch));
+        let request = CloseSessionRequest { topic: topic.to_string(), partition, producer_id, epoch };
+        let call = |channel, request| async move { ProducersClient::new(channel).close_session(request).await };
+        self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
+    }
+
+    /// Nodes, partitions, leaders and tails, as any node that answers sees them.
+    ///
+    /// # Errors
+    /// If no server answers.
+    pub async fn status(&self, local_only: bool) -> Result<ClusterStatus, ClientError> {
+        Ok(self.ask_status(StatusRequest { local_only, ..Default::default() }).await?.into())
+    }
+
+    /// What one node sees without asking others; only the nodes, if the caller wants or may see no more.
+    #[cfg(all(feature = "server", not(madsim)))]
+    #[doc(hidden)]
+    pub async fn own_view(&self, nodes_only: bool) -> Result<ClusterStatus, ClientError> {
+        if !nodes_only {
+            match self.status(true).await {
+                Err(error) if error.is_denied() => {}
+                status => return status,
+            }
+        }
+        Ok(self.ask_status(StatusRequest { local_only: true, nodes_only: true, ..Default::default() }).await?.into())
+    }
+
+    /// The nodes, and what they have used; of partitions nothing, not even how many each leads.
+    ///
+    /// # Errors
+    /// If no server answers.
+    pub async fn nodes(&self) -> Result<Vec<NodeStatus>, ClientError> {
+        Ok(ClusterStatus::from(self.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await?).nodes)
+    }
+
+    /// Each node, and what it says of its TLS if it answers.
+    #[cfg(not(madsim))]
+    #[doc(hidden)]
+    pub async fn tls_of_nodes(&self) -> Result<Vec<(u32, Option<balsa_common::wire::NodeTls>)>, ClientError> {
+        let answer = self.whole_status(StatusRequest::default()).await?;
+        let of = |node: u32| answer.tls.iter().find(|told| told.node == node).cloned();
+        Ok(answer.nodes.iter().map(|node| (node.id, of(node.id))).collect())
+    }
+
+    async fn whole_status(&self, request: StatusRequest) -> Result<StatusResponse, ClientError> {
+        let call = |channel, request| async move {
+            ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).status(request).await
+        };
+        self.ask(None, request, call).await
+    }
+
+    /// The full response. The client remembers the addresses in it.
+    #[doc(hidden)]
+    pub async fn ask_status(&self, request: StatusRequest) -> Result<StatusResponse, ClientError> {
+        let status = self.whole_status(request).await?;
+        for node in &status.nodes {
+            self.shared.connections.learn_server(&node.address);
+        }
+        Ok(status)
+    }
+
+    /// Asks a partition's leader to hand over to the replica on another node.
+    ///
+    /// # Errors
+    /// Whatever the server refuses.
+    pub async fn transfer_leader(&self, topic: &str, partition: u32, to_node: u32) -> Result<(), ClientError> {
+        let request = TransferLeaderRequest { topic: topic.to_string(), partition, to_node };
+        let call = |channel, request| async move { ClusterClient::new(channel).transfer_leader(request).await };
+        self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
+    }
+
+    fn learn(&self, topic: &str, partition: u32, leader: Option<&balsa_common::wire::Leader>) {
+        if let Some(leader) = leader.and_then(Leader::from_wire) {
+            self.shared.connections.learn_leader(topic, partition, &leader);
+        }
+    }
+
+    /// Calls with a request that changes nothing.
+    async fn ask<Q: Clone, T, F, Fut>(&self, route: Route<'_>, request: Q, call: F) -> Result<T, ClientError>
+    where
+        F: Fn(Channel, Q) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.call(route, Repeat::Harmless, request, call).await.map_err(ClientError::of_nothing_sent)
+    }
+
+    /// Calls one server after another until one answers for good, or the deadline passes.
+    async fn call<Q: Clone, T, F, Fut>(
+        &self,
+        route: Route<'_>,
+        repeat: Repeat,
+        request: Q,
+        call: F,
+    ) -> Result<T, ClientError>
+    where
+        F: Fn(Channel, Q) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        let Shared { connections, options, jitter, .. } = &*self.shared;
+        let deadline = Deadline::after(options.timeout);
+        let mut tries = Tries::default();
+        loop {
+            let leader = route.and_then(|(topic, partition)| connections.leader_of(topic, partition));
+            let leader = leader.filter(|_| repeat != Repeat::Persistent || tries.count == 0);
+            let address = leader.clone().unwrap_or_else(|| connections.any_server(None));
+            let timeout = match repeat {
+                Repeat::Harmless | Repeat::Persistent => {
+                    (options.attempt_timeout * 3_u32.pow(tries.silences.min(5))).min(deadline.remaining())
+                }
+                Repeat::Harmful => deadline.remaining(),
+            };
+            let superseded = async {
+                match (route, repeat) {
+                    (Some((topic, partition)), Repeat::Harmful) if leader.is_some() => {
+                        self.superseded(&address, topic, partition).await;
+                    }
+                    _ => std::future::pending().await,
+                }
+            };
+            let once = |channel| call(channel, request.clone());
+            let error = match self.attempt(&address, timeout, once, superseded).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            if error.is_of_server() {
+                connections.shun(&address);
+            }
+            let open = error.outcome() == Outcome::MayHaveHappened;
+            if !error.is_passing() || (open && repeat == Repeat::Harmful) {
+                return Err(tries.settle(error));
+            }
+            if let (Some((topic, partition)), Some(leader)) = (route, error.leader()) {
+                connections.learn_leader(topic, partition, leader);
+            }
+            connections.next_turn(&address);
+            tries.note(&address, error);
+            let has_tried_all = tries.count >= connections.servers().len();
+            let unreachable = has_tried_all && tries.none_reached() && !connections.are_under_way();
+            let hopeless =
+                repeat != Repeat::Persistent && (unreachable || tries.without_quorum(connections.servers().len()));
+            if deadline.passed() || (hopeless && deadline.elapsed() >= options.unreachable_timeout) {
+                return Err(tries.give_up(deadline.elapsed()));
+            }
+            if tries.in_round >= connections.servers().len() {
+                tries.in_round = 0;
+                let pause = tries.backoff.next(jitter.next());
+                // A try without time for its answer would only turn a refusal into an unknown outcome.
+                let remaining = deadline.remaining();
+                tokio::time::sleep(if remaining < 2 * pause { remaining } else { pause }).await;
+                if deadline.passed() {
+                    return Err(tries.give_up(deadline.elapsed()));
+                }
+            }
+        }
+    }
+
+    /// Makes one call to one server, and abandons it when `superseded` completes. That future is polled only after the
+    /// call has begun, because an unsent request did not happen.
+    async fn attempt<T, F, Fut>(
+        &self,
+        address: &str,
+        timeout: Duration,
+        call: F,
+        superseded: impl Future<Output = ()>,
+    ) -> Result<T, ClientError>
+    where
+        F: FnOnce(Channel) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        let channel = match tokio::time::timeout(timeout, self.shared.connections.channel(address)).await {
+            Ok(channel) => channel?,
+            Err(_) => {
+                let cause = format!("no Balsa node responded within {} ms", timeout.as_millis());
+                return Err(ClientError::Unreachable { tried: vec![(address.to_string(), cause)] });
+            }
+        };
+        let begun = Instant::now();
+        // Pinned where they are made: calls are large to move.
+        let answer = std::pin::pin!(call(channel));
+        let superseded = std::pin::pin!(superseded);
+        tokio::select! {
+            biased;
+            answer = answer => match answer {
+                Ok(answer) => Ok(answer.into_inner()),
+                Err(status) => Err(ClientError::from_status(address, &status)),
+            },
+            () = tokio::time::sleep_until(begun + timeout) => Err(ClientError::silent(address, timeout)),
+            () = superseded => Err(ClientError::silent(address, begun.elapsed())),
+        }
+    }
+}
+
+/// Room for the status of a cluster with as many partitions as there may be.
+const STATUS_BYTES_MAX: usize = 64 << 20;
+
+/// What became of the tries of one operation so far.
+#[derive(Debug, Default)]
+struct Tries {
+    backoff: Backoff,
+    in_round: usize,
+    /// Tries that were not answered in their time.
+    silences: u32,
+    /// A try may have done it.
+    open: bool,
+    unreachable: Vec<(String, String)>,
+    count: usize,
+    /// Servers that said last that too few others are left, or that they don't serve.
+    cut_off: BTreeSet<String>,
+    /// Servers that failed last in another way than that or than being unreachable.
+    in_doubt: BTreeSet<String>,
+    last: Option<ClientError>,
+}
+
+impl Tries {
+    fn note(&mut self, address: &str, error: ClientError) {
+        self.in_round += 1;
+        self.open |= error.outcome() == Outcome::MayHaveHappened;
+        self.silences += u32::from(matches!(error, ClientError::TimedOut { .. }));
+        self.count += 1;
+        self.unreachable.retain(|(known, _)| known != address);
+        self.cut_off.remove(address);
+        self.in_doubt.remove(address);
+        if matches!(error.reason(), Some(Reason::NoQuorum | Reason::ShuttingDown)) {
+            self.cut_off.insert(address.to_string());
+        } else if !matches!(error, ClientError::Unreachable { .. }) {
+            self.in_doubt.insert(address.to_string());
+        }
+        match (error, &self.last) {
+            (ClientError::Unreachable { tried }, _) => self.unreachable.extend(tried),
+            // A server's word says more than a silence after it, which may only be our deadline.
+            (ClientError::TimedOut { .. }, Some(ClientError::Refused { .. })) => {}
+            (other, _) => self.last = Some(other),
+        }
+    }
+
+    /// As many were asked as there are, and each either cannot be reached or says that too few others can.
+    fn without_quorum(&self, servers: usize) -> bool {
+        !self.cut_off.is_empty() && self.in_doubt.is_empty() && self.count >= servers
+    }
+
+    fn none_reached(&self) -> bool {
+        self.last.is_none()
+    }
+
+    /// A definite answer to the last try settles the operation only if no earlier try may have done it.
+    fn settle(&self, error: ClientError) -> ClientError {
+        match error {
+            ClientError::Refused { .. } if self.open => error.with_outcome(Outcome::MayHaveHappened),
+            other => other,
+        }
+    }
+
+    fn give_up(self, elapsed: Duration) -> ClientError {
+        let outcome = if self.open { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
+        match self.last {
+            None => ClientError::Unreachable { tried: self.unreachable },
+            Some(refused @ ClientError::Refused { .. }) => refused.with_outcome(outcome),
+            Some(last) => {
+                let after_ms = elapsed.as_millis() as u64;
+                let last = match last {
+                    ClientError::TimedOut { last, .. } => last,
+                    other => other.to_string(),
+                };
+                ClientError::TimedOut { after_ms, outcome, last }
+            }
+        }
+    }
+}
+
+impl Receipt {
+    fn from_wire(receipt: balsa_common::wire::Receipt, topic: &str, partition: u32) -> Result<Receipt, ClientError> {
+        let Some(hash) = Digest::from_slice(&receipt.hash) else {
+            let what = format!("receipt for {topic}/{partition} has a hash of {} bytes, not 32", receipt.hash.len());
+            let (address, outcome) = (topic.to_string(), Outcome::MayHaveHappened);
+            return Err(ClientError::BadAnswer { address, what, outcome });
+        };
+        Ok(Receipt {
+            partition,
+            offset: Offset(receipt.offset),
+            count: receipt.count,
+            term: Term(receipt.term),
+            hash,
+            timestamp: TimestampMs(receipt.timestamp_ms),
+            repeated: receipt.repeated_append,
+        })
+    }
+}
+
+/// The client of the service that holds records, with room for its batches.
+fn log_client(channel: Channel) -> LogClient<Channel> {
+    LogClient::new(channel)
+        .max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(RECORDS_MESSAGE_BYTES_MAX)
+}
+
+#[cfg(all(test, not(madsim)))]
+#[path = "../../tests/support/stand_in/mod.rs"]
+mod stand_in;

@@ -1,0 +1,37 @@
+//! Code shared by all of Balsa: ids, limits, results, time, wire messages and small data structures.
+//!
+//! It knows nothing of Raft groups, storage or protocols, and imports no other module.
+
+pub mod access;
+pub mod background;
+pub mod backoff;
+pub mod clock;
+pub mod dial;
+pub mod directories;
+pub mod ids;
+pub mod kept_bytes;
+pub mod level;
+pub mod limits;
+pub mod memory_limit;
+pub mod metrics;
+#[cfg(not(madsim))]
+pub mod moment;
+#[cfg(planted)]
+pub mod probe;
+pub mod quotas;
+pub mod random;
+pub mod results;
+pub mod shared_map;
+pub mod telemetry;
+#[cfg(not(madsim))]
+pub mod tls;
+#[cfg(madsim)]
+#[path = "tls/simulated.rs"]
+pub mod tls;
+pub mod usage;
+pub mod watch;
+
+pub use balsa_wire as wire;
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

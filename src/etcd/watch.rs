@@ -1,0 +1,410 @@
+//! etcd's Watch service. A stream carries any number of watches, and each gets every change to its keys once and in
+//! order.
+//!
+//! One task serves a stream, and tracks each watch's first undelivered revision. New changes come from the
+//! [`feed`](super::feed); the stream reads older ones itself. A client that stops reading blocks only its own stream,
+//! which resumes later. The client is notified if the missed revisions were compacted. A blocked stream keeps old
+//! versions in memory, so it is closed after a minute if the keys are large.
+
+use super::errors::{to_status, COMPACTED, NO_LEADER, STALLED, STOPPED};
+use super::feed::{Feed, News, Subscription};
+use super::outlet::STALL_MAX;
+use super::{header, EtcdService};
+use balsa_common::access::Operation;
+use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX, REQUEST_BYTES_MAX};
+use balsa_common::wire::etcd::etcdserverpb::{
+    watch_create_request::FilterType, watch_request::RequestUnion, watch_server::Watch, ResponseHeader,
+    WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use balsa_common::wire::etcd::mvccpb::{event::EventType, Event};
+use balsa_server::rpc::Reply;
+use balsa_server::service::{Cause, LocalKeys, ServiceError};
+use balsa_state::keys::{Change, KeyRange, Keys};
+use bytes::Bytes;
+use futures::stream::{BoxStream, StreamExt};
+use prost::Message;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::{self, error::TryRecvError};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+/// Answers that wait for the client before the stream waits.
+const ANSWERS_QUEUED_MAX: usize = 16;
+/// Bytes of events in one answer, unless those of one revision are more: they are told together.
+const ANSWER_BYTES: usize = 1 << 20;
+/// How often a watch that asked for it is told how far it is, while nothing happens. Kubernetes resumes watches of quiet
+/// resources from there, and its tools have etcd tell it as often.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+/// How long there may be no leader before a stream ends that asked for one.
+pub(super) const LEADERLESS: Duration = Duration::from_secs(3);
+/// Names no watch.
+const NONE: i64 = -1;
+/// What clients send to be told when there is no leader.
+const REQUIRE_LEADER: (&str, &str) = ("hasleader", "true");
+
+/// One watch.
+struct Watcher {
+    range: KeyRange,
+    /// As the request had it.
+    range_end: Bytes,
+    /// The first revision that it may not have been told; those that are news it will be.
+    next: i64,
+    without_puts: bool,
+    without_deletions: bool,
+    with_previous: bool,
+    in_fragments: bool,
+    wants_progress: bool,
+    /// It was told of something since the last time for progress.
+    is_told: bool,
+}
+
+/// A stream of watches.
+struct Watching {
+    keys: LocalKeys,
+    feed: Subscription,
+    watchers: BTreeMap<i64, Watcher>,
+    next_id: i64,
+    answers: mpsc::Sender<Result<WatchResponse, Status>>,
+    requires_leader: bool,
+}
+
+/// The client is gone, or the stream has to end with this error.
+struct Ended(Option<Status>);
+
+impl Watch for EtcdService {
+    type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Reply<Self::WatchStream> {
+        let (name, value) = REQUIRE_LEADER;
+        let requires_leader = request.metadata().get(name).is_some_and(|given| given == value);
+        let keys = self.keys().await?;
+        if requires_leader && !keys.has_leader().await {
+            return Err(NO_LEADER.into());
+        }
+        keys.recent().await; // who watches from now on is told of nothing older
+        let (answers, told) = mpsc::channel(ANSWERS_QUEUED_MAX);
+        let feed = Feed::subscribe(&self.feed, &keys);
+        let watching = Watching { keys, feed, watchers: BTreeMap::new(), next_id: 0, answers, requires_leader };
+        tokio::spawn(watching.run(request.into_inner()));
+        Ok(Response::new(ReceiverStream::new(told).boxed()))
+    }
+}
+
+impl Watching {
+    async fn run(self, requests: Streaming<WatchRequest>) {
+        let answers = self.answers.clone();
+        // The error may wait for the client, so all clones of the keys are dropped first.
+        let Ended(Some(status)) = self.serve(requests).await else { return };
+        let _ = answers.send(Err(status)).await;
+    }
+
+    async fn serve(mut self, mut requests: Streaming<WatchRequest>) -> Ended {
+        let (mut view, mut rights) = (self.keys.follow(), self.keys.service().access_changes());
+        let mut progress = Instant::now() + PROGRESS_EVERY;
+        let mut leaderless_since: Option<Instant> = None;
+        let mut asks = true;
+        loop {
+            let leaderless = leaderless_since.filter(|_| self.requires_leader).map(|since| since + LEADERLESS);
+            let wakes = leaderless.map_or(progress, |at| at.min(progress));
+            let step = tokio::select! {
+                biased;
+                request = requests.message(), if asks => match request {
+                    Ok(Some(request)) => self.asked(request).await,
+                    // A client that has closed its sending side still receives events.
+                    Ok(None) => {
+                        asks = false;
+                        Ok(())
+                    }
+                    Err(_) => Err(Ended(None)),
+                },
+                () = self.answers.closed() => Err(Ended(None)),
+                () = self.keys.service().stopped() => Err(Ended(Some(STOPPED.into()))),
+                _ = rights.changed() => self.judge_all().await,
+                news = self.feed.news.recv() => match news {
+                    Some(news) => self.tell(&news).await,
+                    None => self.read_missed().await.map(drop),
+                },
+                changed = view.changed(), if self.requires_leader => match changed {
+                    Ok(()) => Ok(()),
+                    Err(_) => Err(Ended(Some(STOPPED.into()))),
+                },
+                () = tokio::time::sleep_until(wakes) => Ok(()),
+            };
+            let now = Instant::now();
+            leaderless_since = if self.keys.leader().is_some() { None } else { leaderless_since.or(Some(now)) };
+            let step = match step {
+                Ok(()) if leaderless.is_some_and(|at| now >= at) && leaderless_since.is_some() => {
+                    Err(Ended(Some(NO_LEADER.into())))
+                }
+                Ok(()) if now >= progress => {
+                    progress = now + PROGRESS_EVERY;
+                    self.tell_progress().await
+                }
+                step => step,
+            };
+            if let Err(ended) = step {
+                return ended;
+            }
+        }
+    }
+
+    async fn send(&self, answer: WatchResponse) -> Result<(), Ended> {
+        let sent = self.answers.send(Ok(answer));
+        let may_stall = self.answers.capacity() == 0 && self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64;
+        let sent = match may_stall {
+            true => tokio::time::timeout(STALL_MAX, sent).await.map_err(|_| Ended(Some(STALLED.into())))?,
+            false => sent.await,
+        };
+        sent.map_err(|_| Ended(None))
+    }
+
+    /// An answer without events about a watch.
+    fn about(&self, watch_id: i64, keys: &Keys) -> WatchResponse {
+        let header = header(&self.keys, None, keys.revision());
+        WatchResponse { header, watch_id, ..WatchResponse::default() }
+    }
+
+    async fn asked(&mut self, request: WatchRequest) -> Result<(), Ended> {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
+            Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })) => match self.forget(watch_id) {
+                Some(_) => {
+                    let about = self.about(watch_id, &self.keys.local());
+                    self.send(WatchResponse { canceled: true, ..about }).await
+                }
+                None => Ok(()),
+            },
+            Some(RequestUnion::ProgressRequest(_)) => {
+                let keys = self.tell_all().await?;
+                let is_level = !self.watchers.is_empty()
+                    && self.watchers.values().all(|watcher| watcher.next == keys.revision() + 1);
+                match is_level {
+                    true => self.send(self.about(NONE, &keys)).await,
+                    false => Ok(()),
+                }
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn forget(&mut self, id: i64) -> Option<Watcher> {
+        let watcher = self.watchers.remove(&id)?;
+        self.feed.forget(id, &watcher.range);
+        Some(watcher)
+    }
+
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Ended> {
+        let first = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() };
+        let range = KeyRange::new(&first, &request.range_end);
+        let refused = match &request {
+            request if request.start_revision < 0 => Some(Status::from(COMPACTED).message().to_owned()),
+            _ if range.is_empty() => Some("mvcc: watcher range is empty".to_owned()),
+            request if self.watchers.contains_key(&request.watch_id) && request.watch_id != 0 => {
+                Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
+            }
+            _ => match self.keys.service().permit_keys(Operation::Read, &first, &request.range_end) {
+                Ok(()) => None,
+                Err(refused) => Some(Watching::cancel_reason(refused)?),
+            },
+        };
+        if let Some(cancel_reason) = refused {
+            let about = self.about(NONE, &self.keys.local());
+            return self.send(WatchResponse { created: true, canceled: true, cancel_reason, ..about }).await;
+        }
+        let id = match request.watch_id {
+            0 => {
+                while self.watchers.contains_key(&self.next_id) {
+                    self.next_id += 1;
+                }
+                self.next_id += 1;
+                self.next_id - 1
+            }
+            id => id,
+        };
+        let keys = self.feed.watch(id, &range, &self.keys.local());
+        let filters = |filter: FilterType| request.filters.contains(&(filter as i32));
+        let watcher = Watcher {
+            range,
+            range_end: request.range_end.clone(),
+            next: if request.start_revision == 0 { keys.revision() + 1 } else { request.start_revision },
+            without_puts: filters(FilterType::Noput),
+            without_deletions: filters(FilterType::Nodelete),
+            with_previous: request.prev_kv,
+            in_fragments: request.fragment,
+            wants_progress: request.progress_notify,
+            is_told: false,
+        };
+        self.watchers.insert(id, watcher);
+        self.send(WatchResponse { created: true, ..self.about(id, &keys) }).await?;
+        self.notify_watch(id, &keys, None).await
+    }
+
+    /// Whether a watch still has its right. Otherwise it is cancelled.
+    async fn judge(&mut self, id: i64) -> Result<bool, Ended> {
+        let Some(watcher) = self.watchers.get(&id) else { return Ok(true) };
+        let permitted = self.keys.service().permit_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
+        let Err(refused) = permitted else { return Ok(true) };
+        self.forget(id);
+        let (cancel_reason, about) = (Watching::cancel_reason(refused)?, self.about(id, &self.keys.local()));
+        self.send(WatchResponse { canceled: true, cancel_reason, ..about }).await.map(|()| false)
+    }
+
+    async fn judge_all(&mut self) -> Result<(), Ended> {
+        for id in self.watchers.keys().copied().collect::<Vec<i64>>() {
+            self.judge(id).await?;
+        }
+        Ok(())
+    }
+
+    /// A refusal as etcd words it. A stream without a user ends instead: its client opens another with a new token.
+    fn cancel_reason(refused: ServiceError) -> Result<String, Ended> {
+        let (has_user, status) = (matches!(refused.cause, Cause::Denied { .. }), to_status(refused));
+        if !has_user {
+            return Err(Ended(Some(Status::unavailable(status.message()))));
+        }
+        Ok(format!("rpc error: code = PermissionDenied desc = {}", status.message()))
+    }
+
+    async fn tell(&mut self, news: &News) -> Result<(), Ended> {
+        for (id, changes) in &news.changes {
+            self.notify_watch(*id, &news.keys, Some(changes)).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads what the feed did not tell, since the client was too slow, and has it tell the rest. Returns the keys of which
+    /// all is told.
+    async fn read_missed(&mut self) -> Result<Arc<Keys>, Ended> {
+        let Some((told, keys)) = self.feed.come_back() else { return Err(Ended(Some(STOPPED.into()))) };
+        self.watchers.values_mut().for_each(|watcher| watcher.next = watcher.next.max(told + 1));
+        let ids: Vec<i64> = self.watchers.keys().copied().collect();
+        for id in ids {
+            self.notify_watch(id, &keys, None).await?;
+        }
+        Ok(keys)
+    }
+
+    /// Tells every watch all that this node knows. Returns the keys of which that is so.
+    async fn tell_all(&mut self) -> Result<Arc<Keys>, Ended> {
+        let mut keys = self.feed.advance_to(&self.keys.local());
+        loop {
+            match self.feed.news.try_recv() {
+                Ok(news) => {
+                    self.tell(&news).await?;
+                    if news.keys.revision() >= keys.revision() {
+                        keys = news.keys;
+                        break;
+                    }
+                }
+                Err(TryRecvError::Disconnected) => {
+                    keys = self.read_missed().await?;
+                    break;
+                }
+                Err(TryRecvError::Empty) => break,
+            }
+        }
+        let behind = keys.revision() + 1;
+        self.watchers.values_mut().for_each(|watcher| watcher.next = watcher.next.max(behind));
+        Ok(keys)
+    }
+
+    /// Tells a watch of changes that came as news, or of all that it has not been told.
+    async fn notify_watch(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Result<(), Ended> {
+        while let Some(answer) = self.next_answer(id, keys, news) {
+            if news.is_none() && answer.header.is_some_and(|header| header.revision < keys.revision()) {
+                tokio::task::yield_now().await;
+            }
+            if answer.events.is_empty() && !answer.canceled {
+                continue;
+            }
+            if !self.judge(id).await? {
+                break;
+            }
+            let in_fragments = self.watchers.get(&id).is_some_and(|watcher| watcher.in_fragments);
+            for part in parts(answer, in_fragments) {
+                self.send(part).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The next answer to a watch, unless it is up to date. It has no events if none of the next changes match.
+    fn next_answer(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Option<WatchResponse> {
+        if self.watchers.get(&id)?.next > keys.revision() {
+            return None;
+        }
+        let about = self.about(id, keys);
+        let watcher = self.watchers.get_mut(&id)?;
+        if news.is_none() && watcher.next < keys.compacted() {
+            self.forget(id);
+            return Some(WatchResponse { canceled: true, compact_revision: keys.compacted(), ..about });
+        }
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut through = keys.revision();
+        let (first, read) = (watcher.next, news.is_none().then(|| keys.changes_from(watcher.next)));
+        let news = news.into_iter().flatten().filter(|change| change.mod_revision() >= first);
+        let (visits_max, mut revision) = (if read.is_some() { KEYS_INLINE_VISITS_MAX } else { usize::MAX }, first);
+        for (visits, change) in read.into_iter().flatten().chain(news).enumerate() {
+            let is_next_revision = std::mem::replace(&mut revision, change.mod_revision()) < change.mod_revision();
+            if is_next_revision && (bytes >= ANSWER_BYTES || visits >= visits_max) {
+                through = change.mod_revision() - 1;
+                break;
+            }
+            if let Some(event) = watcher.event(change, keys) {
+                bytes += event.encoded_len();
+                events.push(event);
+            }
+        }
+        // A deletion with its previous values can be as large as all keys. The client lists them again instead.
+        if bytes > KEYS_HELD_BYTES_MAX && !watcher.in_fragments {
+            self.forget(id);
+            return Some(WatchResponse { canceled: true, compact_revision: through + 1, ..about });
+        }
+        watcher.next = through + 1;
+        watcher.is_told |= !events.is_empty();
+        let header = about.header.map(|header| ResponseHeader { revision: through, ..header });
+        Some(WatchResponse { header, events, ..about })
+    }
+
+    /// Tells watches that asked for it, and were told nothing lately, how far they are.
+    async fn tell_progress(&mut self) -> Result<(), Ended> {
+        let keys = self.tell_all().await?;
+        let due = |watcher: &Watcher| watcher.wants_progress && !watcher.is_told && watcher.next == keys.revision() + 1;
+        let due: Vec<i64> = self.watchers.iter().filter(|(_, watcher)| due(watcher)).map(|(id, _)| *id).collect();
+        self.watchers.values_mut().for_each(|watcher| watcher.is_told = false);
+        for id in due {
+            self.send(self.about(id, &keys)).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Watcher {
+    /// A change as this watch is told of it, if it is.
+    fn event(&self, change: &Change, keys: &Keys) -> Option<Event> {
+        let deleted = change.is_deletion();
+        let is_filtered = if deleted { self.without_deletions } else { self.without_puts };
+        if is_filtered || !self.range.contains(change.key()) {
+            return None;
+        }
+        let kind = if deleted { EventType::Delete } else { EventType::Put };
+        let prev_kv = if self.with_previous { keys.before(change) } else { None };
+        Some(Event { r#type: kind as i32, kv: Some(change.to_wire()), prev_kv })
+    }
+}
+
+/// A large answer in parts, if its client can put them together.
+fn parts(mut answer: WatchResponse, in_fragments: bool) -> Vec<WatchResponse> {
+    if !in_fragments || answer.encoded_len() < REQUEST_BYTES_MAX / 2 {
+        return vec![answer];
+    }
+    let (earlier, last) = super::divide(std::mem::take(&mut answer.events), ANSWER_BYTES);
+    let earlier = earlier.into_iter().map(|events| WatchResponse { fragment: true, events, ..answer.clone() });
+    earlier.chain([WatchResponse { events: last, ..answer.clone() }]).collect()
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -1,0 +1,66 @@
+//! Which watches hear of progress, and of which revision.
+
+use super::*;
+use crate::kv::only_if;
+use balsa_common::wire::etcd::etcdserverpb::{request_op, PutRequest};
+use balsa_server::stub::serving::ServingNode;
+use balsa_server::stub::{at_once, settle};
+
+type Heard = mpsc::Receiver<Result<WatchResponse, Status>>;
+
+/// A stream without watches, of whose answers so many can wait.
+fn watching(keys: &LocalKeys, queued_max: usize) -> (Watching, Heard) {
+    let (answers, heard) = mpsc::channel(queued_max);
+    let (feed, watchers) = (Feed::subscribe(&Default::default(), keys), BTreeMap::new());
+    (Watching { keys: keys.clone(), feed, watchers, next_id: 0, answers, requires_leader: false }, heard)
+}
+
+async fn put(keys: &LocalKeys, key: &'static str) {
+    let put = PutRequest { key: key.into(), ..PutRequest::default() };
+    keys.transact(only_if(Vec::new(), request_op::Request::RequestPut(put))).await.unwrap();
+}
+
+/// Its watch, its revision and the number of its events.
+fn outline(answer: WatchResponse) -> (i64, i64, usize) {
+    (answer.watch_id, answer.header.unwrap().revision, answer.events.len())
+}
+
+#[tokio::test]
+async fn progress_is_for_watches_that_asked_have_begun_and_were_told_nothing_since_the_last_time() {
+    let stub = ServingNode::with_keys(1).await;
+    let keys = stub.keys().await;
+    let (mut stream, mut heard) = watching(&keys, ANSWERS_QUEUED_MAX);
+    for (key, progress_notify, start_revision) in
+        [("busy", true, 0), ("quiet", true, 0), ("quiet", false, 0), ("quiet", true, 9)]
+    {
+        let watch = WatchCreateRequest { key: key.into(), progress_notify, start_revision, ..Default::default() };
+        assert!(stream.create(watch).await.is_ok() && heard.try_recv().unwrap().unwrap().created);
+    }
+    put(&keys, "busy").await;
+    for expected in [[(0, 2, 1), (1, 2, 0)], [(0, 2, 0), (1, 2, 0)]] {
+        assert!(stream.tell_progress().await.is_ok());
+        let answers = std::iter::from_fn(|| heard.try_recv().ok()?.ok());
+        assert_eq!(answers.map(outline).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_request_for_progress_is_answered_though_more_is_changed_while_its_client_is_slow() {
+    let stub = ServingNode::with_keys(1).await;
+    let keys = stub.keys().await;
+    let (mut stream, mut heard) = watching(&keys, 1);
+    assert!(stream.create(WatchCreateRequest { key: "a".into(), ..Default::default() }).await.is_ok());
+    for key in ["a", "other"] {
+        put(&keys, key).await;
+        settle().await;
+    }
+    let request = WatchRequest { request_union: Some(RequestUnion::ProgressRequest(Default::default())) };
+    let client = async {
+        put(&keys, "a").await;
+        settle().await;
+        for expected in [(0, 1, 0), (0, 2, 1), (0, 4, 1), (NONE, 4, 0)] {
+            assert_eq!(outline(at_once(heard.recv()).await.unwrap().unwrap()), expected);
+        }
+    };
+    assert!(futures::join!(stream.asked(request), client).0.is_ok());
+}

@@ -1,0 +1,84 @@
+//! The service for consumer groups. Other nodes forward requests to the coordinator, at most once.
+
+use super::GrpcService;
+use balsa_common::access::Operation;
+use balsa_common::ids::Offset;
+use balsa_common::wire::{self, consumers_client::ConsumersClient};
+use balsa_server::hop::{is_passed_on, Hop, LISTING_BYTES_MAX};
+use balsa_server::rpc::Reply;
+use balsa_server::service::consumers::{check_name, PartitionOffset};
+use balsa_server::service::ServiceError;
+use balsa_server::survey::{consumer_group, group_to_wire, share_group_to_wire};
+use tonic::{Request, Response};
+
+impl GrpcService {
+    /// The route to the group coordinator; `None` if this node is the coordinator, or the request was already
+    /// forwarded.
+    pub(super) async fn coordinator<T>(&self, request: &Request<T>) -> Result<Option<Hop>, ServiceError> {
+        match is_passed_on(request) {
+            true => Ok(None),
+            false => self.service.coordinator_elsewhere().await,
+        }
+    }
+}
+
+impl wire::consumers_server::Consumers for GrpcService {
+    async fn list_groups(&self, request: Request<wire::ListGroupsRequest>) -> Reply<wire::ListGroupsResponse> {
+        if let Some(hop) = self.coordinator(&request).await? {
+            let call = |channel, asked| async move {
+                ConsumersClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).list_groups(asked).await
+            };
+            return hop.for_read().call(request.into_inner(), call).await?;
+        }
+        let (described, mut groups) = (self.service.consumer_groups().await?, Vec::new());
+        let has_queues = described.iter().any(|group| group.is_share);
+        let mut queues = if has_queues { self.service.queue_statuses_by_group().await } else { Default::default() };
+        for group in described {
+            if group.is_share {
+                let own = queues.remove(&group.name).unwrap_or_default();
+                groups.push(share_group_to_wire(group, own));
+                continue;
+            }
+            let positions = self.service.committed_offsets(&group.name).await?;
+            groups.push(group_to_wire(group, positions));
+        }
+        Ok(Response::new(wire::ListGroupsResponse { groups }))
+    }
+
+    async fn describe_group(&self, request: Request<wire::DescribeGroupRequest>) -> Reply<wire::DescribeGroupResponse> {
+        let is_passed_on = is_passed_on(&request);
+        let group = consumer_group(&self.service, request.into_inner().name, is_passed_on).await?;
+        Ok(Response::new(wire::DescribeGroupResponse { group }))
+    }
+
+    async fn set_positions(&self, request: Request<wire::SetPositionsRequest>) -> Reply<wire::SetPositionsResponse> {
+        check_name(&request.get_ref().name)?;
+        for position in &request.get_ref().positions {
+            self.service.target_for(Operation::Read, &position.topic, position.partition).await?;
+        }
+        if let Some(hop) = self.coordinator(&request).await? {
+            let call = |channel, asked| async move { ConsumersClient::new(channel).set_positions(asked).await };
+            return hop.call(request.into_inner(), call).await?;
+        }
+        let wire::SetPositionsRequest { name, positions } = request.into_inner();
+        let position = |position: wire::GroupPosition| PartitionOffset {
+            topic: position.topic,
+            partition: position.partition,
+            offset: Some(Offset(position.offset)),
+            epoch: -1,
+            text: "".into(),
+        };
+        self.service.set_offsets(&name, positions.into_iter().map(position).collect()).await?;
+        Ok(Response::new(wire::SetPositionsResponse {}))
+    }
+
+    async fn delete_group(&self, request: Request<wire::DeleteGroupRequest>) -> Reply<wire::DeleteGroupResponse> {
+        check_name(&request.get_ref().name)?;
+        if let Some(hop) = self.coordinator(&request).await? {
+            let call = |channel, asked| async move { ConsumersClient::new(channel).delete_group(asked).await };
+            return hop.call(request.into_inner(), call).await?;
+        }
+        self.service.delete_group(&request.into_inner().name).await?;
+        Ok(Response::new(wire::DeleteGroupResponse {}))
+    }
+}

@@ -1,0 +1,37 @@
+//! The gRPC protocol `balsa.v1`, with one file per service.
+//!
+//! Handlers decode, call the [`Service`], and encode. Only gRPC-specific decisions are made here (`entrance`). A
+//! request for another node is forwarded unchanged, and so is its response; going through the service would decode and
+//! re-encode both.
+
+mod access;
+mod cluster;
+mod consumers;
+mod encode;
+mod entrance;
+mod log;
+mod nodes;
+mod producers;
+mod queues;
+mod quotas;
+#[cfg(not(madsim))]
+mod receiving;
+mod records;
+#[cfg(not(madsim))]
+mod schemas;
+mod topics;
+mod transactions;
+
+pub use entrance::routes;
+#[cfg(not(madsim))]
+pub use entrance::SERVICES;
+
+use balsa_server::service::Service;
+
+/// Answers the calls of all services of `balsa.v1`, for one request.
+struct GrpcService {
+    service: Service,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,148 @@
+//! The service for topics.
+
+use super::{encode, GrpcService};
+use balsa_client::{NewTopic, Topic};
+use balsa_common::access::Operation;
+use balsa_common::ids::GroupId;
+use balsa_common::wire::compaction_status::{FinishedPass, Pass};
+use balsa_common::wire::{self, topics_client::TopicsClient};
+use balsa_server::hop::is_passed_on;
+use balsa_server::rpc::Reply;
+use balsa_server::service::{CleanupChange, CompactionReport};
+use balsa_state::catalog::TopicDefaults;
+use tonic::{Request, Response};
+
+/// Zero leaves the choice to the cluster.
+fn chosen(number: u32) -> Option<u32> {
+    (number > 0).then_some(number)
+}
+
+fn cleanup_change(retention: Option<wire::Retention>, compaction: Option<wire::CompactionSettings>) -> CleanupChange {
+    CleanupChange { retention: retention.map(Into::into), compaction: compaction.unwrap_or_default().into() }
+}
+
+fn compaction_status(raft_group: GroupId, report: CompactionReport) -> wire::CompactionStatus {
+    let status = wire::CompactionStatus {
+        enabled: report.is_enabled,
+        group: raft_group.0,
+        start: report.start.0,
+        tail: report.tail.0,
+        stuck: report.stuck.unwrap_or_default(),
+        ..Default::default()
+    };
+    let Some(state) = report.state else { return status };
+    wire::CompactionStatus {
+        cleaned_up_to: state.clean.0,
+        pass: state.pass.as_ref().map(|pass| Pass { cursor: pass.cursor.0, through: pass.through.0 }),
+        last_pass: state.last.as_ref().map(|pass| FinishedPass {
+            through: pass.through.0,
+            time_ms: pass.time.0,
+            took_ms: pass.took_ms,
+        }),
+        saved_bytes: state.saved_bytes,
+        requested: state.requested.0,
+        served: state.served.0,
+        ..status
+    }
+}
+
+impl GrpcService {
+    fn to_wire(&self, topic: Topic) -> wire::Topic {
+        let (retention, compaction) = self.service.cleanup_settings(&topic.name).unwrap_or_default();
+        wire::Topic { retention: Some(retention.into()), compaction: Some(compaction.into()), ..encode::topic(topic) }
+    }
+}
+
+impl wire::topics_server::Topics for GrpcService {
+    async fn create_topic(&self, request: Request<wire::CreateTopicRequest>) -> Reply<wire::Topic> {
+        let asked = request.into_inner();
+        let new = NewTopic {
+            partitions: chosen(asked.partitions),
+            replication: chosen(asked.replication),
+            batch_bytes_max: chosen(asked.batch_bytes_max),
+        };
+        let cleanup = cleanup_change(asked.retention, asked.compaction);
+        let created = self.service.create_with_cleanup(&asked.name, &new, cleanup).await?;
+        Ok(Response::new(self.to_wire(created)))
+    }
+
+    async fn list_topics(&self, _: Request<wire::ListTopicsRequest>) -> Reply<wire::ListTopicsResponse> {
+        let topics = self.service.topics().await?.into_iter().map(|topic| self.to_wire(topic)).collect();
+        Ok(Response::new(wire::ListTopicsResponse { topics }))
+    }
+
+    async fn measure_topics(&self, _: Request<wire::MeasureTopicsRequest>) -> Reply<wire::MeasureTopicsResponse> {
+        let topics = self.service.topic_figures().await.into_iter().map(|topic| wire::TopicSize {
+            name: topic.name.to_string(),
+            records: topic.records,
+            bytes: topic.bytes,
+            disk_bytes: topic.disk_bytes,
+            silent_partitions: topic.silent_partitions,
+        });
+        Ok(Response::new(wire::MeasureTopicsResponse { topics: topics.collect() }))
+    }
+
+    async fn describe_topic(&self, request: Request<wire::DescribeTopicRequest>) -> Reply<wire::Topic> {
+        let described = self.service.topic_for(Operation::Describe, &request.into_inner().name).await?;
+        Ok(Response::new(self.to_wire(described)))
+    }
+
+    async fn alter_topic(&self, request: Request<wire::AlterTopicRequest>) -> Reply<wire::Topic> {
+        let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention, compaction } = request.into_inner();
+        let cleanup = cleanup_change(retention, compaction);
+        let altered = match cleanup == CleanupChange::default() {
+            true => self.service.alter_topic(&name, partitions, batch_bytes_max).await?,
+            false => self.service.alter_with_cleanup(&name, partitions, batch_bytes_max, cleanup).await?,
+        };
+        Ok(Response::new(self.to_wire(altered)))
+    }
+
+    async fn delete_topic(&self, request: Request<wire::DeleteTopicRequest>) -> Reply<wire::DeleteTopicResponse> {
+        let wire::DeleteTopicRequest { name, force } = request.into_inner();
+        self.service.delete_topic(&name, force).await?;
+        Ok(Response::new(wire::DeleteTopicResponse {}))
+    }
+
+    async fn compact_partition(
+        &self,
+        request: Request<wire::CompactPartitionRequest>,
+    ) -> Reply<wire::CompactPartitionResponse> {
+        let asked = request.into_inner();
+        let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
+        let index = self.service.request_compaction(&target).await?;
+        Ok(Response::new(wire::CompactPartitionResponse { request: index.0 }))
+    }
+
+    async fn describe_compaction(
+        &self,
+        request: Request<wire::DescribeCompactionRequest>,
+    ) -> Reply<wire::CompactionStatus> {
+        let (is_forwarded, asked) = (is_passed_on(&request), request.into_inner());
+        let target = self.service.target_for(Operation::Describe, &asked.topic, asked.partition).await?;
+        if let Some(leader) = self.service.leads_elsewhere(&asked.topic, asked.partition).filter(|_| !is_forwarded) {
+            let call = |channel, asked| async move { TopicsClient::new(channel).describe_compaction(asked).await };
+            return self.service.hop(leader).for_read().call(asked, call).await?;
+        }
+        Ok(Response::new(compaction_status(target.group(), self.service.compaction_report(&target).await?)))
+    }
+
+    async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
+        let wire::TopicDefaults { create_topics, topic_partitions, leader_zones } = request.into_inner();
+        // Checked first, so that an invalid request changes nothing.
+        let zones = match leader_zones {
+            Some(zones) => Some(self.service.check_leader_zones(&zones.names).await?),
+            None => None,
+        };
+        let said = TopicDefaults { create_topics, topic_partitions };
+        let TopicDefaults { create_topics, topic_partitions } = match said == TopicDefaults::default() {
+            true => self.service.topic_defaults().await?,
+            false => self.service.set_topic_defaults(said).await?,
+        };
+        if let Some(zones) = zones {
+            self.service.set_leader_zones(zones).await?;
+        }
+        let names = self.service.leader_zones();
+        let leader_zones = (!names.is_empty()).then_some(wire::ZoneList { names });
+        Ok(Response::new(wire::TopicDefaults { create_topics, topic_partitions, leader_zones }))
+    }
+}

@@ -1,0 +1,87 @@
+//! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), the web page
+//! (`files`, `overview`), and the schema registry (`schemas`). `origins` rejects cross-origin requests.
+//!
+//! This module only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
+
+#[cfg(not(madsim))]
+mod answers;
+#[cfg(not(madsim))]
+mod files;
+#[cfg(not(madsim))]
+mod origins;
+#[cfg(not(madsim))]
+mod overview;
+#[cfg(not(madsim))]
+mod query;
+#[cfg(not(madsim))]
+mod records;
+#[cfg(not(madsim))]
+mod schemas;
+#[cfg(not(madsim))]
+mod streams;
+#[cfg(not(madsim))]
+mod table;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+
+use balsa_common::clock::Clock;
+use balsa_common::ids::TimestampMs;
+use balsa_common::metrics::Metrics;
+use balsa_server::rpc::Entrance;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::time::Duration;
+
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+/// Answers HTTP from the moment the node has its address. Cheap to clone.
+#[derive(Clone)]
+pub struct Http(Arc<Shared>);
+
+#[cfg_attr(madsim, allow(dead_code))]
+struct Shared {
+    metrics: Arc<Metrics>,
+    started: TimestampMs,
+    entrance: Entrance,
+    stopping: AtomicBool,
+    origins: Origins,
+    /// How many streams are open.
+    streams: AtomicUsize,
+    /// A stream of events says something so often: proxies close silent ones.
+    heartbeat: Duration,
+    /// One look at the cluster is taken at a time: many pages wait for each other, and appends don't wait for them.
+    looking: tokio::sync::Mutex<()>,
+}
+
+/// Which pages may ask, and by which names.
+#[cfg_attr(madsim, allow(dead_code))]
+pub struct Origins {
+    /// Beside the node's own.
+    pages: Vec<String>,
+    /// Addresses and origins whose hosts count beside loopback. `None`: any, since the node listens beyond loopback.
+    names: Option<Vec<String>>,
+}
+
+impl Origins {
+    /// Of a node that listens at `address`, and whose configuration has these origins and addresses for clients.
+    #[must_use]
+    pub fn new(address: SocketAddr, pages: Vec<String>, addresses: &[String]) -> Origins {
+        let names = address.ip().to_canonical().is_loopback().then(|| [addresses, &pages].concat());
+        Origins { pages, names }
+    }
+}
+
+impl Http {
+    /// Of a node that starts now, and counts in `metrics`.
+    #[must_use]
+    pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins) -> Http {
+        let (started, (stopping, streams, looking)) = (Clock::default().now(), Default::default());
+        Http(Arc::new(Shared { metrics, started, entrance, stopping, origins, streams, heartbeat: HEARTBEAT, looking }))
+    }
+
+    /// The node is about to stop.
+    pub fn announce_stop(&self) {
+        self.0.stopping.store(true, Ordering::Relaxed);
+    }
+}

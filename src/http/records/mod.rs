@@ -1,0 +1,39 @@
+//! `GET /topics/NAME/records`: a topic as server-sent events or JSON lines, in the format of `balsa read -o json`.
+//!
+//! `wanted` parses the request, `spans` finds each partition's offset range, `reader` iterates over the ranges, and
+//! `partition` fetches from a replica. `decode` applies schemas on request.
+
+mod decode;
+mod mark;
+mod partition;
+mod reader;
+mod spans;
+mod wanted;
+
+pub(super) use reader::Reader;
+pub(super) use wanted::Wanted;
+
+use super::query::Query;
+use super::streams::{Format, Slot};
+use super::Shared;
+use axum::extract::{Path, State};
+use axum::http::request::Parts;
+use axum::response::Response;
+use balsa_common::access::{Kind, Operation};
+use balsa_server::service::Service;
+use std::sync::Arc;
+use tonic::Status;
+
+pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<String>, head: Parts) -> Response {
+    let format = Format::accepted_by(&head);
+    begin(&shared, topic, &head, format).await.unwrap_or_else(|status| format.refusal(&status))
+}
+
+async fn begin(shared: &Arc<Shared>, topic: String, head: &Parts, format: Format) -> Result<Response, Status> {
+    let service = shared.enter(head, "/topics/{topic}/records").await?;
+    let wanted = Wanted::of(Query::of(&head.uri), head, format)?;
+    let slot = Slot::take(shared, head)?;
+    let reader = Reader::open(&service, &topic, wanted).await?;
+    let permit = move |service: &Service| service.permit(Operation::Read, Kind::Topic, &topic);
+    Ok(slot.stream(service, format, permit, |sink| async move { reader.run(&sink).await }))
+}

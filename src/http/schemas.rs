@@ -1,0 +1,115 @@
+//! Carries the schema registry's REST API: authentication, bounded bodies and content types. `registry` does the rest.
+
+use super::Shared;
+use axum::body::{Body, HttpBody};
+use axum::extract::{Request, State};
+use axum::http::header::{HeaderValue, ACCEPT, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::request::Parts;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use axum::Router;
+use balsa_common::limits::REQUEST_BYTES_MAX;
+use balsa_registry::{self as registry, Code, RegistryError};
+use balsa_server::arrival::Arrival;
+use balsa_server::service::table::judged;
+use balsa_server::service::{Reservation, Service};
+use bytes::Bytes;
+use futures::StreamExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Associations are not supported, but serializers ask for them and need the 404 in the registry's format.
+const ROOTS: [&str; 7] = [
+    judged("/subjects"),
+    judged("/schemas"),
+    judged("/compatibility"),
+    judged("/config"),
+    judged("/mode"),
+    judged("/contexts"),
+    judged("/associations"),
+];
+/// In order of preference.
+const CONTENT_TYPES: [&str; 3] =
+    ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A smaller response reserves no memory, so that a lookup does not wait for slow consumers.
+const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// A body that counts against the node's memory budget until it is dropped.
+#[derive(Default)]
+struct ReservedBody {
+    bytes: Vec<u8>,
+    reservations: Vec<Reservation>,
+}
+
+impl AsRef<[u8]> for ReservedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+pub(super) fn router() -> Router<Arc<Shared>> {
+    let paths = ROOTS.into_iter().flat_map(|root| ["", "/", "/{*rest}"].map(|rest| format!("{root}{rest}")));
+    paths.fold(Router::new(), |router, path| router.route(&path, any(answer)))
+}
+
+async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    // Clients pool their connections, and a schema can exceed the byte limit of a new connection.
+    if let Some(arrival) = head.extensions.get::<Arrival>() {
+        arrival.stay();
+    }
+    call(&shared, &head, body).await.unwrap_or_else(|error| {
+        let response = registry::Response::from(error);
+        respond(&head, response.status, response.body.into())
+    })
+}
+
+async fn call(shared: &Shared, head: &Parts, body: Body) -> Result<Response, RegistryError> {
+    // All roots have the same gate.
+    let service = shared.enter(head, "/subjects").await?;
+    let received = tokio::time::timeout(BODY_TIMEOUT, receive(&service, body)).await;
+    let received = received.map_err(|_| Code::RequestTimeout.because("the body did not arrive in time"))??;
+    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+    let response = registry::handle(&service, head.method.as_str(), target, &received.bytes).await;
+    let mut body = ReservedBody { bytes: response.body.into_bytes(), reservations: Vec::new() };
+    if head.method.is_safe() && body.bytes.len() > SMALL_RESPONSE_BYTES_MAX {
+        body.reservations.push(service.room_for_answer(body.bytes.len()).await?);
+    }
+    Ok(respond(head, response.status, Bytes::from_owner(body)))
+}
+
+/// Reserves memory as data arrives, so that a client cannot block appends by announcing a body.
+async fn receive(service: &Service, body: Body) -> Result<ReservedBody, RegistryError> {
+    let too_large = || Code::TooLarge.because(format!("the body exceeds the limit of {REQUEST_BYTES_MAX} bytes"));
+    if HttpBody::size_hint(&body).lower() > REQUEST_BYTES_MAX as u64 {
+        return Err(too_large());
+    }
+    let (mut chunks, mut received, mut reserved) = (body.into_data_stream(), ReservedBody::default(), 0);
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|error| Code::BadRequest.because(format!("cannot read the body: {error}")))?;
+        let needed = received.bytes.len() + chunk.len();
+        if needed > REQUEST_BYTES_MAX {
+            return Err(too_large());
+        }
+        if needed > reserved {
+            received.reservations.push(service.room_for(needed.next_power_of_two() - reserved).await?);
+            reserved = needed.next_power_of_two();
+        }
+        received.bytes.extend_from_slice(&chunk);
+    }
+    Ok(received)
+}
+
+fn respond(head: &Parts, status: u16, body: Bytes) -> Response {
+    let accepted = head.headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
+    let content_type = CONTENT_TYPES.into_iter().find(|kind| accepted.contains(*kind)).unwrap_or(CONTENT_TYPES[0]);
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = (status, [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store")], body).into_response();
+    if status == StatusCode::UNAUTHORIZED {
+        // Registry clients send their password unasked. A `Basic` challenge would make browsers store one.
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}

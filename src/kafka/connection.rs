@@ -1,0 +1,464 @@
+//! One Kafka client connection. Responses are sent in request order.
+//!
+//! A produced batch is submitted as soon as its request is read, and only the response waits for its turn. Appends on
+//! one connection can therefore share group commits. All other requests execute in turn.
+//!
+//! A request is read once memory is reserved for it; very large ones are streamed (`parts`). A malformed request closes
+//! only its own connection.
+
+use super::apis::{self, Api};
+use super::client_side::Asked;
+use super::codec::{Field, Malformed, Reader, Writer};
+use super::delayed::{Age, DelayGuard};
+use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
+use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
+use super::one_address::{self, Others};
+use super::produce::{self, NO_ACKS};
+use super::retries::Retries;
+use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
+use balsa_common::access::Kind;
+use balsa_common::ids::{GroupId, Term};
+use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_server::arrival::Arrival;
+use balsa_server::service::{ReadRoutes, Reservation, Service, ServiceError};
+use balsa_state::catalog::QuotaKind;
+use bytes::{Buf, Bytes, BytesMut};
+use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// Requests whose answers are under way or wait for their turn.
+const UNDER_WAY_MAX: usize = 64;
+/// A connection that says nothing for so long is closed, as Kafka does.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How long a request, or a part of a very long one, may take to arrive.
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// So much of the name that a client gives itself goes into the log.
+const CLIENT_TOLD_CHARS: usize = 100;
+
+/// What stands before every request.
+pub struct Header {
+    pub api: &'static Api,
+    pub version: i16,
+    pub client: String,
+    correlation: i32,
+    pub(super) caller: Arc<Caller>,
+    pub(super) age: Age,
+}
+
+/// The client of a connection, and what it was told.
+#[derive(Default)]
+pub(super) struct Caller {
+    pub host: String,
+    /// The connections on which its requests are forwarded.
+    pub others: Others,
+    /// The partitions in which it knows where the log ends, and who led them then.
+    leader_terms: Mutex<BTreeMap<GroupId, Term>>,
+    retries: Mutex<Retries>,
+    pub delays: DelayGuard,
+    pub read_routes: ReadRoutes,
+    pub is_librdkafka: AtomicBool,
+    /// Identifies the user whose quotas apply. Unset on the peer port.
+    pub charged: OnceLock<Service>,
+}
+
+impl Caller {
+    /// Must precede every response. On a forwarded connection, only responses to `apis::OF_TRANSACTIONS` count: the client may
+    /// never get the others, or may have sent its next request long before.
+    pub fn responding(&self, service: &Service) {
+        if !self.others.is_forwarded() {
+            self.delays.order.responding(service);
+        }
+    }
+}
+
+/// An answer in pieces, and the room that it takes until they are written; `None` if the client wants none.
+pub(super) type Answer = Result<Option<(Vec<Bytes>, Vec<Reservation>)>, End>;
+
+/// Why a connection is ended by this side.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum End {
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    /// What it is: a request and its version.
+    #[error("cannot parse {request}: {why}")]
+    Unreadable { request: String, why: Malformed },
+    #[error("{0}")]
+    NotServed(NotServed),
+    /// The client uses `acks=0`. Closing the connection makes it look up the leader again.
+    #[error("a batch sent with acks=0 was refused: {0}")]
+    Unheard(String),
+    #[error(transparent)]
+    Refused(#[from] ServiceError),
+    #[error("the client requested an unsupported SASL mechanism: use SCRAM-SHA-256, SCRAM-SHA-512, or PLAIN over TLS")]
+    NoMechanism,
+    #[error("the client sent another request during SASL authentication")]
+    LoginBrokenOff,
+    /// This is routine, and is not logged.
+    #[error("another connection has used the transactional id since this one did")]
+    Overtaken,
+}
+
+/// A request of a kind or in a version that is not offered.
+#[derive(Debug)]
+pub(super) struct NotServed {
+    key: i16,
+    version: i16,
+    correlation: i32,
+    /// What the client's program calls itself; empty if it does not say.
+    client: String,
+}
+
+impl fmt::Display for NotServed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} version {} is not supported", apis::name(self.key), self.version)?;
+        if let Some(Api { versions, .. }) = Api::of(self.key) {
+            write!(f, " (supported: {} to {})", versions.start(), versions.end())?;
+        }
+        match self.client.is_empty() {
+            true => Ok(()),
+            false => write!(f, "; client id {:?}", self.client),
+        }
+    }
+}
+
+impl Kafka {
+    /// Serves a connection until the client closes it, or says something that makes no sense.
+    ///
+    /// # Errors
+    /// If the connection fails.
+    pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S, arrival: Arrival) -> io::Result<()> {
+        let Some(service) = self.entrance.service() else { return Ok(()) };
+        let on_behalf_of = if arrival.is_from_node() { one_address::read_caller(&mut stream).await? } else { None };
+        let service = service.enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
+        let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
+        let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
+        let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
+        let mut handlers = Handlers { service, options, sessions: ConnectionSessions::new(self.sessions.clone()) };
+        let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
+        if handlers.service.user().is_some() {
+            arrival.mark_as_named();
+        }
+        if !arrival.is_from_node() {
+            caller.charged.get_or_init(|| handlers.service.clone());
+        }
+        let (incoming, mut outgoing) = tokio::io::split(stream);
+        let (handlers, mut incoming) = (&handlers, AsyncReadExt::chain(&begun[..], incoming));
+        let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
+        let reading = async {
+            while let Some(len) = next_len(&mut incoming).await? {
+                // As in Kafka: its clients know what it means that a connection ends here.
+                handlers.service.admit(Kind::Cluster).map_err(to_io)?;
+                let head = caller.throttle_produce(&mut incoming, len).await?;
+                let mut incoming = AsyncReadExt::chain(&head[..], &mut incoming);
+                let answer = if len > KAFKA_REQUEST_BYTES_MAX {
+                    handlers.begin_in_parts(&mut incoming, len, caller).await?
+                } else {
+                    let (request, room) = next_request(handlers, &mut incoming, len).await?;
+                    handlers.begin(request, caller, Some(room)).await.map_err(to_io)?
+                };
+                if answers.send(answer).await.is_err() {
+                    break;
+                }
+            }
+            io::Result::Ok(())
+        };
+        let writing = async {
+            while let Some(answer) = answers_end.recv().await {
+                let answer = match answer.await {
+                    Err(End::Overtaken) => break,
+                    answer => answer.map_err(to_io)?,
+                };
+                if let Some((parts, rooms)) = answer {
+                    caller.responding(&handlers.service);
+                    write_parts(&mut outgoing, parts).await?;
+                    drop(rooms);
+                }
+            }
+            io::Result::Ok(())
+        };
+        // Pending responses are dropped when the client disconnects. Submitted batches still proceed.
+        tokio::select! {
+            biased;
+            ended = writing => ended,
+            ended = reading => ended,
+            () = handlers.service.stopped() => Ok(()),
+        }
+    }
+}
+
+pub(super) fn to_io(end: impl Into<End>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, end.into())
+}
+
+/// The length of the next request; `None` if there is none.
+pub(super) async fn next_len<S: AsyncRead + Unpin>(incoming: &mut S) -> io::Result<Option<usize>> {
+    match timeout(IDLE_TIMEOUT, incoming.read_u32()).await {
+        Ok(Ok(len)) if len as usize > KAFKA_PRODUCE_BYTES_MAX => Err(to_io(Malformed("it is too long"))),
+        Ok(Ok(len)) => Ok(Some(len as usize)),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+/// The next request, and its room in the node's memory.
+async fn next_request<S: AsyncRead + Unpin>(
+    handlers: &Handlers,
+    incoming: &mut S,
+    len: usize,
+) -> io::Result<(Bytes, Reservation)> {
+    let room = handlers.room_for(len).await?;
+    Ok((timeout(BODY_TIMEOUT, read_whole(incoming, len)).await??, room))
+}
+
+/// So many bytes.
+pub(super) async fn read_whole<S: AsyncRead + Unpin>(incoming: &mut S, len: usize) -> io::Result<Bytes> {
+    let mut whole = BytesMut::with_capacity(len);
+    let mut incoming = incoming.take(len as u64);
+    while whole.len() < len {
+        if incoming.read_buf(&mut whole).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(whole.freeze())
+}
+
+/// Writes an answer behind its length. Its batches are not copied for that.
+pub async fn write_parts<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Bytes>) -> io::Result<()> {
+    let len = (parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes();
+    let mut slices = vec![IoSlice::new(&len)];
+    slices.extend(parts.iter().filter(|part| !part.is_empty()).map(|part| IoSlice::new(part)));
+    let mut left = &mut slices[..];
+    while !left.is_empty() {
+        match outgoing.write_vectored(left).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut left, written),
+        }
+    }
+    outgoing.flush().await
+}
+
+impl Header {
+    pub(super) fn read(request: &mut Bytes, caller: &Arc<Caller>) -> Result<Result<Header, NotServed>, Malformed> {
+        if request.len() < 8 {
+            return Err(Malformed("it is too short"));
+        }
+        let (key, version, correlation) = (request.get_i16(), request.get_i16(), request.get_i32());
+        // The client's name has a length of two bytes in all versions.
+        let mut fields = Reader::new(std::mem::take(request), version, false);
+        let client = Option::<String>::read(&mut fields).map(Option::unwrap_or_default);
+        let Some(api) = Api::of(key).filter(|api| api.versions.contains(&version)) else {
+            let client = client.unwrap_or_default().chars().take(CLIENT_TOLD_CHARS).collect();
+            return Ok(Err(NotServed { key, version, correlation, client }));
+        };
+        let client = client?;
+        caller.others.heard(&client);
+        let mut tagged = Reader::new(fields.rest(), version, api.is_flexible(version));
+        tagged.skip_tagged()?;
+        *request = tagged.rest();
+        Ok(Ok(Header {
+            api,
+            version,
+            client,
+            correlation,
+            caller: caller.clone(),
+            age: caller.delays.arrived(key, version),
+        }))
+    }
+
+    pub(super) fn body<T: Field>(&self, body: Bytes) -> Result<T, End> {
+        read(Reader::new(body, self.version, self.api.is_flexible(self.version))).map_err(|why| {
+            let request = format!("{} version {}", apis::name(self.api.key), self.version);
+            End::Unreadable { request, why }
+        })
+    }
+
+    /// For another request of this kind and version, and its answer.
+    pub fn asked(&self) -> Asked<'_> {
+        Asked { api: self.api, version: self.version, correlation: self.correlation, client: &self.client }
+    }
+
+    pub fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
+        self.caller.leader_terms.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn answer(&self, message: &impl Field, rooms: Vec<Reservation>) -> Answer {
+        let is_flexible = self.api.is_flexible(self.version);
+        let mut into = Writer::new(self.version, is_flexible);
+        self.correlation.write(&mut into);
+        // A client that knows no version yet must be able to read it.
+        if self.api.key != apis::API_VERSIONS {
+            into.no_tagged();
+        }
+        message.write(&mut into);
+        Ok(Some((into.finish(), rooms)))
+    }
+
+    /// The answer to a request to produce, if one is wanted.
+    pub(super) fn produced(&self, mut response: ProduceResponse, wants_answer: bool) -> Answer {
+        self.caller.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
+        response.throttle_time_ms = self.throttle_time_ms(QuotaKind::Produce);
+        match produce::refusal(&response).filter(|_| !wants_answer) {
+            Some(refused) => Err(End::Unheard(refused.error_message.clone().unwrap_or_default())),
+            None if wants_answer => self.answer(&response, Vec::new()),
+            None => Ok(None),
+        }
+    }
+}
+
+impl Handlers {
+    /// Room for so much of a request, once there is some.
+    pub(super) async fn room_for(&self, len: usize) -> io::Result<Reservation> {
+        let room = match len > SMALL_BYTES_MAX {
+            true => self.service.room_for_large_request(len, true).await,
+            false => self.service.room_for(len).await,
+        };
+        room.map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error.to_string()))
+    }
+
+    /// Returns `code`, and logs `reason` if the client has to change: most answers have no room for it, and few clients show it.
+    pub(super) fn refuse(&self, header: &Header, code: i16, reason: &dyn fmt::Display) -> i16 {
+        if is_clients_fault(code) {
+            self.log_refusal(header, reason);
+        }
+        code
+    }
+
+    pub(super) fn log_refusal(&self, header: &Header, reason: &dyn fmt::Display) {
+        let client: String = header.client.chars().take(CLIENT_TOLD_CHARS).collect();
+        let request = format!("{} version {}", apis::name(header.api.key), header.version);
+        self.service.log_refusal((&header.caller.host, &client), &request, reason);
+    }
+
+    /// Takes a request. What is to be in order with the next one is done now, the rest by the returned future.
+    pub(super) async fn begin<'a>(
+        &'a self,
+        mut request: Bytes,
+        client: &Arc<Caller>,
+        room: Option<Reservation>,
+    ) -> Result<BoxFuture<'a, Answer>, End> {
+        let whole = request.clone();
+        let header = match Header::read(&mut request, client)? {
+            Ok(header) => header,
+            Err(NotServed { key: apis::API_VERSIONS, correlation, .. }) => {
+                let api = Api::of(apis::API_VERSIONS).expect("it is served");
+                let api_keys = vec![api.to_wire()];
+                let refused = ApiVersionsResponse { error_code: UNSUPPORTED_VERSION, api_keys, throttle_time_ms: 0 };
+                let header = Header {
+                    api,
+                    version: 0,
+                    client: String::new(),
+                    correlation,
+                    caller: client.clone(),
+                    age: Age::Unknown,
+                };
+                return Ok(Box::pin(std::future::ready(header.answer(&refused, Vec::new()))));
+            }
+            Err(not_served) => return Err(End::NotServed(not_served)),
+        };
+        if header.api.key == apis::PRODUCE {
+            let request: ProduceRequest = header.body(request)?;
+            let wants_answer = request.acks != NO_ACKS;
+            let outcome = self.produce(&header, request).await;
+            return Ok(Box::pin(async move {
+                let answer = outcome.await;
+                drop(room);
+                header.produced(answer, wants_answer)
+            }));
+        }
+        Ok(Box::pin(async move {
+            let answer = match self.coordinators_answer(&header, whole, &request).await {
+                Some(answer) => Ok(Some((vec![answer], Vec::new()))),
+                None => self.answer(&header, request).await,
+            };
+            if apis::OF_TRANSACTIONS.contains(&header.api.key) {
+                header.caller.delays.order.responding(&self.service);
+            }
+            drop(room);
+            answer
+        }))
+    }
+
+    async fn answer(&self, header: &Header, body: Bytes) -> Answer {
+        macro_rules! answer {
+            ($handler:ident) => {
+                header.answer(&self.$handler(header, header.body(body)?).await, Vec::new())
+            };
+            ($handler:ident?) => {{
+                let response = self.$handler(header, header.body(body)?).await?;
+                header.answer(&response, Vec::new())
+            }};
+        }
+        match header.api.key {
+            apis::FETCH => {
+                let (fetched, rooms) = self.fetch_within_quota(header, header.body(body)?).await;
+                header.answer(&fetched, rooms)
+            }
+            apis::SHARE_FETCH => {
+                let (fetched, rooms) = self.share_fetch(header, header.body(body)?).await;
+                header.answer(&fetched, rooms)
+            }
+            apis::LIST_OFFSETS => answer!(list_offsets),
+            apis::METADATA => answer!(metadata),
+            apis::OFFSET_COMMIT => answer!(offset_commit),
+            apis::OFFSET_FETCH => answer!(offset_fetch),
+            apis::FIND_COORDINATOR => answer!(find_coordinator),
+            apis::JOIN_GROUP => answer!(join_group),
+            apis::HEARTBEAT => answer!(heartbeat),
+            apis::LEAVE_GROUP => answer!(leave_group),
+            apis::SYNC_GROUP => answer!(sync_group),
+            apis::DESCRIBE_GROUPS => answer!(describe_groups),
+            apis::CONSUMER_GROUP_HEARTBEAT => answer!(consumer_group_heartbeat),
+            apis::CONSUMER_GROUP_DESCRIBE => answer!(consumer_group_describe),
+            apis::LIST_CONFIG_RESOURCES => answer!(list_config_resources),
+            apis::SHARE_GROUP_HEARTBEAT => answer!(share_group_heartbeat),
+            apis::SHARE_GROUP_DESCRIBE => answer!(share_group_describe),
+            apis::SHARE_ACKNOWLEDGE => answer!(share_acknowledge),
+            apis::DESCRIBE_SHARE_GROUP_OFFSETS => answer!(describe_share_group_offsets),
+            apis::ALTER_SHARE_GROUP_OFFSETS => answer!(alter_share_group_offsets),
+            apis::DELETE_SHARE_GROUP_OFFSETS => answer!(delete_share_group_offsets),
+            apis::LIST_GROUPS => answer!(list_groups),
+            apis::API_VERSIONS => answer!(api_versions),
+            apis::CREATE_TOPICS => answer!(create_topics),
+            apis::DELETE_TOPICS => answer!(delete_topics),
+            apis::DELETE_RECORDS => answer!(delete_records),
+            apis::INIT_PRODUCER_ID => answer!(init_producer_id),
+            apis::OFFSET_FOR_LEADER_EPOCH => answer!(epoch_ends),
+            apis::ADD_PARTITIONS_TO_TXN => answer!(add_partitions_to_txn?),
+            apis::ADD_OFFSETS_TO_TXN => answer!(add_offsets_to_txn?),
+            apis::END_TXN => answer!(end_txn?),
+            apis::TXN_OFFSET_COMMIT => answer!(txn_offset_commit?),
+            apis::WRITE_TXN_MARKERS => answer!(write_txn_markers),
+            apis::DESCRIBE_PRODUCERS => answer!(describe_producers),
+            apis::DESCRIBE_TRANSACTIONS => answer!(describe_transactions),
+            apis::LIST_TRANSACTIONS => answer!(list_transactions),
+            apis::DESCRIBE_CONFIGS => answer!(describe_configs),
+            apis::ALTER_CONFIGS => answer!(alter_configs),
+            apis::DESCRIBE_LOG_DIRS => answer!(describe_log_dirs),
+            apis::CREATE_PARTITIONS => answer!(create_partitions),
+            apis::DELETE_GROUPS => answer!(delete_groups),
+            apis::INCREMENTAL_ALTER_CONFIGS => answer!(incremental_alter_configs),
+            apis::OFFSET_DELETE => answer!(offset_delete),
+            apis::DESCRIBE_CLUSTER => answer!(describe_cluster),
+            apis::SASL_HANDSHAKE => answer!(late_handshake),
+            apis::SASL_AUTHENTICATE => answer!(late_authenticate),
+            apis::DESCRIBE_ACLS => answer!(describe_acls),
+            apis::CREATE_ACLS => answer!(create_acls),
+            apis::DELETE_ACLS => answer!(delete_acls),
+            apis::DESCRIBE_CLIENT_QUOTAS => answer!(describe_quotas),
+            apis::ALTER_CLIENT_QUOTAS => answer!(alter_quotas),
+            apis::DESCRIBE_USER_SCRAM_CREDENTIALS => answer!(describe_credentials),
+            apis::ALTER_USER_SCRAM_CREDENTIALS => answer!(alter_credentials),
+            _ => Err(Malformed("its API key is not supported").into()),
+        }
+    }
+}

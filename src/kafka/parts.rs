@@ -1,0 +1,194 @@
+//! Streams very large Produce requests. Some clients put the batches for all of a node's partitions into one request,
+//! and would retry forever if it were refused.
+//!
+//! Such a request is never buffered in full, or a few clients could exhaust the node's memory budget. Each batch is
+//! submitted as it arrives, and the bytes in flight are limited.
+
+use super::codec::Malformed;
+use super::connection::{read_whole, to_io, Answer, Caller, Header, BODY_TIMEOUT};
+use super::errors::MESSAGE_TOO_LARGE;
+use super::messages::{ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, ProducedTopic, RecordsTopic};
+use super::one_address::add;
+use super::produce::{failed, NO_ACKS};
+use super::topic_ref::RECORDS_BY_ID;
+use super::{apis, Handlers};
+use balsa_batch::BatchError;
+use balsa_common::limits::{BATCH_BYTES_MAX, SMALL_BYTES_MAX};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::FutureExt;
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use tokio::time::timeout;
+
+/// More than the fields before the first topic take.
+const HEAD_BYTES: usize = 128 << 10;
+/// Bytes of one request whose outcome is waited for at a time.
+const IN_FLIGHT_BYTES: usize = 16 << 20;
+/// Partitions in one request.
+const PARTITIONS_MAX: usize = 100_000;
+
+/// The fields of a request as they arrive.
+struct Arriving<S> {
+    incoming: S,
+    is_flexible: bool,
+}
+
+impl<S: AsyncRead + Unpin> Arriving<S> {
+    async fn varint(&mut self) -> io::Result<u32> {
+        let mut value = 0_u64;
+        for shift in (0..35).step_by(7) {
+            let byte = self.incoming.read_u8().await?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte & 0x80 == 0 {
+                return u32::try_from(value).map_err(|_| to_io(Malformed("a length is too large")));
+            }
+        }
+        Err(to_io(Malformed("a varint is too long")))
+    }
+
+    /// A length before bytes and lists, or, if `is_short`, before a text. What is not there has none.
+    async fn len(&mut self, is_short: bool) -> io::Result<usize> {
+        let len = match (self.is_flexible, is_short) {
+            (true, _) => i64::from(self.varint().await?) - 1,
+            (false, true) => i64::from(self.incoming.read_i16().await?),
+            (false, false) => i64::from(self.incoming.read_i32().await?),
+        };
+        Ok(len.max(0) as usize)
+    }
+
+    async fn text(&mut self) -> io::Result<String> {
+        let len = self.len(true).await?;
+        if len > i16::MAX as usize {
+            return Err(to_io(Malformed("a string is too long")));
+        }
+        let text = String::from_utf8(read_whole(&mut self.incoming, len).await?.into());
+        text.map_err(|_| to_io(Malformed("a string is not valid UTF-8")))
+    }
+
+    async fn topic(&mut self, version: i16) -> io::Result<RecordsTopic> {
+        match version >= RECORDS_BY_ID {
+            true => Ok(RecordsTopic::Id(self.incoming.read_u128().await?.to_be_bytes())),
+            false => Ok(self.text().await?.into()),
+        }
+    }
+
+    async fn pass_over(&mut self, len: usize) -> io::Result<()> {
+        tokio::io::copy(&mut (&mut self.incoming).take(len as u64), &mut tokio::io::sink()).await.map(drop)
+    }
+
+    /// Passes over the fields behind a structure.
+    async fn skip_tagged(&mut self) -> io::Result<()> {
+        if self.is_flexible {
+            for _ in 0..self.varint().await? {
+                self.varint().await?;
+                let len = self.varint().await? as usize;
+                self.pass_over(len).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Outcomes in the order of their batches, and what these take of the node's memory.
+#[derive(Default)]
+struct InFlight {
+    outcomes: VecDeque<(usize, BoxFuture<'static, ProduceResponse>)>,
+    bytes: usize,
+    done: ProduceResponse,
+}
+
+impl InFlight {
+    fn add(&mut self, bytes: usize, outcome: BoxFuture<'static, ProduceResponse>) {
+        self.bytes += bytes;
+        self.outcomes.push_back((bytes, outcome));
+    }
+
+    /// Waits for the oldest one; false if there is none.
+    async fn wait(&mut self) -> bool {
+        let Some((bytes, outcome)) = self.outcomes.pop_front() else { return false };
+        let response = outcome.await;
+        response.responses.into_iter().for_each(|topic| add(&mut self.done.responses, topic));
+        self.bytes -= bytes;
+        true
+    }
+}
+
+impl Handlers {
+    /// Takes a request of `len` bytes as it arrives. The returned future has the answer.
+    pub(super) async fn begin_in_parts<S: AsyncRead + Unpin>(
+        &self,
+        incoming: &mut S,
+        len: usize,
+        caller: &Arc<Caller>,
+    ) -> io::Result<BoxFuture<'static, Answer>> {
+        let mut head = timeout(BODY_TIMEOUT, read_whole(incoming, HEAD_BYTES)).await??;
+        let header = Header::read(&mut head, caller).map_err(to_io)?.ok().filter(|one| one.api.key == apis::PRODUCE);
+        let header = header.ok_or_else(|| to_io(Malformed("it is too long")))?;
+        let rest = (&head[..]).chain(incoming.take((len - HEAD_BYTES) as u64));
+        let is_flexible = header.api.is_flexible(header.version);
+        let mut arriving = Arriving { incoming: BufReader::new(rest), is_flexible };
+
+        let transactional_id = match header.version {
+            ..=2 => None,
+            _ => Some(arriving.text().await?).filter(|id| !id.is_empty()),
+        };
+        let (acks, timeout_ms) = (arriving.incoming.read_i16().await?, arriving.incoming.read_i32().await?);
+        let (mut under_way, mut left) = (InFlight::default(), PARTITIONS_MAX);
+        for _ in 0..arriving.len(false).await? {
+            let name = timeout(BODY_TIMEOUT, arriving.topic(header.version)).await??;
+            for _ in 0..arriving.len(false).await? {
+                left = left.checked_sub(1).ok_or_else(|| to_io(Malformed("it has too many elements")))?;
+                let request = |partition| {
+                    let topics = vec![ProduceTopic { name: name.clone(), partitions: vec![partition] }];
+                    ProduceRequest { transactional_id: transactional_id.clone(), acks, timeout_ms, topics }
+                };
+                self.take_part(&header, &mut arriving, &name, request, &mut under_way).await?;
+            }
+            arriving.skip_tagged().await?;
+        }
+        arriving.skip_tagged().await?;
+        arriving.pass_over(len).await?;
+        Ok(Box::pin(async move {
+            while under_way.wait().await {}
+            header.produced(under_way.done, acks != NO_ACKS)
+        }))
+    }
+
+    /// Hands over the next partition's batch.
+    async fn take_part<S: AsyncRead + Unpin>(
+        &self,
+        header: &Header,
+        arriving: &mut Arriving<S>,
+        name: &RecordsTopic,
+        request: impl FnOnce(ProducePartition) -> ProduceRequest,
+        under_way: &mut InFlight,
+    ) -> io::Result<()> {
+        let (index, len) = (arriving.incoming.read_i32().await?, arriving.len(false).await?);
+        if len > BATCH_BYTES_MAX {
+            timeout(BODY_TIMEOUT, arriving.pass_over(len)).await??;
+            let refused = BatchError::TooLong { len, max: BATCH_BYTES_MAX }.to_string();
+            self.refuse(header, MESSAGE_TOO_LARGE, &format_args!("topic {:?}: {refused}", name.named(&self.service)));
+            let partitions = vec![failed(index, MESSAGE_TOO_LARGE, refused)];
+            let responses = vec![ProducedTopic { name: name.clone(), partitions }];
+            let refused = ProduceResponse { responses, throttle_time_ms: 0 };
+            under_way.add(0, std::future::ready(refused).boxed());
+            return arriving.skip_tagged().await;
+        }
+        // A large batch may wait long for memory, so the earlier ones release theirs first.
+        while (len > SMALL_BYTES_MAX || under_way.bytes + len > IN_FLIGHT_BYTES) && under_way.wait().await {}
+        let room = self.room_for(len).await?;
+        let batch: Bytes = timeout(BODY_TIMEOUT, read_whole(&mut arriving.incoming, len)).await??;
+        arriving.skip_tagged().await?;
+        let outcome = self.produce(header, request(ProducePartition { index, records: Some(batch) })).await;
+        let outcome = async move {
+            let outcome = outcome.await;
+            drop(room);
+            outcome
+        };
+        under_way.add(len, outcome.boxed());
+        Ok(())
+    }
+}

@@ -1,0 +1,187 @@
+//! Handles Produce and InitProducerId. Regardless of `acks`, a successful response means that a majority has the
+//! records on disk.
+
+use super::connection::Header;
+use super::errors::{self, code_of, code_of_produced};
+use super::messages::*;
+use super::{one_address, Handlers};
+use balsa_batch::{is_transactional, peek, BatchProducer};
+use balsa_common::access::Operation;
+use balsa_common::results::TransactionRejection;
+use balsa_server::service::{Acknowledgement, Service, ServiceError};
+use bytes::Bytes;
+use futures::future::{join_all, BoxFuture};
+use std::future::{ready, Future};
+
+/// With `acks=0` the client expects no response.
+pub(super) const NO_ACKS: i16 = 0;
+
+const MAGIC_AT: usize = 16;
+/// The first version whose clients know `TRANSACTION_ABORTABLE`.
+const ABORTABLE_FROM: i16 = 11;
+
+type PendingPartition = BoxFuture<'static, ProducedPartition>;
+
+/// The sender of a transactional batch.
+struct TransactionalWriter {
+    id: String,
+    producer: BatchProducer,
+    version: i16,
+}
+
+impl TransactionalWriter {
+    fn of(header: &Header, id: &str, batch: &[u8]) -> Option<TransactionalWriter> {
+        let producer = peek(batch).filter(|_| is_transactional(batch))?.producer()?;
+        Some(TransactionalWriter { id: id.to_owned(), producer, version: header.version })
+    }
+
+    /// The partition knows only that this transaction is not open. Kafka's code also says why.
+    fn code_of_refusal(&self, service: &Service) -> i16 {
+        match service.transactions().why_not_holder(&self.id, self.producer.id, self.producer.epoch) {
+            Some(TransactionRejection::Fenced) => errors::INVALID_PRODUCER_EPOCH,
+            Some(_) => errors::INVALID_PRODUCER_ID_MAPPING,
+            None if self.version >= ABORTABLE_FROM => errors::TRANSACTION_ABORTABLE,
+            None => errors::INVALID_TXN_STATE,
+        }
+    }
+}
+
+impl Handlers {
+    /// Submits the request's batches in order. The returned future resolves to the response.
+    pub(super) async fn produce(
+        &self,
+        header: &Header,
+        mut request: ProduceRequest,
+    ) -> impl Future<Output = ProduceResponse> + Send + use<> {
+        let refused = match request.acks {
+            -1..=1 if request.transactional_id.is_none() || self.service.is_at_level_4() => None,
+            -1..=1 => Some((errors::INVALID_REQUEST, "transactions need feature level 4: upgrade all nodes")),
+            _ => Some((
+                errors::INVALID_REQUIRED_ACKS,
+                "acks must be 0, 1 or all; Balsa replicates to a majority in each case",
+            )),
+        };
+        let elsewhere = match refused.is_none() && self.forwards_requests(header) {
+            true => self.forward_produce(header, &mut request).await,
+            false => Vec::new(),
+        };
+        let (mut outcomes, id) = (Vec::new(), request.transactional_id.as_deref());
+        for ProduceTopic { name, partitions } in request.topics {
+            let mut of_topic: Vec<PendingPartition> = Vec::new();
+            for ProducePartition { index, records } in partitions {
+                let records = records.unwrap_or_default();
+                let submitted = match refused.or_else(|| old_format(&records)).or_else(|| self.lacks_id(id, &records)) {
+                    Some((code, text)) => Err((code, text.to_owned())),
+                    None => {
+                        let submitted = self.submit(header, id, &name, index, records).await;
+                        submitted.map_err(|error| match name.code_of(&error, code_of(&error)) {
+                            errors::UNKNOWN_TOPIC_ID => {
+                                (errors::UNKNOWN_TOPIC_ID, "no topic has this id: it was deleted".into())
+                            }
+                            code => (code, error.to_string()),
+                        })
+                    }
+                };
+                of_topic.push(submitted.unwrap_or_else(|(code, text)| {
+                    self.refuse(header, code, &format_args!("topic {:?}: {text}", name.named(&self.service)));
+                    Box::pin(ready(failed(index, code, text)))
+                }));
+            }
+            outcomes.push((name, of_topic));
+        }
+        async move {
+            let mut responses = Vec::with_capacity(outcomes.len());
+            for (name, partitions) in outcomes {
+                responses.push(ProducedTopic { name, partitions: join_all(partitions).await });
+            }
+            elsewhere.into_iter().for_each(|topic| one_address::add(&mut responses, topic));
+            ProduceResponse { responses, throttle_time_ms: 0 }
+        }
+    }
+
+    fn lacks_id(&self, transactional_id: Option<&str>, batch: &[u8]) -> Option<(i16, &'static str)> {
+        let text = "the batch is transactional, but the request has no transactional id";
+        (transactional_id.is_none() && is_transactional(batch) && self.service.is_at_level_4())
+            .then_some((errors::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, text))
+    }
+
+    async fn submit(
+        &self,
+        header: &Header,
+        transactional_id: Option<&str>,
+        topic: &RecordsTopic,
+        index: i32,
+        batch: Bytes,
+    ) -> Result<PendingPartition, ServiceError> {
+        let target = self.target_of(Operation::Write, topic, index).await?;
+        let writer = transactional_id.and_then(|id| TransactionalWriter::of(header, id, &batch));
+        let (service, outcome) =
+            (self.service.clone(), self.service.produce_as(transactional_id, &target, batch).await?);
+        Ok(Box::pin(async move {
+            let response_part = match outcome.await {
+                Ok(Acknowledgement { receipt, .. }) => ProducedPartition {
+                    index,
+                    base_offset: receipt.offset.0 as i64,
+                    log_append_time_ms: match service.timestamp_types(&target).has_log_time(receipt.offset) {
+                        true if receipt.repeated => {
+                            service.log_time_of(&target, receipt.offset).await.map_or(-1, |time| time.0 as i64)
+                        }
+                        true => receipt.timestamp.0 as i64,
+                        false => -1,
+                    },
+                    ..ProducedPartition::default()
+                },
+                Err(error) => match code_of_produced(&error) {
+                    errors::INVALID_TXN_STATE => {
+                        let code = writer.map_or(errors::INVALID_TXN_STATE, |writer| writer.code_of_refusal(&service));
+                        failed(index, code, error.to_string())
+                    }
+                    code => failed(index, code, error.to_string()),
+                },
+            };
+            // Without the log start offset, the Java producer retries forever under a closed epoch.
+            ProducedPartition { log_start_offset: service.local_start_offset(&target).0 as i64, ..response_part }
+        }))
+    }
+
+    pub(super) async fn init_producer_id(
+        &self,
+        header: &Header,
+        request: InitProducerIdRequest,
+    ) -> InitProducerIdResponse {
+        let assigned = match &request.transactional_id {
+            Some(id) => self.init_transactional(header, id, &request).await,
+            None => match self.service.new_producer().await {
+                Ok(producer) => Ok((producer, 0)),
+                Err(error) if error.is_denial() => Err(code_of(&error)),
+                // Clients retry on this code. On any other, they first look for a transaction coordinator.
+                Err(_) => Err(errors::COORDINATOR_LOAD_IN_PROGRESS),
+            },
+        };
+        match assigned {
+            Ok((producer, epoch)) => InitProducerIdResponse {
+                producer_id: producer.0 as i64,
+                producer_epoch: epoch as i16,
+                ..InitProducerIdResponse::default()
+            },
+            Err(error_code) => InitProducerIdResponse { error_code, ..InitProducerIdResponse::default() },
+        }
+    }
+}
+
+/// Refuses the message sets of Kafka before 0.11. Their magic byte is at the same position as a batch's.
+fn old_format(records: &[u8]) -> Option<(i16, &'static str)> {
+    let text =
+        "the message format is older than magic 2; use a client for Kafka 0.11 or later, or raise its configured \
+         protocol version";
+    matches!(records.get(MAGIC_AT), Some(0 | 1)).then_some((errors::INVALID_RECORD, text))
+}
+
+/// The first partition of the response that has an error.
+pub(super) fn refusal(response: &ProduceResponse) -> Option<&ProducedPartition> {
+    response.responses.iter().flat_map(|topic| &topic.partitions).find(|partition| partition.error_code != errors::NONE)
+}
+
+pub(super) fn failed(index: i32, error_code: i16, text: String) -> ProducedPartition {
+    ProducedPartition { index, error_code, error_message: Some(text), ..ProducedPartition::default() }
+}

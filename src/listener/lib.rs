@@ -1,0 +1,172 @@
+//! Accepts connections and dispatches them to the protocols. The client port serves gRPC, HTTP and Kafka. The peer port
+//! serves the peer links, and forwarded gRPC and Kafka requests.
+//!
+//! `first_byte` detects the protocol and TLS. `trials` limits idle and slow connections. Each protocol builds its own
+//! responses.
+//!
+//! The listener runs as soon as the node has bound its address. Until the node is ready, it refuses requests and
+//! reports `NOT_SERVING`. It stops before the node shuts down.
+
+#[cfg(not(madsim))]
+mod first_byte;
+#[cfg(not(madsim))]
+mod refusal;
+#[cfg(not(madsim))]
+mod serving;
+#[cfg(madsim)]
+#[path = "simulated.rs"]
+mod serving;
+#[cfg(not(madsim))]
+mod slots;
+mod standard;
+#[cfg(not(madsim))]
+mod stream;
+#[cfg(any(test, feature = "test-util"))]
+pub mod stub;
+#[cfg(not(madsim))]
+mod trials;
+#[cfg(not(madsim))]
+mod unauthenticated;
+#[cfg(not(madsim))]
+mod unreadable;
+
+use balsa_common::metrics::Metrics;
+use balsa_common::watch;
+use balsa_etcd::Etcd;
+use balsa_http::{Http, Origins};
+use balsa_kafka::{Kafka, KafkaOptions};
+use balsa_peers::{BindError, PeerServer};
+use balsa_server::hop::Hops;
+use balsa_server::rpc::Entrance;
+use balsa_server::service::Service;
+use balsa_server::tls::Tls;
+use slog::Logger;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How long open requests may take to finish at a planned stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// The address can't be had.
+    #[error("cannot listen for clients on {address}; free the port, or choose another client address")]
+    Bind { address: SocketAddr, source: io::Error },
+    #[error("the client listener on {address} failed")]
+    Ended { address: SocketAddr, source: Option<tonic::transport::Error> },
+}
+
+/// What a listener is told before it starts.
+#[derive(Clone)]
+pub struct ListenerOptions {
+    pub address: SocketAddr,
+    pub tls: Tls,
+    /// Other servers of the cluster, as far as they are known before this one serves.
+    pub others: Vec<String>,
+    /// Pages from these may ask over HTTP, beside the node's own.
+    pub origins: Vec<String>,
+    /// The addresses for clients that the configuration names.
+    pub names: Vec<String>,
+    pub kafka: KafkaOptions,
+}
+
+/// What answers at both ports. Clones share it.
+#[derive(Clone)]
+#[cfg_attr(madsim, allow(dead_code))]
+struct Protocols {
+    entrance: Entrance,
+    health: standard::Health,
+    http: Http,
+    kafka: Kafka,
+    etcd: Etcd,
+    tls: Tls,
+    metrics: Arc<Metrics>,
+    log: Logger,
+}
+
+/// A listener under way.
+pub struct Listener {
+    address: SocketAddr,
+    protocols: Protocols,
+    stop: watch::Sender<bool>,
+    ended: oneshot::Receiver<Option<tonic::transport::Error>>,
+}
+
+impl Listener {
+    /// Takes the node's address, and refuses whatever comes until it is opened, or has one of the others answer.
+    ///
+    /// # Errors
+    /// If the address is in use or not ours.
+    pub async fn start(options: ListenerOptions, metrics: Arc<Metrics>, log: &Logger) -> Result<Listener, ListenError> {
+        let address = options.address;
+        let (address, socket) = serving::bind(address).await.map_err(|source| ListenError::Bind { address, source })?;
+        let (entrance, origins) = (Entrance::default(), Origins::new(address, options.origins, &options.names));
+        let protocols = Protocols {
+            etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
+            health: standard::Health::default(),
+            http: Http::new(entrance.clone(), metrics.clone(), origins),
+            kafka: Kafka::new(entrance.clone(), options.kafka),
+            entrance,
+            tls: options.tls,
+            metrics,
+            log: log.clone(),
+        };
+        protocols.health.set(false).await;
+        let (stop, mut stopped) = watch::channel(false);
+        let (told, ended) = oneshot::channel();
+        let stopping = async move {
+            let _ = stopped.wait_for(|stop| *stop).await;
+        };
+        let serving = serving::serve(socket, protocols.clone(), None, stopping);
+        tokio::spawn(async move {
+            let _ = told.send(serving.await.err());
+        });
+        Ok(Listener { address, protocols, stop, ended })
+    }
+
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Takes the nodes' port as well. It is served for as long as the returned server lives.
+    ///
+    /// # Errors
+    /// If the address is in use or not ours. In the simulation it is logged instead.
+    pub async fn for_nodes(&self, address: SocketAddr) -> Result<PeerServer, BindError> {
+        let (address, socket) = serving::bind(address).await.map_err(|source| BindError { address, source })?;
+        let serve = |links, stopping| serving::serve(socket, self.protocols.clone(), Some(links), stopping);
+        Ok(PeerServer::start(address, self.protocols.tls.to_nodes_port(), self.protocols.log.clone(), serve))
+    }
+
+    /// Lets clients in.
+    pub async fn open(&self, service: Service) {
+        self.protocols.entrance.open(service);
+        self.protocols.health.set(true).await;
+    }
+
+    /// Sends new clients elsewhere: the node is about to stop. Requests are served as before.
+    pub async fn announce_stop(&self) {
+        self.protocols.http.announce_stop();
+        self.protocols.health.set(false).await;
+    }
+
+    /// Completes when the server ends by itself.
+    pub async fn failed(&mut self) -> ListenError {
+        let source = (&mut self.ended).await.ok().flatten();
+        ListenError::Ended { address: self.address, source }
+    }
+
+    /// Takes no new requests, and waits a moment for the open ones.
+    pub async fn stop(self) {
+        self.stop.send_replace(true);
+        let answered = futures::future::join(self.ended, self.protocols.entrance.drain());
+        let _ = tokio::time::timeout(STOP_TIMEOUT, answered).await;
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

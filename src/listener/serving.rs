@@ -1,0 +1,96 @@
+//! The TCP server, with its gRPC and HTTP routes.
+
+use super::first_byte::Dispatcher;
+use super::refusal;
+use super::trials::Connections;
+use super::unreadable::Unreadable;
+use super::{standard, Protocols};
+use balsa_common::limits::{CONNECTION_STREAMS_MAX, HTTP1_REQUEST_BYTES_MAX, HTTP2_FRAME_BYTES_MAX};
+use balsa_etcd::Gateway;
+use balsa_grpc as grpc;
+use balsa_peers::{self as peers, LinksService};
+use balsa_server::arrival::Port;
+use balsa_server::rpc::transport::Receiving;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tonic::service::Routes;
+use tonic::transport::server::TcpIncoming;
+use tonic::transport::Server;
+
+/// A silent client is asked whether it still lives, so that clients that died while they followed a log leave nothing
+/// behind.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// HTTP/2 windows: a few batches of a stream, more for a connection.
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
+    let listener = TcpListener::bind(address).await?;
+    Ok((listener.local_addr()?, listener))
+}
+
+/// Serves the nodes' port if there are `links`, else the clients'.
+pub(super) async fn serve(
+    listener: TcpListener,
+    protocols: Protocols,
+    links: Option<LinksService>,
+    stopping: impl Future<Output = ()>,
+) -> Result<(), tonic::transport::Error> {
+    let port = if links.is_some() { Port::Nodes } else { Port::Clients };
+    let routes = routes(&protocols, port, links);
+    let Protocols { entrance, kafka, tls, metrics, log, .. } = protocols;
+    let (stream_window, connection_window, metrics) = match port {
+        Port::Clients => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, metrics),
+        // Monitoring counts the connections of clients alone.
+        Port::Nodes => (peers::STREAM_WINDOW_BYTES, peers::CONNECTION_WINDOW_BYTES, Arc::default()),
+    };
+    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE_INTERVAL));
+    let unreadable = Arc::new(Unreadable::new(port, log.clone()));
+    let (connections, refused) = (Connections::new(metrics), refusal::of_http(port));
+    let unauthenticated = connections.unauthenticated.clone();
+    let dispatcher = Dispatcher { port, connections, tls: tls.clone(), refused, kafka, unreadable };
+    let server = Server::builder()
+        .accept_http1(port == Port::Clients)
+        .max_concurrent_streams(CONNECTION_STREAMS_MAX)
+        .http2_max_header_list_size(HTTP1_REQUEST_BYTES_MAX as u32)
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window)
+        .max_frame_size(HTTP2_FRAME_BYTES_MAX);
+    let serving =
+        server.serve_with_incoming_shutdown(Receiving(routes.prepare()), dispatcher.dispatch_all(incoming), stopping);
+    let renewing = async {
+        if port == Port::Clients {
+            tls.keep_current(&log).await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        ended = serving => ended,
+        ended = renewing => ended,
+        () = unauthenticated.follow_rights(&entrance), if port == Port::Clients => Ok(()),
+    }
+}
+
+fn routes(
+    Protocols { entrance, etcd, health, http, .. }: &Protocols,
+    port: Port,
+    links: Option<LinksService>,
+) -> Routes {
+    let of_this_port = match links {
+        Some(links) => Routes::new(links),
+        None => http
+            .routes(Gateway::new(etcd.routes(entrance, port, Routes::default())).router())
+            .add_service(health.service())
+            .add_service(standard::reflection_v1())
+            .add_service(standard::reflection_v1alpha()),
+    };
+    etcd.routes(entrance, port, grpc::routes(entrance, port, of_this_port))
+}

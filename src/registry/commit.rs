@@ -1,0 +1,76 @@
+//! Performs a write: takes a snapshot, decides, and commits unless the log has grown meanwhile.
+//!
+//! The writers of one node queue for their turn. Writers on different nodes race, and the losers try again.
+
+use super::compute;
+use super::error::{Code, Result};
+use super::request::{Options, Write};
+use super::rules::{self, Decision};
+use super::state::Registry;
+use balsa_server::service::schemas::{Commit, WriteTurn};
+use balsa_server::service::Service;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{timeout, Instant};
+
+/// The leader learns of commits first, so its writers could win every race. Each node therefore pauses regularly, long
+/// enough for another node to finish a failing attempt and make a new one.
+const COMMITS_PER_PAUSE: u32 = 32;
+const PAUSE_IN_ATTEMPTS: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
+
+static COMMITS: AtomicU32 = AtomicU32::new(1);
+
+/// Returns the response's body. The caller limits the time.
+pub(super) async fn write(service: &Service, write: Write, options: Options) -> Result<String> {
+    let request = Arc::new((write, options));
+    let decide = |registry: Arc<Registry>| {
+        let request = request.clone();
+        compute(move || rules::decide(&registry, &request.0, &request.1))
+    };
+    let mut seen = service.schemas().await?;
+    let mut decision = decide(seen.registry.clone()).await?;
+    // Producers register their schema at every start. That changes nothing, so it does not queue.
+    let _turn = match &decision {
+        Decision::Complete(changes, response) if changes.is_empty() => return Ok(response.to_string()),
+        _ => wait_for_turn(service, decision.needs_new_id(&seen.registry)).await?,
+    };
+    loop {
+        let attempt_started = Instant::now();
+        let now = service.schemas().await?;
+        if now.history != seen.history || !decision.survives(&seen.registry, &now.registry) {
+            decision = decide(now.registry.clone()).await?;
+        }
+        seen = now;
+        let (changes, response) = decision.clone().complete(&seen.registry, || Ok(seen.next_id()?))?;
+        if changes.is_empty() {
+            return Ok(response.to_string());
+        }
+        if matches!(service.commit_schemas(&seen, changes).await?, Commit::Done) {
+            if COMMITS.fetch_add(1, Ordering::Relaxed).is_multiple_of(COMMITS_PER_PAUSE) {
+                tokio::time::sleep(PAUSE_MAX.min(attempt_started.elapsed() * PAUSE_IN_ATTEMPTS)).await;
+            }
+            return Ok(response.to_string());
+        }
+    }
+}
+
+/// Fails if the log has no majority. Otherwise queued writers would discover that one by one, and the last would time
+/// out without a cause.
+async fn wait_for_turn(service: &Service, needs_new_id: bool) -> Result<WriteTurn<'_>> {
+    let (mut queued, since) = (pin!(service.schema_write_turn(needs_new_id)), Instant::now());
+    while since.elapsed() < QUEUE_TIMEOUT {
+        if let Ok(turn) = timeout(QUORUM_CHECK_INTERVAL, queued.as_mut()).await {
+            return Ok(turn);
+        }
+        service.schemas().await?;
+    }
+    Err(Code::Overloaded.because(
+        "too many changes to the schema registry are waiting, and this one was not made; shortly after a restore or a \
+         recovery, only one new id per second is available; try again",
+    ))
+}

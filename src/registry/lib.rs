@@ -1,0 +1,144 @@
+//! The schema registry: Confluent's REST API, independent of the transport.
+//!
+//! `request` and `body` parse a call, and `permissions` authorizes it. `reads` answers from a snapshot of the `state`.
+//! For a write, `rules` decides on the changes and `commit` appends them to the log, which the service stores.
+//!
+//! Every call is linearizable, except that a known id is served from memory: its schema never changes.
+
+mod body;
+mod candidate;
+mod commit;
+mod error;
+mod parsed;
+mod permissions;
+mod reads;
+mod references;
+mod request;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+pub use balsa_server::service::schemas::state;
+pub use error::{Code, RegistryError};
+
+use balsa_common::access::{Kind, Operation};
+use balsa_common::background;
+use balsa_schema::Schema;
+use balsa_server::service::Service;
+use error::Result;
+use reads::Reader;
+use request::{Options, Read, Request};
+use serde_json::json;
+use state::Registry;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+/// In one request.
+pub const RESERVED_IDS_MAX: usize = 1_000;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the lookup of a known id waits to learn whether it was deleted.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
+/// A larger body is parsed on a background thread.
+const INLINE_BODY_BYTES_MAX: usize = 16 << 10;
+
+/// An HTTP status and body. The body is JSON, or a schema's text.
+#[derive(Debug)]
+pub struct Response {
+    pub status: u16,
+    pub body: String,
+}
+
+impl From<RegistryError> for Response {
+    fn from(error: RegistryError) -> Response {
+        let body = json!({"error_code": error.code as u16, "message": error.message});
+        Response { status: error.status(), body: body.to_string() }
+    }
+}
+
+/// Authorizes and performs one REST call. The transport limits the size of `body`.
+pub async fn handle(service: &Service, method: &str, path_and_query: &str, body: &[u8]) -> Response {
+    match timeout(REQUEST_TIMEOUT, Box::pin(perform(service, method, path_and_query, body))).await {
+        Ok(Ok(body)) => Response { status: 200, body },
+        Ok(Err(error)) => error.into(),
+        Err(_) => Code::TimedOut.because("the request timed out; it may have happened").into(),
+    }
+}
+
+/// The parsed schema with this id.
+///
+/// # Errors
+/// If the id is unknown or ambiguous, the caller may not read it or its references, or the registry is unavailable.
+pub async fn schema_by_id(service: &Service, id: u32) -> Result<Arc<Schema>> {
+    service.admit(Kind::Subject)?;
+    let registry = snapshot_for_id(service, id).await?;
+    let definition = reads::definition(&registry, id)?.clone();
+    references::for_records(&registry, &definition, |subject| service.may_on_subject(Operation::Read, subject))?;
+    match parsed::cached(&definition) {
+        Some(schema) => Ok(schema),
+        None => compute(move || parsed::stored(&registry, &definition)).await,
+    }
+}
+
+async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[u8]) -> Result<String> {
+    service.admit(Kind::Subject)?;
+    let (request, options) = if body.len() <= INLINE_BODY_BYTES_MAX {
+        request::parse(method, path_and_query, body)?
+    } else {
+        let (method, path_and_query, body) = (method.to_owned(), path_and_query.to_owned(), body.to_vec());
+        compute(move || request::parse(&method, &path_and_query, &body)).await?
+    };
+    permissions::permit(service, &request)?;
+    match request {
+        Request::Read(read) => answer(service.clone(), read, options).await,
+        Request::Write(write) => commit::write(service, write, options).await.map_err(RegistryError::with_outcome),
+    }
+}
+
+async fn answer(service: Service, read: Read, options: Options) -> Result<String> {
+    let registry = match read {
+        Read::Formats | Read::Contexts => Arc::default(),
+        Read::Schema(id, _) | Read::Resolved(id) | Read::Fingerprint(id) => snapshot_for_id(&service, id).await?,
+        _ => service.schemas().await?.registry,
+    };
+    let is_quick =
+        !options.serialized && matches!(read, Read::Schema(..) | Read::Version(..) | Read::Config(_) | Read::Mode(_));
+    let work = move || {
+        let may = |operation: Operation, subject: &str| service.may_on_subject(operation, subject);
+        Reader { registry: &registry, options: &options, may: &may }.answer(&read)
+    };
+    match is_quick {
+        true => work(),
+        false => compute(work).await,
+    }
+}
+
+/// Authorizes the lookup of an id. Only a linearizable snapshot can show that the id is unknown or forbidden.
+async fn snapshot_for_id(service: &Service, id: u32) -> Result<Arc<Registry>> {
+    let has_id = |registry: &Registry| permissions::may_read_id(service, registry, id);
+    if let Some(recent) = service.cached_schemas().filter(|recent| has_id(&recent.registry)) {
+        return Ok(recent.registry);
+    }
+    let snapshot = match service.last_schemas().filter(|last| has_id(&last.registry)) {
+        Some(last) => match timeout(REFRESH_TIMEOUT, service.schemas()).await {
+            Ok(Ok(current)) => current,
+            _ => last,
+        },
+        None => service.schemas().await?,
+    };
+    permissions::permit_id(service, &snapshot.registry, id)?;
+    Ok(snapshot.registry)
+}
+
+/// Runs `work` on a background thread. Jobs run one at a time, which bounds their memory and leaves a thread for logins.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    static TURN: LazyLock<Mutex<()>> = LazyLock::new(Mutex::default);
+    let turn = TURN.lock().await;
+    let result = background::result_of(async move {
+        let _turn = turn; // also if the client disconnects
+        work()
+    });
+    result.await.unwrap_or_else(|| Err(Code::Internal.because("the computation was aborted")))
+}

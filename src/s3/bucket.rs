@@ -1,0 +1,111 @@
+//! Requests to a bucket, retried through an outage. Once one has failed for good, all later ones fail in the same way.
+
+use super::transport::{RequestError, Transport};
+use super::{locked, Settings};
+use balsa_common::backoff::Backoff;
+use bytes::Bytes;
+use object_store::aws::AmazonS3;
+use object_store::path::Path as Key;
+use object_store::{ListResult, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+use std::future::Future;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+use tokio::time::{sleep, timeout, Instant};
+
+const OUTAGE_MAX: Duration = Duration::from_secs(300);
+/// A store that has never responded is more likely misconfigured than down.
+const FIRST_CONTACT_MAX: Duration = Duration::from_secs(10);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct Bucket {
+    pub store: AmazonS3,
+    pub notify: fn(&str),
+    pub uploaded_bytes: AtomicU64,
+    has_responded: AtomicBool,
+    last_notice: Mutex<Option<Instant>>,
+    failure: OnceLock<String>,
+}
+
+impl Bucket {
+    pub fn new(settings: Settings, notify: fn(&str)) -> Result<Bucket, String> {
+        let builder = settings.builder.with_http_connector(Transport::new(settings.ca_bundle.as_deref())?);
+        // The crate's own retries are silent. Some stores have no bulk deletion.
+        let builder = builder.with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
+        let store = builder.with_disable_bulk_delete(true).build().map_err(|error| error.to_string())?;
+        let (uploaded_bytes, has_responded, last_notice, failure) = Default::default();
+        Ok(Bucket { store, notify, uploaded_bytes, has_responded, last_notice, failure })
+    }
+
+    pub fn check(&self) -> io::Result<()> {
+        self.failure.get().map_or(Ok(()), |text| Err(io::Error::other(text.clone())))
+    }
+
+    pub fn fail(&self, text: impl Into<String>) -> io::Error {
+        io::Error::other(self.failure.get_or_init(|| text.into()).clone())
+    }
+
+    fn notice(&self, text: &str) {
+        let mut last = locked(&self.last_notice);
+        if last.is_none_or(|last| last.elapsed() >= NOTICE_INTERVAL) {
+            *last = Some(Instant::now());
+            match self.uploaded_bytes.load(Relaxed) >> 20 {
+                0 => (self.notify)(text),
+                uploaded => (self.notify)(&format!("{text}; {uploaded} MiB uploaded so far")),
+            }
+        }
+    }
+
+    pub async fn retried<T, F>(&self, request: impl Fn() -> F) -> io::Result<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let began = Instant::now();
+        let mut backoff = Backoff::between(Duration::from_millis(100), Duration::from_secs(5));
+        loop {
+            self.check()?;
+            let mut attempt = Box::pin(request());
+            let error = loop {
+                match timeout(NOTICE_INTERVAL, &mut attempt).await {
+                    Ok(Ok(response)) => {
+                        self.has_responded.store(true, Relaxed);
+                        return Ok(response);
+                    }
+                    Ok(Err(error)) => break RequestError::from(error),
+                    Err(_) => self.notice(&format!("waiting for the store, {} s so far", began.elapsed().as_secs())),
+                }
+            };
+            let limit = if self.has_responded.load(Relaxed) { OUTAGE_MAX } else { FIRST_CONTACT_MAX };
+            let left = limit.saturating_sub(began.elapsed()).as_secs();
+            if !error.is_transient || left == 0 {
+                return Err(self.fail(error.text));
+            }
+            self.notice(&format!("{error}; retrying for up to {left} s"));
+            sleep(backoff.next(rand::random())).await;
+        }
+    }
+
+    pub async fn list(&self, dir: &Key) -> io::Result<ListResult> {
+        self.retried(|| self.store.list_with_delimiter(Some(dir))).await
+    }
+
+    pub async fn get(&self, key: &Key, range: Range<u64>) -> io::Result<Bytes> {
+        let bytes = self.retried(|| self.store.get_range(key, range.clone())).await?;
+        match bytes.len() as u64 == range.end - range.start {
+            true => Ok(bytes),
+            false => Err(self.fail(format!("the store sent only a part of {key}; try again"))),
+        }
+    }
+
+    pub async fn put(&self, key: &Key, payload: PutPayload) -> io::Result<()> {
+        self.retried(|| self.store.put(key, payload.clone())).await?;
+        self.uploaded_bytes.fetch_add(payload.content_length() as u64, Relaxed);
+        Ok(())
+    }
+
+    pub async fn delete(&self, key: &Key) -> io::Result<()> {
+        self.retried(|| self.store.delete(key)).await
+    }
+}

@@ -1,0 +1,37 @@
+//! Opens a node's replicas and starts their event loops.
+//!
+//! Generic and async code is compiled in the crate that uses it. These plain functions keep consensus in an optimised
+//! crate, although the node's startup code, which calls them, is optimised for size.
+
+use balsa_group::driver::{self, Connections, DriverError, DriverHandle, Ended, Opened};
+use balsa_group::host::HostOptions;
+use balsa_state::Machine;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::Recovered;
+use futures::future::BoxFuture;
+use slog::Logger;
+use std::sync::Arc;
+
+/// [`driver::open`] for the built-in state machines.
+#[inline(never)]
+pub fn open<'a>(
+    disk: &'a Arc<dyn Disk>,
+    options: &'a HostOptions,
+    recovered: &'a Recovered,
+    replaces_alone: bool,
+    log: &'a Logger,
+) -> BoxFuture<'a, Result<Opened, DriverError>> {
+    Box::pin(driver::open::<Machine>(disk, options, recovered, replaces_alone, log))
+}
+
+/// [`driver::start`] for the built-in state machines.
+#[inline(never)]
+pub fn start(
+    options: HostOptions,
+    connections: Connections,
+    recovered: Recovered,
+    segments: Opened,
+    log: Logger,
+) -> BoxFuture<'static, Result<(DriverHandle<Machine>, Ended), DriverError>> {
+    Box::pin(driver::start::<Machine>(options, connections, recovered, segments, log))
+}

@@ -1,0 +1,11 @@
+//! A node's files: the journal that all groups share, each group's committed log in segments, and tools that read both
+//! offline.
+
+pub mod disk;
+/// Real files alone: the simulation has none.
+#[cfg(not(madsim))]
+pub mod inspect;
+pub mod journal;
+pub mod segments;
+#[cfg(test)]
+mod tests;
