@@ -3,6 +3,7 @@
 use balsa::batch::*;
 use balsa::ids::{Digest, LogIndex, Offset, ProducerId, Term, TimestampMs};
 use bytes::{Bytes, BytesMut};
+use std::borrow::Cow;
 use std::error::Error;
 use std::fmt::{Debug, Display};
 
@@ -70,6 +71,22 @@ const _: fn(&BatchError) -> bool = BatchError::is_checksum;
 const _: fn(&BatchError) -> bool = BatchError::is_size;
 const _: fn(&Bytes, usize) -> Result<BatchSummary, BatchError> = validate;
 const _: fn(&Bytes, usize) -> Result<BatchSummary, BatchError> = validate_stamped;
+
+// Added by 0.2.0 and 0.3.0.
+open_enums! {
+    PackedError: Clone PartialEq Eq Debug Error Display {
+        Batch(BatchError), CodecUnknown(i16), Broken(String), UnpackedTooLong { max: usize },
+        RecordTooLong { number: u32, len: usize, max: usize },
+    }
+}
+const _: fn(BatchError) -> PackedError = PackedError::from;
+const _: fn(&[u8]) -> bool = is_packed;
+const _: fn(&Bytes, usize) -> Result<BatchSummary, PackedError> = validate_packed;
+const _: fn(&Bytes) -> Result<Vec<Bytes>, PackedError> = unpack;
+const _: fn(&Bytes, TimestampMs) -> Bytes = log_timed;
+const _: fn(&[u8], &mut BytesMut) = put_unstamped;
+const _: fn(&RecordHeader) -> Cow<'_, str> = RecordHeader::key_escaped;
+const _: fn(RecordRef<'static, Bytes>) -> &'static [(Bytes, Option<&'static [u8]>)] = |record| record.headers;
 
 /// The parts of batches that are gone.
 fn parts_of(batches: Bytes) -> impl Iterator<Item = Bytes> + Send + Sync + 'static {

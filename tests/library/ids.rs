@@ -37,6 +37,7 @@ structs! {
 }
 
 const _: GroupId = GroupId::METADATA;
+const _: GroupId = GroupId::CATALOG;
 const _: fn(u32) -> NodeId = NodeId;
 const _: fn(NodeId) -> u32 = |NodeId(number)| number;
 const _: fn(u64) -> ReplicaId = ReplicaId;

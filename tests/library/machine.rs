@@ -90,6 +90,12 @@ async fn every_function_and_field(client: Client, listener: tokio::net::TcpListe
     Err(ClientError::Closed.into())
 }
 
+// Added by 0.4.0.
+futures! {
+    Machine::wait_for(&Machine<Most>, fn(&Most) -> Option<u8>) -> Result<u8, MachineError>;
+    Machine::fire_deadlines(&Machine<Most>, fn(&Most) -> Option<(TimestampMs, u8)>) -> MachineError;
+}
+
 #[test]
 fn kinds_of_errors_keep_their_names_in_json() {
     use ErrorKind::*;

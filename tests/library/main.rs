@@ -58,8 +58,42 @@ macro_rules! any {
     };
 }
 
+/// Structs that may grow, with these traits and at least these fields.
+macro_rules! open_structs {
+    ($($name:ident: $($trait:ident)+ { $($field:ident: $type:ty),* $(,)? })*) => {$(
+        implement! { $name: $($trait)+; }
+        $(const _: fn(&$name) -> &$type = |value| &value.$field;)*
+    )*};
+}
+
+/// Enums that may grow, with these traits and at least these variants.
+macro_rules! open_enums {
+    ($($name:ident: $($trait:ident)+ {
+        $($variant:ident $(($inner:ty))? $({ $($field:ident: $type:ty),* })?),* $(,)?
+    })*) => {$(
+        implement! { $name: $($trait)+; }
+        $(built! { $name $variant $(($inner))? $({ $($field: $type),* })? })*
+    )*};
+}
+
+/// Asynchronous functions with these arguments and results. Their futures can be sent to other threads.
+macro_rules! futures {
+    ($($($function:ident)::+ ($($argument:ty),*) -> $output:ty;)*) => {$(
+        const _: fn() = || {
+            fn check(_: impl std::future::Future<Output = $output> + Send) {}
+            check($($function)::+($(crate::value::<$argument>()),*));
+        };
+    )*};
+}
+
+/// An argument for a call that is compiled, and never run.
+fn value<T>() -> T {
+    unreachable!("the call is never run")
+}
+
 mod batch;
 mod client;
+mod client_additions;
 mod ids;
 mod machine;
 mod proto;
@@ -70,6 +104,7 @@ mod simulation;
 mod stand_in;
 #[path = "../support/mod.rs"]
 mod support;
+mod views;
 mod wire;
 
 #[allow(dead_code)] // its `main`

@@ -1,9 +1,13 @@
-//! The protocol itself: whatever the first release's `balsa.v1` has, today's has as it was. A program in another
+//! The protocol itself: whatever a release's `balsa.v1` has, today's has as it was. A program in another
 //! language, with code generated then, knows nothing else of a server.
 
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 use std::collections::BTreeMap;
+
+/// `balsa.v1` at release 0.4.0, from `protoc -I proto --descriptor_set_out FILE balsa/v1/balsa.proto`. It contains all
+/// that 0.2.0 and 0.3.0 had.
+const RELEASE_0_4_0: &[u8] = include_bytes!("../released_data/balsa-v1-0.4.0.binpb");
 
 /// Each message, field, value and call of `balsa.v1` by its name, with all that makes its bytes.
 fn described(descriptors: &[u8]) -> BTreeMap<String, String> {
@@ -13,7 +17,8 @@ fn described(descriptors: &[u8]) -> BTreeMap<String, String> {
     describe("", &file.message_type, &file.enum_type, &mut all);
     for service in &file.service {
         for call in &service.method {
-            all.insert(format!("{}/{}", service.name(), call.name()), format!("{call:?}"));
+            let what = (call.input_type(), call.client_streaming(), call.output_type(), call.server_streaming());
+            all.insert(format!("{}/{}", service.name(), call.name()), format!("{what:?}"));
         }
     }
     all
@@ -44,9 +49,12 @@ fn describe(
 
 #[test]
 fn the_protocol_only_grows() {
-    let (released, today) = (described(balsa::client::wire::DESCRIPTORS), described(balsa::common::wire::DESCRIPTORS));
-    assert!(released.len() > 200, "all is found");
-    for (name, what) in &released {
-        assert_eq!(today.get(name), Some(what), "{name} has changed or gone: clients of the first release break");
+    let today = described(balsa::common::wire::DESCRIPTORS);
+    for (release, descriptors) in [("0.1.0", balsa::client::wire::DESCRIPTORS), ("0.4.0", RELEASE_0_4_0)] {
+        let released = described(descriptors);
+        assert!(released.len() > 200, "all is found");
+        for (name, what) in &released {
+            assert_eq!(today.get(name), Some(what), "{name} has changed or gone: clients of {release} break");
+        }
     }
 }
