@@ -1,6 +1,6 @@
-//! Transactions are refused until the last node is upgraded, and a release's reader stops at the first marker.
+//! Transactions are refused until the last node is upgraded, and the reader of 0.3.0 stops at the first marker.
 
-use super::{cluster_of, wait_for_level, LATEST, TOPIC};
+use super::{cluster_of, wait_for_level, THIRD, TOPIC};
 use crate::support::{balsa_with, expect, printed, run, said, wait_for, BALSA};
 use balsa::common::level::Level;
 use std::process::Command;
@@ -8,7 +8,7 @@ use std::process::Command;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the repository's history to build 0.3.0; run: cargo test --test outside -- --ignored upgrade::"]
 async fn transactions_need_every_node_upgraded_and_an_old_reader_gets_a_clear_error_at_a_marker() {
-    let (mut cluster, released) = cluster_of(LATEST).await;
+    let (mut cluster, released) = cluster_of(THIRD).await;
     let servers = cluster.servers();
     for (node, address) in servers.iter().enumerate() {
         if node == servers.len() - 1 {

@@ -1,6 +1,6 @@
-//! Keys that fill a release's limit survive the upgrade, and grow once the last node is upgraded.
+//! Keys that fill the limit of 0.3.0 survive the upgrade, and grow once the last node is upgraded.
 
-use super::{cluster_of, wait_for_level, LATEST};
+use super::{cluster_of, wait_for_level, THIRD};
 use crate::support::large_keys::{check, key, put, value, wait_for_snapshots, KEYS};
 use crate::support::{Node, BALSA};
 use balsa::common::level::Level;
@@ -11,7 +11,7 @@ const FULL: usize = 254;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the repository's history to build 0.3.0; run: cargo test --test outside -- --ignored upgrade::"]
 async fn a_cluster_with_full_keys_is_upgraded_node_by_node_and_then_grows() {
-    let (mut cluster, _) = cluster_of(LATEST).await;
+    let (mut cluster, _) = cluster_of(THIRD).await;
     put(&cluster, 0..FULL, 0).await;
     for at in 0..3 {
         let refused = cluster.client().keys().put(key(FULL), value(FULL, 0), 0).await;

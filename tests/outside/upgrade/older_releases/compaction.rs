@@ -1,14 +1,14 @@
-//! A topic that a release wrote becomes compacted after the upgrade, and that release's reader stops at the first gap.
+//! A topic that 0.3.0 wrote becomes compacted after the upgrade, and that release's reader stops at the first gap.
 
-use super::{cluster_of, wait_for_level, LATEST};
+use super::{cluster_of, wait_for_level, THIRD};
 use crate::support::{expect, printed, run, said, BALSA};
 use balsa::common::level::Level;
 use std::process::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the repository's history to build 0.3.0; run: cargo test --test outside -- --ignored upgrade::"]
-async fn a_topic_of_the_latest_release_is_compacted_and_its_reader_gets_a_clear_error_at_the_gap() {
-    let (mut cluster, released) = cluster_of(LATEST).await;
+async fn a_topic_of_the_third_release_is_compacted_and_its_reader_gets_a_clear_error_at_the_gap() {
+    let (mut cluster, released) = cluster_of(THIRD).await;
     run(&cluster, "topic create users", "");
     run(&cluster, "append users keyless", "");
     run(&cluster, "append users --key-separator ,", "a,first\nb,old\nc,other\nb,new\n");

@@ -1,6 +1,12 @@
 //! Upgrades from the releases before the latest. `.ci/run all` runs them.
 
-use super::{cluster_of, upgrade_and_go_back, Release, PARTITIONS, TOPIC};
+mod compaction;
+mod full_keys;
+mod level_4;
+mod problems;
+mod transactions;
+
+use super::{cluster_of, upgrade_and_go_back, use_keys_and_groups, wait_for_level, Release, PARTITIONS, TOPIC};
 use crate::support::numbers::Numbers;
 use crate::support::secure::Secure;
 use crate::support::{balsa_with, expect, json_lines, printed, tools, wait_for, Cluster, BALSA};
@@ -8,6 +14,7 @@ use std::fs;
 
 const FIRST: Release = Release { commit: "503b44f", level: 1 };
 const SECOND: Release = Release { commit: "16ecb37", level: 2 };
+const THIRD: Release = Release { commit: "429058c8", level: 3 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the repository's history to build 0.1.0; run: cargo test --test outside -- --ignored upgrade::"]
@@ -15,7 +22,7 @@ async fn a_cluster_of_the_first_release_is_upgraded_node_by_node_and_taken_back_
     let (mut cluster, released) = cluster_of(FIRST).await;
     let backups = cluster.scratch.0.join("backups").display().to_string();
     expect(&cluster.balsa(&["backup", &backups]), 1, &["a version without backups", "upgrade"]);
-    upgrade_and_go_back(&mut cluster, &released, FIRST.level, |_| {}).await;
+    upgrade_and_go_back(&mut cluster, &released, FIRST.level, async |_, _| {}).await;
 }
 
 /// Its registration says that it runs the first release, and would hold the others back for good.
@@ -97,4 +104,12 @@ async fn a_plain_cluster_of_the_second_release_is_upgraded_and_gets_tls_and_righ
     assert!(status.contains("all is well") && !status.contains("TLS"), "{status}");
     by_tls.end_by(|arguments| secure.balsa(arguments)).await;
     secure.cluster.nobody_panicked();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the repository's history to build 0.3.0; run: cargo test --test outside -- --ignored upgrade::"]
+async fn a_cluster_of_the_third_release_is_upgraded_node_by_node_and_taken_back_while_it_serves() {
+    let (mut cluster, released) = cluster_of(THIRD).await;
+    upgrade_and_go_back(&mut cluster, &released, THIRD.level, async |cluster, step| use_keys_and_groups(cluster, step))
+        .await;
 }

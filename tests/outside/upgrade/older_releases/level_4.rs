@@ -1,6 +1,6 @@
 //! Queues, quotas and zones in a cluster that is upgraded from 0.3.0.
 
-use super::{cluster_of, wait_for_level, LATEST, TOPIC};
+use super::{cluster_of, wait_for_level, THIRD, TOPIC};
 use crate::support::{expect, json_lines, printed, run, wait_for, BALSA};
 use balsa::common::level::Level;
 use std::fs;
@@ -8,7 +8,7 @@ use std::fs;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the repository's history to build 0.3.0; run: cargo test --test outside -- --ignored upgrade::"]
 async fn queues_quotas_and_zones_begin_once_every_node_is_upgraded() {
-    let (mut cluster, _) = cluster_of(LATEST).await;
+    let (mut cluster, _) = cluster_of(THIRD).await;
     run(&cluster, &format!("append {TOPIC} -p 0"), "old\n");
     let work = ["work", TOPIC, "--as", "workers", "--until-empty", "--lock-time", "60s", "--", "cat"];
     let quota = ["quota", "set", "--client-id", "importer", "--produce", "1MiB"];

@@ -1,6 +1,6 @@
 //! In a mixed cluster, each node reports the problems that only a node of the other release can detect.
 
-use super::LATEST;
+use super::THIRD;
 use crate::support::{balsa_with, expect, json_lines, run, tools, wait_for, Cluster, Node};
 use serde_json::{json, Value};
 use std::fs::{self, File};
@@ -30,7 +30,7 @@ fn status_from(node: &Node) -> Value {
 #[ignore = "needs the repository's history to build 0.3.0; run: cargo test --test outside -- --ignored upgrade::"]
 async fn old_and_new_nodes_report_the_records_that_the_other_has_lost() {
     let mut cluster = Cluster::laid_out("mixed-problems", 2);
-    cluster.nodes[0].program = tools::release(LATEST.commit);
+    cluster.nodes[0].program = tools::release(THIRD.commit);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_until_up().await;
     run(&cluster, "topic create t --partitions 2 --replication 1", "");
