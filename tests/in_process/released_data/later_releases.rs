@@ -14,6 +14,7 @@ use base64::prelude::{Engine, BASE64_STANDARD};
 use serde::Deserialize;
 use serde_json::{json, Value};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -25,7 +26,7 @@ enum Fact {
     Rights { rights: Value },
 }
 
-fn as_etcdctl_prints(key: &KeyValue) -> String {
+pub fn as_etcdctl_prints(key: &KeyValue) -> Value {
     let [name, value] = [&key.key, &key.value].map(|bytes| json!(BASE64_STANDARD.encode(bytes)));
     let fields = [
         ("create_revision", json!(key.create_revision)),
@@ -35,13 +36,53 @@ fn as_etcdctl_prints(key: &KeyValue) -> String {
         ("value", value),
         ("version", json!(key.version)),
     ];
-    let present = fields.iter().filter(|(_, value)| *value != 0 && *value != "");
-    format!("{{{}}}", present.map(|(name, value)| format!("\"{name}\": {value}")).collect::<Vec<_>>().join(", "))
+    fields.into_iter().filter(|(_, value)| *value != 0 && *value != "").collect()
+}
+
+/// The text of Python's `json.dumps(value, sort_keys=True)`.
+fn as_python_dumps(value: &Value) -> String {
+    match value {
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(as_python_dumps)).join(", ")),
+        Value::Object(fields) => {
+            let field = |(name, value)| format!("{}: {}", as_python_dumps(&json!(name)), as_python_dumps(value));
+            format!("{{{}}}", Vec::from_iter(BTreeMap::from_iter(fields).into_iter().map(field)).join(", "))
+        }
+        plain => match plain.to_string() {
+            text if text.is_ascii() => text,
+            text => {
+                let escaped =
+                    |unit: u16| if unit < 0x80 { char::from(unit as u8).into() } else { format!("\\u{unit:04x}") };
+                text.encode_utf16().map(escaped).collect()
+            }
+        },
+    }
+}
+
+/// The SHA-256 of a value, as the `.jsonl` files have it.
+pub fn hash_of(value: &Value) -> String {
+    Digest(Sha256::digest(as_python_dumps(value)).into()).to_string()
 }
 
 impl Reopened {
     fn url(&self) -> String {
         format!("http://{}", self.servers.split(',').next().expect("a server"))
+    }
+
+    /// All keys at a revision, or the newest for 0.
+    pub async fn keys(&self, revision: i64) -> Vec<KeyValue> {
+        let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
+        let read = || async {
+            let mut client = KvClient::connect(self.url()).await.ok()?.max_decoding_message_size(usize::MAX);
+            client.range(all.clone()).await.ok()
+        };
+        wait_until("the keys", read).await.into_inner().kvs
+    }
+
+    /// The ids of all leases.
+    pub async fn leases(&self) -> Vec<i64> {
+        let list =
+            || async { LeaseClient::connect(self.url()).await.ok()?.lease_leases(LeaseLeasesRequest {}).await.ok() };
+        wait_until("the leases", list).await.get_ref().leases.iter().map(|lease| lease.id).collect()
     }
 
     fn json(&self, arguments: &[&str]) -> Value {
@@ -53,18 +94,10 @@ impl Reopened {
             Fact::Partition(partition) => assert_eq!(self.check(partition).await.len(), 0, "{}", partition.topic),
             Fact::Keys { keys, sha256 } => {
                 let revision = keys.strip_prefix("revision ").map_or(0, |number| number.parse().expect("a number"));
-                let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
-                let read = || async { KvClient::connect(self.url()).await.ok()?.range(all.clone()).await.ok() };
-                let found: Vec<String> =
-                    wait_until("the keys", read).await.get_ref().kvs.iter().map(as_etcdctl_prints).collect();
-                let hash = Sha256::digest(format!("[{}]", found.join(", ")));
-                assert_eq!(Digest(hash.into()).to_string(), *sha256, "the keys: {keys}");
+                let found = self.keys(revision).await.iter().map(as_etcdctl_prints).collect();
+                assert_eq!(hash_of(&found), *sha256, "the keys: {keys}");
             }
-            Fact::Leases { leases } => {
-                let mut client = LeaseClient::connect(self.url()).await.expect("it listens");
-                let listed = client.lease_leases(LeaseLeasesRequest {}).await.expect("it answers");
-                assert_eq!(listed.get_ref().leases.len(), *leases);
-            }
+            Fact::Leases { leases } => assert_eq!(self.leases().await.len(), *leases),
             Fact::Offsets { group, positions } => {
                 let described = self.json(&["consumers", "describe", group]);
                 let found = described["positions"].as_array().expect("a list").iter();

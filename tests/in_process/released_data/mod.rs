@@ -3,12 +3,14 @@
 //! Each archive in `tests/released_data` was written by its release's program, and is never made again. It holds two states
 //! of one cluster of three nodes: `clean`, after an ordered stop, and `data`, later, all three ended by `kill -9`. The
 //! `.jsonl` beside it has what that program read in `data`: for each partition the number of records, the first offset, and
-//! the SHA-256 of what `balsa read -o json` printed. All data was made up by a script.
+//! the SHA-256 of what `balsa read -o json` printed. Format 4 describes more, in [`format_4`].
+//! All data was made up by a script.
 
+mod format_4;
 mod later_releases;
 mod nodes;
 
-use crate::support::{archive, balsa_with, expect, printed, wait_until, Scratch};
+use crate::support::{admit, archive, balsa_with, expect, printed, wait_until, Admission, Scratch};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, Client, ClientError, ClientOptions, Reason};
 use balsa::common::clock::Clock;
@@ -69,18 +71,20 @@ struct Reopened {
     client: Client,
     servers: String,
     written_ms: i64,
+    _admission: Admission,
 }
 
 impl Reopened {
     /// Named sessions live on for a week of the log's time, so the nodes' clocks are set to when the data was written.
     fn new(dir: &Path, written_ms: i64) -> Reopened {
+        let _admission = admit(3);
         let clock = Clock::default();
         clock.set_skew_ms(written_ms - clock.now().0 as i64);
         let nodes = sections();
         let servers: Vec<String> = nodes.iter().map(|node| node.client.clone()).collect();
         let client = Client::connect(servers.clone(), ClientOptions::default()).expect("addresses");
         let started = nodes.iter().map(|node| start(clock.clone(), dir, node, &nodes)).collect();
-        Reopened { nodes: started, client, servers: servers.join(","), written_ms }
+        Reopened { nodes: started, client, servers: servers.join(","), written_ms, _admission }
     }
 
     async fn stop(self) {
