@@ -14,6 +14,8 @@ use std::process::{Command, Stdio};
 /// Holds the copy, its builds and all results.
 pub const WORK: &str = "target/mutants";
 
+const LINTS: &str = "[workspace.lints.rust]\n";
+
 /// Where each edit of a file stands, with the number of its first mutant.
 type Places = Vec<(Range<usize>, u32)>;
 
@@ -75,33 +77,37 @@ impl Copy {
                     self.places.insert(file.clone(), planted.places);
                     bytes = planted.text.into();
                 }
-            } else if file == "src/lib.rs" {
-                bytes = [b"#![allow(warnings)] ", &bytes[..], b"mod mutant;\n"].concat();
             } else if file.starts_with("simulation/probes/") && file.ends_with(".txt") && !file.ends_with("/common.txt")
             {
                 bytes.clear(); // their snippets do not fit code with mutants, and the sweeps plant no bug
             }
+            if file.starts_with("src/") && file.ends_with("/lib.rs") && module_of(file).is_some() {
+                let switch =
+                    if file == "src/common/lib.rs" { "pub mod mutant;\n" } else { "use balsa_common::mutant;\n" };
+                bytes.extend(switch.as_bytes());
+            } else if file == "Cargo.toml" {
+                bytes = String::from_utf8(bytes)?.replace(LINTS, &format!("{LINTS}warnings = \"allow\"\n")).into();
+            }
             write(&folder.join(file), &bytes)?;
         }
-        write(&folder.join("src/mutant.rs"), include_bytes!("switch.rs"))
+        write(&folder.join("src/common/mutant.rs"), include_bytes!("switch.rs"))
     }
 
-    /// Returns the program of each of the suite's targets. Mutants that do not compile are left out, now and later.
-    pub fn build(&mut self, suite: Suite) -> Result<Vec<PathBuf>> {
+    /// Returns the name and program of each of the suite's targets. Mutants that do not compile are left out, now and later.
+    pub fn build(&mut self, suite: Suite) -> Result<Vec<(String, PathBuf)>> {
         loop {
             let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-            cargo.current_dir(self.folder()).args(suite.build()).args(["--locked", "--quiet", "--message-format=json"]);
-            let target = self.work.join(if suite == Suite::Simulator { "sim" } else { "build" });
-            let output = cargo.arg("--target-dir").arg(target).stderr(Stdio::inherit()).output()?;
+            cargo.current_dir(self.folder()).args(suite.build()).args(["--quiet", "--message-format=json"]);
+            let output = cargo.stderr(Stdio::inherit()).output()?;
             let lines = String::from_utf8(output.stdout)?;
             let messages: Vec<Value> = lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
             if output.status.success() {
-                let program = |target: &&str| {
-                    let its = messages.iter().filter(|message| message["target"]["name"] == *target);
-                    let program = its.filter_map(|message| message["executable"].as_str()).next_back();
-                    Ok(program.ok_or(format!("cargo names no program for {target}"))?.into())
-                };
-                return suite.targets().iter().map(program).collect();
+                let programs = messages.iter().filter_map(|message| {
+                    let (target, program) = (message["target"]["name"].as_str()?, message["executable"].as_str()?);
+                    (suite == Suite::Unit || suite.targets().contains(&target)).then(|| (target.into(), program.into()))
+                });
+                let programs = Vec::from_iter(BTreeMap::from_iter(programs));
+                return if programs.is_empty() { Err("cargo names no program".into()) } else { Ok(programs) };
             }
             let errors = messages.iter().map(|message| &message["message"]).filter(|error| error["level"] == "error");
             let refused: BTreeSet<String> = errors.clone().flat_map(|error| self.blamed(error)).collect();
@@ -141,8 +147,7 @@ impl Copy {
         let mut spans: Vec<&Value> = message["spans"].as_array().into_iter().flatten().collect();
         spans.sort_by_key(|span| span["is_primary"] != true);
         let located = |span: &Value| {
-            // The simulator's build compiles a copy of the copy.
-            let file = span["file_name"].as_str()?.rsplit("/out/probed/").next()?;
+            let file = span["file_name"].as_str()?;
             Some((self.places.get(file)?, span["byte_start"].as_u64()? as usize..span["byte_end"].as_u64()? as usize))
         };
         spans.into_iter().filter_map(located).collect()

@@ -152,8 +152,12 @@ impl Hunt {
         let mut due = self.due(mutant, budget).into_iter().peekable();
         while let Some((mut time, first)) = due.next() {
             let mut batch = vec![first];
-            let fits =
-                |test: &Test, time| test.suite == first.suite && test.suite.shares_a_process() && time < BATCH_TIME;
+            let fits = |test: &Test, time| {
+                test.suite == first.suite
+                    && test.program == first.program
+                    && test.suite.shares_a_process()
+                    && time < BATCH_TIME
+            };
             while let Some((more, test)) = due.next_if(|(more, test)| fits(test, time + *more)) {
                 time += more;
                 batch.push(test);
@@ -191,6 +195,6 @@ impl Hunt {
 /// The test that began and did not pass.
 fn failed<'a>(batch: &[&'a Test], printed: &str) -> &'a Test {
     let lines = || printed.lines().filter_map(|line| line.strip_prefix("test ")).filter(|line| !line.ends_with(" ok"));
-    let has_failed = |test: &&&Test| lines().any(|line| line.split(' ').next() == Some(&test.name));
+    let has_failed = |test: &&&Test| lines().any(|line| line.split(' ').next() == Some(test.name_in_program()));
     batch.iter().find(has_failed).unwrap_or(&batch[0])
 }

@@ -91,9 +91,9 @@ fn run(options: &Options) -> Result<bool> {
     let suites: BTreeSet<Suite> = modules.flat_map(|module| module.suites).copied().collect();
     let mut tests = Vec::new();
     for suite in suites.into_iter().filter(|suite| options.suites.contains(suite)) {
-        println!("building {} with {} mutants", suite.targets().join(", "), copy.mutants.len());
-        for (target, program) in suite.targets().iter().zip(copy.build(suite)?) {
-            tests.extend(suite.tests(target, &program, &copy)?);
+        println!("building with {} mutants: cargo {}", copy.mutants.len(), suite.build().join(" "));
+        for (target, program) in copy.build(suite)? {
+            tests.extend(suite.tests(&target, &program, &copy)?);
         }
     }
 

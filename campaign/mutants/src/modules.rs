@@ -8,7 +8,7 @@ pub struct Module {
     pub name: &'static str,
     /// How the paths of its files begin.
     paths: &'static [&'static str],
-    /// How the names of its unit tests begin.
+    /// How the names of its unit tests begin, which is with their crate's folder.
     pub unit_tests: &'static str,
     pub suites: &'static [Suite],
 }
@@ -30,7 +30,7 @@ const fn settings(name: &'static str, paths: &'static [&'static str], unit_tests
 }
 
 /// A file belongs to the first that has it.
-pub const MODULES: [Module; 27] = [
+pub const MODULES: [Module; 28] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -71,13 +71,15 @@ pub const MODULES: [Module; 27] = [
     },
     Module { name: "storage/other", paths: &["src/storage/"], unit_tests: "storage::", suites: &[Unit, Processes] },
     Module { name: "batch", paths: &["src/batch/"], unit_tests: "batch::", suites: &[Unit, Batch, Processes] },
-    outer("server/etcd", &["src/etcd/"], "server::"),
-    outer("server/kafka", &["src/kafka/"], "server::"),
-    outer("server/service", &["src/server/service/"], "server::"),
-    outer("server/other", &["src/server/"], "server::"),
+    Module { name: "s3", paths: &["src/s3/"], unit_tests: "s3::", suites: &[Unit] },
+    outer("etcd", &["src/etcd/"], "etcd::"),
+    outer("kafka", &["src/kafka/"], "kafka::"),
+    // The tests of the protocols also cover what is below them.
+    outer("server/service", &["src/server/service/"], ""),
+    outer("server/other", &["src/server/", "src/registry/", "src/grpc/", "src/http/", "src/listener/"], ""),
     settings("node/config", &["src/node/config"], "node::config::"),
     outer("node", &["src/node/"], "node::"),
-    outer("machine", &["src/client/machine/"], "machine::"),
+    outer("machine", &["src/client/machine/"], "client::machine::"),
     outer("peers", &["src/peers/"], "peers::"),
     Module { name: "client", paths: &["src/client/"], unit_tests: "client::", suites: OF_CLIENTS },
     Module { name: "common", paths: &["src/common/"], unit_tests: "", suites: OF_CLIENTS },

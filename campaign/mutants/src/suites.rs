@@ -32,17 +32,25 @@ const TURNS: u64 = 16;
 pub struct Test {
     pub suite: Suite,
     pub program: PathBuf,
-    /// For the simulator, its arguments. With processes, the program's name, a space, and the test's. For a case of a
+    /// For the simulator, its arguments. A unit test's name begins with its crate's folder. With processes, the program's name, a space, and the test's. For a case of a
     /// transcript, the test's name, a space, and the rule.
     pub name: String,
     /// Of its name and its files.
     pub stamp: u64,
 }
 
+impl Test {
+    /// The name that its program knows.
+    pub fn name_in_program(&self) -> &str {
+        let separator = if self.suite == Suite::Unit { "::" } else { " " };
+        self.name.split_once(separator).map_or(&self.name, |(_, name)| name)
+    }
+}
+
 impl Suite {
     pub fn targets(self) -> &'static [&'static str] {
         match self {
-            Suite::Unit => &["balsa"],
+            Suite::Unit => &[], // every library
             Suite::Scenarios | Suite::Batch | Suite::Journal | Suite::Segments => &["pure"],
             Suite::Library => &["library"],
             Suite::Transcripts => &["nodes"],
@@ -63,16 +71,14 @@ impl Suite {
         }
     }
 
-    /// Cargo's arguments. The simulator's are those of `cargo sim` in `.cargo/config.toml`.
+    /// Cargo's arguments.
     pub fn build(self) -> Vec<&'static str> {
-        let flags = "build.rustflags=['--cfg','madsim','--cfg','planted']";
-        match self {
+        let cargo = match self {
             Suite::Unit => vec!["test", "--no-run", "--lib"],
-            Suite::Simulator => {
-                vec!["build", "--profile", "sim", "--features", "simulation", "--bin", "sim", "--config", flags]
-            }
+            Suite::Simulator => return vec!["sim", "--cargo", "build"],
             _ => ["test", "--no-run"].into_iter().chain(self.targets().iter().flat_map(|it| ["--test", it])).collect(),
-        }
+        };
+        [cargo, vec!["--locked", "--target-dir", "../build"]].concat()
     }
 
     pub fn tests(self, target: &str, program: &Path, copy: &Copy) -> Result<Vec<Test>> {
@@ -86,8 +92,11 @@ impl Suite {
                 .flat_map(|(world, seeds)| seeds.map(move |seed| format!("--world {world} --seed {}", seed + 1)))
                 .collect()
         } else {
-            let named =
-                |test: &String| if self == Suite::Processes { format!("{target} {test}") } else { test.clone() };
+            let named = |test: &String| match self {
+                Suite::Unit => format!("{}::{test}", target.trim_start_matches("balsa_")),
+                Suite::Processes => format!("{target} {test}"),
+                _ => test.clone(),
+            };
             let (all, ignored) = (listed(program, &[])?, listed(program, &["--ignored"])?);
             all.difference(&ignored).filter(|test| self.has(test)).map(named).collect()
         };
@@ -159,7 +168,7 @@ fn cases(program: &Path, copy: &Copy) -> Result<Vec<Test>> {
     Ok(tests)
 }
 
-/// Runs tests of one suite on one thread. It takes several only if they may share a process.
+/// Runs tests of one program on one thread. It takes several only if they may share a process.
 pub fn command(tests: &[&Test], folder: &Path) -> Command {
     let mut command = Command::new(&tests[0].program);
     match tests[0].suite {
@@ -168,9 +177,7 @@ pub fn command(tests: &[&Test], folder: &Path) -> Command {
             let (test, rule) = tests[0].name.split_once(' ').expect("a case has a rule");
             command.args(["--exact", test]).env("BALSA_CASE", rule)
         }
-        _ => command
-            .args(["--test-threads", "1", "--exact"])
-            .args(tests.iter().filter_map(|test| test.name.rsplit(' ').next())),
+        _ => command.args(["--test-threads", "1", "--exact"]).args(tests.iter().map(|test| test.name_in_program())),
     };
     for setting in ["BALSA_SEED", "BALSA_SECONDS", "BALSA_REWRITE"] {
         command.env_remove(setting);

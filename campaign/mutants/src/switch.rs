@@ -1,4 +1,4 @@
-//! Which mutant is switched on. This file goes into the copy of Balsa, as `crate::mutant`.
+//! Which mutant is switched on. This file goes into `balsa-common` in the copy of Balsa. Each crate knows it as `crate::mutant`.
 //!
 //! `BALSA_MUTANT=N` switches one on. With `BALSA_MUTANT=count` none is, and the file `BALSA_MUTANTS_REACHED` gets the
 //! number of each that is asked for. The code asks only where the answer makes a difference: a test that never meets
