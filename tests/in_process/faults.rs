@@ -2,7 +2,7 @@
 //! there are cores for them, and a disk that fails or is slow at a given moment. Nodes that move are here too, because
 //! they start sooner.
 
-use crate::support::{free_address, http, wait_until, Scratch};
+use crate::support::{free_address, http, wait_until, Scratch, ELECTION_TICKS};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, Client, ClientOptions, NewTopic, NodeState, Subscription, SubscriptionOptions};
 use balsa::common::clock::Clock;
@@ -65,7 +65,9 @@ fn start(disk: Arc<dyn Disk>, dir: &Path, node: &NodeSection, nodes: &[NodeSecti
     let text = file.to_toml().expect("plain data");
     let config = NodeConfig::from_toml(&text, &dir.join("balsa.toml")).expect("a sound configuration");
     // One alone has nobody to wait for.
-    let config = NodeConfig { tick_ms: if nodes.len() == 1 { 5 } else { config.tick_ms }, ..config };
+    let tick_ms = if nodes.len() == 1 { 5 } else { config.tick_ms };
+    let election_ticks = (u64::from(ELECTION_TICKS) * config.tick_ms / tick_ms) as usize;
+    let config = NodeConfig { tick_ms, election_ticks, ..config };
     let (seed, sizes) = ([node.id as u8; 32], Sizes::default());
     let world = World { disk, clock: Clock::default(), seed, observer: None, sizes, level: Level::NEWEST, loops };
     let (stop, stopped) = oneshot::channel::<()>();

@@ -1,6 +1,6 @@
 //! `balsa consumers`, `balsa read --as`, and how long topics keep their records, as users meet them.
 
-use crate::support::{expect, json_lines, printed, wait_for, Cluster};
+use crate::support::{admit_heavy, expect, json_lines, printed, wait_for, Cluster};
 use std::fmt::Write;
 
 fn numbers(count: u32) -> String {
@@ -98,6 +98,7 @@ async fn a_position_belongs_to_one_group_topic_and_partition() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_past_their_retention_go_from_all_replicas_alike() {
+    let _heavy = admit_heavy();
     let cluster = Cluster::start_with("retention", 3, "segment_bytes = 4194304").await;
     expect(&cluster.balsa(&["topic", "create", "old", "--retention", "1s"]), 0, &[]);
     expect(&cluster.balsa(&["topic", "create", "large", "--retention-bytes", "5MB"]), 0, &[]);

@@ -6,7 +6,7 @@
 //! Any later command of a page may depend on one that needs another program. So the plain test runs each page up to its
 //! first such command, and an ignored test runs these pages whole.
 
-use crate::support::{free_ports, in_repository, wait_for, Scratch, BALSA};
+use crate::support::{admit, free_ports, in_repository, wait_for, Admission, Scratch, BALSA};
 use rustix::process::{kill_process_group, Pid, Signal};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -190,16 +190,18 @@ struct Page {
     set: String,
     typed: usize,
     going_on: Vec<Running>,
+    _admission: Admission,
 }
 
 impl Page {
     fn open(path: &str) -> Page {
         // That page tells of moves, for which there has to be a place.
         let nodes = if path == "docs/nodes.md" { 4 } else { 3 };
+        let _admission = admit(nodes.into());
         let scratch = Scratch::new(&format!("documents-{}", path.replace('/', "-")));
         let port = free_ports(2 * nodes * 10);
         let (set, going_on) = (SHELL.to_owned(), Vec::new());
-        let mut page = Page { path: path.to_owned(), scratch, port, nodes, set, typed: 0, going_on };
+        let mut page = Page { path: path.to_owned(), scratch, port, nodes, set, typed: 0, going_on, _admission };
         page.write_files();
         let [secure, credentials] = match path == "docs/security.md" {
             true => [" --secure", " --credentials balsa-data/credentials.toml"],

@@ -1,7 +1,7 @@
 //! Records of 16 MiB on real nodes.
 
 use crate::recovery::{alone, done, found_and_start, replicas_agree};
-use crate::support::{expect, http, Cluster, TIMEOUT};
+use crate::support::{admit_heavy, expect, http, Cluster, TIMEOUT};
 use balsa::batch::RecordRef;
 use balsa::client::{Outgoing, Producer, ProducerOptions};
 use balsa::common::limits::{BATCH_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
@@ -29,6 +29,7 @@ fn assert_values(cluster: &Cluster, line: &str, letters: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_records_survive_kills_a_transaction_compaction_and_a_restore() {
+    let _heavy = admit_heavy();
     let mut cluster = Cluster::start_with("large-records", 3, "segment_bytes = 4194304").await;
     done(&cluster, "topic create t --batch-bytes-max 16777216");
     let leader = cluster.leader_of("t", 0).await;
@@ -84,6 +85,7 @@ async fn the_largest_records_survive_kills_a_transaction_compaction_and_a_restor
 /// Together they exceed the memory for large requests, and their unread bytes would fill the connection's window.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producers_of_large_records_that_share_a_connection_do_not_block_each_other() {
+    let _heavy = admit_heavy();
     let cluster = Cluster::start("large-records-shared", 1).await;
     done(&cluster, "topic create t --batch-bytes-max 16777216");
     let (client, value) = (cluster.client(), value('a'));

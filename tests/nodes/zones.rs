@@ -1,7 +1,7 @@
 //! Replicas spread over zones, and the operator sees where they do not.
 
 use crate::support::metrics::scrape;
-use crate::support::{balsa_with, expect, free_ports, json_lines, run, send_signal, wait_for};
+use crate::support::{admit, balsa_with, expect, free_ports, json_lines, run, send_signal, wait_for};
 use crate::support::{Cluster, Node, Scratch, Signal, BALSA};
 use serde_json::{json, Value};
 use std::fs;
@@ -88,6 +88,7 @@ impl Drop for Up {
 
 #[test]
 fn up_is_ready_once_its_zones_are_registered_and_keeps_them_over_a_restart() {
+    let _admission = admit(4);
     let (scratch, port) = (Scratch::new("zones-up"), free_ports(32));
     let balsa = |line: &str| balsa_with(&format!("127.0.0.1:{port}"), &Vec::from_iter(line.split(' ')), b"");
     let json_of = |line: &str| json_lines(&balsa(&format!("{line} -o json"))).remove(0);

@@ -3,6 +3,7 @@
 
 #![allow(dead_code, unused_imports)] // each test binary uses a part of it
 
+mod admission;
 pub mod archive;
 pub mod bench;
 pub mod http;
@@ -20,6 +21,7 @@ pub mod trace;
 mod users;
 pub mod weblog;
 
+pub use admission::{admit, admit_heavy, Admission};
 use balsa::client::{Client, ClientOptions};
 use balsa::common::wire;
 use balsa::storage::journal::newest_dir;
@@ -41,8 +43,11 @@ const POLL_MAX: Duration = Duration::from_millis(250);
 /// How long anything in these tests may take before it counts as hung.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node that says so gives up its leadership, which few tests reckon with. `.ci/run` runs those again that fail then.
-const STALLED_SYNC: &str = "a WAL sync is taking too long";
+/// The election timeout of test clusters, so that a busy machine deposes no leader. First elections, and those after a
+/// node was killed or stopped, do not wait for it.
+pub const ELECTION_TICKS: u32 = 30;
+/// The setting for production's election timeout, for tests that freeze a leader or wait for a lost majority.
+pub const FAST_ELECTIONS: &str = "election_ticks = 8";
 
 pub const BALSA: &str = env!("CARGO_BIN_EXE_balsa");
 
@@ -253,16 +258,26 @@ impl Node {
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub scratch: Scratch,
+    /// The lines of the settings that nodes which join must share.
+    timing: String,
+    admissions: Vec<Admission>,
 }
 
 impl Cluster {
-    /// Lays out a cluster of `count` nodes without starting any.
+    /// Lays out a cluster of `count` nodes without starting any. Blocks until the test is [admitted](admit).
     pub fn laid_out(name: &str, count: u32) -> Cluster {
         Cluster::laid_out_with(name, count, "")
     }
 
     /// The same with more lines in each configuration, such as `segment_bytes = 4194304`.
     pub fn laid_out_with(name: &str, count: u32, settings: &str) -> Cluster {
+        let admissions = vec![admit(count)];
+        let settings = match settings.contains("election_ticks") {
+            true => settings.to_owned(),
+            false => format!("{settings}\n\nelection_ticks = {ELECTION_TICKS}"),
+        };
+        let is_timing = |line: &&str| line.starts_with("tick_ms") || line.starts_with("election_ticks");
+        let timing = settings.lines().filter(is_timing).collect::<Vec<_>>().join("\n");
         let scratch = Scratch::new(name);
         let addresses: Vec<(SocketAddr, SocketAddr)> = (0..count).map(|_| (free_address(), free_address())).collect();
         let nodes = (1..=count)
@@ -289,7 +304,7 @@ impl Cluster {
                 }
             })
             .collect();
-        Cluster { nodes, scratch }
+        Cluster { nodes, scratch, timing, admissions }
     }
 
     /// Node 2 will start with four event loops and the others with one. Each restart switches a node's count.
@@ -314,10 +329,11 @@ impl Cluster {
 
     /// Lays out one more node, which joins the cluster when it is started. It will be given this number.
     pub fn lay_out_joining(&mut self, id: u32) -> &mut Node {
+        self.admissions.push(admit(1));
         let (client, peer) = (free_address(), free_address());
         let [config, dir, log] = ["toml", "dir", "log"].map(|what| self.scratch.0.join(format!("joined{id}.{what}")));
         let listen = format!("[listen]\nclient = \"{client}\"\npeer = \"{peer}\"\n");
-        let text = format!("data_dir = {dir:?}\njoin = {:?}\n\n{listen}", self.servers());
+        let text = format!("data_dir = {dir:?}\njoin = {:?}\n{}\n\n{listen}", self.servers(), self.timing);
         fs::write(&config, text).expect("the node's configuration");
         let (program, wrapped_in, options) = (BALSA.to_owned(), Vec::new(), Vec::new());
         self.nodes.push(Node {
@@ -415,9 +431,6 @@ impl Drop for Cluster {
                 let tail: Vec<&str> = log.lines().rev().take(15).collect();
                 eprintln!("--- node {}, last lines of its log", node.id);
                 tail.iter().rev().for_each(|line| eprintln!("{line}"));
-                if log.contains(STALLED_SYNC) {
-                    eprintln!("--- the disk stalled under node {}", node.id);
-                }
             }
         }
     }

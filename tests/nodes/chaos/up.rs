@@ -1,7 +1,7 @@
 //! `balsa up --faults`: the seed repeats the order, nothing that was acknowledged is lost, and no node is left behind.
 
 use crate::support::numbers::Numbers;
-use crate::support::{balsa_with, expect, free_ports, send_signal, wait_for, Scratch, Signal, BALSA};
+use crate::support::{admit, balsa_with, expect, free_ports, send_signal, wait_for, Scratch, Signal, BALSA};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -68,6 +68,7 @@ fn state_of(pid: &Value) -> Option<char> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_seed_repeats_its_faults_and_all_appends_meanwhile_are_there() {
     const PACE: &str = "--fault-every 200ms --fault-for 400ms";
+    let _admission = admit(3);
     let (scratch, port) = (Scratch::new("up-faults"), free_ports(30));
     let mut up = Up::start(&scratch, port, "--nodes 3");
     let servers = up.servers.join(",");
@@ -93,6 +94,7 @@ async fn a_seed_repeats_its_faults_and_all_appends_meanwhile_are_there() {
 
 #[test]
 fn a_frozen_node_ends_with_up_however_that_ends() {
+    let _admission = admit(3);
     let (scratch, port) = (Scratch::new("up-frozen"), free_ports(30));
     let dir = scratch.0.join("data").display().to_string();
     let too_few = ["up", "--nodes", "2", "--faults", "kill", "--dir", &dir];
@@ -114,6 +116,7 @@ fn a_frozen_node_ends_with_up_however_that_ends() {
 
 #[test]
 fn no_fault_strikes_while_a_node_is_down_that_died_in_the_quiet_time() {
+    let _admission = admit(3);
     let (scratch, port) = (Scratch::new("up-died"), free_ports(30));
     let mut up = Up::start(&scratch, port, "--faults freeze --seed 7 --fault-every 4s --fault-for 10ms");
     let pid = up.lines(1)[0]["nodes"][2]["pid"].clone();

@@ -2,8 +2,8 @@
 
 use super::running::{up, Running};
 use crate::support::{
-    balsa_with, config_text, expect, free_address, free_ports, json_lines, send_signal, wait_for, Scratch, Signal,
-    BALSA,
+    admit, balsa_with, config_text, expect, free_address, free_ports, json_lines, send_signal, wait_for, Scratch,
+    Signal, BALSA,
 };
 use serde_json::{json, Value};
 use std::fs;
@@ -23,6 +23,7 @@ fn start(scratch: &Scratch, options: &str) -> Running {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_node_joins_on_the_first_two_free_ports_and_goes_on_in_its_folder() {
+    let _admission = admit(2);
     let scratch = Scratch::new("cli-join");
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     let at = |port| SocketAddr::from(([127, 100 + high, middle, low], port));
@@ -53,6 +54,7 @@ fn a_node_joins_on_the_first_two_free_ports_and_goes_on_in_its_folder() {
 
 #[test]
 fn up_fails_once_its_nodes_are_gone_and_start_goes_on_with_a_cluster_of_one_alone() {
+    let _admission = admit(1);
     let (scratch, port) = (Scratch::new("cli-alone"), free_ports(20));
     let (server, dir) = (format!("127.0.0.1:{port}"), scratch.0.join("data").display().to_string());
     let log = || fs::read_to_string(format!("{dir}/node1/log")).unwrap();
@@ -90,6 +92,7 @@ fn up_fails_once_its_nodes_are_gone_and_start_goes_on_with_a_cluster_of_one_alon
 
 #[test]
 fn a_secure_cluster_has_rights_on_for_everything_until_somebody_switches_them_off() {
+    let _admission = admit(1);
     let (scratch, port) = (Scratch::new("cli-secure"), free_ports(10));
     let (server, dir) = (format!("127.0.0.1:{port}"), scratch.0.join("data").display().to_string());
     let rights = |more: &str| balsa(&server, &format!("--credentials {dir}/credentials.toml rights{more}"));

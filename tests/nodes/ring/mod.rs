@@ -12,7 +12,7 @@ mod faults;
 mod load;
 
 use crate::support::small_disk::SmallDisk;
-use crate::support::{seeds, trace, wait_until, Cluster};
+use crate::support::{admit_heavy, seeds, trace, wait_until, Cluster, FAST_ELECTIONS};
 use balsa::client::NewTopic;
 use balsa::common::wire::{self, log_client::LogClient};
 use check::{Canon, Extent};
@@ -48,6 +48,7 @@ async fn no_acknowledged_record_is_lost_whatever_happens_to_the_processes_and_th
 }
 
 async fn strike_with(faults: &[Fault], small_disks: &[usize]) {
+    let _heavy = admit_heavy();
     let (seed, time, began) = (seeds::first().unwrap_or(1), seeds::time(), Instant::now());
     println!("seed {seed}");
     let mut ring = Ring::start("ring-on-disk", seed, small_disks).await;
@@ -105,7 +106,7 @@ async fn damage_to_any_files_of_a_node_heals_by_itself() {
 impl Ring {
     /// Starts three nodes and the load, and waits until there is something to lose.
     async fn start(name: &str, seed: u64, small_disks: &[usize]) -> Ring {
-        let settings = format!("segment_bytes = 4194304\nreserve_bytes = {RESERVE_BYTES}");
+        let settings = format!("segment_bytes = 4194304\nreserve_bytes = {RESERVE_BYTES}\n{FAST_ELECTIONS}");
         let mut cluster = Cluster::laid_out_with(name, 3, &settings);
         if small_disks.is_empty() {
             cluster.mix_loops();

@@ -2,7 +2,9 @@
 
 use crate::support::numbers::Numbers;
 use crate::support::secure::{Certificates, Secure};
-use crate::support::{balsa_with, expect, free_ports, journal_files, json_lines, printed, said, send_signal, wait_for};
+use crate::support::{
+    admit, balsa_with, expect, free_ports, journal_files, json_lines, printed, said, send_signal, wait_for,
+};
 use crate::support::{Scratch, Signal, BALSA};
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
@@ -38,6 +40,7 @@ impl Drop for Up {
 
 #[test]
 fn up_makes_a_secure_cluster_and_a_second_up_goes_on_securely() {
+    let _admission = admit(3);
     let (scratch, port) = (Scratch::new("tls-up"), free_ports(30).to_string());
     let (dir, server) = (scratch.0.join("data").display().to_string(), format!("127.0.0.1:{port}"));
     let (credentials, ca) = (format!("{dir}/credentials.toml"), format!("{dir}/ca.pem"));

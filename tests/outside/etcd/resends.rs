@@ -1,6 +1,6 @@
 //! etcd's Go client writes with short deadlines while nodes stall, stop and are killed. No write is applied twice.
 
-use crate::support::{in_repository, tools, wait_for, Cluster, Signal};
+use crate::support::{in_repository, tools, wait_for, Cluster, Signal, FAST_ELECTIONS};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -46,7 +46,7 @@ async fn no_write_of_the_go_client_is_applied_twice_under_stalls_stops_and_kills
     let _lock = tools::lock(&work);
     let mut install = Command::new(in_repository(PROGRAM));
     assert!(install.arg("").arg(&work).arg("install").status().expect("it runs").success());
-    let mut cluster = Cluster::start("etcd-resends", 4).await;
+    let mut cluster = Cluster::start_with("etcd-resends", 4, FAST_ELECTIONS).await;
     let mut writers = Writers::start(&cluster, &work);
     writers.wait_for_more("ok");
     for stall in 0..STALLS {

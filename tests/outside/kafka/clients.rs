@@ -6,7 +6,7 @@
 //! prints what it gets, until it is told to stop. `PORTS` names the first of ten ports that it may use. If `CA` names an
 //! authority, it speaks TLS and logs in by SCRAM as `LOGIN` with `PASSWORD`.
 
-use crate::support::{free_ports, in_repository, send_signal, tools, wait_for, Cluster, Node, Signal};
+use crate::support::{free_ports, in_repository, send_signal, tools, wait_for, Cluster, Node, Signal, FAST_ELECTIONS};
 use balsa::client::NewTopic;
 use std::collections::BTreeSet;
 use std::fs::{read_to_string, File};
@@ -69,7 +69,7 @@ impl Client {
         let work = work_of(name);
         let turn = TURNS.acquire().await.expect("it stays open");
         let program = in_repository("tests/kafka").join(program);
-        let cluster = Cluster::start_with(&format!("kafka-{name}"), 3, settings).await;
+        let cluster = Cluster::start_with(&format!("kafka-{name}"), 3, &format!("{FAST_ELECTIONS}\n{settings}")).await;
         let servers = cluster.servers().join(",");
         Client { program, work, cluster, servers, started: 0, _turn: turn }
     }

@@ -4,7 +4,7 @@
 //! starts them on its request.
 
 use super::clients::{work_of, TURNS};
-use crate::support::{free_ports, in_repository, Cluster, BALSA};
+use crate::support::{free_ports, in_repository, Cluster, BALSA, FAST_ELECTIONS};
 use std::fs::{read_to_string, File};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -18,7 +18,7 @@ async fn play_variant(name: &str, variant: Option<&str>) {
 }
 
 async fn play_with(name: &str, variant: Option<&str>, settings: &str) {
-    let settings = format!("create_topics = true\n{settings}");
+    let settings = format!("create_topics = true\n{FAST_ELECTIONS}\n{settings}");
     let _turn = TURNS.acquire().await.expect("it stays open");
     let mut cluster = Cluster::laid_out_with(&format!("kafka-{name}"), 3, &settings);
     for node in &mut cluster.nodes {
