@@ -84,6 +84,7 @@ async fn a_killed_leader_is_replaced_before_any_timeout() {
     }
     stop.store(true, Ordering::SeqCst);
     loading.await.expect("the load ends");
+    // The median counts: after a split vote, the candidates do wait for the timeout.
     gaps.sort();
     assert!(gaps[KILLS / 2] < ELECTION_TIMEOUT, "until the next acknowledgement: {gaps:?}");
 }

@@ -3,9 +3,11 @@
 //! The tests compare ratios within one run: how long an append takes depends on the machine, how much longer it takes
 //! beside others does not.
 
+mod deadlines;
+
 use crate::support::bench::{bench, number};
 use crate::support::http::get;
-use crate::support::{expect, Cluster, Signal};
+use crate::support::{expect, Cluster, Signal, FAST_ELECTIONS};
 use balsa::client::{Operation, Transaction};
 use std::net::SocketAddr;
 use tokio::sync::Mutex;
@@ -120,7 +122,7 @@ async fn what_quiet_partitions_keep_in_memory_is_their_own() {
 #[ignore = "is a soak that needs the machine to itself; run: cargo campaign --only fairness"]
 async fn a_follower_that_hangs_holds_nobody_up() {
     let _alone = ALONE.lock().await;
-    let mut cluster = Cluster::start("fairness-hung", 3).await;
+    let mut cluster = Cluster::start_with("fairness-hung", 3, FAST_ELECTIONS).await;
     expect(&cluster.balsa(&["topic", "create", "bench"]), 0, &[]);
     let load = ["--batch", "20", "--in-flight", "32", "--duration", "1s"];
     // What else a machine does may slow a second down, but not each time the one with a hung node.

@@ -1,7 +1,7 @@
 //! What real nodes answer when something is missing: a majority, a node, time, or a file.
 
 use crate::cli::running::Running;
-use crate::support::{detail, raw, wait_for, wait_until, Cluster, Signal, TIMEOUT};
+use crate::support::{detail, raw, said, wait_for, wait_until, Cluster, Signal, FAST_ELECTIONS, TIMEOUT};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::NewTopic;
 use balsa::common::limits::CONNECTION_STREAMS_MAX;
@@ -30,8 +30,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 const TOPIC: &str = "t";
-/// The longest that a frozen node holds a request, and what a busy machine may add.
-const HELD_MAX: Duration = Duration::from_millis(2_000 + 500);
 
 fn append(topic: &str, value_bytes: usize) -> wire::AppendRequest {
     let mut batch = BatchBuilder::new();
@@ -91,8 +89,8 @@ async fn without_a_majority_nothing_is_definitely_absent_and_the_missing_nodes_a
 
 /// A frozen node keeps its connections: whoever waits for them hears nothing for as long as it lasts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_that_were_passed_on_to_a_node_that_freezes_end_soon_and_the_next_are_served_by_another() {
-    let cluster = Cluster::start("outages-frozen", 4).await;
+async fn reads_that_were_passed_on_to_a_node_that_freezes_end_and_the_next_are_served_by_another() {
+    let cluster = Cluster::start_with("outages-frozen", 4, FAST_ELECTIONS).await;
     let new = NewTopic { partitions: Some(1), replication: Some(3), ..NewTopic::default() };
     let topic = cluster.client().create_topic(TOPIC, &new).await.expect("the topic is created");
     let hosts = &topic.partitions[0].replicas;
@@ -111,16 +109,15 @@ async fn reads_that_were_passed_on_to_a_node_that_freezes_end_soon_and_the_next_
     // The leader serves those who come from outside.
     let frozen = cluster.leader_of(TOPIC, 0).await;
     cluster.nodes[frozen].signal(Signal::Stop);
-    let begun = Instant::now();
     let tail = wire::TailRequest { topic: TOPIC.into(), ..Default::default() };
     let time = wire::OffsetForTimeRequest { topic: TOPIC.into(), ..Default::default() };
     let (mut asks_tail, mut asks_time) = (log.clone(), log.clone());
-    let ended = tokio::join!(followed.message(), asks_tail.tail(tail), asks_time.offset_for_time(time));
+    let ending = async { tokio::join!(followed.message(), asks_tail.tail(tail), asks_time.offset_for_time(time)) };
+    let ended = tokio::time::timeout(TIMEOUT, ending).await.expect("they end while the node is frozen");
     for status in [ended.0.map(drop), ended.1.map(drop), ended.2.map(drop)].map(Result::unwrap_err) {
         let told = (status.code(), detail(&status).outcome());
         assert_eq!(told, (Code::Unavailable, wire::Outcome::DidNotHappen), "{status:?}");
     }
-    assert!(begun.elapsed() < Duration::from_secs(10), "it took {:?}", begun.elapsed());
     let next = wait_until("the next record", || {
         let (mut log, asked) = (log.clone(), read(1));
         async move {
@@ -167,7 +164,7 @@ fn timed(what: &str, call: impl Future + Send + 'static) -> Call {
     let what = what.to_owned();
     async move {
         let begun = Instant::now();
-        let _ = tokio::time::timeout(TIMEOUT, call).await;
+        assert!(tokio::time::timeout(TIMEOUT, call).await.is_ok(), "{what} is not answered");
         (what, begun.elapsed())
     }
     .boxed()
@@ -210,34 +207,32 @@ async fn calls_of_all_protocols(server: SocketAddr, partitions: u32) -> Vec<Call
         calls.push(timed("Append", async move { appends.append(record).await }));
         let request = ListOffsetsRequest { topics: offsets, ..Default::default() };
         calls.push(kafka(server, apis::LIST_OFFSETS, 1, request));
-        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topics: produced, ..Default::default() };
+        let request = ProduceRequest { acks: -1, timeout_ms: 600_000, topics: produced, ..Default::default() };
         calls.push(kafka(server, apis::PRODUCE, 3, request));
     }
     calls
 }
 
-/// Each node is frozen in turn, so whatever is led elsewhere is led by a frozen one once.
+/// No call has a deadline that could end it. `fairness::deadlines` measures how long they take.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_node_holds_no_request_for_long_whatever_the_protocol() {
-    let cluster = Cluster::start_with("outages-protocols", 4, "one_address = true").await;
+async fn requests_are_answered_while_a_node_is_frozen_whatever_the_protocol() {
+    calls_while_each_node_is_frozen(&cluster_for_all_protocols().await).await;
+}
+
+pub async fn cluster_for_all_protocols() -> Cluster {
+    let cluster = Cluster::start_with("outages-protocols", 4, &format!("one_address = true\n{FAST_ELECTIONS}")).await;
     let new = NewTopic { partitions: Some(4), replication: Some(3), ..NewTopic::default() };
     cluster.client().create_topic(TOPIC, &new).await.expect("the topic is created");
     // Keys and groups are made when they are first asked for.
     for call in calls_of_all_protocols(cluster.nodes[0].client, 4).await {
         call.await;
     }
-    // A busy machine may delay any call, but not one in every round.
-    let mut held = Vec::new();
-    for _ in 0..3 {
-        held = held_while_each_node_is_frozen(&cluster).await;
-        if held.is_empty() {
-            break;
-        }
-    }
-    assert!(held.is_empty(), "held for too long: {held:?}");
+    cluster
 }
 
-async fn held_while_each_node_is_frozen(cluster: &Cluster) -> Vec<(String, Duration)> {
+/// Each node is frozen in turn, so whatever is led elsewhere is led by a frozen one once. Fails unless every call is
+/// answered meanwhile, and returns how long each took.
+pub async fn calls_while_each_node_is_frozen(cluster: &Cluster) -> Vec<(String, Duration)> {
     let mut held = Vec::new();
     for frozen in 0..4 {
         let mut calls = Vec::new();
@@ -245,7 +240,7 @@ async fn held_while_each_node_is_frozen(cluster: &Cluster) -> Vec<(String, Durat
             calls.extend(calls_of_all_protocols(cluster.nodes[node].client, 4).await);
         }
         cluster.nodes[frozen].signal(Signal::Stop);
-        held.extend(join_all(calls).await.into_iter().filter(|(_, took)| *took > HELD_MAX));
+        held.extend(join_all(calls).await);
         cluster.nodes[frozen].signal(Signal::Continue);
         cluster.wait_until_up().await;
     }
@@ -348,7 +343,7 @@ fn segments(dir: &Path) -> Vec<(PathBuf, u64)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_only_flags_that_it_has() {
-    let mut cluster = Cluster::start("outages-advice", 3).await;
+    let mut cluster = Cluster::start_with("outages-advice", 3, FAST_ELECTIONS).await;
     for line in ["topic create t", "kv put k v", "read t --as g"] {
         crate::support::run(&cluster, line, "");
     }
@@ -367,19 +362,25 @@ async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_on
         "lock l -- true",
     ];
     let backup = format!("backup {}", cluster.scratch.0.join("backups").display());
-    for (command, timeout) in commands.into_iter().chain([&*backup]).zip(["300ms", "3s"].into_iter().cycle()) {
-        let words = Vec::from_iter(["--timeout", timeout].into_iter().chain(command.split(' ')));
-        let said = crate::support::said(&cluster.balsa(&words));
-        assert!(
-            said.contains("no majority: node 1 cannot reach nodes 2, 3") && !said.contains("is stalled"),
-            "{command}: {said}"
-        );
-        assert!(command.starts_with("append") || !said.contains("--session"), "{command}: {said}");
-    }
+    // A command has only a second to ask for the cause. On a busy machine it may fail to, and is run again.
+    let output_with = |line: &str, text: &str| {
+        wait_for(&format!("`{line}` to say {text:?}"), || {
+            Some(cluster.balsa(&Vec::from_iter(line.split(' ')))).filter(|output| said(output).contains(text))
+        })
+    };
+    std::thread::scope(|scope| {
+        for (command, timeout) in commands.into_iter().chain([&*backup]).zip(["300ms", "3s"].into_iter().cycle()) {
+            scope.spawn(move || {
+                let line = format!("--timeout {timeout} {command}");
+                let said = said(&output_with(&line, "no majority: node 1 cannot reach nodes 2, 3"));
+                assert!(!said.contains("is stalled"), "{command}: {said}");
+                assert!(command.starts_with("append") || !said.contains("--session"), "{command}: {said}");
+            });
+        }
+    });
     for command in ["node list", "user list", "role list", "rights", "leaders", "recover show"] {
-        let output = cluster.balsa(&Vec::from_iter(command.split(' ')));
-        let said = crate::support::said(&output);
-        assert!(output.status.success() && said.contains("no majority"), "{command} answers, and warns: {said}");
+        let output = output_with(command, "no majority");
+        assert!(output.status.success(), "{command} answers, and warns: {}", said(&output));
     }
     for command in ["kv watch k", "leaders --follow"] {
         let words = Vec::from_iter(["--timeout", "1s"].into_iter().chain(command.split(' ')));

@@ -1,7 +1,7 @@
 //! The services of real nodes: every node takes every request, answers name the leader, failures say whether the
 //! operation happened, and what only standard tools ask for is there too.
 
-use crate::support::{detail, raw, wait_until, Cluster, Signal};
+use crate::support::{detail, raw, wait_until, Cluster, Signal, TIMEOUT};
 use balsa::batch::{self, BatchBuilder, RecordRef};
 use balsa::client::{CatalogChange, Client, ClientOptions, NewTopic};
 use balsa::common::wire::{self, log_client::LogClient, producers_client::ProducersClient};
@@ -10,7 +10,6 @@ use bytes::Bytes;
 use prost::{encoding, Message};
 use prost_types::{field_descriptor_proto::Type, DescriptorProto, FileDescriptorSet};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::Code;
 use tonic_health::pb::{health_client::HealthClient, HealthCheckRequest};
@@ -435,12 +434,16 @@ async fn a_node_that_does_not_serve_yet_says_so_at_once_and_clients_go_on_to_the
 
     let cluster = Cluster::start("service-next", 1).await;
     let servers = vec![waiting.nodes[0].client.to_string(), cluster.nodes[0].client.to_string()];
-    // A new one each time, which has not learnt yet whom to ask.
-    let client = || Client::connect(servers.clone(), ClientOptions::default()).expect("a client");
-    let begun = Instant::now();
-    client().create_topic(TOPIC, &NewTopic::default()).await.expect("the next server does it");
-    client().watch_catalog(Revision::ZERO).next().await.expect("it tells of its catalog");
-    assert!(begun.elapsed() < Duration::from_secs(4), "it took {:?}", begun.elapsed());
+    // No timeout makes these clients leave the first server. Each is new, and has not learnt yet whom to ask.
+    let never = 10 * TIMEOUT;
+    let options =
+        ClientOptions { timeout: never, attempt_timeout: never, connect_timeout: never, ..ClientOptions::default() };
+    let client = || Client::connect(servers.clone(), options.clone()).expect("a client");
+    let calls = async {
+        client().create_topic(TOPIC, &NewTopic::default()).await.expect("the next server does it");
+        client().watch_catalog(Revision::ZERO).next().await.expect("it tells of its catalog");
+    };
+    tokio::time::timeout(TIMEOUT, calls).await.expect("the first server holds no call");
 }
 
 #[tokio::test]

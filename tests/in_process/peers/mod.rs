@@ -238,22 +238,13 @@ async fn a_broken_connection_loses_only_what_was_on_its_way_and_never_the_order(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_dies_is_reported_lost_at_once_and_once_and_up_again_when_it_is_back() {
-    // A reset is known at once, silence after a second. A busy machine may take as long, but not each time.
-    let mut known_after = Vec::new();
-    let (mut one, address) = loop {
-        let (mut one, mut two) = pair(64).await;
-        one.up(2).await;
-        two.up(1).await;
-        let died = Instant::now();
-        let Node { peers, events, address } = two;
-        drop((peers, events));
-        one.lost(2).await;
-        known_after.push(died.elapsed());
-        if known_after.last() < Some(&Duration::from_millis(900)) {
-            break (one, address);
-        }
-        assert!(known_after.len() < 5, "known after {known_after:?}");
-    };
+    let (mut one, mut two) = pair(64).await;
+    one.up(2).await;
+    two.up(1).await;
+    let Node { peers, events, address } = two;
+    drop((peers, events));
+    // Nothing was sent, so no silence can time out: only the reset can tell.
+    one.lost(2).await;
 
     one.peers.send(NodeId(2), vec![message(1, 2, 1, 0)]);
     // Until then the link may keep it, for an attempt that is under way.

@@ -11,8 +11,8 @@ mod suggestions;
 mod transcripts;
 
 use crate::support::{
-    balsa_with, expect, free_address, free_ports, json_lines, printed, said, send_signal, wait_for, Cluster, Scratch,
-    Signal, BALSA,
+    admit, balsa_with, expect, free_address, free_ports, json_lines, printed, said, send_signal, wait_for, Cluster,
+    Scratch, Signal, BALSA, FAST_ELECTIONS,
 };
 use base64::prelude::{Engine, BASE64_STANDARD};
 use running::{up, Running};
@@ -21,12 +21,18 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::process::{Command, Output};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A command that must give up does so by itself: two election timeouts for the node, some tries for the client.
-/// Otherwise it would take the 30 s that `--timeout` allows.
-const GIVING_UP: Duration = Duration::from_secs(25);
+/// Runs a command that must give up by itself. Its `--timeout` is far longer than the test waits for it.
+fn giving_up(servers: &str, arguments: &[&str], input: &'static [u8]) -> Output {
+    let servers = servers.to_owned();
+    let words = Vec::from_iter(["--timeout", "10m"].iter().chain(arguments).map(|word| (*word).to_owned()));
+    let running =
+        std::thread::spawn(move || balsa_with(&servers, &Vec::from_iter(words.iter().map(String::as_str)), input));
+    wait_for(&format!("{arguments:?} to give up"), || running.is_finished().then_some(()));
+    running.join().expect("the command ran")
+}
 
 /// A first port for `balsa up`, with those above it that its nodes take.
 fn ports_for(nodes: u16) -> u16 {
@@ -54,6 +60,7 @@ fn number(value: &Value) -> u64 {
 
 #[test]
 fn up_runs_a_cluster_that_ctrl_c_stops_and_a_second_up_goes_on_with() {
+    let _admission = admit(3);
     let scratch = Scratch::new("cli-up");
     let port = ports_for(3);
     let servers = servers(port, 3);
@@ -116,6 +123,7 @@ fn up_runs_a_cluster_that_ctrl_c_stops_and_a_second_up_goes_on_with() {
 
 #[test]
 fn up_runs_a_cluster_that_was_restored() {
+    let _admission = admit(2);
     let (scratch, restored) = (Scratch::new("cli-backed-up"), Scratch::new("cli-restored"));
     let (port, other_port) = (ports_for(1), ports_for(1));
     let balsa = |port, arguments: &[&str]| balsa_with(&servers(port, 1), arguments, b"");
@@ -136,6 +144,7 @@ fn up_runs_a_cluster_that_was_restored() {
 
 #[test]
 fn any_of_five_nodes_takes_any_request() {
+    let _admission = admit(5);
     let scratch = Scratch::new("cli-five");
     let port = ports_for(5);
     let mut five = up(&scratch, "five", &["--nodes", "5", "--port", &port.to_string(), "-o", "table"]);
@@ -386,8 +395,8 @@ async fn a_reader_that_goes_away_is_no_error() {
 // ---- status and trouble ---------------------------------------------------------------------------------------
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_in_seconds() {
-    let mut cluster = Cluster::start("cli-status", 3).await;
+async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_before_the_timeout() {
+    let mut cluster = Cluster::start_with("cli-status", 3, FAST_ELECTIONS).await;
     expect(&cluster.balsa(&["topic", "create", "t", "--partitions", "3"]), 0, &[]);
     expect(&cluster.balsa_fed(&["append", "t", "--partition", "1"], b"a\nb\n"), 0, &[]);
     let healthy = cluster.balsa(&["status"]);
@@ -430,18 +439,16 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_in_seconds() {
     assert!(printed(&checked).contains("! node 2"), "the table is shown all the same");
     expect(&cluster.balsa(&["append", "t", "c", "--partition", "1"]), 0, &["t/1 at offset 2"]);
 
-    // Two are gone: nothing is agreed on any more, and whoever asks is told why within seconds.
+    // Two are gone: nothing is agreed on any more, and whoever asks is told why without waiting for the timeout.
     cluster.nodes[2].kill();
-    let told_in_time = |arguments: &[&str], input: &[u8], codes: &[i32], parts: &[&str]| {
-        let began = Instant::now();
-        let output = cluster.balsa_fed(arguments, input);
+    let is_told = |arguments: &[&str], input: &'static [u8], codes: &[i32], parts: &[&str]| {
+        let output = giving_up(&cluster.servers().join(","), arguments, input);
         let (code, text) = (output.status.code().expect("a code"), said(&output));
         assert!(codes.contains(&code), "{arguments:?}: {code}: {text}");
-        assert!(began.elapsed() < GIVING_UP, "{arguments:?} took {:?}", began.elapsed());
         parts.iter().for_each(|part| assert!(text.contains(part), "{part:?} is not said: {text}"));
     };
     let missing = ["nodes 2, 3", "no majority", "balsa status"];
-    told_in_time(&["append", "t", "d", "--partition", "1"], b"", &[5, 6], &missing);
+    is_told(&["append", "t", "d", "--partition", "1"], b"", &[5, 6], &missing);
     let asked: [(&[&str], &[u8], &[i32]); 4] = [
         (&["append", "t", "--partition", "1"], b"d\ne\n", &[5, 6]),
         (&["topic", "create", "u"], b"", &[5, 6]),
@@ -451,8 +458,8 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_in_seconds() {
     // Each waits for some election timeouts, so all of them do at a time now that nobody leads any more.
     std::thread::scope(|scope| {
         for (arguments, input, codes) in asked {
-            let (told_in_time, missing) = (&told_in_time, &missing);
-            scope.spawn(move || told_in_time(arguments, input, codes, missing));
+            let (is_told, missing) = (&is_told, &missing);
+            scope.spawn(move || is_told(arguments, input, codes, missing));
         }
     });
     let stale = cluster.balsa(&["read", "t", "--partition", "1", "--stale"]);
@@ -475,24 +482,24 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_in_seconds() {
 }
 
 #[test]
-fn nobody_listening_is_told_at_once_and_is_safe_to_run_again() {
+fn nobody_listening_is_told_before_the_timeout_and_is_safe_to_run_again() {
     let nobody = free_address().to_string();
-    for arguments in
-        [["status", "--check", "-o", "json"].as_slice(), &["topic", "list"], &["append", "t", "x"], &["read", "t"]]
-    {
-        let began = Instant::now();
-        let parts = ["cannot reach", &nobody, "balsa up", "BALSA_SERVERS"];
-        expect(&balsa_with(&nobody, arguments, b""), 5, &parts);
-        assert!(began.elapsed() < GIVING_UP, "{arguments:?} took {:?}", began.elapsed());
-    }
-    expect(&balsa_with(&nobody, &["append", "t"], b"x\n"), 5, &["cannot reach", &nobody]);
+    let parts = ["cannot reach", &nobody, "balsa up", "BALSA_SERVERS"];
+    std::thread::scope(|scope| {
+        for arguments in
+            [["status", "--check", "-o", "json"].as_slice(), &["topic", "list"], &["append", "t", "x"], &["read", "t"]]
+        {
+            let (nobody, parts) = (&nobody, &parts);
+            scope.spawn(move || expect(&giving_up(nobody, arguments, b""), 5, parts));
+        }
+        expect(&giving_up(&nobody, &["append", "t"], b"x\n"), 5, &["cannot reach", &nobody]);
+    });
 }
 
 #[test]
-fn a_port_that_takes_connections_and_says_nothing_is_told_in_seconds() {
+fn a_port_that_takes_connections_and_says_nothing_is_told_before_the_timeout() {
     let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = other.local_addr().expect("its address").to_string();
-    let began = Instant::now();
     std::thread::scope(|scope| {
         for arguments in [
             ["status"].as_slice(),
@@ -508,11 +515,10 @@ fn a_port_that_takes_connections_and_says_nothing_is_told_in_seconds() {
         ] {
             let address = &address;
             scope.spawn(move || {
-                expect(&balsa_with(address, arguments, b""), 5, &["cannot reach", address, "Balsa node"]);
+                expect(&giving_up(address, arguments, b""), 5, &["cannot reach", address, "Balsa node"]);
             });
         }
     });
-    assert!(began.elapsed() < GIVING_UP, "it took {:?}", began.elapsed());
 }
 
 // ---- inspect --------------------------------------------------------------------------------------------------

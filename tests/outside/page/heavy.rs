@@ -100,3 +100,13 @@ async fn two_thousand_partitions_and_ten_thousand_records_a_second_do_not_slow_t
     eprintln!("the killed leader showed after {:?}", kill_the_leader(&mut cluster, &mut browser).await);
     browser.had_no_fault();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is a benchmark, and needs chromium; run: cargo campaign --only page"]
+async fn the_page_shows_a_killed_leader_within_a_second() {
+    let mut browser = Browser::start();
+    let mut cluster = Cluster::start("page-kill-timed", 3).await;
+    run(&cluster, "topic create t --partitions 3", "");
+    let taken = kill_the_leader(&mut cluster, &mut browser).await;
+    assert!(taken < Duration::from_secs(1), "{taken:?}");
+}
