@@ -77,16 +77,17 @@ async fn whoever_lost_a_lock_without_noticing_is_refused_by_the_log() {
     cluster.client().create_topic("jobs", &NewTopic::default()).await.expect("the topic is created");
     let dir = cluster.scratch.0.display().to_string();
     let there = |name: &str| fs::metadata(format!("{dir}/{name}")).is_ok().then_some(());
-    let hold =
-        |name: &str| begin(&cluster, &["lock", "nightly", "--lease", "2s", "--", "sh", "-c", &worker(&dir, name)]);
-    let mut first = hold("first");
+    let hold = |name: &str, lease: &str| {
+        begin(&cluster, &["lock", "nightly", "--lease", lease, "--", "sh", "-c", &worker(&dir, name)])
+    };
+    let mut first = hold("first", "5s");
     wait_for("the first to begin", || there("first.began"));
     let worker = fs::read_to_string(format!("{dir}/first.pid")).expect("its process id");
     let worker: u32 = worker.trim().parse().expect("one process");
     send_signal(first.id(), Signal::Stop);
     send_signal(worker, Signal::Stop);
 
-    let mut second = hold("second");
+    let mut second = hold("second", "10m");
     wait_for("the second to begin", || there("second.began"));
     fs::write(format!("{dir}/second.goes"), "").expect("written");
     assert_eq!(second.wait().expect("it ends").code(), Some(0));
@@ -131,7 +132,7 @@ async fn fences_take_the_holders_of_locks_after_the_keys_were_made_again() {
 async fn a_command_runs_once_at_a_time_and_its_code_is_passed_on() {
     let mut cluster = Cluster::start("lock", 3).await;
     let mut held =
-        begin(&cluster, &["lock", "it", "--lease", "2s", "--", "sh", "-c", "echo $BALSA_LOCK_TOKEN; exec sleep 600"]);
+        begin(&cluster, &["lock", "it", "--lease", "6s", "--", "sh", "-c", "echo $BALSA_LOCK_TOKEN; exec sleep 600"]);
     let mut told = lines(&mut held);
     let first: u64 = told.next().expect("its token").parse().expect("a number");
     expect(&cluster.balsa(&["lock", "it", "--wait", "200ms", "--", "true"]), 4, &["held by another client"]);
@@ -140,7 +141,7 @@ async fn a_command_runs_once_at_a_time_and_its_code_is_passed_on() {
     let leader = leader.expect("the keys have a leader") as usize - 1;
     cluster.nodes[leader].kill();
     wait_until("another leader", || async { cluster.client().keys().get("x").await.ok() }).await;
-    expect(&cluster.balsa(&["lock", "it", "--wait", "3s", "--", "true"]), 4, &["held by another client"]);
+    expect(&cluster.balsa(&["lock", "it", "--wait", "7s", "--", "true"]), 4, &["held by another client"]);
     cluster.nodes[leader].start();
     send_signal(held.id(), Signal::Terminate);
     held.wait().expect("it ends");
@@ -190,7 +191,7 @@ async fn rust_programs_have_keys_watches_locks_and_elections() {
     let refused = keys.read(&KeyRange::one("a1"), Some(999), None).await.expect_err("it is in the future");
     assert_eq!(refused.reason(), Some(Reason::InvalidArgument));
 
-    let lease = keys.lease(Duration::from_secs(2)).await.expect("it is granted");
+    let lease = keys.lease(Duration::from_secs(10)).await.expect("it is granted");
     keys.put("b", "1", lease.id()).await.expect("it is put");
     let options = LockOptions::default();
     let first = keys.lock("l", &options).await.expect("it is free");

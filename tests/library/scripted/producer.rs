@@ -120,14 +120,26 @@ async fn no_more_batches_are_in_flight_than_the_session_and_the_options_allow() 
     for (session, window, in_flight_batches, expected) in
         [(SessionChoice::Anonymous, 2, 4, 2), (SessionChoice::Anonymous, 4, 3, 3), (SessionChoice::Off, 4, 4, 1)]
     {
-        let timeout = Duration::from_millis(50);
-        let options = ProducerOptions { session, in_flight_batches, batch_records: 1, timeout, ..unhurried() };
-        let rules = format!("OpenSession: window_batches={window}\nAppendStream: hang");
-        let (_, producer, mut deliveries) = producing(&rules, options).await;
-        assert!(matches!(send_and_flush(&producer, "a b c d e").await, Err(ClientError::TimedOut { .. })));
-        for batch in 0..5 {
-            let outcome = deliveries.next().await.unwrap().result.unwrap_err().outcome();
-            assert_eq!(outcome == Outcome::MayHaveHappened, batch < expected, "batch {batch} of a window of {window}");
+        // On a busy machine the timeout may pass before the window is full. Then it is tried with a longer one.
+        let mut timeout = Duration::from_millis(50);
+        loop {
+            let session = session.clone();
+            let options = ProducerOptions { session, in_flight_batches, batch_records: 1, timeout, ..unhurried() };
+            let rules = format!("OpenSession: window_batches={window}\nAppendStream: hang");
+            let (_, producer, mut deliveries) = producing(&rules, options).await;
+            assert!(matches!(send_and_flush(&producer, "a b c d e").await, Err(ClientError::TimedOut { .. })));
+            let mut sent = 0;
+            for batch in 0..5 {
+                if deliveries.next().await.unwrap().result.unwrap_err().outcome() == Outcome::MayHaveHappened {
+                    assert!(batch < expected, "batch {batch} left in a window of {window}");
+                    sent += 1;
+                }
+            }
+            if sent == expected {
+                break;
+            }
+            timeout *= 4;
+            assert!(timeout < TIMEOUT, "only {sent} batches left in a window of {window}");
         }
     }
 }

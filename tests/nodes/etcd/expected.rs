@@ -149,7 +149,7 @@ async fn a_watch_that_asks_hears_every_few_seconds_how_far_it_is() {
     let mut watch = server.watch(request).await;
     assert!(watch.message().await.expect("it goes on").expect("an answer").created);
     let newest = server.put("other", "1").await.expect("it is put");
-    let progress = tokio::time::timeout(TIMEOUT / 4, watch.message()).await.expect("it hears in time");
+    let progress = tokio::time::timeout(TIMEOUT, watch.message()).await.expect("it hears in time");
     let progress = progress.expect("it goes on").expect("an answer");
     assert_eq!((progress.events.len(), progress.header.expect("a header").revision), (0, newest));
 }

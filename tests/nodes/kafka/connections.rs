@@ -1,6 +1,6 @@
 //! Requests by hand: what makes no sense ends its connection, and nothing else.
 
-use crate::support::{json_lines, noise, wait_for, wait_until, Cluster, Node};
+use crate::support::{admit_heavy, json_lines, noise, wait_for, wait_until, Cluster, Node};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, NewTopic};
 use balsa::ids::TimestampMs;
@@ -34,7 +34,8 @@ pub fn framed(request: &[u8]) -> Vec<u8> {
 
 pub fn connect(server: SocketAddr) -> TcpStream {
     let connection = TcpStream::connect(server).expect("it listens");
-    connection.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+    // Shorter than the node waits for the rest of a request, which must not be what closes a connection.
+    connection.set_read_timeout(Some(Duration::from_secs(25))).expect("a timeout");
     connection
 }
 
@@ -214,6 +215,7 @@ async fn what_was_read_is_valid_under_every_leader() {
 /// Far more than a partition takes at a time, and none of it is refused: the producer would send it again, behind the rest.
 #[tokio::test]
 async fn batches_wait_for_room_and_keep_their_order() {
+    let _heavy = admit_heavy();
     let cluster = Cluster::start("kafka-much", 3).await;
     let (client, new) = (cluster.client(), NewTopic { replication: Some(3), ..NewTopic::default() });
     // So much can cost a busy machine the leadership. That is another reason to refuse, and such a round shows nothing.
@@ -243,7 +245,7 @@ fn produce_much(node: &Node, topic: &'static str) -> Result<(), String> {
         (0..BATCHES).try_for_each(|correlation| {
             let partitions = vec![ProducePartition { index: 0, records: records.clone() }];
             let topics = vec![ProduceTopic { name: topic.into(), partitions }];
-            let request = ProduceRequest { acks: 1, timeout_ms: 9_000, topics, transactional_id: None };
+            let request = ProduceRequest { acks: 1, timeout_ms: 20_000, topics, transactional_id: None };
             sending.write_all(&framed(&asked(correlation).request(&request).concat()))
         })
     });

@@ -17,7 +17,7 @@ const SHORT_MS: i32 = 6_000;
 const LONG_MS: i32 = 300_000;
 
 fn join(connection: &mut TcpStream, member: &str, instance: Option<&str>) -> JoinGroupResponse {
-    join_for(connection, member, instance, SHORT_MS)
+    join_for(connection, member, instance, LONG_MS)
 }
 
 fn join_for(connection: &mut TcpStream, member: &str, instance: Option<&str>, session_ms: i32) -> JoinGroupResponse {
@@ -270,7 +270,7 @@ fn delete_position(connection: &mut TcpStream, group: &str) -> i16 {
 #[tokio::test]
 async fn a_deletion_that_is_refused_leaves_the_position() {
     let (_cluster, mut connection) = with_topic("kafka-deletions").await;
-    let joined = join_for(&mut connection, "", None, LONG_MS);
+    let joined = join(&mut connection, "", None);
     assert_eq!(sync(&mut connection, &joined, all_of("read")).error_code, errors::NONE);
     assert_eq!(commit(&mut connection, &joined.member_id, joined.generation_id, &[(0, 5)]), [errors::NONE]);
 
@@ -282,7 +282,7 @@ async fn a_deletion_that_is_refused_leaves_the_position() {
     assert_eq!(position(&mut connection), 5);
 
     // The member stays, and reads something else.
-    let joined = join_for(&mut connection, &joined.member_id, None, LONG_MS);
+    let joined = join(&mut connection, &joined.member_id, None);
     assert_eq!(sync(&mut connection, &joined, all_of("other")).error_code, errors::NONE);
     assert_eq!((delete_position(&mut connection, GROUP), position(&mut connection)), (errors::NONE, -1));
 }

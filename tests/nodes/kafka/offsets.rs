@@ -24,7 +24,7 @@ fn produce(connection: &mut TcpStream, sequence: u32, times: &[u64]) -> Produced
     }
     let partitions = vec![ProducePartition { index: 0, records: Some(builder.build()) }];
     let topics = vec![ProduceTopic { name: TOPIC.into(), partitions }];
-    let request = ProduceRequest { acks: -1, timeout_ms: 9_000, topics, transactional_id: None };
+    let request = ProduceRequest { acks: -1, timeout_ms: 20_000, topics, transactional_id: None };
     ask::<ProduceResponse>(connection, apis::PRODUCE, &request).responses.remove(0).partitions.remove(0)
 }
 
@@ -44,7 +44,7 @@ fn delete_below(connection: &mut TcpStream, offset: i64) -> (i16, i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
     let told: DeleteRecordsResponse =
-        ask(connection, apis::DELETE_RECORDS, &DeleteRecordsRequest { topics, timeout_ms: 9_000 });
+        ask(connection, apis::DELETE_RECORDS, &DeleteRecordsRequest { topics, timeout_ms: 20_000 });
     (told.topics[0].partitions[0].error_code, told.topics[0].partitions[0].low_watermark)
 }
 

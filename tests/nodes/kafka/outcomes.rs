@@ -1,7 +1,7 @@
 //! What clients are told, where another answer would end them, hang them, or lose their records.
 
 use super::connections::{answer, ask, batch, connect, framed, request};
-use crate::support::{expect, printed, wait_for, Cluster};
+use crate::support::{expect, printed, wait_for, Cluster, FAST_ELECTIONS};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::NewTopic;
 use balsa::ids::{ProducerId, TimestampMs};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 fn to_produce(acks: i16, topic: &str, partitions: Vec<(i32, Bytes)>) -> ProduceRequest {
     let partition = |(index, batch)| ProducePartition { index, records: Some(batch) };
     let topics = vec![ProduceTopic { name: topic.into(), partitions: partitions.into_iter().map(partition).collect() }];
-    ProduceRequest { acks, timeout_ms: 9_000, topics, transactional_id: None }
+    ProduceRequest { acks, timeout_ms: 20_000, topics, transactional_id: None }
 }
 
 /// The code and the offset of each batch.
@@ -132,7 +132,7 @@ async fn a_very_long_request_is_taken_batch_by_batch() {
 /// Java's consumers throw any code at their program that `Fetch` never has in Kafka.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_clients_are_told_to_ask_again() {
-    let mut cluster = Cluster::start("kafka-minority", 3).await;
+    let mut cluster = Cluster::start_with("kafka-minority", 3, FAST_ELECTIONS).await;
     let new = NewTopic { replication: Some(3), ..NewTopic::default() };
     cluster.client().create_topic("kept", &new).await.expect("it is created");
     expect(&cluster.balsa(&["append", "kept", "one"]), 0, &[]);
@@ -144,9 +144,8 @@ async fn without_a_majority_clients_are_told_to_ask_again() {
     let groups = vec![OffsetFetchGroup { group_id: "readers".into(), topics: None, ..Default::default() }];
     let positions = OffsetFetchRequest { groups, ..OffsetFetchRequest::default() };
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let until = Instant::now() + Duration::from_secs(8);
     let (mut refused, mut without_positions) = (0, 0);
-    while Instant::now() < until {
+    wait_for("repeated refusals of both requests", || {
         let fetched = fetch(&mut connect(cluster.nodes[leader].client), "kept", 0, 1, 0).error_code;
         assert!([errors::NONE, errors::NOT_LEADER_OR_FOLLOWER].contains(&fetched), "{fetched}");
         refused += u32::from(fetched != errors::NONE);
@@ -156,8 +155,8 @@ async fn without_a_majority_clients_are_told_to_ask_again() {
         without_positions += u32::from(code != errors::NONE);
         let told: MetadataResponse = ask(&mut connection, apis::METADATA, &all);
         assert!(told.topics.iter().any(|topic| topic.name.as_deref() == Some("kept")), "it is taken for gone");
-    }
-    assert!(refused > 0 && without_positions > 0, "{refused}, {without_positions}");
+        (refused >= 2 && without_positions >= 2).then_some(())
+    });
     let told: InitProducerIdResponse = ask(&mut connection, apis::INIT_PRODUCER_ID, &InitProducerIdRequest::default());
     assert_eq!(told.error_code, errors::COORDINATOR_LOAD_IN_PROGRESS);
 }

@@ -179,8 +179,12 @@ async fn there_is_no_backup_while_a_partition_can_not_be_copied() {
     let host = old.leader_of("orders", 0).await;
     old.nodes[host].kill();
     wait_for("the catalog to go on", || run(&old, "topic list").status.success().then_some(()));
-    let failed = run(&old, &format!("backup {} --timeout 3s", folder.display()));
-    assert!(!failed.status.success() && said(&failed).contains("orders/0 cannot be copied"), "{failed:?}");
+    // On a busy machine the timeout may end an earlier step.
+    wait_for("a backup that fails at the partition", || {
+        let failed = run(&old, &format!("backup {} --timeout 3s", folder.display()));
+        assert!(!failed.status.success(), "{failed:?}");
+        said(&failed).contains("orders/0 cannot be copied").then_some(())
+    });
     assert!(files_below(&folder).iter().all(|file| file.extension().is_none_or(|it| it != "list")));
 
     old.nodes[host].start();

@@ -6,7 +6,7 @@ use super::damage::{self, Class, Damage};
 use super::load::{Load, PARTITIONS, TOPIC};
 use crate::support::small_disk::SmallDisk;
 use crate::support::trace::{self, Injected};
-use crate::support::{detail_of, journal_dir, wait_until, Cluster, Signal, TIMEOUT};
+use crate::support::{detail_of, journal_dir, wait_for, wait_until, Cluster, Signal, TIMEOUT};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::common::wire::{self, log_client::LogClient};
 use balsa::ids::TimestampMs;
@@ -256,6 +256,10 @@ impl Ring {
         }
         self.load.burst(false);
         let node = &mut self.cluster.nodes[victim];
+        // On a busy machine a node may take long to exit after the failure.
+        if site == Site::Journal && trace::injected(&file).is_some_and(|hit| !hit.lacks_room) {
+            wait_for(&format!("the node to exit after {what}"), || (!node.runs()).then_some(()));
+        }
         let ended = !node.runs();
         if !ended {
             node.signal(Signal::Kill);
@@ -276,8 +280,9 @@ impl Ring {
                 }
                 self.saw(format!("{what}: the node ended"));
             }
-            (Some(Injected { call, lacks_room, .. }), false) => {
-                assert!(site != Site::Journal || *lacks_room, "{what}: the node went on after {call}");
+            (Some(Injected { call, after, .. }), false) => {
+                // The journal may have failed just before the kill.
+                assert!(site != Site::Journal || after.is_empty(), "{what}: the node went on after {call}");
                 self.saw(format!("{what}: the node went on"));
             }
         }

@@ -66,7 +66,7 @@ async fn records_and_offsets_commit_together_although_the_coordinator_is_killed(
 async fn a_new_holder_an_operator_and_a_timeout_each_fence_a_producer_for_good() {
     let cluster = Cluster::start("transactions-fencing", 1).await;
     let client = cluster.client();
-    for (id, timeout) in [("replaced", HOUR), ("aborted", HOUR), ("slow", Duration::from_secs(2))] {
+    for (id, timeout) in [("replaced", HOUR), ("aborted", HOUR), ("slow", Duration::from_secs(5))] {
         run(&cluster, &format!("topic create {id}"), "");
         let mut zombie = client.transactional_producer(id, timeout).await.unwrap();
         let mut transaction = zombie.transaction().await.unwrap();

@@ -116,11 +116,11 @@ fn leases(typed: &Typed<'_>) {
     assert_eq!(typed.prints("get l/a"), "");
     assert!(typed.prints(&format!("lease timetolive {id}")).contains("already expired"));
 
-    let short = typed.prints("lease grant 2").split(' ').nth(1).expect("an id").to_owned();
-    typed.prints(&format!("put l/b 1 --lease {short}"));
     let began = Instant::now();
+    let short = typed.prints("lease grant 6").split(' ').nth(1).expect("an id").to_owned();
+    typed.prints(&format!("put l/b 1 --lease {short}"));
     wait_for("the lease to end", || typed.prints("get l/b").is_empty().then_some(()));
-    assert!(began.elapsed() > Duration::from_secs(1), "it ended early");
+    assert!(began.elapsed() > Duration::from_secs(5), "it ended early");
 }
 
 fn locks(typed: &Typed<'_>) {
