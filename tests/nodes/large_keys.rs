@@ -1,7 +1,7 @@
 //! Keys that are stored in snapshot files, through crashes, catch-up and damage.
 
 use crate::support::large_keys::{check, log_files, put, wait_for_snapshots, KEYS};
-use crate::support::{balsa_with, expect, json_lines, wait_for, Cluster, Node, Signal};
+use crate::support::{admit_heavy, balsa_with, expect, json_lines, wait_for, Cluster, Node, Signal};
 use balsa::common::wire::etcd::etcdserverpb::{kv_client::KvClient, CompactionRequest};
 use serde_json::{json, Value};
 use std::fs::{self, File};
@@ -72,6 +72,7 @@ fn stop_and_verify(node: &mut Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_files_are_deleted_and_the_rest_survives_a_kill_of_all_nodes() {
+    let _heavy = admit_heavy();
     let mut cluster = filled("large-kill").await;
     let round = outgrow_files(&cluster, &cluster.nodes).await;
     let tail = status_of_keys(&cluster)["tail"].as_u64();
@@ -91,6 +92,7 @@ async fn old_files_are_deleted_and_the_rest_survives_a_kill_of_all_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_and_a_new_replica_fetch_the_snapshot_file() {
+    let _heavy = admit_heavy();
     let mut cluster = filled("large-fetch").await;
     cluster.nodes[2].kill();
     // The segment with that node's next entry may have no file yet.
@@ -142,7 +144,9 @@ async fn a_running_node_rewrites_a_damaged_or_deleted_snapshot_file_from_memory(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored large_keys::"]
 async fn a_node_that_starts_with_a_damaged_or_deleted_snapshot_file_gets_the_keys_from_the_others() {
+    let _heavy = admit_heavy();
     let mut cluster = filled("large-stopped").await;
     // Otherwise a node could replay the log from its beginning.
     let round = outgrow_files(&cluster, &cluster.nodes).await;

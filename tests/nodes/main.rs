@@ -1,6 +1,6 @@
 //! Tests with real processes, files and sockets, and no other program than Balsa and the shell's usual tools.
 //!
-//! A few are ignored: they are soaks, or variants of a test here that need more.
+//! A few are ignored: they are slow, soaks, benchmarks, or variants of a test here that need more.
 #![cfg(not(madsim))]
 
 mod append;

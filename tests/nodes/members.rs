@@ -2,7 +2,7 @@
 //! as operators type them.
 
 use crate::support::numbers::Numbers;
-use crate::support::{expect, free_address, journal_files, json_lines, wait_for, Cluster, Node, TIMEOUT};
+use crate::support::{admit_heavy, expect, free_address, journal_files, json_lines, wait_for, Cluster, Node, TIMEOUT};
 use balsa::client::{NewTopic, Reason, Subscription, SubscriptionOptions};
 use balsa::common::wire::{log_client::LogClient, read_request, ReadRequest};
 use balsa::ids::NodeId;
@@ -109,6 +109,7 @@ async fn a_move_ends_though_the_only_replica_that_stays_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored members::"]
 async fn one_node_grows_to_three_and_five_and_shrinks_to_three_others_while_it_serves() {
     let mut cluster = Cluster::start("grow", 1).await;
     make_topic(&cluster, 1).await;
@@ -411,7 +412,9 @@ async fn nodes_that_are_damaged_at_once_wait_until_the_files_of_one_are_restored
 
 /// The only replica of a partition, on its way to another node, is wanted elsewhere before it has arrived.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored members::"]
 async fn what_is_asked_for_and_taken_back_half_way_loses_nothing() {
+    let _heavy = admit_heavy();
     let cluster = Cluster::start("back", 3).await;
     make_topic(&cluster, 1).await;
     let made = cluster.balsa(&["topic", "create", "big", "--partitions", "1", "--replication", "1"]);

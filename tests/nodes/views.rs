@@ -7,7 +7,7 @@ mod counts_per_minute;
 #[allow(dead_code)]
 mod sqlite_table;
 
-use crate::support::{send_signal, wait_for, weblog, Cluster, Signal, BALSA};
+use crate::support::{admit_heavy, send_signal, wait_for, weblog, Cluster, Signal, BALSA};
 use balsa::client::views::{Entry, Newest, View, ViewError, ViewOptions};
 use balsa::client::NewTopic;
 use rand::rngs::StdRng;
@@ -21,20 +21,24 @@ use std::time::{Duration, Instant};
 
 /// Between two looks at whether a process has ended.
 const POLL: Duration = Duration::from_millis(5);
-const RECORDS: usize = 60_000;
-const KEYS: usize = 10_000;
+const RECORDS: usize = 6_000;
+/// So many that a view is still being built when it is killed.
+const RECORDS_FOR_KILLS: usize = 60_000;
+/// How many records a table has for each of its keys.
+const RECORDS_PER_KEY: usize = 6;
 const KILLS: usize = 15;
 const DAMAGES: u64 = 15;
 
 /// A cluster with a topic of keyed records, and the newest value of each key.
-async fn with_table(name: &str) -> (Cluster, BTreeMap<String, String>) {
+async fn with_table(name: &str, records: usize) -> (Cluster, BTreeMap<String, String>) {
     let cluster = Cluster::start(name, 1).await;
     let new = NewTopic { partitions: Some(3), ..NewTopic::default() };
     cluster.client().create_topic("users", &new).await.expect("the topic is created");
     let mut random = StdRng::seed_from_u64(7);
     let (mut table, mut lines) = (BTreeMap::new(), String::new());
-    for number in 0..RECORDS {
-        let (key, value) = (format!("user{}", random.gen_range(0..KEYS)), format!("value {number:0100}"));
+    for number in 0..records {
+        let (key, value) =
+            (format!("user{}", random.gen_range(0..records / RECORDS_PER_KEY)), format!("value {number:0100}"));
         lines.extend([&key, "\t", &value, "\n"]);
         table.insert(key, value);
     }
@@ -68,13 +72,17 @@ fn list(cluster: &Cluster) -> BTreeMap<String, String> {
 /// Each time there is something new to be seen, on top of what an earlier life has written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_view_that_is_killed_again_and_again_while_it_is_built_counts_each_record_once() {
-    let (cluster, mut table) = with_table("views-kills").await;
+    let _heavy = admit_heavy();
+    let (cluster, mut table) = with_table("views-kills", RECORDS_FOR_KILLS).await;
     let mut random = StdRng::seed_from_u64(8);
     let dir = dir(&cluster);
     for kill in 0..KILLS {
         let mut lines = String::new();
-        for number in 0..RECORDS / 10 {
-            let (key, value) = (format!("user{}", random.gen_range(0..KEYS)), format!("{kill}/{number}"));
+        for number in 0..RECORDS_FOR_KILLS / 10 {
+            let (key, value) = (
+                format!("user{}", random.gen_range(0..RECORDS_FOR_KILLS / RECORDS_PER_KEY)),
+                format!("{kill}/{number}"),
+            );
             lines.extend([&key, "\t", &value, "\n"]);
             table.insert(key, value);
         }
@@ -130,7 +138,7 @@ fn damage(dir: &Path, random: &mut StdRng) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_is_damaged_a_view_answers_right() {
-    let (cluster, table) = with_table("views-damage").await;
+    let (cluster, table) = with_table("views-damage", RECORDS).await;
     assert_eq!(list(&cluster), table);
     for seed in 0..DAMAGES {
         let damaged = damage(&dir(&cluster), &mut StdRng::seed_from_u64(seed));
@@ -140,7 +148,7 @@ async fn whatever_is_damaged_a_view_answers_right() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_goes_on_with_every_change_and_a_second_process_is_told_that_it_can_not_have_the_view() {
-    let (cluster, mut table) = with_table("views-changes").await;
+    let (cluster, mut table) = with_table("views-changes", RECORDS).await;
     let client = cluster.client();
     let options = ViewOptions::new(dir(&cluster));
     let open = View::open(&client, "users", Newest, options.clone()).await.expect("the view opens");
@@ -234,7 +242,7 @@ async fn an_open_view_takes_up_new_partitions_and_knows_another_topic_of_its_nam
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn behind_a_gap_a_view_says_what_it_counts_and_keeps_what_the_log_has_no_more() {
-    let (cluster, _) = with_table("views-trimmed").await;
+    let (cluster, _) = with_table("views-trimmed", RECORDS).await;
     list(&cluster);
     append(&cluster, "users", "late\tcomer\n");
     for partition in ["0", "1", "2"] {
@@ -253,7 +261,7 @@ async fn behind_a_gap_a_view_says_what_it_counts_and_keeps_what_the_log_has_no_m
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_examples_do_what_their_page_says() {
-    let (cluster, table) = with_table("views-examples").await;
+    let (cluster, table) = with_table("views-examples", RECORDS).await;
     let file = cluster.scratch.0.join("users.sqlite");
     for _ in 0..2 {
         sqlite_table::sqlite_table(cluster.servers(), "users", &file).await.expect("it runs");

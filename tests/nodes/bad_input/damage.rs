@@ -189,10 +189,13 @@ async fn a_rotten_segment_that_nobody_else_has_fails_the_reads_and_never_gives_w
 /// Small segments, so that a short log has sealed ones.
 const SMALL_SEGMENTS: &str = "segment_bytes = 4194304";
 
+/// Few and long: the cost of a read grows with the number of records.
+const LONG_TEXT_LINES: usize = 10_000;
+
 /// The text of the topic `t` of [`with_sealed_segments`].
 fn long_text() -> String {
-    let line = "0123456789".repeat(20);
-    (0..100_000).map(|number| format!("{number:06} {line}\n")).collect()
+    let line = "0123456789".repeat(207);
+    (0..LONG_TEXT_LINES).map(|number| format!("{number:06} {line}\n")).collect()
 }
 
 /// Three nodes whose only partition has sealed segments, all written, with their indexes.
@@ -400,13 +403,13 @@ async fn a_rotten_missing_or_wrong_index_is_built_anew_and_changes_no_answer() {
         }
         cluster.nodes[2].start();
         // By offset first: that is what the index is for.
-        for offset in [20_000, 39_999, 60_000] {
+        for offset in [2_000, 3_999, 6_000] {
             let from = wait_until("the node to serve", || async {
                 let read = read_from(&cluster, 2, &offset.to_string());
                 read.status.success().then_some(printed(&read))
             })
             .await;
-            assert!(from == text[offset * text.len() / 100_000..], "bad index {number}, from {offset}");
+            assert!(from == text[offset * text.len() / LONG_TEXT_LINES..], "bad index {number}, from {offset}");
         }
     }
     every_node_tells_all(&cluster).await;

@@ -4,7 +4,7 @@
 
 mod up;
 
-use crate::support::{seeds, wait_until, weblog, Cluster, Signal};
+use crate::support::{admit_heavy, seeds, wait_until, weblog, Cluster, Signal, FAST_ELECTIONS};
 use balsa::batch::{self, RecordRef};
 use balsa::client::{NewTopic, Outgoing, Producer, ProducerOptions};
 use balsa::common::wire::{self, log_client::LogClient};
@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Lines for one cluster at most; the load ends with the last fault.
-const LINES: usize = 200_000;
+/// Lines at most, for each time that a cluster meets all faults; the load ends with the last fault.
+const LINES: usize = 70_000;
 /// Lines a hundredth of a second.
 const LINES_TOGETHER: usize = 34;
 const CLIENTS: u32 = 500;
@@ -28,8 +28,8 @@ const TOPIC: &str = "access";
 const EVERY: Duration = Duration::from_secs(2);
 /// Longer than an election timeout, so that a frozen leader wakes up deposed.
 const FROZEN: Duration = Duration::from_millis(1_800);
-/// How often each cluster meets each kind of fault.
-const TIMES: usize = 3;
+/// How often each cluster meets each kind of fault in `cargo campaign`. Otherwise it meets each once.
+const SOAK_TIMES: usize = 3;
 
 /// What happens to the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -41,9 +41,10 @@ enum Fault {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_killed_and_frozen_under_load_lose_and_reorder_nothing() {
+    let _heavy = admit_heavy();
     let (seed, time, began) = (seeds::first().unwrap_or(7), seeds::time(), Instant::now());
     for number in 0.. {
-        endure(seed.wrapping_add(number)).await;
+        endure(seed.wrapping_add(number), if time.is_some() { SOAK_TIMES } else { 1 }).await;
         if time.is_none_or(|time| began.elapsed() >= time) {
             break;
         }
@@ -51,9 +52,9 @@ async fn nodes_killed_and_frozen_under_load_lose_and_reorder_nothing() {
 }
 
 /// One cluster, its load, and its faults.
-async fn endure(seed: u64) {
-    let lines = weblog::lines(seed, LINES, CLIENTS);
-    let mut cluster = Cluster::laid_out("chaos", 3);
+async fn endure(seed: u64, times: usize) {
+    let lines = weblog::lines(seed, LINES * times, CLIENTS);
+    let mut cluster = Cluster::laid_out_with("chaos", 3, FAST_ELECTIONS);
     cluster.mix_loops();
     cluster.nodes.iter_mut().for_each(|node| node.start());
     cluster.wait_until_up().await;
@@ -67,7 +68,7 @@ async fn endure(seed: u64) {
         let has_records = || async { client.tail(TOPIC, partition, false).await.ok().filter(|end| end.tail.0 > 0) };
         wait_until("the load to begin", has_records).await;
     }
-    let mut faults = [Fault::KillALeader, Fault::FreezeALeader, Fault::KillAll].repeat(TIMES);
+    let mut faults = [Fault::KillALeader, Fault::FreezeALeader, Fault::KillAll].repeat(times);
     faults.shuffle(&mut StdRng::seed_from_u64(seed));
     let mut every = tokio::time::interval(EVERY);
     every.tick().await;

@@ -2,7 +2,7 @@
 
 use super::lost::dead_come_back;
 use super::{append, copy_dir, done, files_below, numbers, replicas_agree, run};
-use crate::support::{expect, printed, said, wait_for, Cluster};
+use crate::support::{expect, printed, said, wait_for, Cluster, FAST_ELECTIONS};
 use balsa::client::NodeMark;
 use balsa::ids::NodeId;
 use std::fs;
@@ -13,7 +13,8 @@ fn declare_lost(cluster: &Cluster, node: u32) -> String {
 }
 
 fn wait_for_problem(cluster: &Cluster, node: usize, words: &str) -> String {
-    let status = || printed(&run(cluster, &format!("status --timeout 3s --servers {}", cluster.servers()[node])));
+    // Without a majority, a node waits for some election timeouts before it reports its own view.
+    let status = || printed(&run(cluster, &format!("status --timeout 15s --servers {}", cluster.servers()[node])));
     wait_for(words, || Some(status()).filter(|status| status.contains(words)))
 }
 
@@ -52,8 +53,9 @@ async fn nodes_that_were_replaced_elsewhere_exit_when_they_return_after_a_recove
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored recovery::"]
 async fn a_node_on_an_older_copy_of_its_directory_is_rebuilt_and_a_majority_of_them_is_named() {
-    let mut cluster = Cluster::start("directories-older", 3).await;
+    let mut cluster = Cluster::start_with("directories-older", 3, FAST_ELECTIONS).await;
     let snapshots = [1, 2].map(|node| cluster.scratch.0.join(format!("snapshot{node}")));
     let take_snapshot = async |cluster: &mut Cluster, node: usize| {
         cluster.nodes[node].stop();

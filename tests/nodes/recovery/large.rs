@@ -2,7 +2,7 @@
 
 use super::{alone, append, done, files_below, found, found_and_start, run};
 use crate::support::large_keys::{check, put, wait_for_snapshots, KEYS};
-use crate::support::{expect, json_lines, printed, wait_for, Cluster};
+use crate::support::{admit_heavy, expect, json_lines, printed, wait_for, Cluster};
 use balsa::client::GroupPosition;
 use balsa::common::wire::{cluster_client::ClusterClient, CopyLogRequest};
 use balsa::ids::Offset;
@@ -118,7 +118,9 @@ async fn a_cluster_is_recovered_with_all_keys_and_never_with_none_because_of_a_d
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored recovery::"]
 async fn large_consumer_groups_are_recovered_in_a_running_cluster_and_rewound_through_any_node() {
+    let _heavy = admit_heavy();
     let mut cluster = Cluster::start("large-partition", 5).await;
     done(&cluster, "topic create orders --replication 1");
     enlarge_consumers(&cluster).await;

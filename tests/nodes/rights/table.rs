@@ -6,6 +6,7 @@
 use super::caller::Caller;
 use super::cases::{self, Case, Outcome, GROUP, TOPIC};
 use super::rows::{right, user};
+use crate::support::admit_heavy;
 use crate::support::secure::{Secure, ADMINISTRATOR};
 use balsa::common::access::AccessChange;
 use balsa::server::service::table::{row_of, TABLE};
@@ -112,7 +113,9 @@ async fn try_all(cases: Vec<&Case>, nodes: &[Caller]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored rights::table::"]
 async fn every_request_needs_what_the_table_says_also_where_it_is_passed_on() {
+    let _heavy = admit_heavy();
     let secure = Secure::start("rights-table", 4, "one_address = true");
     let (cases, administrator) = (cases::all(), Caller::administrator(&secure).await);
     administrator.change(&users(&cases)).await;

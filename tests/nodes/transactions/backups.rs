@@ -3,7 +3,7 @@
 use super::{open, read, send};
 use crate::recovery::large::enlarge_consumers;
 use crate::recovery::{alone, done, found_and_start, replicas_agree, run};
-use crate::support::{expect, json_lines, printed, wait_for, Cluster};
+use crate::support::{admit_heavy, expect, json_lines, printed, wait_for, Cluster};
 use balsa::client::{Client, GroupPosition, Reason, Subscription, SubscriptionOptions};
 use balsa::ids::Offset;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -85,7 +85,9 @@ async fn audit(cluster: &Cluster, acknowledged: [u64; TELLERS]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored transactions::"]
 async fn each_backup_of_a_busy_bank_restores_whole_transfers_and_the_requests_that_follow_them() {
+    let _heavy = admit_heavy();
     let old = Cluster::start("bank-backup", 1).await;
     done(&old, &format!("topic create ledger --partitions {LEDGERS}"));
     done(&old, "topic create balances --compact");

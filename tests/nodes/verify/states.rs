@@ -10,8 +10,8 @@ use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
 
-/// A log has come to rest after two seconds, and elections are no more hasty than otherwise.
-const SETTINGS: &str = "tick_ms = 20\nelection_ticks = 40";
+/// A log has come to rest after two seconds, and the election timeout is about as long as in other tests.
+const SETTINGS: &str = "tick_ms = 20\nelection_ticks = 120";
 /// The group of the first partition that is made.
 const FIRST: u64 = 1;
 /// Where a partition's snapshot has for how long sessions are kept, and those with a name.
@@ -207,6 +207,7 @@ async fn forge_balance(node: &mut Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored verify::"]
 async fn a_replica_in_doubt_gives_nobody_its_state_until_the_other_is_stopped() {
     let mut cluster = with_balance("states-doubt").await;
     cluster.nodes[2].kill();
