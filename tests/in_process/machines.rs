@@ -1,4 +1,4 @@
-//! A user's state machine on real topics, and over HTTP. `src/machine/tests` has what copies do among themselves.
+//! A user's state machine on real topics, and over HTTP. `src/client/machine/tests` has what copies do among themselves.
 
 use crate::faults::serving_alone;
 use crate::support::{http, wait_until, Scratch};

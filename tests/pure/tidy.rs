@@ -1,4 +1,4 @@
-//! Keeps house: the table of imports, module documentation, no clocks or randomness in pure code, no long files.
+//! Checks the sources: module documentation, no clocks or randomness in pure code, no long files.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,20 +7,7 @@ use std::path::{Path, PathBuf};
 #[path = "../../simulation/probes/patch.rs"]
 mod patch;
 mod words;
-
-/// The modules of the library, from the top. Each imports from itself and from what stands below its line.
-const LAYERS: &[&[&str]] = &[
-    &["main"],
-    &["cli"],
-    &["node"],
-    &["server", "machine"],
-    &["state"],
-    &["group"],
-    &["storage", "client"],
-    &["peers"],
-    &["batch", "schema"],
-    &["common"],
-];
+mod workspace;
 
 /// Pure code: no async, clocks, locks, randomness, or iteration in the order of a hash.
 const PURE: &[&str] = &[
@@ -31,11 +18,11 @@ const PURE: &[&str] = &[
     "src/common/results.rs",
     "src/common/shared_map.rs",
     "src/group",
-    "src/machine/applier.rs",
-    "src/machine/checkpoints.rs",
-    "src/machine/record.rs",
-    "src/machine/sessions.rs",
-    "src/machine/snapshot.rs",
+    "src/client/machine/applier.rs",
+    "src/client/machine/checkpoints.rs",
+    "src/client/machine/record.rs",
+    "src/client/machine/sessions.rs",
+    "src/client/machine/snapshot.rs",
     "src/peers/outbox.rs",
     "src/schema",
     "src/state",
@@ -97,7 +84,7 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
         "stands in for nothing simulated: the simulated disk takes its place",
     ),
     ("src/common/watch.rs", &["sync::watch"], "takes its place in the simulation: it wakes by a random number"),
-    ("src/client/mod.rs", &["rand::random"], "the default of an option that the simulator sets"),
+    ("src/client/lib.rs", &["rand::random"], "the default of an option that the simulator sets"),
     ("src/storage/disk/deletion.rs", &["std::thread"], "it paces the real disk"),
     ("simulation/sweep.rs", &["std::time::Instant", "std::thread"], "runs are begun, bounded and counted by real time"),
     ("simulation/campaign.rs", &["std::time::Instant", "std::thread"], "a bug is hunted for so many real minutes"),
@@ -117,12 +104,12 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
 const OUTSIDE: &[&str] = &[
     "src/cli",
     "src/client/views",
-    "src/machine/cluster.rs",
-    "src/machine/folder.rs",
+    "src/client/machine/cluster.rs",
+    "src/client/machine/folder.rs",
     "src/main.rs",
     "src/schema",
     "src/registry",
-    "src/storage/s3",
+    "src/s3",
 ];
 
 /// Where wall-clock time or unseeded randomness may be asked for at all.
@@ -169,47 +156,6 @@ fn code(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod ").next().unwrap_or(text)
 }
 
-fn module_of(name: &str) -> &str {
-    let path = name.trim_start_matches("src/");
-    path.split(['/', '.']).next().unwrap_or(path)
-}
-
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
-}
-
-fn imported_modules(text: &str) -> BTreeSet<String> {
-    let mut modules = BTreeSet::new();
-    for (at, _) in text.match_indices("crate::") {
-        let rest = &text[at + "crate::".len()..];
-        let before = text[..at].chars().next_back().unwrap_or(' ');
-        if before == ':' || before == '_' || before.is_alphanumeric() {
-            continue;
-        }
-        let name: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-        modules.insert(name);
-    }
-    modules
-}
-
-#[test]
-fn imports_run_down_only() {
-    let mut wrong = Vec::new();
-    for (name, text) in sources() {
-        let module = module_of(&name);
-        if module == "lib" || module == "main" {
-            continue;
-        }
-        let layer = layer_of(module).unwrap_or_else(|| panic!("{name}: module {module} is not in the table"));
-        for imported in imported_modules(code(&text)).into_iter().filter(|imported| imported != module) {
-            if layer_of(&imported).is_some_and(|other| other <= layer) {
-                wrong.push(format!("{name} imports from {imported}, which does not stand below it"));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "imports run down only:\n{}", wrong.join("\n"));
-}
-
 /// What Balsa can do is the same in every protocol, so `src/server/service` knows none.
 #[test]
 fn the_service_names_no_protocol() {
@@ -226,32 +172,20 @@ fn the_service_names_no_protocol() {
     assert!(wrong.is_empty(), "belongs into the protocol's own folder:\n{}", wrong.join("\n"));
 }
 
-#[test]
-fn protocols_do_not_import_one_another() {
-    const PROTOCOLS: [&str; 4] = ["etcd", "grpc", "http", "kafka"];
-    let mut wrong = Vec::new();
-    for (name, text) in sources_below("src/server") {
-        let folder = name.split('/').nth(2).unwrap_or_default();
-        for other in PROTOCOLS.iter().filter(|other| folder != **other && folder != "listener") {
-            let paths = [format!("server::{other}"), format!("super::super::{other}")];
-            if text.lines().any(|line| paths.iter().any(|path| mentions(line, path))) {
-                wrong.push(format!("{name} imports {other}"));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "the listener alone puts protocols together:\n{}", wrong.join("\n"));
-}
+/// The crates that serve requests.
+const SERVING: &[&str] =
+    &["src/server", "src/registry", "src/grpc", "src/etcd", "src/kafka", "src/http", "src/listener"];
 
 /// What stood several times and became one: where, what must not come back, and what is there instead.
-const BECAME_ONE: &[(&str, &[&str], &str)] = &[
+const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
     (
-        "src",
+        &["src"],
         &["TcpStream::connect", "HttpConnector::new", ".connect_lazy()", "connect_with_connector_lazy"],
         "src/common/dial.rs",
     ),
-    ("src/server", &["\"balsa-passed-on\"", ".lost(node)", ".forward("], "src/server/hop"),
+    (SERVING, &["\"balsa-passed-on\"", ".lost(node)", ".forward("], "src/server/hop"),
     (
-        "src",
+        &["src"],
         &[
             "fn leads(",
             "fn led(&self) -> Option",
@@ -265,20 +199,21 @@ const BECAME_ONE: &[(&str, &[&str], &str)] = &[
         ],
         "src/server/router.rs",
     ),
-    ("src/server", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
-    ("src/node", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
-    ("src/server", &["Semaphore::new", "acquire_many_owned"], "src/server/service/memory.rs"),
-    ("src/peers", &["TcpListener", "Server::builder"], "src/server/listener"),
-    ("src/server", &["TcpListener", "Server::builder"], "src/server/listener"),
-    ("src", &["struct Backoff"], "src/common/backoff.rs"),
+    (SERVING, &["driver().propose(", "driver.propose("], "src/server/router.rs"),
+    (&["src/node"], &["driver().propose(", "driver.propose("], "src/server/router.rs"),
+    (SERVING, &["Semaphore::new", "acquire_many_owned"], "src/server/service/memory.rs"),
+    (&["src/peers"], &["TcpListener", "Server::builder"], "src/listener"),
+    (SERVING, &["TcpListener", "Server::builder"], "src/listener"),
+    (&["src"], &["struct Backoff"], "src/common/backoff.rs"),
 ];
 
 #[test]
 fn what_became_one_stays_one() {
     let mut wrong = Vec::new();
     for (below, gone, instead) in BECAME_ONE {
-        let is_bound = |name: &str| !name.starts_with(instead) && !name.contains("/tests/"); // a test may run a relay
-        for (name, text) in sources_below(below).into_iter().filter(|(name, _)| is_bound(name)) {
+        let is_test = |name: &str| name.contains("/tests/") || name == "src/peers/stub.rs"; // it may listen by itself
+        let is_bound = |name: &str| !name.starts_with(instead) && !is_test(name);
+        for (name, text) in below.iter().flat_map(|dir| sources_below(dir)).filter(|(name, _)| is_bound(name)) {
             let again = gone.iter().filter(|what| code(&text).contains(**what));
             wrong.extend(again.map(|what| format!("{name}: {what} belongs to {instead}")));
         }

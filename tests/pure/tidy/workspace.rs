@@ -75,7 +75,8 @@ fn development_builds_do_not_optimise_balsa() {
 fn the_tests_of_all_crates_share_one_build_of_the_dependencies() {
     let shared = dependencies(&manifest("tests/dependencies"), "dependencies");
     let declared = dependencies(manifest("")["workspace"].as_table().expect("a workspace"), "dependencies");
-    let missing = Vec::from_iter(declared.difference(&shared).filter(|name| !name.starts_with("balsa-") && *name != "madsim"));
+    let missing =
+        Vec::from_iter(declared.difference(&shared).filter(|name| !name.starts_with("balsa-") && *name != "madsim"));
     assert!(missing.is_empty(), "tests/dependencies lacks {missing:?}");
     for name in crates().iter().filter(|name| *name != "wire") {
         let dependencies = dependencies(&manifest(&format!("src/{name}")), "dev-dependencies");
