@@ -25,7 +25,7 @@ impl Auth for EtcdService {
     async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Reply<AuthEnableResponse> {
         let access = self.access(Operation::Alter).await?;
         // As in etcd. An authenticated caller has already shown which user it will continue as.
-        if self.service.user().is_none() && !access.users().get(ROOT).ok_or(NO_ROOT)?.roles.contains(ROOT) {
+        if self.service.access().user().is_none() && !access.users().get(ROOT).ok_or(NO_ROOT)?.roles.contains(ROOT) {
             return Err(NO_ROOT_ROLE.into());
         }
         Ok(Response::new(AuthEnableResponse { header: self.change([AccessChange::SwitchKeys(true)]).await? }))
@@ -41,7 +41,7 @@ impl Auth for EtcdService {
 
     async fn auth_status(&self, _: Request<AuthStatusRequest>) -> Reply<AuthStatusResponse> {
         let (enabled, auth_revision) =
-            (self.service.rights_are_on(Kind::Keys), self.service.access_revision().0.max(1));
+            (self.service.access().rights_are_on(Kind::Keys), self.service.access().access_revision().0.max(1));
         Ok(Response::new(AuthStatusResponse { header: self.auth_header(), enabled, auth_revision }))
     }
 
@@ -49,10 +49,10 @@ impl Auth for EtcdService {
         let AuthenticateRequest { name, password } = request.into_inner();
         // A correct password gets a token even before permissions are enabled, so that the client keeps working
         // afterwards.
-        let user = self.service.log_in(&name, password.as_bytes()).await;
-        match user.and_then(|user| user.issue_token(None)) {
+        let user = self.service.access().log_in(&name, password.as_bytes()).await;
+        match user.and_then(|user| user.access().issue_token(None)) {
             Ok((token, _)) => Ok(Response::new(AuthenticateResponse { header: self.auth_header(), token })),
-            Err(error) if self.service.rights_are_on(Kind::Keys) => Err(to_status(error)),
+            Err(error) if self.service.access().rights_are_on(Kind::Keys) => Err(to_status(error)),
             Err(_) => Err(NOT_ENABLED.into()),
         }
     }
@@ -71,7 +71,7 @@ impl Auth for EtcdService {
     }
 
     async fn user_get(&self, request: Request<AuthUserGetRequest>) -> Reply<AuthUserGetResponse> {
-        let access = self.service.describe_access().await.map_err(to_status)?;
+        let access = self.service.access().describe_access().await.map_err(to_status)?;
         let user = access.users().get(&*request.get_ref().name).ok_or_else(|| self.not_found(USER_NOT_FOUND))?;
         let roles = user.roles.iter().map(ToString::to_string).collect();
         Ok(Response::new(AuthUserGetResponse { header: self.auth_header(), roles }))
@@ -115,11 +115,11 @@ impl Auth for EtcdService {
     }
 
     async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> Reply<AuthRoleGetResponse> {
-        let access = self.service.describe_access().await.map_err(to_status)?;
+        let access = self.service.access().describe_access().await.map_err(to_status)?;
         let role: &Arc<str> = &request.into_inner().role.into();
         if !access.roles().contains(role) {
             // The role root exists without being added, but not every user may see it.
-            self.service.permit_administration(Operation::Describe).map_err(to_status)?;
+            self.service.access().permit_administration(Operation::Describe).map_err(to_status)?;
             if &**role != ROOT {
                 return Err(ROLE_NOT_FOUND.into());
             }
@@ -181,28 +181,28 @@ impl Auth for EtcdService {
 impl EtcdService {
     /// Logging in must work where the keys have no replica, or no majority.
     fn auth_header(&self) -> Option<ResponseHeader> {
-        let (revision, term) = self.service.keys_revision().unwrap_or((1, Default::default()));
+        let (revision, term) = self.service.keys().keys_revision().unwrap_or((1, Default::default()));
         header_of(&self.service, revision, term.0)
     }
 
     async fn access(&self, operation: Operation) -> Result<Arc<Access>, Status> {
-        self.service.permit_administration(operation).map_err(to_status)?;
-        self.service.describe_access().await.map_err(to_status)
+        self.service.access().permit_administration(operation).map_err(to_status)?;
+        self.service.access().describe_access().await.map_err(to_status)
     }
 
     /// Only a caller that may see all users and roles learns which there are not.
     fn not_found(&self, error: EtcdError) -> Status {
-        self.service.permit_administration(Operation::Describe).map_or_else(to_status, |()| error.into())
+        self.service.access().permit_administration(Operation::Describe).map_or_else(to_status, |()| error.into())
     }
 
     async fn change(&self, changes: impl Into<Vec<AccessChange>>) -> Result<Option<ResponseHeader>, Status> {
-        self.service.change_access(changes.into()).await.map_err(in_own_words)?;
+        self.service.access().change_access(changes.into()).await.map_err(in_own_words)?;
         Ok(self.auth_header())
     }
 
     async fn new_password(&self, user: String, password: String) -> Result<[AccessChange; 2], Status> {
-        self.service.permit_administration(Operation::Alter).map_err(to_status)?;
-        self.service.new_password(user, password).await.map_err(in_own_words)
+        self.service.access().permit_administration(Operation::Alter).map_err(to_status)?;
+        self.service.access().new_password(user, password).await.map_err(in_own_words)
     }
 
     /// The changes that take from a role what it has for exactly this range.

@@ -12,11 +12,11 @@ use tonic::{Request, Response, Status};
 
 impl Cluster for EtcdService {
     async fn member_list(&self, _: Request<MemberListRequest>) -> Reply<MemberListResponse> {
-        let members = self.service.members();
+        let members = self.service.keys().members();
         if members.is_empty() {
             return Err(NO_LEADER.into());
         }
-        let scheme = if self.service.is_by_tls() { "https" } else { "http" };
+        let scheme = if self.service.access().is_by_tls() { "https" } else { "http" };
         let members = members.into_iter().map(|(node, votes)| Member {
             id: node.id.0.into(),
             name: format!("node-{}", node.id),

@@ -116,7 +116,7 @@ impl Observing {
                 biased;
                 changed = view.changed() => changed.map_err(|_| Status::from(STOPPED))?,
                 () = self.keys.service().stopped() => return Err(STOPPED.into()),
-                _ = self.keys.service().refused(|| self.queue.permit(&self.keys)) => {}
+                _ = self.keys.service().access().refused(|| self.queue.permit(&self.keys)) => {}
             }
         }
     }

@@ -127,7 +127,7 @@ pub(super) mod whole {
         let requires_leader = transport::header(&request, REQUIRE_LEADER) == Some("true");
         let is_passed_on = transport::header(&request, PASSED_ON).is_some();
         let stays = is_passed_on || request.uri().path().starts_with(HASHES);
-        match service.keys(is_passed_on).await {
+        match service.keys().locate_keys(is_passed_on).await {
             Ok(KeysAt::Here(keys)) => match keys.substitute().filter(|_| !stays) {
                 Some(hop) => Break(pass_on(hop, request).await),
                 None if requires_leader && !keys.has_leader().await => Break(Status::from(NO_LEADER).into_http()),

@@ -29,7 +29,7 @@ impl Lease for EtcdService {
             return Err(LEASE_TOO_LONG.into());
         }
         let keys = self.keys().await?;
-        let (ttl, id) = (ttl.max(SECONDS_MIN), if id == 0 { self.service.new_lease_id() } else { id });
+        let (ttl, id) = (ttl.max(SECONDS_MIN), if id == 0 { self.service.keys().new_lease_id() } else { id });
         let revision = keys.grant(id, ttl).await.map_err(to_status)?;
         let header = header(&keys, None, revision);
         Ok(Response::new(LeaseGrantResponse { header, id, ttl, error: String::new() }))
@@ -81,7 +81,7 @@ impl Lease for EtcdService {
         };
         let known = keys.newest().await.map_err(to_status)?;
         if with_keys {
-            self.service.permit_lease(Operation::Read, &known, id).map_err(to_status)?;
+            self.service.access().permit_lease(Operation::Read, &known, id).map_err(to_status)?;
         }
         let leased = if with_keys { known.keys_of(id).collect() } else { Vec::new() };
         Ok(Response::new(LeaseTimeToLiveResponse {
@@ -101,7 +101,7 @@ impl Lease for EtcdService {
         let visits = known.leases().take(KEYS_INLINE_VISITS_MAX + 1).count();
         let list = move || {
             let mut leases: Vec<(i64, &Held)> = known.leases().collect();
-            leases.iter().try_for_each(|(id, _)| service.permit_lease(Operation::Read, &known, *id))?;
+            leases.iter().try_for_each(|(id, _)| service.access().permit_lease(Operation::Read, &known, *id))?;
             leases.sort_by_key(|(_, lease)| (lease.renewed.0 + lease.seconds as u64 * 1_000, lease.renewal));
             let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
             Ok::<_, ServiceError>(LeaseLeasesResponse { header, leases })

@@ -53,7 +53,7 @@ pub struct EtcdService {
 impl EtcdService {
     /// The local replica of the keys. A node without one has forwarded the request before this point.
     async fn keys(&self) -> Result<LocalKeys, Status> {
-        match self.service.keys(true).await.map_err(to_status)? {
+        match self.service.keys().locate_keys(true).await.map_err(to_status)? {
             KeysAt::Here(keys) => Ok(keys),
             KeysAt::There(..) => Err(NO_LEADER.into()),
         }
@@ -80,7 +80,7 @@ fn header(keys: &LocalKeys, said: Option<ResponseHeader>, revision: i64) -> Opti
 /// The same of a node that need not have the keys.
 fn header_of(service: &Service, revision: i64, raft_term: u64) -> Option<ResponseHeader> {
     Some(ResponseHeader {
-        cluster_id: service.cluster_number(),
+        cluster_id: service.keys().cluster_number(),
         member_id: service.node().0.into(),
         revision,
         raft_term,

@@ -36,7 +36,7 @@ impl Maintenance for EtcdService {
 
     /// Each node speaks for itself. One without the keys is a learner, as far as they go that have them.
     async fn status(&self, request: Request<StatusRequest>) -> Reply<StatusResponse> {
-        let status = match self.service.keys(is_passed_on(&request)).await.map_err(to_status)? {
+        let status = match self.service.keys().locate_keys(is_passed_on(&request)).await.map_err(to_status)? {
             KeysAt::Here(keys) => status_of(&keys).await,
             KeysAt::There(hop) => self.status_as_learner(&hop).await,
         };
@@ -45,13 +45,13 @@ impl Maintenance for EtcdService {
 
     /// There is nothing to be defragmented.
     async fn defragment(&self, _: Request<DefragmentRequest>) -> Reply<DefragmentResponse> {
-        self.service.permit_all_keys(Operation::Write).map_err(to_status)?;
+        self.service.access().permit_all_keys(Operation::Write).map_err(to_status)?;
         self.keys().await?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn hash(&self, _: Request<HashRequest>) -> Reply<HashResponse> {
-        self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
+        self.service.access().permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
         let hash = checksum(&keys, newest.clone(), 0).await?;
@@ -59,7 +59,7 @@ impl Maintenance for EtcdService {
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Reply<HashKvResponse> {
-        self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
+        self.service.access().permit_all_keys(Operation::Read).map_err(to_status)?;
         let revision = request.into_inner().revision;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
@@ -75,14 +75,14 @@ impl Maintenance for EtcdService {
     type SnapshotStream = BoxStream<'static, Result<SnapshotResponse, Status>>;
 
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
-        self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
+        self.service.access().permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
         Ok(Response::new(super::backup::stream(&keys, newest).await?))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Reply<MoveLeaderResponse> {
-        self.service.permit_administration(Operation::Alter).map_err(to_status)?;
+        self.service.access().permit_administration(Operation::Alter).map_err(to_status)?;
         let keys = self.keys().await?;
         if keys.leader() != Some(self.service.node()) {
             return Err(NOT_LEADER.into());

@@ -60,7 +60,7 @@ impl Queue {
 
     /// A caller that stands in a queue, or looks at it, learns who else does.
     pub fn permit(&self, keys: &LocalKeys) -> Result<(), ServiceError> {
-        keys.service().permit_keys(Operation::Read, &self.prefix, &self.end())
+        keys.service().access().permit_keys(Operation::Read, &self.prefix, &self.end())
     }
 
     /// Takes a place, or the one that this lease has already.
@@ -68,7 +68,7 @@ impl Queue {
         self.permit(keys).map_err(to_status)?;
         let lease = match lease {
             0 => {
-                let id = keys.service().new_lease_id();
+                let id = keys.service().keys().new_lease_id();
                 keys.grant(id, SECONDS).await.map_err(to_status)?;
                 id
             }
@@ -117,7 +117,7 @@ impl Queue {
                 () = async {}, if keys.is_paused() => Some(STOPPED),
                 changed = view.changed() => changed.err().map(|_| STOPPED),
                 () = keys.service().stopped() => Some(STOPPED),
-                _ = keys.service().refused(|| self.permit(keys)) => None,
+                _ = keys.service().access().refused(|| self.permit(keys)) => None,
                 () = tokio::time::sleep(LEADERLESS) => {
                     leaderless_since.filter(|since| since.elapsed() >= LEADERLESS).map(|_| NO_LEADER)
                 }

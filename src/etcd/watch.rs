@@ -102,7 +102,7 @@ impl Watching {
     }
 
     async fn serve(mut self, mut requests: Streaming<WatchRequest>) -> Ended {
-        let (mut view, mut rights) = (self.keys.follow(), self.keys.service().access_changes());
+        let (mut view, mut rights) = (self.keys.follow(), self.keys.service().access().access_changes());
         let mut progress = Instant::now() + PROGRESS_EVERY;
         let mut leaderless_since: Option<Instant> = None;
         let mut asks = true;
@@ -205,7 +205,7 @@ impl Watching {
             request if self.watchers.contains_key(&request.watch_id) && request.watch_id != 0 => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
             }
-            _ => match self.keys.service().permit_keys(Operation::Read, &first, &request.range_end) {
+            _ => match self.keys.service().access().permit_keys(Operation::Read, &first, &request.range_end) {
                 Ok(()) => None,
                 Err(refused) => Some(Watching::cancel_reason(refused)?),
             },
@@ -245,7 +245,8 @@ impl Watching {
     /// Whether a watch still has its right. Otherwise it is cancelled.
     async fn judge(&mut self, id: i64) -> Result<bool, Ended> {
         let Some(watcher) = self.watchers.get(&id) else { return Ok(true) };
-        let permitted = self.keys.service().permit_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
+        let permitted =
+            self.keys.service().access().permit_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
         let Err(refused) = permitted else { return Ok(true) };
         self.forget(id);
         let (cancel_reason, about) = (Watching::cancel_reason(refused)?, self.about(id, &self.keys.local()));

@@ -10,7 +10,7 @@ use tonic::{Request, Response};
 
 impl wire::access_server::Access for GrpcService {
     async fn describe_access(&self, _: Request<wire::DescribeAccessRequest>) -> Reply<wire::AccessRules> {
-        let access = self.service.describe_access().await?;
+        let access = self.service.access().describe_access().await?;
         let users = access.users().iter().map(|(name, user)| wire::access_rules::User {
             name: name.to_string(),
             roles: user.roles.iter().map(ToString::to_string).collect(),
@@ -23,8 +23,8 @@ impl wire::access_server::Access for GrpcService {
             is_on_for_keys: access.is_on_for(Kind::Keys),
             is_on_for_rest: access.is_on_for(Kind::Cluster),
             revision: access.revision().0,
-            caller: self.service.user().unwrap_or_default().to_string(),
-            nodes_without_tls: self.service.nodes_without_tls().into_iter().map(|node| node.0).collect(),
+            caller: self.service.access().user().unwrap_or_default().to_string(),
+            nodes_without_tls: self.service.access().nodes_without_tls().into_iter().map(|node| node.0).collect(),
         };
         Ok(Response::new(rules))
     }
@@ -32,22 +32,22 @@ impl wire::access_server::Access for GrpcService {
     async fn change_access(&self, request: Request<wire::ChangeAccessRequest>) -> Reply<wire::ChangeAccessResponse> {
         let changes: Result<_, _> = request.into_inner().changes.into_iter().map(AccessChange::try_from).collect();
         let changes = changes.map_err(|why| ServiceError::from(Cause::Invalid(why)))?;
-        let AccessChanged { revision, lagging } = self.service.change_access(changes).await?;
+        let AccessChanged { revision, lagging } = self.service.access().change_access(changes).await?;
         let lagging_nodes = lagging.into_iter().map(|node| node.0).collect();
         Ok(Response::new(wire::ChangeAccessResponse { revision: revision.0, lagging_nodes }))
     }
 
     async fn issue_token(&self, request: Request<wire::IssueTokenRequest>) -> Reply<wire::IssueTokenResponse> {
-        let (token, ends) = self.service.issue_token(Some(request.get_ref().lasts_ms).filter(|ms| *ms > 0))?;
+        let (token, ends) = self.service.access().issue_token(Some(request.get_ref().lasts_ms).filter(|ms| *ms > 0))?;
         Ok(Response::new(wire::IssueTokenResponse { token, ends_ms: ends.0 }))
     }
 
     async fn list_refusals(&self, request: Request<wire::ListRefusalsRequest>) -> Reply<wire::ListRefusalsResponse> {
-        Ok(Response::new(self.service.refusals(request.get_ref().local_only).await?.into()))
+        Ok(Response::new(self.service.access().refusals(request.get_ref().local_only).await?.into()))
     }
 
     async fn await_access(&self, request: Request<wire::AwaitAccessRequest>) -> Reply<wire::AwaitAccessResponse> {
-        self.service.await_access(Revision(request.get_ref().revision)).await?;
+        self.service.access().await_access(Revision(request.get_ref().revision)).await?;
         Ok(Response::new(wire::AwaitAccessResponse {}))
     }
 }

@@ -22,12 +22,15 @@ impl wire::cluster_server::Cluster for GrpcService {
     async fn status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::StatusResponse> {
         let request = request.into_inner();
         let mut response = status(survey(&self.service, request, true).await?, request.local_only);
-        response.nodes.iter_mut().for_each(|node| node.zone = self.service.registered_zone(NodeId(node.id)));
+        response
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.zone = self.service.monitoring().registered_zone(NodeId(node.id)));
         Ok(Response::new(response))
     }
 
     async fn watch_catalog(&self, request: Request<wire::WatchCatalogRequest>) -> Reply<Self::WatchCatalogStream> {
-        let changes = self.service.watch_catalog(Revision(request.into_inner().after_revision));
+        let changes = self.service.topics().watch_catalog(Revision(request.into_inner().after_revision));
         let events = ReceiverStream::new(changes).map(|changed| {
             let (revision, change) = changed?;
             Ok(wire::CatalogEvent { revision: revision.0, event: Some(event(change)) })
@@ -41,7 +44,7 @@ impl wire::cluster_server::Cluster for GrpcService {
     ) -> Reply<wire::TransferLeaderResponse> {
         let wire::TransferLeaderRequest { topic, partition, to_node } = request.into_inner();
         let target = self.service.target_in_cluster(Operation::Alter, &topic, partition).await?;
-        self.service.transfer_leader(&target, NodeId(to_node)).await?;
+        self.service.nodes().transfer_leader(&target, NodeId(to_node)).await?;
         Ok(Response::new(wire::TransferLeaderResponse {}))
     }
 
@@ -51,21 +54,21 @@ impl wire::cluster_server::Cluster for GrpcService {
     ) -> Reply<wire::MeasureReplicasResponse> {
         let wire::MeasureReplicasRequest { with_consumers, share_group } = request.into_inner();
         let holdings = match share_group {
-            Some(group) => self.service.queue_holdings(Some(group.as_str())).await?,
-            None => self.service.holdings(with_consumers).await?,
+            Some(group) => self.service.queues().queue_holdings(Some(group.as_str())).await?,
+            None => self.service.monitoring().holdings(with_consumers).await?,
         };
         Ok(Response::new(holdings.into()))
     }
 
     async fn ping(&self, _: Request<wire::PingRequest>) -> Reply<wire::PingResponse> {
-        let pong = self.service.pong()?;
+        let pong = self.service.monitoring().pong()?;
         let (clock_ms, last_backup_ms) = (pong.clock.0, pong.last_backup.0);
         Ok(Response::new(wire::PingResponse { clock_ms, last_backup_ms, memory_bytes: pong.memory_bytes }))
     }
 
     async fn keys_quota(&self, request: Request<wire::KeysQuotaRequest>) -> Reply<wire::KeysUsage> {
         let (is_forwarded, request) = (is_passed_on(&request), request.into_inner());
-        let keys = match self.service.keys(is_forwarded).await? {
+        let keys = match self.service.keys().locate_keys(is_forwarded).await? {
             KeysAt::Here(keys) => keys,
             KeysAt::There(hop) => {
                 let call = |channel, request| async move { ClusterClient::new(channel).keys_quota(request).await };
@@ -82,9 +85,9 @@ impl wire::cluster_server::Cluster for GrpcService {
     async fn verify(&self, request: Request<wire::VerifyRequest>) -> Reply<wire::VerifyResponse> {
         let request = request.into_inner();
         let wire::VerifyRequest { topic, partition, after_index, through_index, .. } = request;
-        let group = self.service.group_to_verify(&topic, partition).await?;
+        let group = self.service.verification().group_to_verify(&topic, partition).await?;
         if let Some(wire::SnapshotPosition { index, position }) = request.snapshot {
-            let range = self.service.verify_snapshot(group, (LogIndex(index), position)).await?;
+            let range = self.service.verification().verify_snapshot(group, (LogIndex(index), position)).await?;
             return Ok(Response::new(wire::VerifyResponse {
                 bytes: range.bytes,
                 damage: range.damage.map(|reason| wire::VerifyDamage { reason, next_after_index: 0 }),
@@ -96,31 +99,33 @@ impl wire::cluster_server::Cluster for GrpcService {
         // No log is that long; the entry behind it must have an index.
         let after = LogIndex(after_index.min(u64::MAX - 1));
         let wanted = VerifyRequest { after, through: LogIndex(through_index), known };
-        let answer = verified(self.service.verify(group, wanted).await?);
-        let state_differs_at = self.service.verdict_on(group).await.map_or(0, |verdict| verdict.index.0.max(1));
-        let large_states = if topic.is_empty() { self.service.large_states() } else { Vec::new() };
+        let answer = verified(self.service.verification().verify(group, wanted).await?);
+        let state_differs_at =
+            self.service.verification().verdict_on(group).await.map_or(0, |verdict| verdict.index.0.max(1));
+        let large_states = if topic.is_empty() { self.service.verification().large_states() } else { Vec::new() };
         Ok(Response::new(wire::VerifyResponse { state_differs_at, large_states, ..answer }))
     }
 
     async fn copy_log(&self, request: Request<wire::CopyLogRequest>) -> Reply<wire::CopyLogResponse> {
         let request = request.into_inner();
         if request.completed_ms > 0 {
-            self.service.report_backup(TimestampMs(request.completed_ms)).await?;
+            self.service.backups().report_backup(TimestampMs(request.completed_ms)).await?;
         }
         if request.time {
-            let (time, uptime) = self.service.cluster_time().await?;
+            let (time, uptime) = self.service.backups().cluster_time().await?;
             let (time_ms, uptime_ms) = (time.0, uptime.as_millis() as u64);
             return Ok(Response::new(wire::CopyLogResponse { time_ms, uptime_ms, ..Default::default() }));
         }
-        let piece = self.service.copy_log(GroupId(request.group), (&request).into()).await?;
+        let piece = self.service.backups().copy_log(GroupId(request.group), (&request).into()).await?;
         Ok(Response::new(wire::CopyLogResponse { piece, ..Default::default() }))
     }
 
     async fn list_accounts(&self, request: Request<wire::ListAccountsRequest>) -> Reply<wire::ListAccountsResponse> {
-        let accounts = self.service.accounts(request.into_inner().read_through).await?.into_iter().map(|account| {
-            let (number, time_ms, text) = (account.number, account.at.0, account.text.to_string());
-            wire::Account { number, time_ms, text, read: account.is_read }
-        });
+        let accounts =
+            self.service.recovery().accounts(request.into_inner().read_through).await?.into_iter().map(|account| {
+                let (number, time_ms, text) = (account.number, account.at.0, account.text.to_string());
+                wire::Account { number, time_ms, text, read: account.is_read }
+            });
         Ok(Response::new(wire::ListAccountsResponse { accounts: accounts.collect() }))
     }
 }

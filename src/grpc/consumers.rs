@@ -17,7 +17,7 @@ impl GrpcService {
     pub(super) async fn coordinator<T>(&self, request: &Request<T>) -> Result<Option<Hop>, ServiceError> {
         match is_passed_on(request) {
             true => Ok(None),
-            false => self.service.coordinator_elsewhere().await,
+            false => self.service.consumer_groups().coordinator_elsewhere().await,
         }
     }
 }
@@ -30,16 +30,17 @@ impl wire::consumers_server::Consumers for GrpcService {
             };
             return hop.for_read().call(request.into_inner(), call).await?;
         }
-        let (described, mut groups) = (self.service.consumer_groups().await?, Vec::new());
+        let (described, mut groups) = (self.service.consumer_groups().list_groups().await?, Vec::new());
         let has_queues = described.iter().any(|group| group.is_share);
-        let mut queues = if has_queues { self.service.queue_statuses_by_group().await } else { Default::default() };
+        let mut queues =
+            if has_queues { self.service.queues().queue_statuses_by_group().await } else { Default::default() };
         for group in described {
             if group.is_share {
                 let own = queues.remove(&group.name).unwrap_or_default();
                 groups.push(share_group_to_wire(group, own));
                 continue;
             }
-            let positions = self.service.committed_offsets(&group.name).await?;
+            let positions = self.service.consumer_groups().committed_offsets(&group.name).await?;
             groups.push(group_to_wire(group, positions));
         }
         Ok(Response::new(wire::ListGroupsResponse { groups }))
@@ -68,7 +69,7 @@ impl wire::consumers_server::Consumers for GrpcService {
             epoch: -1,
             text: "".into(),
         };
-        self.service.set_offsets(&name, positions.into_iter().map(position).collect()).await?;
+        self.service.consumer_groups().set_offsets(&name, positions.into_iter().map(position).collect()).await?;
         Ok(Response::new(wire::SetPositionsResponse {}))
     }
 
@@ -78,7 +79,7 @@ impl wire::consumers_server::Consumers for GrpcService {
             let call = |channel, asked| async move { ConsumersClient::new(channel).delete_group(asked).await };
             return hop.call(request.into_inner(), call).await?;
         }
-        self.service.delete_group(&request.into_inner().name).await?;
+        self.service.consumer_groups().delete_group(&request.into_inner().name).await?;
         Ok(Response::new(wire::DeleteGroupResponse {}))
     }
 }

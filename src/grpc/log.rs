@@ -33,7 +33,7 @@ impl wire::log_server::Log for GrpcService {
     async fn append(&self, request: Request<wire::AppendRequest>) -> Reply<wire::Receipt> {
         let append = append_request(request.into_inner());
         let topic = append.topic.clone();
-        Ok(Response::new(encode::receipt(topic, self.service.append(append).await?)))
+        Ok(Response::new(encode::receipt(topic, self.service.appends().append(append).await?)))
     }
 
     async fn append_stream(
@@ -42,7 +42,7 @@ impl wire::log_server::Log for GrpcService {
     ) -> Reply<Self::AppendStreamStream> {
         let (last_word, last_word_end) = oneshot::channel();
         let (notices, notices_end) = mpsc::channel(1);
-        let outcomes = self.service.append_stream(numbered(messages_of(request, notices), last_word));
+        let outcomes = self.service.appends().append_stream(numbered(messages_of(request, notices), last_word));
         let answers = ReceiverStream::new(outcomes).flat_map(|outcomes| stream::iter(outcomes).map(stream_response));
         let last_word = last_word_end.into_stream().filter_map(|told| ready(told.ok().map(Err)));
         let notices = ReceiverStream::new(notices_end).map(|()| wire::AppendStreamResponse::default()).map(Ok);
@@ -55,7 +55,7 @@ impl wire::log_server::Log for GrpcService {
         if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
             let (service, topic) = (self.service.clone(), asked.topic.clone());
             let call = |channel, asked| async move { log_of(channel).read(asked).await };
-            service.await_quota_briefly(QuotaKind::Consume, 0).await?;
+            service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await?;
             let asked = request.into_inner();
             let asked = wire::ReadRequest { bytes_max: self.bytes_within_quota(asked.bytes_max), ..asked };
             let answers = hop.call(asked, call).await??.into_inner();
@@ -63,7 +63,7 @@ impl wire::log_server::Log for GrpcService {
             let answers = stream::try_unfold(forwarded, ForwardedRead::next_response);
             // The host may be cut off from the catalog, and not hear that the right is gone.
             let answers = answers.map(move |answer| {
-                service.permit(Operation::Read, Kind::Topic, &topic)?;
+                service.access().permit(Operation::Read, Kind::Topic, &topic)?;
                 answer
             });
             return Ok(Response::new(answers.boxed()));
@@ -92,7 +92,7 @@ impl wire::log_server::Log for GrpcService {
             accepts_sparse_batches,
             accepts_large_batches: asked.accepts_large_batches,
         };
-        let answers = self.service.read(target, asked).await?;
+        let answers = self.service.reads().read(target, asked).await?;
         Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
     }
 
@@ -103,13 +103,13 @@ impl wire::log_server::Log for GrpcService {
             let call = |channel, asked| async move { log_of(channel).tail(asked).await };
             return hop.call(request.into_inner(), call).await?;
         }
-        let point = self.service.tail(&target, asked.stale).await?;
+        let point = self.service.reads().tail(&target, asked.stale).await?;
         let bookmark = match asked.bookmark {
-            Some(given) => Some(self.service.check_bookmark(&target, given.into(), point).await?.to_wire()),
+            Some(given) => Some(self.service.reads().check_bookmark(&target, given.into(), point).await?.to_wire()),
             None => None,
         };
-        let stable = self.service.stable_offset(&target, point).await?;
-        let compaction = self.service.compaction_marks(&target);
+        let stable = self.service.reads().stable_offset(&target, point).await?;
+        let compaction = self.service.topics().compaction_marks(&target);
         Ok(Response::new(wire::TailResponse {
             bookmark,
             start: point.start.0,
@@ -118,7 +118,11 @@ impl wire::log_server::Log for GrpcService {
             leader: self.service.leader(&target).map(encode::leader),
             compacted_through: compaction.through.0,
             tombstone_horizon: compaction.horizon.0,
-            dense_from: if self.service.has_had_transactions(&target) { point.tail.0 } else { compaction.clean.0 },
+            dense_from: if self.service.transactions().has_had_transactions(&target) {
+                point.tail.0
+            } else {
+                compaction.clean.0
+            },
             stable: Some(stable.0),
         }))
     }
@@ -133,14 +137,14 @@ impl wire::log_server::Log for GrpcService {
             let call = |channel, asked| async move { log_of(channel).offset_for_time(asked).await };
             return hop.call(request.into_inner(), call).await?;
         }
-        let offset = self.service.offset_for_time(&target, TimestampMs(asked.time_ms)).await?;
+        let offset = self.service.reads().offset_for_time(&target, TimestampMs(asked.time_ms)).await?;
         Ok(Response::new(wire::OffsetForTimeResponse { offset: offset.0 }))
     }
 
     async fn trim(&self, request: Request<wire::TrimRequest>) -> Reply<wire::TrimResponse> {
         let asked = request.into_inner();
         let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
-        let start = self.service.trim(&target, Offset(asked.offset)).await?;
+        let start = self.service.appends().trim(&target, Offset(asked.offset)).await?;
         Ok(Response::new(wire::TrimResponse { start: start.0 }))
     }
 
@@ -149,7 +153,7 @@ impl wire::log_server::Log for GrpcService {
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
         let missing = || self.service.error_at(&target, Cause::Invalid("the fencing token is missing".into()));
         let fence = fence.ok_or_else(missing)?;
-        let raised = self.service.raise_fence(&target, (fence.name, fence.token)).await?;
+        let raised = self.service.appends().raise_fence(&target, (fence.name, fence.token)).await?;
         Ok(Response::new(encode::receipt(topic, raised)))
     }
 }
@@ -157,7 +161,7 @@ impl wire::log_server::Log for GrpcService {
 impl GrpcService {
     /// The `bytes_max` of a forwarded read. The other node does not apply the quota.
     pub(super) fn bytes_within_quota(&self, bytes_max: u32) -> u32 {
-        match self.service.limit_to_quota(READ_RESPONSE_BYTES_MAX) {
+        match self.service.quotas().limit_to_quota(READ_RESPONSE_BYTES_MAX) {
             READ_RESPONSE_BYTES_MAX => bytes_max,
             limit if bytes_max == 0 => limit as u32,
             limit => bytes_max.min(limit as u32),
@@ -176,11 +180,11 @@ struct ForwardedRead {
 
 impl ForwardedRead {
     async fn next_response(mut self) -> Result<Option<(wire::ReadResponse, ForwardedRead)>, Status> {
-        if self.idle.is_some() && self.service.await_quota_briefly(QuotaKind::Consume, 0).await.is_err() {
+        if self.idle.is_some() && self.service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await.is_err() {
             return Ok(self.idle.clone().map(|idle| (idle, self)));
         }
         let Some(answer) = self.hop.next(self.answers.message()).await?? else { return Ok(None) };
-        self.service.charge_consumed(answer.batches.iter().map(|read| read.batch.len()));
+        self.service.quotas().charge_consumed(answer.batches.iter().map(|read| read.batch.len()));
         self.idle = Some(wire::ReadResponse { batches: Vec::new(), leader: None, bookmark: None, ..answer });
         Ok(Some((answer, self)))
     }

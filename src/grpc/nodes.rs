@@ -24,7 +24,7 @@ impl wire::nodes_server::Nodes for GrpcService {
         let node = NodeId(node);
         let tls_nodes = TlsMode::from_code(tls_nodes).unwrap_or_default();
         let asked = JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes };
-        let answer = self.service.join(asked).await?;
+        let answer = self.service.nodes().join(asked).await?;
         Ok(Response::new(wire::JoinResponse {
             level: answer.level.0,
             replica: answer.replica.0,
@@ -34,7 +34,7 @@ impl wire::nodes_server::Nodes for GrpcService {
     }
 
     async fn list_nodes(&self, _: Request<wire::ListNodesRequest>) -> Reply<wire::ListNodesResponse> {
-        let Layout { nodes, moves, moving, .. } = self.service.layout().await?;
+        let Layout { nodes, moves, moving, .. } = self.service.nodes().layout().await?;
         let (nodes, moves) = (nodes.into_iter().map(entry).collect(), moves.into_iter().map(planned_move).collect());
         Ok(Response::new(wire::ListNodesResponse { nodes, moves, moving }))
     }
@@ -43,7 +43,7 @@ impl wire::nodes_server::Nodes for GrpcService {
         let request = request.into_inner();
         let (node, mark) = (NodeId(request.node), NodeMark::from_wire(request.mark()));
         let of = Incarnation::from_slice(&request.incarnation);
-        let moves = self.service.mark_node(node, of, mark, request.dry_run, request.force).await?;
+        let moves = self.service.nodes().mark_node(node, of, mark, request.dry_run, request.force).await?;
         Ok(Response::new(planned(moves)))
     }
 
@@ -51,12 +51,12 @@ impl wire::nodes_server::Nodes for GrpcService {
         let wire::MovePartitionRequest { topic, partition, to, dry_run } = request.into_inner();
         let target = self.service.target_in_cluster(Operation::Alter, &topic, partition).await?;
         let to: Vec<NodeId> = to.into_iter().map(NodeId).collect();
-        Ok(Response::new(planned(self.service.move_partition(&target, &to, dry_run).await?)))
+        Ok(Response::new(planned(self.service.nodes().move_partition(&target, &to, dry_run).await?)))
     }
 
     async fn set_replication(&self, request: Request<wire::SetReplicationRequest>) -> Reply<wire::PlannedMoves> {
         let wire::SetReplicationRequest { topic, replication, dry_run } = request.into_inner();
-        Ok(Response::new(planned(self.service.set_replication(&topic, replication, dry_run).await?)))
+        Ok(Response::new(planned(self.service.nodes().set_replication(&topic, replication, dry_run).await?)))
     }
 
     async fn recover_partition(
@@ -65,7 +65,7 @@ impl wire::nodes_server::Nodes for GrpcService {
     ) -> Reply<wire::RecoverPartitionResponse> {
         let wire::RecoverPartitionRequest { topic, partition, group } = request.into_inner();
         let confirmed = (group != 0).then_some(GroupId(group));
-        let plan = self.service.recover_partition((&topic, partition), confirmed).await?;
+        let plan = self.service.recovery().recover_partition((&topic, partition), confirmed).await?;
         let (group, survivor) = (plan.group.0, plan.survivor.unwrap_or_default().0);
         Ok(Response::new(wire::RecoverPartitionResponse { group, survivor, account: plan.account }))
     }

@@ -12,7 +12,7 @@ impl wire::producers_server::Producers for GrpcService {
     async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> Reply<wire::Session> {
         let wire::OpenSessionRequest { topic, partition, name } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
-        let OpenedSession { session, last_tail } = self.service.open_session(&target, name).await?;
+        let OpenedSession { session, last_tail } = self.service.appends().open_session(&target, name).await?;
         Ok(Response::new(wire::Session {
             producer_id: session.producer_id,
             epoch: u32::from(session.epoch),
@@ -27,7 +27,7 @@ impl wire::producers_server::Producers for GrpcService {
     async fn close_session(&self, request: Request<wire::CloseSessionRequest>) -> Reply<wire::CloseSessionResponse> {
         let wire::CloseSessionRequest { topic, partition, producer_id, epoch } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
-        self.service.close_session(&target, ProducerId(producer_id), epoch).await?;
+        self.service.appends().close_session(&target, ProducerId(producer_id), epoch).await?;
         Ok(Response::new(wire::CloseSessionResponse {}))
     }
 }

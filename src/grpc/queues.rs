@@ -37,17 +37,17 @@ impl wire::queues_server::Queues for GrpcService {
     async fn acquire(&self, request: Request<wire::AcquireRequest>) -> Reply<wire::AcquireResponse> {
         let (began, may_forward, asked) = (Instant::now(), !is_passed_on(&request), request.into_inner());
         let until = began + Duration::from_millis(asked.wait_ms.min(PLAIN_READ_WAIT_MS_MAX).into());
-        self.service.admit_worker(&asked.group).await?;
+        self.service.queues().admit_worker(&asked.group).await?;
         let mut was_ready = false;
         loop {
-            let routes = self.service.queue_routes(&asked.topic, &asked.partitions, may_forward).await?;
+            let routes = self.service.queues().queue_routes(&asked.topic, &asked.partitions, may_forward).await?;
             if !asked.wait_only {
-                let is_allowed = self.service.await_quota_briefly(QuotaKind::Consume, 0).await.is_ok();
+                let is_allowed = self.service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await.is_ok();
                 let response = match is_allowed {
                     true => self.acquire_from_any(&asked, &routes, began).await?,
                     false => wire::AcquireResponse::default(),
                 };
-                self.service.charge_consumed(response.records.iter().map(prost::Message::encoded_len));
+                self.service.quotas().charge_consumed(response.records.iter().map(prost::Message::encoded_len));
                 if !response.records.is_empty() || response.is_empty || Instant::now() >= until {
                     return Ok(Response::new(response));
                 }
@@ -67,10 +67,10 @@ impl wire::queues_server::Queues for GrpcService {
 
     async fn acknowledge(&self, request: Request<wire::AcknowledgeRequest>) -> Reply<wire::AcknowledgeResponse> {
         let asked = request.into_inner();
-        self.service.admit_worker(&asked.group).await?;
+        self.service.queues().admit_worker(&asked.group).await?;
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
         let (group, acks) = (Arc::<str>::from(asked.group.as_str()), acks_of(&asked)?);
-        let submitted = self.service.acknowledge(&group, Holder(asked.lock_token), &target, acks).await?;
+        let submitted = self.service.queues().acknowledge(&group, Holder(asked.lock_token), &target, acks).await?;
         Ok(Response::new(match submitted.await? {
             AckOutcome::Applied { lock_ms } => {
                 wire::AcknowledgeResponse { is_applied: true, is_finished: false, lock_ms }
@@ -80,7 +80,7 @@ impl wire::queues_server::Queues for GrpcService {
     }
 
     async fn heartbeat(&self, mut request: Request<wire::HeartbeatRequest>) -> Reply<wire::HeartbeatResponse> {
-        self.service.admit_worker(&request.get_ref().group).await?;
+        self.service.queues().admit_worker(&request.get_ref().group).await?;
         check_heartbeat(request.get_ref())?;
         if request.get_ref().host.is_empty() {
             let host = request.extensions().get::<Arrival>().map(|arrival| arrival.host().to_string());
@@ -100,7 +100,7 @@ impl wire::queues_server::Queues for GrpcService {
             rack: None,
             topics,
         };
-        Ok(Response::new(match self.service.share_heartbeat(&group, heartbeat).await? {
+        Ok(Response::new(match self.service.consumer_groups().share_heartbeat(&group, heartbeat).await? {
             Some(member) => wire::HeartbeatResponse { epoch: member.epoch as i32, interval_ms: member.interval_ms },
             None => wire::HeartbeatResponse { epoch: -1, interval_ms: 0 },
         }))
@@ -110,10 +110,10 @@ impl wire::queues_server::Queues for GrpcService {
         let wire::ConfigureRequest { group, changes } = request.into_inner();
         if !changes.is_empty() {
             let changes = Vec::from_iter(changes.into_iter().map(|change| (change.name, change.value)));
-            self.service.configure_group(&group, &changes, false).await?;
+            self.service.consumer_groups().configure_group(&group, &changes, false).await?;
             return Ok(Response::new(wire::ConfigureResponse::default()));
         }
-        let values = self.service.group_settings(&group).await?;
+        let values = self.service.consumer_groups().group_settings(&group).await?;
         let setting =
             |name: &str| Some(wire::GroupSetting { name: name.into(), value: Some(values.get(name)?.into()) });
         let settings = GROUP_SETTINGS.iter().filter_map(|known| setting(known.0)).collect();
@@ -170,19 +170,19 @@ impl GrpcService {
     async fn acquire_here(&self, asked: wire::AcquireRequest, route: &QueueRoute) -> Acquisition {
         let request = AcquireRequest {
             group: asked.group.into(),
-            holder: self.service.new_holder(),
+            holder: self.service.queues().new_holder(),
             targets: route.targets.clone(),
             records_max: (asked.count_max as usize).clamp(1, QUEUE_RECORDS_MAX),
-            bytes_max: self.service.limit_to_quota(READ_RESPONSE_BYTES_MAX),
+            bytes_max: self.service.quotas().limit_to_quota(READ_RESPONSE_BYTES_MAX),
             wait: Duration::from_millis(asked.wait_ms.into()),
             is_native: true,
         };
         let (mut response, mut failure) = (wire::AcquireResponse::default(), None);
         if asked.wait_only {
-            response.is_ready = self.service.await_acquirable(&request).await;
+            response.is_ready = self.service.queues().await_acquirable(&request).await;
             return Ok(response);
         }
-        let outcomes = self.service.acquire(&request, std::future::pending()).await;
+        let outcomes = self.service.queues().acquire(&request, std::future::pending()).await;
         for (partition, outcome) in route.partitions.iter().zip(outcomes) {
             match outcome {
                 Ok(acquired) => response.records.extend(delivered(&acquired, *partition, request.holder)),
@@ -190,13 +190,13 @@ impl GrpcService {
             }
         }
         if !response.records.is_empty() {
-            let settings = self.service.queue_settings(&request.group);
+            let settings = self.service.queues().queue_settings(&request.group);
             response.delivery_limit = settings.deliveries_max.into();
             response.dead_letter_topic = settings.dead_letters.as_deref().unwrap_or_default().to_owned();
         } else if let Some(error) = failure {
             return Err(error.into());
         } else if asked.check_empty {
-            response.is_empty = self.service.are_queues_empty(&request.group, &route.targets).await?;
+            response.is_empty = self.service.queues().are_queues_empty(&request.group, &route.targets).await?;
         }
         Ok(response)
     }

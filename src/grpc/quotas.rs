@@ -10,7 +10,7 @@ use tonic::{Request, Response};
 
 impl wire::quotas_server::Quotas for GrpcService {
     async fn list_quotas(&self, _: Request<wire::ListQuotasRequest>) -> Reply<wire::ListQuotasResponse> {
-        let quotas = self.service.list_quotas().await?.into_iter();
+        let quotas = self.service.quotas().list_quotas().await?.into_iter();
         let quotas = quotas.map(|(entity, rates)| entity.to_wire([rates.get(Produce), rates.get(Consume)])).collect();
         Ok(Response::new(wire::ListQuotasResponse { quotas }))
     }
@@ -29,7 +29,7 @@ impl wire::quotas_server::Quotas for GrpcService {
             changes.extend(rate.map(|rate| (kind, Some(rate))));
             changes.extend(remove.then_some((kind, None)));
         }
-        self.service.set_quotas(QuotaEntity::from_wire(&quota), &changes, false).await?;
+        self.service.quotas().set_quotas(QuotaEntity::from_wire(&quota), &changes, false).await?;
         Ok(Response::new(wire::SetQuotaResponse {}))
     }
 }

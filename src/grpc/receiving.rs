@@ -124,11 +124,11 @@ impl Incoming {
                 None => return Err(truncated()),
             };
         };
-        if !self.service.try_quota(QuotaKind::Produce, len) {
+        if !self.service.quotas().try_quota(QuotaKind::Produce, len) {
             if !self.is_stream && len <= SMALL_BYTES_MAX {
                 // Unread calls would fill the connection's window, and block its lease renewals.
                 let framed = self.take(len).await?;
-                self.service.await_quota_briefly(QuotaKind::Produce, len).await?;
+                self.service.quotas().await_quota_briefly(QuotaKind::Produce, len).await?;
                 return Ok(Some(Received { framed, room: None }));
             }
             Box::pin(self.throttle(len)).await?;
@@ -143,15 +143,15 @@ impl Incoming {
     /// have to resend all later batches too.
     async fn throttle(&mut self, len: usize) -> Result<(), ServiceError> {
         let service = &self.service;
-        let _waiting = self.arrival.permit_to_wait().ok_or_else(|| service.over_quota(QuotaKind::Produce))?;
+        let _waiting = self.arrival.permit_to_wait().ok_or_else(|| service.quotas().over_quota(QuotaKind::Produce))?;
         if !self.is_stream {
-            return service.await_quota_briefly(QuotaKind::Produce, len).await;
+            return service.quotas().await_quota_briefly(QuotaKind::Produce, len).await;
         }
-        let mut allowed = std::pin::pin!(service.await_quota(QuotaKind::Produce, len));
+        let mut allowed = std::pin::pin!(service.quotas().await_quota(QuotaKind::Produce, len));
         while let Some((notices, due)) = &mut self.notices {
             tokio::select! {
                 biased;
-                () = notices.closed() => return Err(service.over_quota(QuotaKind::Produce)),
+                () = notices.closed() => return Err(service.quotas().over_quota(QuotaKind::Produce)),
                 () = sleep_until(*due) => {}
                 () = &mut allowed => return Ok(()),
             }
@@ -165,7 +165,7 @@ impl Incoming {
     async fn take_large(&mut self, len: usize) -> Result<Received, Status> {
         let room = {
             let waiting = self.arrival.permit_to_wait();
-            self.service.room_for_large_request(len, waiting.is_some()).await?
+            self.service.memory().room_for_large_request(len, waiting.is_some()).await?
         };
         let Ok(framed) = tokio::time::timeout(BODY_TIMEOUT, self.take(len)).await else {
             let why = format!("a request of {len} bytes did not arrive within {} s", BODY_TIMEOUT.as_secs());
@@ -243,7 +243,7 @@ mod tests {
     #[tokio::test]
     async fn without_memory_two_large_messages_of_a_connection_wait_and_small_ones_pass() {
         let (node, arrival) = (ServingNode::among(1).await, Arrival::new(String::new(), Port::Clients, Proof::Plain));
-        let all = node.service.room_for_large_request(LARGE_REQUESTS_HELD_BYTES_MAX, false).await.unwrap();
+        let all = node.service.memory().room_for_large_request(LARGE_REQUESTS_HELD_BYTES_MAX, false).await.unwrap();
         let receive = |len| incoming(&node, &arrival, &message(len), 1 << 20).only(false).boxed();
         let mut waiting = [SMALL_BYTES_MAX; 2].map(receive);
         assert!(waiting.iter_mut().all(|one| one.now_or_never().is_none()));

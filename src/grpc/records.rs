@@ -30,16 +30,17 @@ impl wire::records_server::Records for GrpcService {
             sequence,
         });
         let records = records.into_iter().map(plain_record);
-        let appended = self.service.append_records(topic.clone(), partition, records, conditions, session).await?;
+        let appended =
+            self.service.appends().append_records(topic.clone(), partition, records, conditions, session).await?;
         Ok(Response::new(encode::receipt(topic, appended)))
     }
 
     async fn read_records(&self, request: Request<wire::ReadRecordsRequest>) -> Reply<wire::ReadRecordsResponse> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
-        self.service.await_quota_briefly(QuotaKind::Consume, 0).await?;
+        self.service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await?;
         let charged = |response: wire::ReadRecordsResponse| {
-            self.service.charge_consumed(response.records.iter().map(Message::encoded_len));
+            self.service.quotas().charge_consumed(response.records.iter().map(Message::encoded_len));
             response
         };
         if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
@@ -60,8 +61,10 @@ impl wire::records_server::Records for GrpcService {
         };
         let (wait, bytes_max) = (Duration::from_millis(asked.wait_ms.into()), asked.bytes_max);
         let found = match asked.accepts_gaps {
-            true => self.service.fetch_over_gaps(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
-            false => self.service.fetch(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
+            true => {
+                self.service.reads().fetch_over_gaps(target, (from, bookmark), asked.stale, bytes_max, wait).await?
+            }
+            false => self.service.reads().fetch(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
         };
         Ok(Response::new(charged(taken_apart(found, asked.count_max, bytes_max))))
     }

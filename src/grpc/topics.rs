@@ -48,7 +48,7 @@ fn compaction_status(raft_group: GroupId, report: CompactionReport) -> wire::Com
 
 impl GrpcService {
     fn to_wire(&self, topic: Topic) -> wire::Topic {
-        let (retention, compaction) = self.service.cleanup_settings(&topic.name).unwrap_or_default();
+        let (retention, compaction) = self.service.topics().cleanup_settings(&topic.name).unwrap_or_default();
         wire::Topic { retention: Some(retention.into()), compaction: Some(compaction.into()), ..encode::topic(topic) }
     }
 }
@@ -62,17 +62,17 @@ impl wire::topics_server::Topics for GrpcService {
             batch_bytes_max: chosen(asked.batch_bytes_max),
         };
         let cleanup = cleanup_change(asked.retention, asked.compaction);
-        let created = self.service.create_with_cleanup(&asked.name, &new, cleanup).await?;
+        let created = self.service.topics().create_with_cleanup(&asked.name, &new, cleanup).await?;
         Ok(Response::new(self.to_wire(created)))
     }
 
     async fn list_topics(&self, _: Request<wire::ListTopicsRequest>) -> Reply<wire::ListTopicsResponse> {
-        let topics = self.service.topics().await?.into_iter().map(|topic| self.to_wire(topic)).collect();
+        let topics = self.service.topics().list_topics().await?.into_iter().map(|topic| self.to_wire(topic)).collect();
         Ok(Response::new(wire::ListTopicsResponse { topics }))
     }
 
     async fn measure_topics(&self, _: Request<wire::MeasureTopicsRequest>) -> Reply<wire::MeasureTopicsResponse> {
-        let topics = self.service.topic_figures().await.into_iter().map(|topic| wire::TopicSize {
+        let topics = self.service.monitoring().topic_figures().await.into_iter().map(|topic| wire::TopicSize {
             name: topic.name.to_string(),
             records: topic.records,
             bytes: topic.bytes,
@@ -83,7 +83,7 @@ impl wire::topics_server::Topics for GrpcService {
     }
 
     async fn describe_topic(&self, request: Request<wire::DescribeTopicRequest>) -> Reply<wire::Topic> {
-        let described = self.service.topic_for(Operation::Describe, &request.into_inner().name).await?;
+        let described = self.service.topics().topic_for(Operation::Describe, &request.into_inner().name).await?;
         Ok(Response::new(self.to_wire(described)))
     }
 
@@ -91,15 +91,15 @@ impl wire::topics_server::Topics for GrpcService {
         let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention, compaction } = request.into_inner();
         let cleanup = cleanup_change(retention, compaction);
         let altered = match cleanup == CleanupChange::default() {
-            true => self.service.alter_topic(&name, partitions, batch_bytes_max).await?,
-            false => self.service.alter_with_cleanup(&name, partitions, batch_bytes_max, cleanup).await?,
+            true => self.service.topics().alter_topic(&name, partitions, batch_bytes_max).await?,
+            false => self.service.topics().alter_with_cleanup(&name, partitions, batch_bytes_max, cleanup).await?,
         };
         Ok(Response::new(self.to_wire(altered)))
     }
 
     async fn delete_topic(&self, request: Request<wire::DeleteTopicRequest>) -> Reply<wire::DeleteTopicResponse> {
         let wire::DeleteTopicRequest { name, force } = request.into_inner();
-        self.service.delete_topic(&name, force).await?;
+        self.service.topics().delete_topic(&name, force).await?;
         Ok(Response::new(wire::DeleteTopicResponse {}))
     }
 
@@ -109,7 +109,7 @@ impl wire::topics_server::Topics for GrpcService {
     ) -> Reply<wire::CompactPartitionResponse> {
         let asked = request.into_inner();
         let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
-        let index = self.service.request_compaction(&target).await?;
+        let index = self.service.topics().request_compaction(&target).await?;
         Ok(Response::new(wire::CompactPartitionResponse { request: index.0 }))
     }
 
@@ -123,25 +123,25 @@ impl wire::topics_server::Topics for GrpcService {
             let call = |channel, asked| async move { TopicsClient::new(channel).describe_compaction(asked).await };
             return self.service.hop(leader).for_read().call(asked, call).await?;
         }
-        Ok(Response::new(compaction_status(target.group(), self.service.compaction_report(&target).await?)))
+        Ok(Response::new(compaction_status(target.group(), self.service.topics().compaction_report(&target).await?)))
     }
 
     async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
         let wire::TopicDefaults { create_topics, topic_partitions, leader_zones } = request.into_inner();
         // Checked first, so that an invalid request changes nothing.
         let zones = match leader_zones {
-            Some(zones) => Some(self.service.check_leader_zones(&zones.names).await?),
+            Some(zones) => Some(self.service.topics().check_leader_zones(&zones.names).await?),
             None => None,
         };
         let said = TopicDefaults { create_topics, topic_partitions };
         let TopicDefaults { create_topics, topic_partitions } = match said == TopicDefaults::default() {
-            true => self.service.topic_defaults().await?,
-            false => self.service.set_topic_defaults(said).await?,
+            true => self.service.topics().topic_defaults().await?,
+            false => self.service.topics().set_topic_defaults(said).await?,
         };
         if let Some(zones) = zones {
-            self.service.set_leader_zones(zones).await?;
+            self.service.topics().set_leader_zones(zones).await?;
         }
-        let names = self.service.leader_zones();
+        let names = self.service.topics().leader_zones();
         let leader_zones = (!names.is_empty()).then_some(wire::ZoneList { names });
         Ok(Response::new(wire::TopicDefaults { create_topics, topic_partitions, leader_zones }))
     }

@@ -23,7 +23,7 @@ impl GrpcService {
         request: &Request<T>,
     ) -> Result<Option<Hop>, ServiceError> {
         check_name(id).map_err(|_| TransactionError::BadId)?;
-        self.service.permit(operation, Kind::TransactionalId, id)?;
+        self.service.access().permit(operation, Kind::TransactionalId, id)?;
         // This checks the feature level: an older coordinator would not know the call.
         self.service.transactions().coordinator(id).await?;
         self.coordinator(request).await
@@ -189,7 +189,9 @@ impl GrpcService {
                 .into_iter()
                 .map(|(topic, partition)| wire::TopicPartition { topic, partition })
                 .collect(),
-            consumer_groups: groups.filter(|name| self.service.may(Operation::Describe, Kind::Group, name)).collect(),
+            consumer_groups: groups
+                .filter(|name| self.service.access().may(Operation::Describe, Kind::Group, name))
+                .collect(),
         }
     }
 }

@@ -79,7 +79,7 @@ impl Shared {
     /// Why the node does not serve as it should; nothing if it does. Some of the [`CHECKS`] need no majority.
     async fn complaints(&self, needs_majority: bool) -> Vec<String> {
         match (self.absence(), self.entrance.service()) {
-            (None, Some(service)) if needs_majority => service.complaints().await,
+            (None, Some(service)) if needs_majority => service.monitoring().complaints().await,
             (absence, _) => absence.into_iter().collect(),
         }
     }
@@ -145,11 +145,11 @@ async fn metrics(State(shared): State<Arc<Shared>>, head: Parts) -> Response {
     let caller = shared.enter(&head, "/metrics").await.ok();
     // A scraper with a wrong password must notice, and not merely lose the names.
     let with_credentials = caller.as_ref().filter(|_| head.headers.contains_key(AUTHORIZATION));
-    if let Some(refused) = with_credentials.and_then(|caller| caller.admit(Kind::Cluster).err()) {
+    if let Some(refused) = with_credentials.and_then(|caller| caller.access().admit(Kind::Cluster).err()) {
         return super::streams::Format::Lines.refusal(&refused.into());
     }
     let figures = match caller.or_else(|| shared.entrance.service().map(|service| service.of_nobody())) {
-        Some(service) => Some(service.figures().await),
+        Some(service) => Some(service.monitoring().figures().await),
         None => None,
     };
     let ready = shared.complaints(true).await.is_empty();

@@ -65,7 +65,7 @@ fn answer(kind: &'static str, text: &'static str) -> Response {
 
 /// A token for the password that comes with the request.
 pub(super) async fn token(State(shared): State<Arc<Shared>>, head: Parts) -> Response {
-    let issued = async { Ok::<_, Status>(shared.enter(&head, "/token").await?.issue_token(None)?) };
+    let issued = async { Ok::<_, Status>(shared.enter(&head, "/token").await?.access().issue_token(None)?) };
     match issued.await {
         Ok((token, ends)) => {
             ([(CACHE_CONTROL, "no-store")], axum::Json(json!({"token": token, "ends_ms": ends.0}))).into_response()

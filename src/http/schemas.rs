@@ -75,7 +75,7 @@ async fn call(shared: &Shared, head: &Parts, body: Body) -> Result<Response, Reg
     let response = registry::handle(&service, head.method.as_str(), target, &received.bytes).await;
     let mut body = ReservedBody { bytes: response.body.into_bytes(), reservations: Vec::new() };
     if head.method.is_safe() && body.bytes.len() > SMALL_RESPONSE_BYTES_MAX {
-        body.reservations.push(service.room_for_answer(body.bytes.len()).await?);
+        body.reservations.push(service.memory().room_for_answer(body.bytes.len()).await?);
     }
     Ok(respond(head, response.status, Bytes::from_owner(body)))
 }
@@ -94,7 +94,7 @@ async fn receive(service: &Service, body: Body) -> Result<ReservedBody, Registry
             return Err(too_large());
         }
         if needed > reserved {
-            received.reservations.push(service.room_for(needed.next_power_of_two() - reserved).await?);
+            received.reservations.push(service.memory().room_for(needed.next_power_of_two() - reserved).await?);
             reserved = needed.next_power_of_two();
         }
         received.bytes.extend_from_slice(&chunk);

@@ -57,8 +57,8 @@ impl Shared {
             (absence, ..) => return Err(Status::unavailable(absence.unwrap_or_default())),
         };
         let authorization = head.headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
-        let service = service.enter(arrival, None, authorization).await?;
-        service.admit_request(path)?;
+        let service = service.access().enter(arrival, None, authorization).await?;
+        service.access().admit_request(path)?;
         Ok(service.metered(head.headers.get(CLIENT_ID_HEADER).map(|id| id.to_str().unwrap_or_default())))
     }
 }
@@ -97,7 +97,7 @@ impl Slot {
                 biased;
                 () = sink.chunks.closed() => Ok(()),
                 () = service.stopped() => Err(ServiceError::from(Cause::ShuttingDown).into()),
-                refused = service.refused(|| permit(&service)) => Err(refused.into()),
+                refused = service.access().refused(|| permit(&service)) => Err(refused.into()),
                 ended = writing => ended,
                 () = sink.beat(heartbeat), if format == Format::Events => Ok(()),
             };

@@ -107,7 +107,7 @@ async fn a_password_gets_a_token_that_is_not_stored_and_no_browser_is_made_to_as
     let issued = http.ask(Proof::Anonymous, "POST /token", &[("authorization", "Basic YWRtaW46c2VjcmV0")]).await;
     assert_eq!(issued.headers()["cache-control"], "no-store");
     let issued: Value = serde_json::from_str(&whole(issued).await.1).unwrap();
-    assert_eq!(stub.enter(Proof::Anonymous, issued["token"].as_str()).await.user().as_deref(), Some("admin"));
+    assert_eq!(stub.enter(Proof::Anonymous, issued["token"].as_str()).await.access().user().as_deref(), Some("admin"));
     assert_eq!((issued["ends_ms"].as_u64().unwrap() - stub.clock.now().0).div_ceil(3_600_000), 24);
 
     for line in ["POST /token", "GET /overview", "GET /topics/t/records"] {
@@ -456,7 +456,7 @@ async fn a_probe_that_fails_has_all_reasons() {
     assert!(starting.get("/metrics").await.1.contains("\nbalsa_ready 0\n"));
     stub.driver().group(GroupId::CATALOG).elect(None);
     stub.driver().status.retired = true;
-    let reasons = stub.service.complaints().await;
+    let reasons = stub.service.monitoring().complaints().await;
     assert_eq!(reasons.len(), 2);
     for path in ["/readyz", "/readyz/linearizable_read"] {
         assert_eq!(http.get(path).await, (503, reasons.join("\n") + "\n"));

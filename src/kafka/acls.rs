@@ -28,12 +28,12 @@ const FILTERS_MAX: usize = 1_000;
 impl Handlers {
     /// All users and rights, for a caller that may do this to the cluster.
     pub(super) async fn access(&self, operation: Operation) -> Result<Arc<Access>, Refusal> {
-        self.service.permit_administration(operation).map_err(to_refusal)?;
-        self.service.describe_access().await.map_err(to_refusal)
+        self.service.access().permit_administration(operation).map_err(to_refusal)?;
+        self.service.access().describe_access().await.map_err(to_refusal)
     }
 
     pub(super) async fn change_access(&self, changes: Vec<AccessChange>) -> Result<(), Refusal> {
-        self.service.change_access(changes).await.map(drop).map_err(to_refusal)
+        self.service.access().change_access(changes).await.map(drop).map_err(to_refusal)
     }
 
     pub(super) async fn describe_acls(&self, _: &Header, filter: AclFilter) -> DescribeAclsResponse {
@@ -94,7 +94,7 @@ impl Handlers {
             Kind::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
             _ => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
         };
-        operations.iter().filter(|one| self.service.may(**one, kind, name)).map(|one| 1 << *one as i32).sum()
+        operations.iter().filter(|one| self.service.access().may(**one, kind, name)).map(|one| 1 << *one as i32).sum()
     }
 }
 

@@ -35,13 +35,13 @@ impl Handlers {
         let error_code = match (request.cluster_id, request.node_id) {
             (None, -1) => NONE,
             (None, _) | (_, -1) => errors::INVALID_REQUEST,
-            (Some(cluster), _) if cluster != self.service.nodes_known().0 => errors::REBOOTSTRAP_REQUIRED,
+            (Some(cluster), _) if cluster != self.service.nodes().nodes_known().0 => errors::REBOOTSTRAP_REQUIRED,
             (_, node) if node != number(self.service.node()) && !self.options.one_address => {
                 errors::REBOOTSTRAP_REQUIRED
             }
             _ => NONE,
         };
-        let offers_subscribers = self.service.offers_subscribers();
+        let offers_subscribers = self.service.consumer_groups().offers_subscribers();
         let forwards_to_older = self.options.one_address && !offers_subscribers;
         let offered =
             SERVED.iter().filter(|api| offers_subscribers || !OF_SUBSCRIBERS.contains(&api.key)).filter_map(|api| {
@@ -59,11 +59,16 @@ impl Handlers {
     }
 
     pub(super) fn brokers(&self) -> (String, Vec<Broker>) {
-        let (cluster, mut nodes) = self.service.nodes_known();
+        let (cluster, mut nodes) = self.service.nodes().nodes_known();
         nodes.retain(|(node, _)| !self.options.one_address || *node == self.service.node());
         let broker = |(node, address): (NodeId, String)| {
             let (host, port) = dialled(&address);
-            Broker { node_id: number(node), host, port, rack: self.service.rack_of(node).as_deref().map(Into::into) }
+            Broker {
+                node_id: number(node),
+                host,
+                port,
+                rack: self.service.nodes().rack_of(node).as_deref().map(Into::into),
+            }
         };
         (cluster, nodes.into_iter().map(broker).collect())
     }
@@ -76,7 +81,8 @@ impl Handlers {
         let mut topics: Vec<MetadataTopic> = match (wants_all, request.topics) {
             // Without a majority: those that this node knows. A client takes a topic that is missing for gone.
             (true, _) | (_, None) => {
-                let topics = self.service.topics().await.unwrap_or_else(|_| self.service.topics_known());
+                let topics =
+                    self.service.topics().list_topics().await.unwrap_or_else(|_| self.service.topics().topics_known());
                 topics.into_iter().map(|topic| self.to_metadata(topic)).collect()
             }
             (false, Some(topics)) => {
@@ -116,18 +122,18 @@ impl Handlers {
         // Java's consumer sends an empty name with an id, and stops updating its metadata if an error has a null name.
         let is_by_id = asked.topic_id != [0; 16];
         let name = asked.name.clone().filter(|name| !(is_by_id && name.is_empty()));
-        let name = name.or_else(|| self.service.topic_named(asked.topic_id));
+        let name = name.or_else(|| self.service.topics().topic_named(asked.topic_id));
         let Some(name) = name else {
             let (error_code, topic_id) = (errors::UNKNOWN_TOPIC_ID, asked.topic_id);
             return MetadataTopic { error_code, topic_id, name: asked.name, ..MetadataTopic::default() };
         };
-        let found = match self.service.topic_for(Operation::Describe, &name).await {
+        let found = match self.service.topics().topic_for(Operation::Describe, &name).await {
             // It took the newest catalog to say so, which knows what the cluster has, too.
             Err(ServiceError { cause: Cause::UnknownTopic(_), .. })
                 if may_create && self.defaults().creates_topics() =>
             {
                 match self.make_with_first_use(&name).await {
-                    Ok(()) => self.service.topic_for(Operation::Describe, &name).await,
+                    Ok(()) => self.service.topics().topic_for(Operation::Describe, &name).await,
                     Err(error) => Err(error),
                 }
             }
@@ -210,7 +216,7 @@ impl Handlers {
         let keys = if header.version >= 4 { request.coordinator_keys } else { vec![request.key] };
         let kind = if request.key_type == KEY_IS_GROUP { Kind::Group } else { Kind::TransactionalId };
         // One node coordinates all keys.
-        let any = keys.iter().find(|key| self.service.may(Operation::Describe, kind, key));
+        let any = keys.iter().find(|key| self.service.access().may(Operation::Describe, kind, key));
         let found = match self.coordinator_for(header, request.key_type, any.map(String::as_str)).await {
             Ok(_) if self.options.one_address => {
                 let Some(here) = self.brokers().1.pop() else { return FindCoordinatorResponse::default() };
@@ -218,7 +224,8 @@ impl Handlers {
             }
             found => found.map(|leader| (number(leader.node), dialled(&leader.address))),
         };
-        let permit = |key: &str| self.service.permit(Operation::Describe, kind, key).map_err(errors::to_refusal);
+        let permit =
+            |key: &str| self.service.access().permit(Operation::Describe, kind, key).map_err(errors::to_refusal);
         let of = |key: String| {
             let found = found.clone().and_then(|found| permit(&key).map(|()| found));
             let (node_id, (host, port)) = found.clone().unwrap_or((-1, (String::new(), -1)));
@@ -237,7 +244,7 @@ impl Handlers {
     async fn coordinator_for(&self, header: &Header, key_type: i8, key: Option<&str>) -> Result<Leader, Refusal> {
         let unsupported = |reason: String| (self.refuse(header, UNSUPPORTED_VERSION, &reason), reason);
         if matches!(key_type, KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID) {
-            self.service.wait_for_coordinator(ELECTION_TIMEOUT).await;
+            self.service.consumer_groups().wait_for_coordinator(ELECTION_TIMEOUT).await;
         }
         let found = match (key_type, key) {
             (KEY_IS_TRANSACTIONAL_ID, Some(id)) => match self.service.transactions().coordinator(id).await {
@@ -246,7 +253,7 @@ impl Handlers {
                 }
                 found => found,
             },
-            (KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID, _) => self.service.coordinator().await,
+            (KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID, _) => self.service.consumer_groups().coordinator().await,
             _ => return Err(unsupported(format!("there is no coordinator for keys of type {key_type}"))),
         };
         found.map_err(|error| (COORDINATOR_NOT_AVAILABLE, error.to_string()))

@@ -32,14 +32,16 @@ impl Handlers {
 
     /// No types means all.
     async fn config_resources(&self, types: &[i8]) -> Result<Vec<ListedConfigResource>, ServiceError> {
-        self.service.permit_cluster(Operation::DescribeConfigs)?;
+        self.service.access().permit_cluster(Operation::DescribeConfigs)?;
         let mut resources = Vec::new();
         for resource_type in TYPES {
             let names: Vec<String> = match resource_type {
                 _ if !types.is_empty() && !types.contains(&resource_type) => continue,
-                TOPIC => self.service.topics().await?.into_iter().map(|topic| topic.name).collect(),
+                TOPIC => self.service.topics().list_topics().await?.into_iter().map(|topic| topic.name).collect(),
                 BROKER => self.brokers().1.iter().map(|broker| broker.node_id.to_string()).collect(),
-                GROUP => self.service.configured_groups().await?.iter().map(ToString::to_string).collect(),
+                GROUP => {
+                    self.service.consumer_groups().configured_groups().await?.iter().map(ToString::to_string).collect()
+                }
                 _ => continue,
             };
             resources

@@ -211,8 +211,8 @@ impl Handlers {
     }
 
     async fn configs_of(&self, topic: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
-        let known = self.service.topic_for(Operation::DescribeConfigs, topic).await?;
-        let settings = self.service.settings_of(topic).unwrap_or_default();
+        let known = self.service.topics().topic_for(Operation::DescribeConfigs, topic).await?;
+        let settings = self.service.topics().settings_of(topic).unwrap_or_default();
         let limit = |limit: Option<u64>| limit.map_or("-1".into(), |limit| limit.to_string());
         let time = if settings.has_log_time { "LogAppendTime" } else { "CreateTime" };
         let usual = TopicSettings::default();
@@ -223,7 +223,7 @@ impl Handlers {
             set("max.message.bytes", bytes_max.to_string(), INT, bytes_max as usize != BATCH_BYTES_DEFAULT),
             set("message.timestamp.type", time.into(), TEXT, settings.has_log_time),
         ];
-        let kept = self.service.kept_settings(topic);
+        let kept = self.service.topics().kept_settings(topic);
         configs.extend(KEPT.iter().map(|(name, default, kind)| {
             let value = kept.get(*name);
             set(name, value.map_or(*default, |value| &**value).into(), *kind, value.is_some())
@@ -232,7 +232,7 @@ impl Handlers {
     }
 
     async fn configs_of_group(&self, group: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
-        let settings = self.service.group_settings(group).await?;
+        let settings = self.service.consumer_groups().group_settings(group).await?;
         let configs = GROUP_SETTINGS.map(|(name, kind)| {
             let default = match kind {
                 SettingType::Number { default, .. } => set(name, default.to_string(), INT, false),
@@ -250,7 +250,7 @@ impl Handlers {
     }
 
     fn configs_of_nodes(&self) -> Result<Vec<DescribedConfig>, ServiceError> {
-        self.service.permit_cluster(Operation::DescribeConfigs)?;
+        self.service.access().permit_cluster(Operation::DescribeConfigs)?;
         let defaults = self.defaults();
         let creates_topics = if defaults.creates_topics() { "true" } else { "false" };
         Ok(vec![
@@ -296,7 +296,8 @@ impl Handlers {
                 responses.push(to_response(altered, resource_type, resource_name));
                 continue;
             }
-            let (mut change, present) = (ConfigureTopic::default(), self.service.kept_settings(&resource_name));
+            let (mut change, present) =
+                (ConfigureTopic::default(), self.service.topics().kept_settings(&resource_name));
             let read = configs.iter().try_for_each(|one| match one.config_operation {
                 OP_SET => change_of(&one.name, one.value.as_deref(), &mut change),
                 OP_DELETE => change_of(&one.name, None, &mut change),
@@ -313,8 +314,8 @@ impl Handlers {
 
     pub(super) async fn check_settings(&self, present: &KeptSettings, change: &ConfigureTopic) -> Result<(), Refusal> {
         let invalid = |error: ServiceError| (errors::INVALID_CONFIG, error.to_string());
-        self.service.check_batch_limit(change.batch_bytes_max).await.map_err(invalid)?;
-        self.service.check_cleanup(present, change).await.map_err(invalid)
+        self.service.topics().check_batch_limit(change.batch_bytes_max).await.map_err(invalid)?;
+        self.service.topics().check_cleanup(present, change).await.map_err(invalid)
     }
 
     async fn alter_group(
@@ -324,9 +325,11 @@ impl Handlers {
         validate_only: bool,
     ) -> Result<(), Refusal> {
         // Checked first, because an invalid group name has another code than an invalid setting.
-        self.service.permit_group_settings(Operation::AlterConfigs, group).map_err(to_refusal)?;
+        self.service.consumer_groups().permit_group_settings(Operation::AlterConfigs, group).map_err(to_refusal)?;
         let values = values?;
-        self.service.configure_group(group, &values, validate_only).await.map_err(|error| match error.cause {
+        self.service.consumer_groups().configure_group(group, &values, validate_only).await.map_err(|error| match error
+            .cause
+        {
             Cause::Invalid(_) => (errors::INVALID_CONFIG, error.to_string()),
             // The size limit. Retrying would not help.
             Cause::Rejected { .. } => (errors::POLICY_VIOLATION, error.to_string()),
@@ -348,12 +351,12 @@ impl Handlers {
             return Err((errors::INVALID_REQUEST, text));
         }
         let configure = ConfigureTopic { name: name.into(), ..change? };
-        self.service.topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
-        self.check_settings(&self.service.kept_settings(name), &configure).await?;
+        self.service.topics().topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
+        self.check_settings(&self.service.topics().kept_settings(name), &configure).await?;
         if validate_only {
             return Ok(());
         }
-        self.service.configure_topic(configure).await.map_err(to_refusal)
+        self.service.topics().configure_topic(configure).await.map_err(to_refusal)
     }
 }
 

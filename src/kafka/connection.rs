@@ -138,13 +138,13 @@ impl Kafka {
     pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S, arrival: Arrival) -> io::Result<()> {
         let Some(service) = self.entrance.service() else { return Ok(()) };
         let on_behalf_of = if arrival.is_from_node() { one_address::read_caller(&mut stream).await? } else { None };
-        let service = service.enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
+        let service = service.access().enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
         let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
         let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
         let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
         let mut handlers = Handlers { service, options, sessions: ConnectionSessions::new(self.sessions.clone()) };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
-        if handlers.service.user().is_some() {
+        if handlers.service.access().user().is_some() {
             arrival.mark_as_named();
         }
         if !arrival.is_from_node() {
@@ -156,7 +156,7 @@ impl Kafka {
         let reading = async {
             while let Some(len) = next_len(&mut incoming).await? {
                 // As in Kafka: its clients know what it means that a connection ends here.
-                handlers.service.admit(Kind::Cluster).map_err(to_io)?;
+                handlers.service.access().admit(Kind::Cluster).map_err(to_io)?;
                 let head = caller.throttle_produce(&mut incoming, len).await?;
                 let mut incoming = AsyncReadExt::chain(&head[..], &mut incoming);
                 let answer = if len > KAFKA_REQUEST_BYTES_MAX {
@@ -319,8 +319,8 @@ impl Handlers {
     /// Room for so much of a request, once there is some.
     pub(super) async fn room_for(&self, len: usize) -> io::Result<Reservation> {
         let room = match len > SMALL_BYTES_MAX {
-            true => self.service.room_for_large_request(len, true).await,
-            false => self.service.room_for(len).await,
+            true => self.service.memory().room_for_large_request(len, true).await,
+            false => self.service.memory().room_for(len).await,
         };
         room.map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error.to_string()))
     }
@@ -336,7 +336,7 @@ impl Handlers {
     pub(super) fn log_refusal(&self, header: &Header, reason: &dyn fmt::Display) {
         let client: String = header.client.chars().take(CLIENT_TOLD_CHARS).collect();
         let request = format!("{} version {}", apis::name(header.api.key), header.version);
-        self.service.log_refusal((&header.caller.host, &client), &request, reason);
+        self.service.monitoring().log_refusal((&header.caller.host, &client), &request, reason);
     }
 
     /// Takes a request. What is to be in order with the next one is done now, the rest by the returned future.

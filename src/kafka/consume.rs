@@ -79,7 +79,8 @@ impl Handlers {
         }
         let (positions, slots): (Vec<Position>, Vec<Slot>) = reads.into_iter().unzip();
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
-        let outcomes = self.service.read_all(&positions, bytes_min, request.max_bytes.max(0) as usize, wait).await;
+        let outcomes =
+            self.service.reads().read_all(&positions, bytes_min, request.max_bytes.max(0) as usize, wait).await;
         let mut rooms = Vec::new();
         for ((Position { target, follower_term, .. }, slot), outcome) in positions.iter().zip(slots).zip(outcomes) {
             let FetchedTopic { topic, partitions } = &mut responses[slot.topic];
@@ -97,7 +98,8 @@ impl Handlers {
                     response.error_code = topic.code_of(&error, code_of_read(&error));
                     // After an error, franz-go leaves a follower only if the metadata has changed. A redirect would keep it
                     // from refreshing the metadata, so it gets one only if its epoch is current.
-                    let leader = rack.and(slot.epoch).and_then(|epoch| self.service.other_leader_in(target, epoch));
+                    let leader =
+                        rack.and(slot.epoch).and_then(|epoch| self.service.reads().other_leader_in(target, epoch));
                     response.preferred_read_replica = leader.map_or(-1, number);
                 }
             }
@@ -117,7 +119,13 @@ impl Handlers {
         for chunk in reads.chunks_mut(CONFIRMATIONS_AT_ONCE) {
             let mut pending = Vec::with_capacity(chunk.len());
             for (position, slot) in chunk {
-                pending.push(self.service.route_read(position, rack, slot.epoch, &header.caller.read_routes, now));
+                pending.push(self.service.reads().route_read(
+                    position,
+                    rack,
+                    slot.epoch,
+                    &header.caller.read_routes,
+                    now,
+                ));
             }
             redirects.extend(join_all(pending).await);
         }
@@ -217,8 +225,9 @@ impl Handlers {
     ) -> EpochEnd {
         // A request without an epoch gets the end offset.
         let asked = Term(u64::try_from(leader_epoch).unwrap_or(u64::MAX));
-        let end =
-            async { self.service.term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await };
+        let end = async {
+            self.service.reads().term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await
+        };
         match end.await {
             Ok((term, end)) => {
                 let leader_epoch = i32::try_from(term.0).unwrap_or(leader_epoch);
@@ -229,8 +238,8 @@ impl Handlers {
     }
 
     async fn last_stable_offset(&self, target: &Target) -> Result<Offset, ServiceError> {
-        let point = self.service.agreed_tail(target).await?;
-        self.service.stable_offset(target, point).await
+        let point = self.service.reads().agreed_tail(target).await?;
+        self.service.reads().stable_offset(target, point).await
     }
 
     async fn offset_at(
@@ -245,12 +254,12 @@ impl Handlers {
         let known = |offset: Offset| ListedOffset { offset: offset.0 as i64, leader_epoch, ..ListedOffset::default() };
         let mut found = match time {
             LATEST if reads_committed => return Ok(known(self.last_stable_offset(&target).await?)),
-            LATEST => return Ok(known(self.service.agreed_tail(&target).await?.tail)),
-            EARLIEST | EARLIEST_LOCAL => return Ok(known(self.service.agreed_tail(&target).await?.start)),
+            LATEST => return Ok(known(self.service.reads().agreed_tail(&target).await?.tail)),
+            EARLIEST | EARLIEST_LOCAL => return Ok(known(self.service.reads().agreed_tail(&target).await?.start)),
             // No record is in a remote storage, or on its way there.
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => self.service.agreed_tail(&target).await.map(|_| None)?,
-            HIGHEST_TIME => self.service.first_of_highest_time(&target).await?,
-            time => self.service.first_of_time(&target, TimestampMs(time.max(0) as u64)).await?,
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => self.service.reads().agreed_tail(&target).await.map(|_| None)?,
+            HIGHEST_TIME => self.service.reads().first_of_highest_time(&target).await?,
+            time => self.service.reads().first_of_time(&target, TimestampMs(time.max(0) as u64)).await?,
         };
         if reads_committed && found.is_some() {
             let stable = self.last_stable_offset(&target).await?;
@@ -274,15 +283,15 @@ impl Handlers {
         let partition_index = asked.partition_index;
         let trimmed = async {
             let target = self.target(Operation::Delete, &topic, partition_index).await?;
-            let cleanup = self.service.cleanup_of(&topic);
+            let cleanup = self.service.topics().cleanup_of(&topic);
             if cleanup.compacts && !cleanup.deletes {
                 return Ok(None);
             }
             let below = match asked.offset {
-                -1 => self.service.agreed_tail(&target).await?.tail,
+                -1 => self.service.reads().agreed_tail(&target).await?.tail,
                 number => offset(number),
             };
-            self.service.trim(&target, below).await.map(Some)
+            self.service.appends().trim(&target, below).await.map(Some)
         };
         match trimmed.await {
             Ok(None) => {

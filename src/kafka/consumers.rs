@@ -53,7 +53,7 @@ impl Handlers {
             can_wait: header.version >= 4,
             can_lead_on: header.version >= 9,
         };
-        match self.service.join_group(&request.group_id, wanted).await {
+        match self.service.consumer_groups().join_group(&request.group_id, wanted).await {
             Ok(joined) => to_join_response(joined),
             Err(error) => {
                 let member_id = match &error {
@@ -69,7 +69,7 @@ impl Handlers {
     pub(super) async fn sync_group(&self, header: &Header, request: SyncGroupRequest) -> SyncGroupResponse {
         let assignments = request.assignments.into_iter().map(|one| (one.member_id.into(), one.assignment)).collect();
         let claim = claim(&request.member_id, &request.group_instance_id, request.generation_id);
-        match self.service.sync_group(&request.group_id, claim, assignments).await {
+        match self.service.consumer_groups().sync_group(&request.group_id, claim, assignments).await {
             Ok(synced) => SyncGroupResponse {
                 protocol_type: Some(synced.kind.to_string()),
                 protocol_name: Some(synced.protocol.to_string()),
@@ -85,7 +85,11 @@ impl Handlers {
 
     pub(super) async fn heartbeat(&self, _: &Header, request: HeartbeatRequest) -> HeartbeatResponse {
         let HeartbeatRequest { group_id, generation_id, member_id, group_instance_id } = request;
-        let lives = self.service.heartbeat(&group_id, claim(&member_id, &group_instance_id, generation_id)).await;
+        let lives = self
+            .service
+            .consumer_groups()
+            .heartbeat(&group_id, claim(&member_id, &group_instance_id, generation_id))
+            .await;
         let error_code = lives.map_or_else(|error| code_of_group(&error), |()| NONE);
         HeartbeatResponse { error_code, throttle_time_ms: 0 }
     }
@@ -96,7 +100,7 @@ impl Handlers {
         let (mut members, mut failed) = (Vec::new(), NONE);
         for LeavingMember { member_id, group_instance_id, .. } in leaving {
             let instance = group_instance_id.as_deref().unwrap_or_default();
-            let left = self.service.leave_group(&request.group_id, &member_id, instance).await;
+            let left = self.service.consumer_groups().leave_group(&request.group_id, &member_id, instance).await;
             let error_code = left.map_or_else(|error| code_of_group(&error), |()| NONE);
             if header.version < 3 || [errors::NOT_COORDINATOR, errors::GROUP_AUTHORIZATION_FAILED].contains(&error_code)
             {
@@ -122,7 +126,7 @@ impl Handlers {
             }));
         }
         let claim = member_of(&request.member_id, &request.group_instance_id, request.generation_id);
-        let committed = self.service.commit_offsets(&request.group_id, claim, offsets).await;
+        let committed = self.service.consumer_groups().commit_offsets(&request.group_id, claim, offsets).await;
         let refuse = |error| self.refuse(header, code_of_commit(error), error);
         let failure = committed.as_ref().map_or_else(refuse, |_| errors::UNKNOWN_SERVER_ERROR);
         let mut codes = committed.unwrap_or_default().into_iter().map(|one| self.code_of_offset(header, one));
@@ -170,10 +174,11 @@ impl Handlers {
         topics: Option<Vec<OffsetFetchTopic>>,
         require_stable: bool,
     ) -> (Vec<OffsetFetchedTopic>, i16) {
-        let ((offsets, unstable), error_code) = match self.service.committed_and_unstable_offsets(group).await {
-            Ok(offsets) => (offsets, NONE),
-            Err(error) => (Default::default(), code_of_offset_fetch(&error)),
-        };
+        let ((offsets, unstable), error_code) =
+            match self.service.consumer_groups().committed_and_unstable_offsets(group).await {
+                Ok(offsets) => (offsets, NONE),
+                Err(error) => (Default::default(), code_of_offset_fetch(&error)),
+            };
         let mut by_topic: BTreeMap<String, BTreeMap<i32, OffsetFetchedPartition>> = BTreeMap::new();
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
             let partition_index = partition as i32;
@@ -194,7 +199,7 @@ impl Handlers {
         let Some(topics) = topics else {
             let all = by_topic.into_iter().filter_map(|(name, known)| {
                 let name = if header.version >= OFFSETS_BY_ID {
-                    TopicRef::Id(self.service.id_of_topic(&name)?)
+                    TopicRef::Id(self.service.topics().id_of_topic(&name)?)
                 } else {
                     name.into()
                 };
@@ -211,7 +216,7 @@ impl Handlers {
                 // Clients expect that of the whole group, and ask again.
                 Err(errors::NOT_COORDINATOR) => return (Vec::new(), errors::NOT_COORDINATOR),
                 Err(code) => *code,
-                Ok(name) if self.service.permit(Operation::Describe, Kind::Topic, name).is_err() => {
+                Ok(name) if self.service.access().permit(Operation::Describe, Kind::Topic, name).is_err() => {
                     errors::TOPIC_AUTHORIZATION_FAILED
                 }
                 Ok(_) => NONE,
@@ -231,7 +236,7 @@ impl Handlers {
     ) -> DescribeGroupsResponse {
         let mut groups = Vec::new();
         for group_id in request.groups {
-            groups.push(match self.service.consumer_group(&group_id).await {
+            groups.push(match self.service.consumer_groups().consumer_group(&group_id).await {
                 Ok(Some(group)) if !group.is_share => {
                     let authorized_operations =
                         self.authorized_operations(request.include_authorized_operations, Kind::Group, &group_id);
@@ -257,7 +262,7 @@ impl Handlers {
     }
 
     pub(super) async fn list_groups(&self, _: &Header, request: ListGroupsRequest) -> ListGroupsResponse {
-        let groups = match self.service.consumer_groups().await {
+        let groups = match self.service.consumer_groups().list_groups().await {
             Ok(groups) => groups,
             Err(_) => {
                 let error_code = errors::COORDINATOR_NOT_AVAILABLE;
@@ -282,7 +287,7 @@ impl Handlers {
     pub(super) async fn delete_groups(&self, _: &Header, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
         let mut results = Vec::new();
         for group_id in request.groups_names {
-            let error_code = match self.service.delete_group(&group_id).await {
+            let error_code = match self.service.consumer_groups().delete_group(&group_id).await {
                 Ok(()) => NONE,
                 Err(GroupError::UnknownMember) => errors::GROUP_ID_NOT_FOUND,
                 Err(GroupError::OtherGeneration) => errors::NON_EMPTY_GROUP,
@@ -295,7 +300,7 @@ impl Handlers {
 
     pub(super) async fn offset_delete(&self, _: &Header, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
         // Active members would continue from their current positions, and commit those.
-        let members = self.service.consumer_group(&request.group_id).await;
+        let members = self.service.consumer_groups().consumer_group(&request.group_id).await;
         let members = members.ok().flatten().map_or(Vec::new(), |group| group.generation.members);
         let read: BTreeSet<String> =
             members.iter().flat_map(|member| assigned(&member.assignment)).map(|(topic, _)| topic).collect();
@@ -303,7 +308,7 @@ impl Handlers {
         let partitions: Vec<(String, u32)> = unread
             .flat_map(|topic| topic.partitions.iter().map(|one| (topic.name.clone(), partition(one.partition_index))))
             .collect();
-        let error_code = match self.service.delete_offsets(&request.group_id, &partitions).await {
+        let error_code = match self.service.consumer_groups().delete_offsets(&request.group_id, &partitions).await {
             Ok(()) => NONE,
             Err(GroupError::UnknownMember) => errors::GROUP_ID_NOT_FOUND,
             Err(error) => code_of_group(&error),

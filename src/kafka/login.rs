@@ -66,7 +66,7 @@ impl Handlers {
     }
 
     fn mechanisms(&self) -> Vec<String> {
-        let plain = self.service.is_by_tls().then_some(PLAIN);
+        let plain = self.service.access().is_by_tls().then_some(PLAIN);
         Mechanism::ALL.map(Mechanism::name).into_iter().chain(plain).map(str::to_owned).collect()
     }
 
@@ -85,12 +85,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
     async fn run(mut self, service: &Service, mechanism: &str) -> io::Result<Service> {
         let first = self.receive().await?;
         let scram = Mechanism::ALL.into_iter().find(|scram| scram.name() == mechanism);
-        let result = match scram.map(|scram| service.begin_scram(scram, &first)) {
+        let result = match scram.map(|scram| service.access().begin_scram(scram, &first)) {
             None => plain(service, &first).await.map(|user| (user, String::new())),
             Some(Err(error)) => Err(error),
             Some(Ok(scram)) => {
                 self.reply(scram.challenge()).await?;
-                service.finish_scram(&scram, &self.receive().await?)
+                service.access().finish_scram(&scram, &self.receive().await?)
             }
         };
         match result {
@@ -138,7 +138,7 @@ async fn plain(service: &Service, message: &[u8]) -> Result<Service, ServiceErro
     let parts: Vec<&[u8]> = message.splitn(3, |byte| *byte == 0).collect();
     match parts[..] {
         [acts_as, user, password] if acts_as.is_empty() || acts_as == user => {
-            service.log_in(&String::from_utf8_lossy(user), password).await
+            service.access().log_in(&String::from_utf8_lossy(user), password).await
         }
         _ => Err(Cause::Invalid(
             "the SASL PLAIN message is malformed, or its authorization id names another user".into(),

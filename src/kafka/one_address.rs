@@ -220,7 +220,7 @@ impl Handlers {
         if !self.forwards_to_coordinator(header, body) {
             return None;
         }
-        let hop = self.service.coordinator_elsewhere().await.ok()??;
+        let hop = self.service.consumer_groups().coordinator_elsewhere().await.ok()??;
         if header.age == Age::Exempt {
             hop.while_reached(header.caller.others.ask(&hop, exemption())).await.ok()?.ok()?;
         }
@@ -234,7 +234,7 @@ impl Handlers {
             let (name, parts) = topic.parts();
             let known = match name.clone().into() {
                 TopicRef::Name(name) => name,
-                TopicRef::Id(id) => self.service.topic_with_id_known(id).unwrap_or_default(),
+                TopicRef::Id(id) => self.service.topics().topic_with_id_known(id).unwrap_or_default(),
             };
             let (mut here, mut away) = (Vec::new(), BTreeMap::<NodeId, Vec<T::Part>>::new());
             for (number, part) in parts {
@@ -309,13 +309,17 @@ impl Handlers {
             ..request.clone()
         };
         let others = elsewhere.into_iter().map(|(node, topics)| async move {
-            let room = self.service.room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT).await.ok()?;
+            let room =
+                self.service.memory().room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT).await.ok()?;
             let whole = |topics| FetchRequest { topics, ..part.clone() };
             let topics: Vec<FetchedTopic> =
                 self.ask(header, node, topics, whole, |answer: FetchResponse| answer.responses).await;
             let batches = topics.iter().flat_map(|topic| &topic.partitions).flat_map(|fetched| &fetched.records.0);
             let bytes: usize = batches.map(Bytes::len).sum();
-            Some((topics, if bytes > SMALL_BYTES_MAX { self.service.room_for_large_answer(bytes)? } else { room }))
+            Some((
+                topics,
+                if bytes > SMALL_BYTES_MAX { self.service.memory().room_for_large_answer(bytes)? } else { room },
+            ))
         });
         let here = async {
             match request.topics.is_empty() {

@@ -116,15 +116,15 @@ impl Handlers {
         let target = self.target_of(Operation::Write, topic, index).await?;
         let writer = transactional_id.and_then(|id| TransactionalWriter::of(header, id, &batch));
         let (service, outcome) =
-            (self.service.clone(), self.service.produce_as(transactional_id, &target, batch).await?);
+            (self.service.clone(), self.service.appends().produce_as(transactional_id, &target, batch).await?);
         Ok(Box::pin(async move {
             let response_part = match outcome.await {
                 Ok(Acknowledgement { receipt, .. }) => ProducedPartition {
                     index,
                     base_offset: receipt.offset.0 as i64,
-                    log_append_time_ms: match service.timestamp_types(&target).has_log_time(receipt.offset) {
+                    log_append_time_ms: match service.reads().timestamp_types(&target).has_log_time(receipt.offset) {
                         true if receipt.repeated => {
-                            service.log_time_of(&target, receipt.offset).await.map_or(-1, |time| time.0 as i64)
+                            service.reads().log_time_of(&target, receipt.offset).await.map_or(-1, |time| time.0 as i64)
                         }
                         true => receipt.timestamp.0 as i64,
                         false => -1,
@@ -140,7 +140,10 @@ impl Handlers {
                 },
             };
             // Without the log start offset, the Java producer retries forever under a closed epoch.
-            ProducedPartition { log_start_offset: service.local_start_offset(&target).0 as i64, ..response_part }
+            ProducedPartition {
+                log_start_offset: service.appends().local_start_offset(&target).0 as i64,
+                ..response_part
+            }
         }))
     }
 
@@ -151,7 +154,7 @@ impl Handlers {
     ) -> InitProducerIdResponse {
         let assigned = match &request.transactional_id {
             Some(id) => self.init_transactional(header, id, &request).await,
-            None => match self.service.new_producer().await {
+            None => match self.service.appends().new_producer().await {
                 Ok(producer) => Ok((producer, 0)),
                 Err(error) if error.is_denial() => Err(code_of(&error)),
                 // Clients retry on this code. On any other, they first look for a transaction coordinator.

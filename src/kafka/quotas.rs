@@ -36,7 +36,7 @@ impl Handlers {
                 return Err(invalid("a filter needs match type 0 with a name, or 1 or 2 without one"));
             }
         }
-        let mut quotas = self.service.list_quotas().await.map_err(to_refusal)?;
+        let mut quotas = self.service.quotas().list_quotas().await.map_err(to_refusal)?;
         quotas.retain(|(entity, _)| {
             entity.parts().into_iter().chain([None]).zip(filters).all(|(part, filter)| match filter {
                 Some(filter) => {
@@ -59,7 +59,7 @@ impl Handlers {
 
     async fn alter_entity(&self, entry: &QuotaAlteration, validate_only: bool) -> Result<(), Refusal> {
         let (entity, changes) = (to_entity(&entry.entity)?, to_changes(&entry.ops)?);
-        self.service.set_quotas(entity, &changes, validate_only).await.map_err(|error| match error.cause {
+        self.service.quotas().set_quotas(entity, &changes, validate_only).await.map_err(|error| match error.cause {
             // The size limit. Retrying would not help.
             Cause::Rejected { .. } => (errors::POLICY_VIOLATION, error.to_string()),
             _ => to_refusal(error),

@@ -28,7 +28,7 @@ impl Handlers {
             topics: request.subscribed_topic_names.map(|names| names.into_iter().map(Into::into).collect()),
         };
         let (member_id, member_epoch) = (Some(request.member_id), request.member_epoch);
-        match self.service.share_heartbeat(&request.group_id, heartbeat).await {
+        match self.service.consumer_groups().share_heartbeat(&request.group_id, heartbeat).await {
             Ok(Some(assigned)) => ShareGroupHeartbeatResponse {
                 member_id,
                 member_epoch: assigned.epoch as i32,
@@ -53,7 +53,7 @@ impl Handlers {
     ) -> ShareGroupDescribeResponse {
         let (mut groups, is_asked) = (Vec::new(), request.include_authorized_operations);
         for group_id in request.group_ids {
-            groups.push(match self.service.describe_share_group(&group_id).await {
+            groups.push(match self.service.consumer_groups().describe_share_group(&group_id).await {
                 Ok(group) => DescribedShareGroup {
                     authorized_operations: self.authorized_operations(is_asked, Kind::Group, &group_id),
                     group_id,
@@ -97,10 +97,10 @@ impl Handlers {
         group: &str,
         topics: Option<Vec<DescribeShareOffsetsTopic>>,
     ) -> Result<Vec<DescribedShareOffsetsTopic>, GroupError> {
-        self.service.permit(Operation::Describe, Kind::Group, group)?;
+        self.service.access().permit(Operation::Describe, Kind::Group, group)?;
         check_name(group)?;
         let mut known: BTreeMap<String, BTreeMap<i32, (i64, i64)>> = BTreeMap::new();
-        for queue in Box::pin(self.service.queue_statuses(group)).await? {
+        for queue in Box::pin(self.service.queues().queue_statuses(group)).await? {
             let lag = queue.counts.waiting + queue.counts.locked + queue.counts.failed;
             let partitions = known.entry(queue.topic.to_string()).or_default();
             partitions.insert(queue.partition as i32, (queue.start.0 as i64, lag as i64));
@@ -110,7 +110,7 @@ impl Handlers {
             partitions: partitions.keys().copied().collect(),
         });
         let describe = |DescribeShareOffsetsTopic { topic_name, partitions }| {
-            let allowed = self.service.permit(Operation::Describe, Kind::Topic, &topic_name);
+            let allowed = self.service.access().permit(Operation::Describe, Kind::Topic, &topic_name);
             let error_code = allowed.map_or(errors::TOPIC_AUTHORIZATION_FAILED, |()| errors::NONE);
             let partitions = Vec::from_iter(partitions.into_iter().map(|partition_index| {
                 let found = known.get(&topic_name).and_then(|partitions| partitions.get(&partition_index));
@@ -137,7 +137,7 @@ impl Handlers {
                 text: "".into(),
             }));
         }
-        let mut outcomes = match self.service.set_start_offsets(&request.group_id, offsets).await {
+        let mut outcomes = match self.service.consumer_groups().set_start_offsets(&request.group_id, offsets).await {
             Ok(outcomes) => outcomes.into_iter(),
             Err(error) => {
                 (response.error_code, response.error_message) = error_fields(&error);
@@ -161,7 +161,7 @@ impl Handlers {
         request: DeleteShareGroupOffsetsRequest,
     ) -> DeleteShareGroupOffsetsResponse {
         let topics = Vec::from_iter(request.topics.into_iter().map(|topic| topic.topic_name));
-        let outcomes = match self.service.delete_start_offsets(&request.group_id, &topics).await {
+        let outcomes = match self.service.consumer_groups().delete_start_offsets(&request.group_id, &topics).await {
             Ok(outcomes) => outcomes,
             Err(error) => {
                 let (error_code, error_message) = error_fields(&error);
@@ -181,8 +181,8 @@ impl Handlers {
 
     /// Zero if the topic does not exist, or the caller may not know that it does.
     fn visible_topic_id(&self, name: &str) -> [u8; 16] {
-        let is_visible = self.service.may(Operation::Describe, Kind::Topic, name);
-        self.service.id_of_topic(name).filter(|_| is_visible).unwrap_or_default()
+        let is_visible = self.service.access().may(Operation::Describe, Kind::Topic, name);
+        self.service.topics().id_of_topic(name).filter(|_| is_visible).unwrap_or_default()
     }
 }
 

@@ -46,8 +46,11 @@ impl Handlers {
         header: &Header,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
-        let Some(assigned) =
-            self.service.subscriber_heartbeat(&request.group_id, to_heartbeat(header, &request)?).await?
+        let Some(assigned) = self
+            .service
+            .consumer_groups()
+            .subscriber_heartbeat(&request.group_id, to_heartbeat(header, &request)?)
+            .await?
         else {
             let (member_id, member_epoch) = (Some(request.member_id), request.member_epoch);
             return Ok(ConsumerGroupHeartbeatResponse { member_id, member_epoch, ..Default::default() });
@@ -72,7 +75,7 @@ impl Handlers {
     ) -> ConsumerGroupDescribeResponse {
         let mut groups = Vec::new();
         for group_id in request.group_ids {
-            groups.push(match self.service.describe_subscribers(&group_id).await {
+            groups.push(match self.service.consumer_groups().describe_subscribers(&group_id).await {
                 Ok(group) => DescribedConsumerGroup {
                     authorized_operations: self.authorized_operations(
                         request.include_authorized_operations,

@@ -20,7 +20,7 @@ const FETCH_THROTTLE_MS_MAX: i32 = 500;
 
 impl Caller {
     fn service_with_quotas(&self) -> Option<&Service> {
-        self.charged.get().filter(|service| service.enforces_quotas())
+        self.charged.get().filter(|service| service.quotas().enforces_quotas())
     }
 
     /// If the next request is a Produce, waits for its quota. Returns the bytes that were read to find that out.
@@ -38,7 +38,7 @@ impl Caller {
             let id = timeout(BODY_TIMEOUT, read_whole(incoming, id_len)).await??;
             head.extend_from_slice(&id);
             let service = service.clone().metered(std::str::from_utf8(&id).ok());
-            service.await_quota(QuotaKind::Produce, len).await;
+            service.quotas().await_quota(QuotaKind::Produce, len).await;
         }
         Ok(head)
     }
@@ -51,14 +51,15 @@ impl Header {
     }
 
     pub(super) fn throttle_time_ms(&self, kind: QuotaKind) -> i32 {
-        self.metered().map_or(0, |service| i32::try_from(service.quota_delay(kind).as_millis()).unwrap_or(i32::MAX))
+        self.metered()
+            .map_or(0, |service| i32::try_from(service.quotas().quota_delay(kind).as_millis()).unwrap_or(i32::MAX))
     }
 
     /// Waits briefly for the consume quota. Returns the size of the response, or `None` if it must have no records.
     pub(super) async fn allowed_bytes(&self, max_bytes: i32) -> Option<i32> {
         let Some(service) = self.metered() else { return Some(max_bytes) };
-        service.await_quota_briefly(QuotaKind::Consume, 0).await.ok()?;
-        Some(service.limit_to_quota(max_bytes.max(0) as usize) as i32)
+        service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await.ok()?;
+        Some(service.quotas().limit_to_quota(max_bytes.max(0) as usize) as i32)
     }
 }
 
@@ -76,7 +77,7 @@ impl Handlers {
         let (mut response, rooms) = self.fetch(header, FetchRequest { max_bytes, ..request }).await;
         if let Some(service) = header.metered() {
             let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-            service.charge_consumed(partitions.flat_map(|partition| &partition.records.0).map(Bytes::len));
+            service.quotas().charge_consumed(partitions.flat_map(|partition| &partition.records.0).map(Bytes::len));
             response.throttle_time_ms = header.throttle_time_ms(QuotaKind::Consume).min(FETCH_THROTTLE_MS_MAX);
         }
         (response, rooms)

@@ -35,14 +35,14 @@ impl<const ID_FROM: i16> TopicRef<ID_FROM> {
     pub(super) async fn resolve(&self, service: &Service) -> Result<String, ServiceError> {
         match self {
             TopicRef::Name(name) => Ok(name.clone()),
-            TopicRef::Id(id) => service.topic_with_id(*id).await,
+            TopicRef::Id(id) => service.topics().topic_with_id(*id).await,
         }
     }
 
     /// For the log: with its name, if this node knows that.
     pub(super) fn named(&self, service: &Service) -> Self {
         let TopicRef::Id(id) = self else { return self.clone() };
-        service.topic_with_id_known(*id).map_or(TopicRef::Id(*id), TopicRef::Name)
+        service.topics().topic_with_id_known(*id).map_or(TopicRef::Id(*id), TopicRef::Name)
     }
 
     /// The code for an error, which is `usual` unless an id names no topic.

@@ -40,14 +40,14 @@ impl Handlers {
 
     /// What holds for topics that a client does not describe, as this node knows it.
     pub(super) fn defaults(&self) -> TopicDefaults {
-        self.service.topic_defaults_known().or(self.options.defaults)
+        self.service.topics().topic_defaults_known().or(self.options.defaults)
     }
 
     /// A topic that was not there. Somebody else may be quicker.
     pub(super) async fn make_with_first_use(&self, name: &str) -> Result<(), ServiceError> {
         let partitions = Some(self.defaults().partitions());
         let new = NewTopic { partitions, ..NewTopic::default() };
-        match self.service.create_topic(name, &new, TopicSettings::default()).await {
+        match self.service.topics().create_topic(name, &new, TopicSettings::default()).await {
             Ok(_) | Err(ServiceError { cause: Cause::TopicExists(_), .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -69,7 +69,7 @@ impl Handlers {
         let partitions = match partitions {
             Some(partitions) => partitions,
             None => {
-                let newest = self.service.topic_defaults().await.map_err(to_refusal)?;
+                let newest = self.service.topics().topic_defaults().await.map_err(to_refusal)?;
                 newest.or(self.options.defaults).partitions()
             }
         };
@@ -85,14 +85,15 @@ impl Handlers {
         let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {
-            return match self.service.topic_for(Operation::Create, &name).await {
+            return match self.service.topics().topic_for(Operation::Create, &name).await {
                 Ok(_) => Err((errors::TOPIC_ALREADY_EXISTS, format!("topic {name:?} already exists"))),
                 Err(ServiceError { cause: Cause::UnknownTopic(_), .. }) => self.would_be(name, partitions, replication),
                 Err(error) => Err(to_refusal(error)),
             };
         }
         let settings = TopicSettings::default().with(change);
-        let topic = self.service.create_configured_topic(&name, &new, settings, kept).await.map_err(to_refusal)?;
+        let topic =
+            self.service.topics().create_configured_topic(&name, &new, settings, kept).await.map_err(to_refusal)?;
         let Topic { id, partitions, replication, .. } = topic;
         Ok(CreatedTopic {
             name,
@@ -105,7 +106,7 @@ impl Handlers {
 
     /// What a topic that could be created would be.
     fn would_be(&self, name: String, partitions: u32, replication: Option<u32>) -> Result<CreatedTopic, Refusal> {
-        let nodes = self.service.nodes_known().1.len() as u32;
+        let nodes = self.service.nodes().nodes_known().1.len() as u32;
         let replication = replication.unwrap_or(nodes.min(REPLICATION_DEFAULT));
         if replication > nodes {
             let text = format!("replication factor {replication} exceeds the number of nodes; the cluster has {nodes}");
@@ -127,12 +128,12 @@ impl Handlers {
         };
         let mut responses = Vec::new();
         for DeletableTopic { name, topic_id } in topics {
-            let Some(name) = name.or_else(|| self.service.topic_named(topic_id)) else {
+            let Some(name) = name.or_else(|| self.service.topics().topic_named(topic_id)) else {
                 let error_code = errors::UNKNOWN_TOPIC_ID;
                 responses.push(DeletedTopic { topic_id, error_code, ..DeletedTopic::default() });
                 continue;
             };
-            let deleted = self.service.delete_topic(&name, false).await;
+            let deleted = self.service.topics().delete_topic(&name, false).await;
             let deleted = deleted.inspect_err(|error| _ = self.refuse(header, code_of(error), error));
             let (error_code, error_message) = to_fields(deleted.map_err(to_refusal));
             responses.push(DeletedTopic { name: Some(name), topic_id, error_code, error_message });
@@ -146,12 +147,13 @@ impl Handlers {
         _: &Header,
         request: DescribeLogDirsRequest,
     ) -> DescribeLogDirsResponse {
-        if let Err(refused) = self.service.permit_cluster(Operation::Describe) {
+        if let Err(refused) = self.service.access().permit_cluster(Operation::Describe) {
             return DescribeLogDirsResponse { error_code: code_of(&refused), ..DescribeLogDirsResponse::default() };
         }
         let wanted = request.topics;
         let asked = |name: &str| wanted.as_ref().map(|topics| topics.iter().find(|topic| topic.topic == name));
-        let stored = self.service.stored_here(|name| asked(name).is_none_or(|topic| topic.is_some())).await;
+        let stored =
+            self.service.monitoring().stored_here(|name| asked(name).is_none_or(|topic| topic.is_some())).await;
         let topics = stored.into_iter().map(|StoredTopic { name, partitions }| {
             let asked = asked(&name).flatten();
             let is_asked = |index: i32| asked.is_none_or(|topic| topic.partitions.contains(&index));
@@ -163,7 +165,7 @@ impl Handlers {
             LogDirTopic { partitions: partitions.filter(|one| is_asked(one.partition_index)).collect(), name }
         });
         let topics = topics.collect();
-        let usable_bytes = self.service.disk_space().await.map_or(-1, |disk| disk.free_bytes as i64);
+        let usable_bytes = self.service.monitoring().disk_space().await.map_or(-1, |disk| disk.free_bytes as i64);
         let dir = LogDir { log_dir: "balsa".into(), topics, usable_bytes, ..LogDir::default() };
         DescribeLogDirsResponse { results: vec![dir], ..DescribeLogDirsResponse::default() }
     }
@@ -186,14 +188,15 @@ impl Handlers {
         if placed {
             return Err((errors::INVALID_REPLICA_ASSIGNMENT, "manual replica assignment is not supported".into()));
         }
-        let present = self.service.topic_for(Operation::Alter, name).await.map_err(to_refusal)?.partitions.len() as i32;
+        let present =
+            self.service.topics().topic_for(Operation::Alter, name).await.map_err(to_refusal)?.partitions.len() as i32;
         if count <= present {
             let text = format!("topic {name:?} has {present} partitions; the new count must be higher, not {count}");
             return Err((errors::INVALID_PARTITIONS, text));
         }
         at_most(count as u32, TOPIC_PARTITIONS_MAX, errors::INVALID_PARTITIONS, "partitions")?;
         if !validate_only {
-            let added = self.service.alter_topic(name, Some(count as u32), None).await;
+            let added = self.service.topics().alter_topic(name, Some(count as u32), None).await;
             added.map_err(|error| match &error.cause {
                 Cause::Rejected { .. } => (errors::INVALID_PARTITIONS, error.to_string()),
                 _ => to_refusal(error),

@@ -68,7 +68,7 @@ impl Handlers {
     /// An empty list is true only if the client also asks the coordinator. Otherwise Flink would leave transactions open.
     async fn code_of_empty_list(&self, header: &Header) -> i16 {
         let asks_others = !self.options.one_address && !header.caller.others.is_forwarded();
-        match self.service.coordinator_elsewhere().await {
+        match self.service.consumer_groups().coordinator_elsewhere().await {
             Ok(Some(hop)) if asks_others && self.service.up().contains(&hop.node()) => NONE,
             _ => COORDINATOR_LOAD_IN_PROGRESS,
         }
@@ -144,7 +144,7 @@ impl Handlers {
     }
 
     async fn abort_by(&self, header: &Header, marker: &TxnMarker) -> Result<i16, TransactionError> {
-        self.service.permit_cluster(Operation::Alter)?;
+        self.service.access().permit_cluster(Operation::Alter)?;
         if marker.transaction_result {
             return Ok(self.refuse(header, INVALID_REQUEST, &"only its producer can commit a transaction"));
         }

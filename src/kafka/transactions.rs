@@ -156,7 +156,7 @@ impl Handlers {
 
     /// Checks the feature level and the permission on the id, before anything else in a request.
     async fn admit_producer(&self, id: &str) -> Result<(), TransactionError> {
-        self.service.permit(Operation::Write, Kind::TransactionalId, id)?;
+        self.service.access().permit(Operation::Write, Kind::TransactionalId, id)?;
         if !self.service.is_at_level_4() {
             // This waits briefly, since the local catalog may lag.
             self.service.transactions().coordinator(id).await?;

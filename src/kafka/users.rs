@@ -57,7 +57,7 @@ impl Handlers {
 
     fn to_change(&self, new: &CredentialUpsertion) -> Result<AccessChange, Refusal> {
         let unacceptable = |why| (errors::UNACCEPTABLE_CREDENTIAL, why);
-        if !self.service.is_by_tls() {
+        if !self.service.access().is_by_tls() {
             return Err(unacceptable("a salted password is enough to log in, so it is accepted only over TLS".into()));
         }
         let (mechanism, iterations) = (to_mechanism(new.mechanism)?, new.iterations.max(0) as u32);

@@ -32,9 +32,9 @@ impl Unauthenticated {
     /// Switches the bounds on and off with the rights. It never completes.
     pub async fn follow_rights(&self, entrance: &Entrance) {
         let service = entrance.serving().await;
-        let mut changes = service.access_changes();
+        let mut changes = service.access().access_changes();
         loop {
-            let are_on = service.all_rights_are_on();
+            let are_on = service.access().all_rights_are_on();
             self.are_bounded.send_if_modified(|known| std::mem::replace(known, are_on) != are_on);
             let _ = changes.changed().await; // the sender lives as long as the service
         }

@@ -178,8 +178,8 @@ impl Node {
             if self.peers.first_contact().await.is_some() {
                 return std::future::pending().await; // `left` stops the node
             }
-            self.service.recall_access(self.joined).await;
-            if self.needs_access_control && !self.service.rights_are_on(Kind::Cluster) {
+            self.service.access().recall_access(self.joined).await;
+            if self.needs_access_control && !self.service.access().rights_are_on(Kind::Cluster) {
                 warn!(self.log, "access control is off: any client that reaches this node over TLS has full access";
                     "advice" => "run `balsa rights on`; see docs/security.md#switching-rights-on");
             }

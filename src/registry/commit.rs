@@ -32,7 +32,7 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
         let request = request.clone();
         compute(move || rules::decide(&registry, &request.0, &request.1))
     };
-    let mut seen = service.schemas().await?;
+    let mut seen = service.schemas().newest_schemas().await?;
     let mut decision = decide(seen.registry.clone()).await?;
     // Producers register their schema at every start. That changes nothing, so it does not queue.
     let _turn = match &decision {
@@ -41,7 +41,7 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
     };
     loop {
         let attempt_started = Instant::now();
-        let now = service.schemas().await?;
+        let now = service.schemas().newest_schemas().await?;
         if now.history != seen.history || !decision.survives(&seen.registry, &now.registry) {
             decision = decide(now.registry.clone()).await?;
         }
@@ -50,7 +50,7 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
         if changes.is_empty() {
             return Ok(response.to_string());
         }
-        if matches!(service.commit_schemas(&seen, changes).await?, Commit::Done) {
+        if matches!(service.schemas().commit_schemas(&seen, changes).await?, Commit::Done) {
             if COMMITS.fetch_add(1, Ordering::Relaxed).is_multiple_of(COMMITS_PER_PAUSE) {
                 tokio::time::sleep(PAUSE_MAX.min(attempt_started.elapsed() * PAUSE_IN_ATTEMPTS)).await;
             }
@@ -62,12 +62,12 @@ pub(super) async fn write(service: &Service, write: Write, options: Options) -> 
 /// Fails if the log has no majority. Otherwise queued writers would discover that one by one, and the last would time
 /// out without a cause.
 async fn wait_for_turn(service: &Service, needs_new_id: bool) -> Result<WriteTurn<'_>> {
-    let (mut queued, since) = (pin!(service.schema_write_turn(needs_new_id)), Instant::now());
+    let (mut queued, since) = (pin!(service.schemas().schema_write_turn(needs_new_id)), Instant::now());
     while since.elapsed() < QUEUE_TIMEOUT {
         if let Ok(turn) = timeout(QUORUM_CHECK_INTERVAL, queued.as_mut()).await {
             return Ok(turn);
         }
-        service.schemas().await?;
+        service.schemas().newest_schemas().await?;
     }
     Err(Code::Overloaded.because(
         "too many changes to the schema registry are waiting, and this one was not made; shortly after a restore or a \

@@ -72,10 +72,12 @@ pub async fn handle(service: &Service, method: &str, path_and_query: &str, body:
 /// # Errors
 /// If the id is unknown or ambiguous, the caller may not read it or its references, or the registry is unavailable.
 pub async fn schema_by_id(service: &Service, id: u32) -> Result<Arc<Schema>> {
-    service.admit(Kind::Subject)?;
+    service.access().admit(Kind::Subject)?;
     let registry = snapshot_for_id(service, id).await?;
     let definition = reads::definition(&registry, id)?.clone();
-    references::for_records(&registry, &definition, |subject| service.may_on_subject(Operation::Read, subject))?;
+    references::for_records(&registry, &definition, |subject| {
+        service.access().may_on_subject(Operation::Read, subject)
+    })?;
     match parsed::cached(&definition) {
         Some(schema) => Ok(schema),
         None => compute(move || parsed::stored(&registry, &definition)).await,
@@ -83,7 +85,7 @@ pub async fn schema_by_id(service: &Service, id: u32) -> Result<Arc<Schema>> {
 }
 
 async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[u8]) -> Result<String> {
-    service.admit(Kind::Subject)?;
+    service.access().admit(Kind::Subject)?;
     let (request, options) = if body.len() <= INLINE_BODY_BYTES_MAX {
         request::parse(method, path_and_query, body)?
     } else {
@@ -101,12 +103,12 @@ async fn answer(service: Service, read: Read, options: Options) -> Result<String
     let registry = match read {
         Read::Formats | Read::Contexts => Arc::default(),
         Read::Schema(id, _) | Read::Resolved(id) | Read::Fingerprint(id) => snapshot_for_id(&service, id).await?,
-        _ => service.schemas().await?.registry,
+        _ => service.schemas().newest_schemas().await?.registry,
     };
     let is_quick =
         !options.serialized && matches!(read, Read::Schema(..) | Read::Version(..) | Read::Config(_) | Read::Mode(_));
     let work = move || {
-        let may = |operation: Operation, subject: &str| service.may_on_subject(operation, subject);
+        let may = |operation: Operation, subject: &str| service.access().may_on_subject(operation, subject);
         Reader { registry: &registry, options: &options, may: &may }.answer(&read)
     };
     match is_quick {
@@ -118,15 +120,15 @@ async fn answer(service: Service, read: Read, options: Options) -> Result<String
 /// Authorizes the lookup of an id. Only a linearizable snapshot can show that the id is unknown or forbidden.
 async fn snapshot_for_id(service: &Service, id: u32) -> Result<Arc<Registry>> {
     let has_id = |registry: &Registry| permissions::may_read_id(service, registry, id);
-    if let Some(recent) = service.cached_schemas().filter(|recent| has_id(&recent.registry)) {
+    if let Some(recent) = service.schemas().cached_schemas().filter(|recent| has_id(&recent.registry)) {
         return Ok(recent.registry);
     }
-    let snapshot = match service.last_schemas().filter(|last| has_id(&last.registry)) {
-        Some(last) => match timeout(REFRESH_TIMEOUT, service.schemas()).await {
+    let snapshot = match service.schemas().last_schemas().filter(|last| has_id(&last.registry)) {
+        Some(last) => match timeout(REFRESH_TIMEOUT, service.schemas().newest_schemas()).await {
             Ok(Ok(current)) => current,
             _ => last,
         },
-        None => service.schemas().await?,
+        None => service.schemas().newest_schemas().await?,
     };
     permissions::permit_id(service, &snapshot.registry, id)?;
     Ok(snapshot.registry)

@@ -13,12 +13,12 @@ pub(super) fn permit(service: &Service, request: &Request) -> Result<(), Service
             Read::Formats | Read::Contexts | Read::Subjects | Read::Schemas => Ok(()),
             Read::SubjectsOfId(_) | Read::VersionsOfId(_) => Ok(()),
             Read::Schema(..) | Read::Resolved(_) | Read::Fingerprint(_) => Ok(()), // see `permit_id`
-            Read::Versions(subject) => service.permit_subject(Operation::Describe, subject),
+            Read::Versions(subject) => service.access().permit_subject(Operation::Describe, subject),
             Read::Version(subject, ..) | Read::Referrers(subject, _) => {
-                service.permit_subject(Operation::Read, subject)
+                service.access().permit_subject(Operation::Read, subject)
             }
             Read::Lookup(subject, submitted) | Read::Check(subject, _, submitted) => {
-                service.permit_subject(Operation::Read, subject)?;
+                service.access().permit_subject(Operation::Read, subject)?;
                 permit_references(service, submitted)
             }
             Read::Config(subject) | Read::Mode(subject) => {
@@ -27,16 +27,16 @@ pub(super) fn permit(service: &Service, request: &Request) -> Result<(), Service
         },
         Request::Write(write) => match write {
             Write::Register(subject, submitted) => {
-                service.permit_subject(Operation::Write, subject)?;
+                service.access().permit_subject(Operation::Write, subject)?;
                 // All subjects share the ids, and importing the highest one would exhaust them.
                 if submitted.id.is_some() {
-                    service.permit_registry(Operation::AlterConfigs)?;
+                    service.access().permit_registry(Operation::AlterConfigs)?;
                 }
                 permit_references(service, submitted)
             }
-            Write::Reserve(_) => service.permit_registry(Operation::AlterConfigs),
+            Write::Reserve(_) => service.access().permit_registry(Operation::AlterConfigs),
             Write::DeleteSubject(subject) | Write::DeleteVersion(subject, _) => {
-                service.permit_subject(Operation::Delete, subject)
+                service.access().permit_subject(Operation::Delete, subject)
             }
             Write::Config(subject, _) | Write::Mode(subject, _) => {
                 permit_setting(service, Operation::AlterConfigs, subject.as_deref())
@@ -47,7 +47,7 @@ pub(super) fn permit(service: &Service, request: &Request) -> Result<(), Service
 
 /// Whether the id exists in a subject that the caller may read.
 pub(super) fn may_read_id(service: &Service, registry: &Registry, id: u32) -> bool {
-    registry.uses(id, None).any(|version| service.may_on_subject(Operation::Read, &version.subject))
+    registry.uses(id, None).any(|version| service.access().may_on_subject(Operation::Read, &version.subject))
 }
 
 /// Allows an unknown id, which has nothing to protect.
@@ -57,17 +57,21 @@ pub(super) fn permit_id(service: &Service, registry: &Registry, id: u32) -> supe
     };
     // The audit log names the subject, but the caller must not learn it.
     service
+        .access()
         .permit_subject(Operation::Read, &version.subject)
         .map_err(|_| super::Code::Denied.because(format!("no permission to read a subject that has schema {id}")))
 }
 
 fn permit_references(service: &Service, submitted: &Submitted) -> Result<(), ServiceError> {
-    submitted.references.iter().try_for_each(|reference| service.permit_subject(Operation::Read, &reference.subject))
+    submitted
+        .references
+        .iter()
+        .try_for_each(|reference| service.access().permit_subject(Operation::Read, &reference.subject))
 }
 
 fn permit_setting(service: &Service, operation: Operation, subject: Option<&str>) -> Result<(), ServiceError> {
     match subject {
-        Some(subject) => service.permit_subject(operation, subject),
-        None => service.permit_registry(operation),
+        Some(subject) => service.access().permit_subject(operation, subject),
+        None => service.access().permit_registry(operation),
     }
 }

@@ -1,6 +1,6 @@
 //! Facts about an incoming connection: its source host, port and client certificate.
 //!
-//! The listener records them for each connection. `Service::enter` uses them to authenticate the caller.
+//! The listener records them for each connection. `AccessControl::enter` uses them to authenticate the caller.
 
 use balsa_common::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};

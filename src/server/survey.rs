@@ -47,11 +47,11 @@ impl From<KeysSize> for wire::KeysUsage {
 pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) -> Result<Survey, ServiceError> {
     let wire::StatusRequest { local_only, nodes_only, with_work } = asked;
     if !nodes_only {
-        service.permit_cluster(Operation::Describe)?;
+        service.access().permit_cluster(Operation::Describe)?;
     }
-    let tls = Vec::from_iter((!nodes_only).then(|| service.tls().report(service.node())));
+    let tls = Vec::from_iter((!nodes_only).then(|| service.monitoring().tls().report(service.node())));
     let work = if with_work && !nodes_only { vec![work_here(service).await] } else { Vec::new() };
-    let keys = service.keys_size().filter(|_| !nodes_only).map(Into::into);
+    let keys = service.keys().keys_size().filter(|_| !nodes_only).map(Into::into);
     let reports = Mutex::new(Reports { tls, work, keys });
     let scope = match (local_only, waits) {
         (true, _) => Scope::Here,
@@ -59,14 +59,21 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
         (false, false) => Scope::Now,
     };
     let StatusReport { status, mut problems } =
-        service.status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
+        service.monitoring().status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
     let Reports { mut tls, work, keys } = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
     tls.sort_by_key(|report| report.node);
     problems.extend(tls::problems(&tls));
     // A peer collects notes along with the problems, so they are separated only in a merged status.
     let is_note = |problem: &mut Problem| !local_only && problem.kind.definition().severity == Severity::Note;
     let gathered = problems.extract_if(.., is_note).map(|note| note.to_string()).collect();
-    Ok(Survey { status, problems, notes: [service.notes(), gathered, tls::notes(&tls)].concat(), tls, work, keys })
+    Ok(Survey {
+        status,
+        problems,
+        notes: [service.topics().notes(), gathered, tls::notes(&tls)].concat(),
+        tls,
+        work,
+        keys,
+    })
 }
 
 /// What another node sees; `None` if it does not answer. What it says of its TLS and its work is added to `reports`.
@@ -87,7 +94,7 @@ pub async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<
 }
 
 async fn work_here(service: &Service) -> wire::NodeWork {
-    let (metrics, disk) = (service.metrics(), service.disk_space().await);
+    let (metrics, disk) = (service.metrics(), service.monitoring().disk_space().await);
     let failures = Failure::ALL.into_iter().filter(|(failure, _)| *failure != Failure::Refused);
     wire::NodeWork {
         node: service.node().0,
@@ -113,17 +120,17 @@ pub async fn consumer_group(
     is_passed_on: bool,
 ) -> Result<Option<wire::ConsumerGroup>, Status> {
     check_name(&name)?;
-    if let Some(hop) = if is_passed_on { None } else { service.coordinator_elsewhere().await? } {
+    if let Some(hop) = if is_passed_on { None } else { service.consumer_groups().coordinator_elsewhere().await? } {
         let call = |channel, asked| async move {
             ConsumersClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).describe_group(asked).await
         };
         return Ok(hop.for_read().call(wire::DescribeGroupRequest { name }, call).await??.into_inner().group);
     }
     // First what a majority confirms: a deposed coordinator would say that there is no group which its successor has made.
-    let offsets = service.committed_offsets(&name).await?;
-    let Some(group) = service.consumer_group(&name).await? else { return Ok(None) };
+    let offsets = service.consumer_groups().committed_offsets(&name).await?;
+    let Some(group) = service.consumer_groups().consumer_group(&name).await? else { return Ok(None) };
     Ok(Some(match group.is_share {
-        true => share_group_to_wire(group, service.queue_statuses(&name).await?),
+        true => share_group_to_wire(group, service.queues().queue_statuses(&name).await?),
         false => group_to_wire(group, offsets),
     }))
 }

@@ -205,6 +205,7 @@ const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
     (&["src/peers"], &["TcpListener", "Server::builder"], "src/listener"),
     (SERVING, &["TcpListener", "Server::builder"], "src/listener"),
     (&["src"], &["struct Backoff"], "src/common/backoff.rs"),
+    (&["src/server"], &["Deref for Service"], "src/server/service/mod.rs, which hands out the capabilities"),
 ];
 
 #[test]

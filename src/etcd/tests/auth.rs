@@ -126,14 +126,17 @@ async fn rights_on_keys_go_on_once_there_is_a_root_and_off_by_an_administrator()
     .await;
     let status = json!({"revision": 1, "enabled": true, "authRevision": stub.node.catalog().revision().0});
     assert_eq!(etcd.ask("AuthStatus", json!({})).await, status);
-    assert!(!stub.service.rights_are_on(Kind::Topic));
+    assert!(!stub.service.access().rights_are_on(Kind::Topic));
     assert_eq!(etcd.named("ann").ask("AuthDisable", json!({})).await, DENIED);
     let last_administrator = etcd.named("root").ask("UserDelete", json!({"name": "root"})).await;
     assert_eq!(last_administrator, "InvalidArgument: etcdserver: invalid auth management");
 
     stub.change_rights([AccessChange::SwitchRest(true)]).await;
     etcd.named("root").must("AuthDisable", json!({})).await;
-    assert!(etcd.ask("AuthStatus", json!({})).await["enabled"].is_null() && stub.service.rights_are_on(Kind::Topic));
+    assert!(
+        etcd.ask("AuthStatus", json!({})).await["enabled"].is_null()
+            && stub.service.access().rights_are_on(Kind::Topic)
+    );
     etcd.put("a", "").await;
     assert_eq!(etcd.ask("UserAdd", json!({"name": "eve"})).await, NO_USER, "users reach topics too");
 }
@@ -143,7 +146,7 @@ async fn an_administrator_of_any_name_switches_rights_on() {
     let (stub, etcd) = start().await;
     stub.administer([]).await;
     etcd.named("admin").must("AuthEnable", json!({})).await;
-    assert!(stub.service.rights_are_on(Kind::Keys));
+    assert!(stub.service.access().rights_are_on(Kind::Keys));
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ async fn members_are_the_nodes_with_the_scheme_of_the_caller_and_those_without_k
         json!({"header": {"cluster_id": CLUSTER, "member_id": 1}, "members": members.collect::<Value>()})
     };
     assert_eq!(etcd.ask("MemberList", json!({})).await, listed("http", &[]));
-    assert!(!stub.service.has_keys(), "a list makes no keys");
+    assert!(!stub.service.monitoring().has_keys(), "a list makes no keys");
     stub.create_keys(3);
     let voters = stub.node.catalog().partition(KEYS).unwrap().members.nodes();
     let learners: Vec<u32> = (1..=4).filter(|id| voters.iter().all(|voter| voter.0 != *id)).collect();

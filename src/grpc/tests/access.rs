@@ -12,7 +12,7 @@ async fn a_token_lasts_a_day_unless_its_time_is_named() {
     let node = ServingNode::among(1).await;
     let password = AccessChange::set_password("admin", b"secret", [1; 16]);
     node.administer(password).await;
-    let service = node.enter(Proof::Anonymous, None).await.log_in("admin", b"secret").await.unwrap();
+    let service = node.enter(Proof::Anonymous, None).await.access().log_in("admin", b"secret").await.unwrap();
     let admin = GrpcService { service };
     for (lasts_ms, expected) in [(0, 86_400_000), (1, 1), (7_200_000, 7_200_000)] {
         let before = node.clock.now().0;
@@ -38,7 +38,7 @@ async fn a_change_that_cannot_be_read_is_refused_with_all_others_of_its_request(
 async fn a_node_says_that_rights_hold_only_once_its_disk_has_that_they_are_committed() {
     let node = ServingNode::among(1).await;
     node.administer([]).await;
-    let (calls, revision) = (calls(&node), node.service.access_revision().0);
+    let (calls, revision) = (calls(&node), node.service.access().access_revision().0);
     let holds = || calls.await_access(Request::new(wire::AwaitAccessRequest { revision }));
     answer(holds()).await;
     node.driver().group(CATALOG).set_time(TimestampMs(1)); // it applies an entry, and its disk has yet to hear of that
@@ -52,7 +52,7 @@ async fn a_node_that_has_the_rights_does_not_lag_and_its_refusals_are_added_to_t
     for (at, keys) in [(&node, &["both", &long][..]), (&other, &["both", "both", "there", &long, &long])] {
         at.administer([]).await;
         let ann = at.user("ann").await;
-        keys.iter().for_each(|key| ann.permit_keys(Operation::Read, key.as_bytes(), b"").unwrap());
+        keys.iter().for_each(|key| ann.access().permit_keys(Operation::Read, key.as_bytes(), b"").unwrap());
     }
     let (_ports, calls) = (link(&node, 2, &other).await, calls(&node));
     let refusals = async |local_only| {
@@ -64,7 +64,7 @@ async fn a_node_that_has_the_rights_does_not_lag_and_its_refusals_are_added_to_t
     let all = once_answered(async || Some(refusals(false).await).filter(|(.., silent)| !silent.contains(&2))).await;
     assert_eq!(all, (vec![3, 1], 3, vec![3]));
 
-    let lagging = async || node.service.change_access(Vec::new()).await.unwrap().lagging;
+    let lagging = async || node.service.access().change_access(Vec::new()).await.unwrap().lagging;
     let lagging = once_answered(async || Some(lagging().await).filter(|nodes| nodes.len() < 2)).await;
     assert_eq!(lagging.iter().map(|node| node.0).collect::<Vec<_>>(), [3]);
 }

@@ -115,7 +115,7 @@ async fn the_readable_prefixes_are_those_that_the_user_may_read() {
         })
     });
     node.change_rights_at_once(grants);
-    assert_eq!(node.user("ann").await.readable_prefixes(), ["a/".to_owned()].into());
+    assert_eq!(node.user("ann").await.monitoring().readable_prefixes(), ["a/".to_owned()].into());
 }
 
 #[tokio::test]

@@ -34,7 +34,7 @@ fn hold(node: &ServingNode, number: u32, replicas: &[(GroupId, u64, u64, u64)]) 
 /// The group `g` has committed offset 4 in `t/0`, and one of its two members reads `t/0` and `t/1`.
 async fn consume(node: &ServingNode, offsets: GroupId) {
     let at = PartitionOffset { topic: "t".into(), partition: 0, offset: Some(Offset(4)), epoch: 0, text: "".into() };
-    node.service.commit_offsets("g", None, vec![at]).await.unwrap();
+    node.service.consumer_groups().commit_offsets("g", None, vec![at]).await.unwrap();
     let assignment = b"\0\x01\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x01"[..].into();
     let members = vec![
         Member { id: "a".into(), assignment, ..Member::default() },
@@ -85,8 +85,8 @@ async fn a_node_without_the_committed_offsets_asks_one_that_has_them_and_leaves_
     hold(&other, 2, &[]);
     consume(&other, offsets).await;
     let _ports = link(&node, 2, &other).await;
-    let lag = once_answered(async || node.service.cluster_figures().await.lags.pop()).await;
+    let lag = once_answered(async || node.service.monitoring().cluster_figures().await.lags.pop()).await;
     assert_eq!((&*lag.group, &*lag.topic, lag.members, lag.records), ("g", "t", 2, 6));
-    let named = node.service.named_figures().await;
+    let named = node.service.monitoring().named_figures().await;
     assert_eq!((named.lags, named.other_lags), (vec![], None));
 }

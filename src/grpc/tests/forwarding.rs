@@ -124,7 +124,7 @@ async fn a_read_ends_with_its_right_even_if_the_node_that_serves_it_has_not_hear
 async fn a_position_that_an_operator_sets_has_no_epoch_and_no_request_about_groups_is_passed_on_twice() {
     let (node, other, _, _ports) = two_nodes("t", 1).await;
     answer(calls(&other).set_positions(positions("g", "t", 0..1))).await;
-    let set = other.service.committed_offsets("g").await.unwrap().remove(0);
+    let set = other.service.consumer_groups().committed_offsets("g").await.unwrap().remove(0);
     assert_eq!((set.offset.map(|offset| offset.0), set.epoch, &*set.text), (Some(7), -1, ""));
 
     let (calls, name) = (calls(&node), || "g".to_owned());

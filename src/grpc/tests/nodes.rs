@@ -42,7 +42,7 @@ fn set_mark(node: &ServingNode, of: u32, mark: NodeMark) {
 }
 
 fn mark_of(node: &ServingNode, of: u32) -> NodeMark {
-    node.service.mark_of(NodeId(of))
+    node.service.monitoring().mark_of(NodeId(of))
 }
 
 fn moved(from: &[u32], to: &[u32]) -> wire::PlannedMove {
@@ -303,12 +303,13 @@ async fn the_placement_shows_a_user_its_topics_and_no_leader_that_is_out_of_reac
     node.place(groups[0], &[3]);
     node.allow_ann(&[(Operation::Read, Kind::Topic, "t")]);
     let names = |service: &balsa_server::service::Service| {
-        service.placement().iter().map(|it| it.topic.name.to_string()).collect::<Vec<_>>()
+        service.monitoring().placement().iter().map(|it| it.topic.name.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(names(&node.service), ["t", "u", ":consumers"]);
     assert_eq!(names(&node.user("ann").await), ["t"]);
     let of_t = || {
         node.service
+            .monitoring()
             .placement()
             .remove(0)
             .partitions
@@ -318,9 +319,9 @@ async fn the_placement_shows_a_user_its_topics_and_no_leader_that_is_out_of_reac
     };
     let [one, two, three] = [1, 2, 3].map(NodeId);
     assert_eq!(of_t(), [(Some(one), vec![one], Some(vec![three])), (None, vec![two], None)]);
-    let before = node.service.placement_version();
+    let before = node.service.monitoring().placement_version();
     node.reach(&[2]);
-    assert_eq!((of_t()[1].0, node.service.placement_version() == before), (Some(two), false));
+    assert_eq!((of_t()[1].0, node.service.monitoring().placement_version() == before), (Some(two), false));
 }
 
 #[tokio::test]
@@ -395,7 +396,7 @@ async fn a_lost_node_is_taken_back_unless_a_recovery_has_given_up_its_directory(
             answer(accounts(read_through)).await.accounts,
             [wire::Account { number: 1, time_ms: 1, text: "lost".into(), read }]
         );
-        assert_eq!(node.service.notes().is_empty(), read);
+        assert_eq!(node.service.topics().notes().is_empty(), read);
     }
 }
 
@@ -583,7 +584,7 @@ async fn the_placement_shows_all_topics_to_who_may_describe_the_cluster() {
     let node = ServingNode::with_keys(1).await;
     node.topic("t", 1, 1);
     node.allow_ann(&[(Operation::Describe, Kind::Cluster, "")]);
-    let placement = node.user("ann").await.placement();
+    let placement = node.user("ann").await.monitoring().placement();
     assert_eq!(placement.iter().map(|it| &*it.topic.name).collect::<Vec<_>>(), ["t", ":keys"]);
 }
 

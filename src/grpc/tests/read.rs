@@ -340,17 +340,18 @@ async fn an_answer_that_waits_for_its_reader_takes_only_the_room_of_its_batches(
     let (node, _) = filled().await;
     let mut answers = open(&node, read(From::Offset(1))).await;
     settle().await;
-    drop(at_once(node.service.room_for_answer((256 << 20) - 1_024)).await.unwrap());
-    assert!(node.service.room_for_answer(256 << 20).now_or_never().is_none());
+    drop(at_once(node.service.memory().room_for_answer((256 << 20) - 1_024)).await.unwrap());
+    assert!(node.service.memory().room_for_answer(256 << 20).now_or_never().is_none());
     arrived(&mut answers).await;
-    assert!(at_once(node.service.room_for_answer(256 << 20)).await.is_ok());
+    assert!(at_once(node.service.memory().room_for_answer(256 << 20)).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_wait_for_a_record_ends_with_that_record_or_with_the_replica() {
     let (node, group) = filled().await;
     let target = node.service.target_for(Operation::Read, "t", 1).await.unwrap();
-    let [mut next, mut later] = [9, 10].map(|offset| Box::pin(node.service.await_record(&target, Offset(offset))));
+    let [mut next, mut later] =
+        [9, 10].map(|offset| Box::pin(node.service.reads().await_record(&target, Offset(offset))));
     assert!(futures::poll!(&mut next).is_pending());
     node.append(group, small(1));
     at_once(next).await;

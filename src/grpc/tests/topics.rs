@@ -221,10 +221,10 @@ async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
         "ignoring create_topics = true, topic_partitions = 4 in the configuration of node 2, because the cluster's \
          topic defaults differ: remove it there, or apply it to the cluster with `balsa topic defaults \
          --create-topics true --topic-partitions 4`";
-    assert_eq!(node.service.notes(), [note]);
+    assert_eq!(node.service.topics().notes(), [note]);
     node.agree_elsewhere(CATALOG, &CatalogCommand::SetDefaults { node: NodeId(0), said: file }.encode());
     assert_eq!(answer(set(None, None)).await, said(Some(true), Some(4)));
-    assert_eq!(node.service.notes().len(), 0);
+    assert_eq!(node.service.topics().notes().len(), 0);
 }
 
 /// Lets a call wait for the leaders of these new partitions, which report one after the other.
@@ -294,7 +294,7 @@ async fn a_name_that_is_too_long_for_a_topic_never_comes_to_the_catalog() {
 async fn the_keys_are_deleted_by_an_administrator_alone_though_only_their_own_rights_are_on() {
     let node = ServingNode::with_keys(1).await;
     node.administer([AccessChange::SwitchKeys(true)]).await;
-    assert!(node.user("ann").await.delete_topic(":keys", true).await.unwrap_err().is_denial());
-    node.user("admin").await.delete_topic(":keys", true).await.unwrap();
-    assert!(!node.service.has_keys());
+    assert!(node.user("ann").await.topics().delete_topic(":keys", true).await.unwrap_err().is_denial());
+    node.user("admin").await.topics().delete_topic(":keys", true).await.unwrap();
+    assert!(!node.service.monitoring().has_keys());
 }

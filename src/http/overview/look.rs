@@ -46,10 +46,12 @@ type OffsetAndClient<'a> = (Option<u64>, Option<&'a str>);
 
 impl Look {
     pub async fn take(service: &Service, focus: &Focus) -> Result<Look, Status> {
-        let is_whole = service.may_describe_cluster();
+        let is_whole = service.access().may_describe_cluster();
         let asked = wire::StatusRequest { local_only: false, nodes_only: !is_whole, with_work: true };
-        let (survey, figures) = futures::join!(survey::survey(service, asked, false), service.cluster_figures());
-        let mut look = Look { is_whole, survey: survey?, figures, placement: service.placement(), group: None };
+        let (survey, figures) =
+            futures::join!(survey::survey(service, asked, false), service.monitoring().cluster_figures());
+        let mut look =
+            Look { is_whole, survey: survey?, figures, placement: service.monitoring().placement(), group: None };
         // Asking for a group that is not there would make the topic of consumers.
         if let Some(name) = focus.group.as_ref().filter(|name| look.figures.lags.iter().any(|lag| *lag.group == **name))
         {
@@ -87,17 +89,17 @@ impl Look {
             "time_ms": Clock::default().now().0,
             "cluster": status.cluster_id,
             "node": status.answered_by.0,
-            "user": service.user().as_deref(),
-            "has_rights": service.rights_are_on(Kind::Cluster) || service.rights_are_on(Kind::Keys),
+            "user": service.access().user().as_deref(),
+            "has_rights": service.access().rights_are_on(Kind::Cluster) || service.access().rights_are_on(Kind::Keys),
             "is_whole": self.is_whole,
             "problems": list(problems.map(problem)),
             "notes": if self.is_whole { &notes[..] } else { &[] },
-            "events": list(service.recent_events().iter().map(event)),
+            "events": list(service.monitoring().recent_events().iter().map(event)),
             "bounds_us": Durations::BOUNDS_US,
             "nodes": list(status.nodes.iter().map(|node| self.node(service, node))),
             "topics": list(self.placement.iter().map(|placement| self.topic(placement, earlier))),
             "lags": list(lags),
-            "keys": {"exist": service.has_keys(), "prefixes": service.readable_prefixes()},
+            "keys": {"exist": service.monitoring().has_keys(), "prefixes": service.monitoring().readable_prefixes()},
             "keys_size": self.survey.keys.map(|it| json!({"live_bytes": it.live_bytes, "quota_bytes": it.quota_bytes})),
             "partitions": list(partitions.map(partition)),
             "group": self.group.as_ref().map(|group| self.group(service, group)),
@@ -120,7 +122,7 @@ impl Look {
                 "cpu_us": usage.cpu_us, "resident_bytes": usage.resident_bytes,
             })
         });
-        let mark = match service.mark_of(node.id) {
+        let mark = match service.monitoring().mark_of(node.id) {
             NodeMark::None => None,
             NodeMark::Draining => Some("draining"),
             NodeMark::Leaving => Some("leaving"),
@@ -129,8 +131,8 @@ impl Look {
         json!({
             "id": node.id.0, "address": node.address, "state": node.state.name(), "mark": mark.filter(|_| self.is_whole),
             "version": Program::registered(&node.version).version, "work": work,
-            "zone": service.registered_zone(node.id),
-            "down": service.outage_of(node.id).map(|it| json!({"since_ms": it.since.0, "is_exact": it.is_exact})),
+            "zone": service.monitoring().registered_zone(node.id),
+            "down": service.monitoring().outage_of(node.id).map(|it| json!({"since_ms": it.since.0, "is_exact": it.is_exact})),
             "leads": partitions().filter(|partition| partition.leader == Some(node.id)).count(),
             "replicas": partitions().filter(|partition| partition.replicas.contains(&node.id)).count(),
         })
@@ -169,7 +171,7 @@ impl Look {
         {
             places.entry((&given.topic, given.partition)).or_default().1 = Some(&member.client);
         }
-        places.retain(|(topic, _), _| service.may(Operation::Describe, Kind::Topic, topic));
+        places.retain(|(topic, _), _| service.access().may(Operation::Describe, Kind::Topic, topic));
         let positions = places.into_iter().map(|((topic, number), (offset, client))| {
             let status = partitions_of(&self.survey, topic).get(number as usize);
             let behind = status.and_then(|it| Some(it.tail?.0.saturating_sub(offset.unwrap_or(0).max(it.start.0))));

@@ -40,7 +40,7 @@ async fn begin(shared: Arc<Shared>, head: &Parts) -> Result<Response, Status> {
     let focus = Focus { topic: query.text("topic"), group: query.text("group") };
     let records = focus.topic.clone().map(|topic| (topic, Wanted::of(query, head, Format::Events)));
     let slot = Slot::take(&shared, head)?;
-    let permit = |service: &Service| service.admit(Kind::Cluster);
+    let permit = |service: &Service| service.access().admit(Kind::Cluster);
     Ok(slot.stream(service.clone(), Format::Events, permit, |sink| async move {
         let reading = async {
             if let Some((topic, wanted)) = records {
@@ -63,7 +63,7 @@ async fn watch(shared: &Shared, service: &Service, focus: &Focus, sink: &Sink) -
     let mut earlier: VecDeque<(Instant, Vec<TopicFigures>)> = VecDeque::new();
     loop {
         let turn = shared.looking.lock().await;
-        let (begun, version) = (Instant::now(), service.placement_version());
+        let (begun, version) = (Instant::now(), service.monitoring().placement_version());
         let look = Look::take(service, focus).await?;
         let json = look.to_json(service, focus, earlier.front().map(|(at, figures)| (begun - *at, &figures[..])));
         drop(turn);
@@ -79,7 +79,7 @@ async fn watch(shared: &Shared, service: &Service, focus: &Focus, sink: &Sink) -
         sleep(taken.min(PAUSE / 4)).await;
         while begun.elapsed() < pause {
             sleep(GLANCE_EVERY).await;
-            if service.placement_version() != version {
+            if service.monitoring().placement_version() != version {
                 break;
             }
         }

@@ -89,7 +89,7 @@ impl Decoder {
             return known.clone();
         }
         let service = self.service.clone();
-        let snapshot = self.ask(async move { service.schemas().await }).await;
+        let snapshot = self.ask(async move { service.schemas().newest_schemas().await }).await;
         self.registry.insert(snapshot.map(|snapshot| snapshot.registry)).clone()
     }
 

@@ -34,6 +34,6 @@ async fn begin(shared: &Arc<Shared>, topic: String, head: &Parts, format: Format
     let wanted = Wanted::of(Query::of(&head.uri), head, format)?;
     let slot = Slot::take(shared, head)?;
     let reader = Reader::open(&service, &topic, wanted).await?;
-    let permit = move |service: &Service| service.permit(Operation::Read, Kind::Topic, &topic);
+    let permit = move |service: &Service| service.access().permit(Operation::Read, Kind::Topic, &topic);
     Ok(slot.stream(service, format, permit, |sink| async move { reader.run(&sink).await }))
 }

@@ -59,7 +59,7 @@ impl Partitions {
     pub fn mark(&self, groups: impl Iterator<Item = GroupId>) -> String {
         let [a, b, c, d, ..] = self.id.0;
         let mark = u32::from_be_bytes([a, b, c, d]).wrapping_add(groups.max().unwrap_or_default().0 as u32);
-        format!("{:08x}", mark ^ self.service.restore_mark())
+        format!("{:08x}", mark ^ self.service.reads().restore_mark())
     }
 
     /// Whether all nodes understand an event id that has hashes.
@@ -111,8 +111,8 @@ impl Partitions {
     pub async fn offsets(&self, partition: u32, stale: bool) -> Result<Bounds, Status> {
         let (target, hop) = self.find(partition).await?;
         let Some(hop) = hop else {
-            let point = self.service.tail(&target, stale).await?;
-            let stable = self.service.stable_offset(&target, point).await?;
+            let point = self.service.reads().tail(&target, stale).await?;
+            let stable = self.service.reads().stable_offset(&target, point).await?;
             return Ok(Bounds { start: point.start, stable, tail: point.tail });
         };
         let request = wire::TailRequest { topic: self.topic.to_string(), partition, stale, bookmark: None };
@@ -123,7 +123,7 @@ impl Partitions {
 
     pub async fn offset_for_time(&self, partition: u32, time: TimestampMs) -> Result<Offset, Status> {
         let (target, hop) = self.find(partition).await?;
-        let Some(hop) = hop else { return Ok(self.service.offset_for_time(&target, time).await?) };
+        let Some(hop) = hop else { return Ok(self.service.reads().offset_for_time(&target, time).await?) };
         let request = wire::OffsetForTimeRequest { topic: self.topic.to_string(), partition, time_ms: time.0 };
         let call = |channel, asked| async move { LogClient::new(channel).offset_for_time(asked).await };
         Ok(Offset(hop.call(request, call).await??.into_inner().offset))
@@ -131,9 +131,9 @@ impl Partitions {
 
     /// Some batches from an offset on, as far as the replica has applied them. One that lags says *past the tail*.
     pub async fn fetch(&self, partition: u32, from: Offset) -> Result<Found, Status> {
-        self.service.await_quota(QuotaKind::Consume, 0).await;
+        self.service.quotas().await_quota(QuotaKind::Consume, 0).await;
         let found = self.fetch_now(partition, from).await?;
-        self.service.charge_consumed(found.batches.iter().map(|read| read.batch.len()));
+        self.service.quotas().charge_consumed(found.batches.iter().map(|read| read.batch.len()));
         Ok(found)
     }
 
@@ -141,7 +141,7 @@ impl Partitions {
         let (target, hop) = self.find(partition).await?;
         let Some(hop) = hop else {
             let from = (ReadFrom::Offset(from), None);
-            let found = self.service.fetch_over_gaps(target, from, true, FETCH_BYTES, Duration::ZERO).await?;
+            let found = self.service.reads().fetch_over_gaps(target, from, true, FETCH_BYTES, Duration::ZERO).await?;
             return Ok(Found { batches: found.batches, next: found.next, tail: found.tail });
         };
         let request = wire::ReadRequest {
@@ -183,7 +183,7 @@ impl Partitions {
     /// Completes when a fetch from `offset` may have something to say. Another node waits for `wait` at most.
     pub async fn await_record(&self, partition: u32, offset: Offset, wait: Duration) {
         let Ok((target, hop)) = self.find(partition).await else { return };
-        let Some(hop) = hop else { return self.service.await_record(&target, offset).await };
+        let Some(hop) = hop else { return self.service.reads().await_record(&target, offset).await };
         if wait.is_zero() {
             return;
         }

@@ -324,7 +324,7 @@ async fn the_overview_describes_its_group_and_makes_no_topic_for_one_that_is_not
     assert_eq!((group("g").await, stub.proposed(GroupId::CATALOG)), (Value::Null, vec![]));
     stub.coordinate();
     let at = PartitionOffset { topic: "t".into(), partition: 0, offset: Some(Offset(4)), epoch: 0, text: "".into() };
-    stub.service.commit_offsets("g", None, vec![at]).await.unwrap();
+    stub.service.consumer_groups().commit_offsets("g", None, vec![at]).await.unwrap();
     let described = once_answered(async || Some(group("g").await).filter(Value::is_object)).await;
     assert_eq!((&described["state"], &described["positions"][0]["offset"]), (&json!("Empty"), &json!(4)));
 }

@@ -116,7 +116,7 @@ impl Fetch<'_> {
         );
         let topics = topics.into_iter().map(|(topic_id, partitions)| ShareTopic { topic_id, partitions }).collect();
         let request = ShareFetchRequest { topics, max_wait_ms: wait.as_millis() as i32, ..self.request.clone() };
-        let mut room = service.room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT).await.ok()?;
+        let mut room = service.memory().room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT).await.ok()?;
         let hop = service.hop(node);
         let answer = tokio::select! {
             biased;
@@ -126,7 +126,7 @@ impl Fetch<'_> {
         room.shrink_to(answer.len());
         if answer.len() > SMALL_BYTES_MAX {
             // The records are locked by now, and dropping them would cost a delivery.
-            room = service.room_for_large_answer(answer.len()).unwrap_or(room);
+            room = service.memory().room_for_large_answer(answer.len()).unwrap_or(room);
         }
         let response = asked.answer::<ShareFetchResponse>(answer).ok().filter(|it| it.error_code == NONE)?;
         self.outcomes.rooms.push(room);

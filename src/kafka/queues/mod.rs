@@ -106,7 +106,9 @@ impl Handlers {
                 fetch.run(keys).await;
             }
             if let Some(service) = header.metered() {
-                service.charge_consumed(outcomes.partitions.values().flat_map(|it| &it.records.0).map(|it| it.len()));
+                service
+                    .quotas()
+                    .charge_consumed(outcomes.partitions.values().flat_map(|it| &it.records.0).map(|it| it.len()));
             }
         }
         confirm(pending, outcomes).await;
@@ -114,7 +116,7 @@ impl Handlers {
             session.close().await;
         }
         let node_endpoints = if self.options.one_address { Vec::new() } else { self.add_leader_hints(outcomes).await };
-        let lock_ms = outcomes.lock_ms.unwrap_or_else(|| self.service.queue_settings(&session.group).lock_ms);
+        let lock_ms = outcomes.lock_ms.unwrap_or_else(|| self.service.queues().queue_settings(&session.group).lock_ms);
         Ok(ShareFetchResponse {
             acquisition_lock_timeout_ms: lock_ms as i32,
             responses: outcomes.take_topics(),
@@ -132,7 +134,7 @@ impl Handlers {
     ) -> Result<SessionUpdate, Refusal> {
         let member =
             (valid_id("group", request.group_id.as_deref())?, valid_id("member", request.member_id.as_deref())?);
-        self.service.permit(Operation::Read, Kind::Group, &member.0).map_err(to_refusal)?;
+        self.service.access().permit(Operation::Read, Kind::Group, &member.0).map_err(to_refusal)?;
         let (epoch, is_fetch) = (request.share_session_epoch, header.api.key == super::apis::SHARE_FETCH);
         if epoch == OPEN && !is_fetch {
             return Err((INVALID_SHARE_SESSION_EPOCH, "only ShareFetch can open a share session".into()));
@@ -176,7 +178,7 @@ impl Handlers {
     ) -> Result<Submitted<AckOutcome>, ServiceError> {
         let target = self.share_target(key).await?;
         let acks = to_acks(batches, may_renew)?;
-        self.service.acknowledge(&session.group, session.holder, &target, acks).await
+        self.service.queues().acknowledge(&session.group, session.holder, &target, acks).await
     }
 
     /// Names the leader of each partition that has moved away, and returns the addresses of those leaders.
@@ -186,7 +188,7 @@ impl Handlers {
             if ![partition.error_code, partition.acknowledge_error_code].contains(&NOT_LEADER_OR_FOLLOWER) {
                 continue;
             }
-            let topic = self.service.topic_with_id_known(key.0).unwrap_or_default();
+            let topic = self.service.topics().topic_with_id_known(key.0).unwrap_or_default();
             if self.service.leads_elsewhere(&topic, key.1 as u32).is_none() {
                 continue;
             }
@@ -194,7 +196,7 @@ impl Handlers {
                 let (node_id, (host, port)) = (number(leader.node), dialled(&leader.address));
                 let leader_epoch = leader.term.0.min(i32::MAX as u64) as i32;
                 partition.current_leader = LeaderIdAndEpoch { leader_id: node_id, leader_epoch };
-                let rack = self.service.rack_of(leader.node).as_deref().map(Into::into);
+                let rack = self.service.nodes().rack_of(leader.node).as_deref().map(Into::into);
                 endpoints.insert(node_id, Broker { node_id, host, port, rack });
             }
         }

@@ -199,7 +199,8 @@ impl Session {
             _ = connection.changed() => self.advance(Phase::Closed),
         }
         let targets = std::mem::take(&mut *self.targets.lock().await);
-        let releases = Vec::from_iter(targets.values().map(|it| service.release_all(&self.group, self.holder, it)));
+        let releases =
+            Vec::from_iter(targets.values().map(|it| service.queues().release_all(&self.group, self.holder, it)));
         join_all(releases).await;
     }
 
@@ -221,7 +222,7 @@ impl Session {
             for target in &request.targets {
                 targets.entry(target.group()).or_insert_with(|| target.clone());
             }
-            service.acquire(&request, self.closed()).await
+            service.queues().acquire(&request, self.closed()).await
         });
         task.await.unwrap_or_default()
     }

@@ -120,8 +120,8 @@ async fn an_answer_has_eight_mebibytes_at_most_and_its_room_comes_back() {
     let (node, groups, mut client) = filled().await;
     (0..9).for_each(|_| node.append(groups[0], large(1, 1_000_000)));
     assert_eq!(fetched(client.ask(fetch(&[("t", 0, 6)])).await), [Ok((6..14).collect())]);
-    assert!(at_once(node.service.room_for_answer(256 << 20)).await.is_ok());
-    assert!(at_once(node.service.room_for(256 << 20)).await.is_ok());
+    assert!(at_once(node.service.memory().room_for_answer(256 << 20)).await.is_ok());
+    assert!(at_once(node.service.memory().room_for(256 << 20)).await.is_ok());
 }
 
 #[tokio::test]
@@ -302,7 +302,7 @@ async fn a_stored_record_keeps_its_timestamp_and_type_when_the_topics_type_chang
     for (has_log_time, log_time, create_time) in [(true, 200, 900), (false, 300, 40), (true, 400, 1), (false, 500, 400)]
     {
         let change = balsa_state::catalog::SettingsChange { has_log_time: Some(has_log_time), ..Default::default() };
-        node.service.set_topic("t", change).await.unwrap();
+        node.service.topics().set_topic("t", change).await.unwrap();
         node.append_at(group, log_time, timed(&[create_time]));
     }
     let read = client.ask(fetch(&[("t", 0, 0)])).await.responses.remove(0).partitions.remove(0).records.0.remove(0);

@@ -184,7 +184,7 @@ async fn plain_is_offered_within_tls_alone_and_acts_for_nobody_else() {
 #[tokio::test]
 async fn a_node_that_is_too_busy_to_check_a_password_does_not_call_it_wrong() {
     let node = guarded().await;
-    let _busy = node.service.hold_passwords().await;
+    let _busy = node.service.access().hold_passwords().await;
     let mut client = by_tls(&node);
     shake(&mut client, 1, "PLAIN").await;
     client.send(SaslAuthenticateRequest { auth_bytes: "\0ann\0secret".into() }).await;
@@ -241,7 +241,7 @@ async fn the_requests_of_a_login_have_sixteen_kibibytes_at_most_and_need_no_room
     long.send_bytes(padded((16 << 10) + 1)).await;
     assert_eq!(long.end().await, "authentication is required, but the request has no credentials");
 
-    let (mut client, _all_room) = (Client::of(&node), node.service.room_for(256 << 20).await.unwrap());
+    let (mut client, _all_room) = (Client::of(&node), node.service.memory().room_for(256 << 20).await.unwrap());
     at_once(client.ask_in(0, ApiVersionsRequest::default())).await;
     client.send_bytes(padded(16 << 10)).await;
     assert_eq!(at_once(client.receive_bytes()).await[..6], [0, 0, 0, 77, 0, 0]);

@@ -186,7 +186,11 @@ async fn with_one_address_a_new_cluster_advertises_the_newer_groups_at_once() {
 #[tokio::test]
 async fn a_group_with_settings_is_listed_as_a_config_resource() {
     let (node, _) = leader().await;
-    node.service.configure_group("g", &[("share.delivery.count.limit".into(), Some("3".into()))], false).await.unwrap();
+    node.service
+        .consumer_groups()
+        .configure_group("g", &[("share.delivery.count.limit".into(), Some("3".into()))], false)
+        .await
+        .unwrap();
     for (version, resource_types, names) in [(1, vec![32], "g"), (1, vec![], "t123g"), (0, vec![], "")] {
         let listed = Client::of(&node).ask_in(version, ListConfigResourcesRequest { resource_types }).await;
         assert_eq!(String::from_iter(listed.config_resources.into_iter().map(|it| it.resource_name)), names);

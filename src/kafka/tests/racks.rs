@@ -104,7 +104,7 @@ async fn a_consumer_that_returns_without_progress_stays_on_the_leader_for_a_whil
     let ((node, _, _), routes, start) = (leader().await, ReadRoutes::default(), Instant::now());
     for (second, offset, expected) in [(0, 0, true), (0, 2, true), (30, 2, false), (34, 3, false), (35, 3, true)] {
         let (mut position, now) = (position(&node, 1, offset).await, start + Duration::from_secs(second));
-        let redirect = node.service.route_read(&mut position, "z2", None, &routes, now).await;
+        let redirect = node.service.reads().route_read(&mut position, "z2", None, &routes, now).await;
         assert_eq!(redirect.is_some(), expected, "at {second} s");
     }
 }
@@ -145,7 +145,7 @@ async fn a_follower_checks_its_lag_unless_its_group_is_quiescent() {
     for (second, is_quiescent, checks) in [(0, false, true), (0, false, false), (10, true, false), (20, false, true)] {
         set_quiescent(&node, is_quiescent);
         let (mut position, now) = (position(&node, 2, 0).await, start + Duration::from_secs(second));
-        assert!(node.service.route_read(&mut position, "z1", None, &routes, now).await.is_none());
+        assert!(node.service.reads().route_read(&mut position, "z1", None, &routes, now).await.is_none());
         assert_eq!(position.is_known.is_none(), checks, "at {second} s");
     }
 }

@@ -67,7 +67,7 @@ async fn each_member_gets_all_partitions_and_only_changes_are_written() {
     let client = &mut Client::of(&node);
     assert_eq!(beat(client, bare("a", 1)).await, "epoch 1, 5000 ms", "a new coordinator knows it");
     assert_eq!(beat(client, Beat { member_epoch: 1, ..join("a", &["t"]) }).await, "epoch 1, 5000 ms, t[0, 1]");
-    node.service.register_share_group(&"g".into()).await.unwrap();
+    node.service.consumer_groups().register_share_group(&"g".into()).await.unwrap();
     for (request, code) in [
         (bare("b", 1), FENCED_MEMBER_EPOCH),
         (bare("b", 4), FENCED_MEMBER_EPOCH),
@@ -90,7 +90,7 @@ async fn each_member_gets_all_partitions_and_only_changes_are_written() {
 #[tokio::test]
 async fn requests_for_the_other_type_of_group_are_refused() {
     let (node, _, ref mut client) = coordinator().await;
-    node.service.register_share_group(&"g".into()).await.unwrap();
+    node.service.consumer_groups().register_share_group(&"g".into()).await.unwrap();
     assert_eq!(client.ask(classic::join("", None)).await.error_code, INCONSISTENT_GROUP_PROTOCOL);
     let (group_id, member_id, group_ids) = ("g".into(), "a".into(), texts(&["g"]));
     let subscriber = ConsumerGroupHeartbeatRequest { group_id, member_id, member_epoch: 1, ..Default::default() };
@@ -110,7 +110,10 @@ async fn requests_for_the_other_type_of_group_are_refused() {
         [GROUP_ID_NOT_FOUND; 2]
     );
     assert_eq!([alter(client, "t", 0).await, delete_offsets(client, "t").await], [GROUP_ID_NOT_FOUND; 2]);
-    assert_eq!(code_of(&node.service.register_share_group(&"g".into()).await.unwrap_err()), INVALID_REQUEST);
+    assert_eq!(
+        code_of(&node.service.consumer_groups().register_share_group(&"g".into()).await.unwrap_err()),
+        INVALID_REQUEST
+    );
 }
 
 #[tokio::test]
@@ -165,7 +168,7 @@ async fn only_deleting_the_whole_group_needs_no_permission_on_its_topics() {
         delete_offsets(ann, "t").await,
     ];
     assert_eq!(codes, [TOPIC_AUTHORIZATION_FAILED; 4]);
-    assert_eq!(node.service.queue_statuses("g").await.unwrap().len(), 1);
+    assert_eq!(node.service.queues().queue_statuses("g").await.unwrap().len(), 1);
     assert_eq!(delete(ann).await, NONE);
-    assert!(node.service.queue_statuses("g").await.unwrap().is_empty());
+    assert!(node.service.queues().queue_statuses("g").await.unwrap().is_empty());
 }

@@ -9,7 +9,7 @@ use balsa_state::catalog::{QuotaEntity, QuotaKind, QuotaName};
 
 async fn set(node: &ServingNode, kind: QuotaKind, rate: Option<u64>) {
     let entity = QuotaEntity::new(None, Some(QuotaName::Named("tester".into())));
-    node.service.set_quotas(entity, &[(kind, rate)], false).await.unwrap();
+    node.service.quotas().set_quotas(entity, &[(kind, rate)], false).await.unwrap();
 }
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn over_its_quota_only_a_clients_batches_wait_in_order_and_without_memory(
     assert!(second.hears_nothing().await);
     assert_eq!(node.offsets(group), (0, 1));
     assert_eq!(node.metrics.throttled[0].waits.get(), 1);
-    assert!(node.service.room_for(APPENDS_HELD_BYTES_MAX).await.is_ok());
+    assert!(node.service.memory().room_for(APPENDS_HELD_BYTES_MAX).await.is_ok());
 
     let mut peer = Client::at(Port::Nodes, &node, KafkaOptions::default(), Proof::Plain);
     peer.send_bytes(A_NODE).await;

@@ -110,7 +110,7 @@ async fn the_right_to_create_is_enough_to_create_a_topic_with_its_settings() {
     assert_eq!((created[1].error_code, &created[1].configs), (TOPIC_AUTHORIZATION_FAILED, &None));
     assert_eq!(topic.settings, TopicSettings { retention_ms: Some(5), retention_bytes: Some(6), has_log_time: true });
     assert_eq!(topic.batch_bytes_max, 700);
-    assert_eq!(node.service.kept_settings("t").get("segment.ms").map(|value| &**value), Some("8"));
+    assert_eq!(node.service.topics().kept_settings("t").get("segment.ms").map(|value| &**value), Some("8"));
 }
 
 #[tokio::test]

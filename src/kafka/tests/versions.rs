@@ -60,7 +60,7 @@ async fn metadata_finds_a_topic_by_its_id_if_the_name_is_null_or_empty() {
 #[tokio::test]
 async fn a_client_that_expects_another_cluster_or_node_is_told_to_bootstrap_again() {
     let node = ServingNode::among(1).await;
-    let own = node.service.nodes_known().0;
+    let own = node.service.nodes().nodes_known().0;
     for (cluster, node_id, code) in [
         (None, -1, NONE),
         (Some(&*own), 1, NONE),

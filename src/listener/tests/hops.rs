@@ -55,7 +55,7 @@ async fn holdings_and_refusals_that_are_larger_than_any_request_come_from_anothe
     for user in 0..12 {
         let user = other.user(&user.to_string()).await;
         for key in 0..200 {
-            user.permit_keys(Operation::Read, format!("{key:a>1024}").as_bytes(), &[b'z'; 1_024]).unwrap();
+            user.access().permit_keys(Operation::Read, format!("{key:a>1024}").as_bytes(), &[b'z'; 1_024]).unwrap();
         }
     }
     assert_eq!(once_answered(async || hop().refusals().await).await.counts.len(), 2_400);
@@ -69,7 +69,7 @@ async fn a_node_that_is_up_and_does_not_confirm_in_time_lags() {
         Router::new(NodeId(2), old.driver().clone(), old.peers().clone(), Tls::default(), old.catalog_view(), for_ever);
     let other = ServingNode::of(other);
     let _ports = link(&stub, 2, &other).await;
-    assert_eq!(stub.service.change_access(vec![AddUser("ann".into())]).await.unwrap().lagging, [NodeId(2)]);
+    assert_eq!(stub.service.access().change_access(vec![AddUser("ann".into())]).await.unwrap().lagging, [NodeId(2)]);
 }
 
 #[tokio::test]
@@ -77,10 +77,12 @@ async fn a_ping_measures_skew_and_fetches_the_last_backup_unless_the_peer_is_too
     let (stub, peer) = (ServingNode::among(3).await, ServingNode::among(3).await);
     let _ports = link(&stub, 2, &peer).await;
     peer.clock.set_skew_ms(-7_000);
-    peer.service.learn_of_backup(TimestampMs(5));
-    let timing = once_answered(async || stub.service.ping_peers().await.pop().filter(|it| it.skew_ms.is_some())).await;
+    peer.service.backups().learn_of_backup(TimestampMs(5));
+    let timing =
+        once_answered(async || stub.service.monitoring().ping_peers().await.pop().filter(|it| it.skew_ms.is_some()))
+            .await;
     assert!(timing.skew_ms.unwrap().abs_diff(-7_000) < 500 && timing.round_trip < Duration::from_millis(500));
-    assert_eq!((timing.node, stub.service.last_backup()), (NodeId(2), Some(TimestampMs(5))));
+    assert_eq!((timing.node, stub.service.backups().last_backup()), (NodeId(2), Some(TimestampMs(5))));
     stub.router.peers().set_level_of(NodeId(2), Level(3));
-    assert!(stub.service.ping_peers().await.is_empty());
+    assert!(stub.service.monitoring().ping_peers().await.is_empty());
 }

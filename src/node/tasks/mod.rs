@@ -52,7 +52,7 @@ impl BackgroundTasks {
         BackgroundTasks(vec![
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
             tokio::spawn(reconciler.run(elected)),
-            tokio::spawn(service.clone().follow_access()),
+            tokio::spawn(service.access().follow_access()),
             tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), cleaner)),
@@ -61,10 +61,10 @@ impl BackgroundTasks {
             tokio::spawn(leases::run(router.clone(), log.clone())),
             tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(leader_task::run(router.clone(), Retention { router, clock, log: log.clone() })),
-            tokio::spawn(service.clone().coordinate(log)),
-            tokio::spawn(service.clone().set_default_keys_quota()),
-            tokio::spawn(service.clone().record_events()),
-            tokio::spawn(service.clone().persist_last_backup(disk, journal_dir)),
+            tokio::spawn(service.consumer_groups().coordinate(log)),
+            tokio::spawn(service.keys().set_default_keys_quota()),
+            tokio::spawn(service.monitoring().record_events()),
+            tokio::spawn(service.backups().persist_last_backup(disk, journal_dir)),
         ])
     }
 

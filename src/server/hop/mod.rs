@@ -146,7 +146,7 @@ impl Hop {
         self.port
     }
 
-    /// The same for the request of a client. `caller` is printable ASCII, which the other node hands to `Service::enter`.
+    /// The same for the request of a client. `caller` is printable ASCII, which the other node hands to `AccessControl::enter`.
     /// Without it the request is this node's own.
     #[must_use]
     pub fn on_behalf_of(self, caller: &str) -> Hop {

@@ -147,8 +147,8 @@ impl<P: Protocol, S: Handler> Guarded<P, S> {
         let Some(service) = service else { return transport::refused(CallError::NotServing.into()) };
         let on_behalf_of = transport::header(&request, ON_BEHALF_OF).filter(|_| arrival.is_from_node());
         let authorization = transport::header(&request, "authorization").or(transport::header(&request, "token"));
-        let entered = service.enter(&arrival, on_behalf_of, authorization).await;
-        match entered.and_then(|service| service.admit_request(transport::path(&request)).map(|()| service)) {
+        let entered = service.access().enter(&arrival, on_behalf_of, authorization).await;
+        match entered.and_then(|service| service.access().admit_request(transport::path(&request)).map(|()| service)) {
             Ok(service) => self.protocol.answer(service, self.handler, request).await,
             Err(error) => transport::refused(P::to_status(error)),
         }

@@ -4,9 +4,12 @@ use super::{Cause, Service};
 use crate::router::RouteError;
 use balsa_common::ids::{GroupId, Revision};
 use balsa_common::results::CommandResult;
+use balsa_group::driver::CommandError;
 use balsa_group::driver::{Committed, Leadership};
+use balsa_state::catalog::Catalog;
 use balsa_state::proposal::Proposal;
 use bytes::Bytes;
+use std::sync::Arc;
 
 impl Service {
     /// Has a command agreed on, wherever its group is led. `what` it is about is named in errors.
@@ -14,7 +17,7 @@ impl Service {
     /// # Errors
     /// `Rejected` if the state machine refuses it; `Unknown` if it may have happened.
     pub(super) async fn replicate<R>(&self, what: &str, group: GroupId, proposal: Proposal<R>) -> Result<R, Cause> {
-        let committed = self.router.propose(group, proposal.command).await;
+        let committed = self.router().propose(group, proposal.command).await;
         self.reply(what, group, proposal.read, committed)
     }
 
@@ -25,18 +28,18 @@ impl Service {
         leader: Leadership,
         proposal: Proposal<R>,
     ) -> Result<R, Cause> {
-        let committed = self.router.propose_as(leader, proposal.command).await;
+        let committed = self.router().propose_as(leader, proposal.command).await;
         self.reply(what, leader.group, proposal.read, committed)
     }
 
     /// Changes the catalog, and waits until the change is applied here, so that this node's next answer knows it.
     pub(super) async fn change_catalog(&self, what: &str, change: Proposal<Revision>) -> Result<(), Cause> {
         let revision = self.replicate(what, GroupId::CATALOG, change).await?;
-        let reached = self.router.catalog_at(revision.0).await;
+        let reached = self.router().catalog_at(revision.0).await;
         reached.map(drop).map_err(|_| Cause::Unknown {
             what: what.into(),
             reason: "the change is committed, but this node has not applied it yet".into(),
-            missing: self.router.missing(GroupId::CATALOG),
+            missing: self.router().missing(GroupId::CATALOG),
         })
     }
 
@@ -56,5 +59,17 @@ impl Service {
         };
         let reason = || "the change is committed, but its result cannot be decoded".into();
         reply.ok_or_else(|| Cause::Unknown { what: what.into(), reason: reason(), missing: Vec::new() })
+    }
+
+    /// The catalog at least as new as every acknowledged change.
+    ///
+    /// # Errors
+    /// If no majority of the catalog's group answers: then that it has no leader, naming its nodes that are out of
+    /// reach. It is a read, so no error of it may have happened.
+    pub(super) async fn newest_catalog(&self) -> Result<Arc<Catalog>, Cause> {
+        self.router().fresh_catalog().await.map_err(|error| match error {
+            RouteError::Here(CommandError::ShuttingDown { .. }) => Cause::ShuttingDown,
+            error => self.route_failed("the cluster metadata".into(), GroupId::CATALOG, error),
+        })
     }
 }

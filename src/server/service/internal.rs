@@ -9,7 +9,7 @@ use std::sync::Arc;
 impl Service {
     /// The one partition of the topic of a kind, if that is there.
     pub(super) fn internal_partition(&self, kind: TopicKind) -> Option<Arc<CatalogPartition>> {
-        let catalog = self.router.catalog();
+        let catalog = self.router().catalog();
         catalog.partition(catalog.internal_group(kind)?).cloned()
     }
 
@@ -28,12 +28,12 @@ impl Service {
         };
         // A cluster has a feature level once all initial members are in the catalog. Counting nodes earlier, or in a
         // stale catalog, would give too few replicas, and losing one node could lose acknowledged writes.
-        self.router.require_level(&command(1, false).command).await.map_err(failed)?;
-        let catalog = self.router.fresh_catalog().await.map_err(failed)?;
+        self.router().require_level(&command(1, false).command).await.map_err(failed)?;
+        let catalog = self.router().fresh_catalog().await.map_err(failed)?;
         let replication = kind.replication(catalog.level(), open_nodes(&catalog));
         let create = command(replication, catalog.level() >= LEVEL_OF_COUNTED);
         let revision = self.replicate(what, GroupId::CATALOG, create).await?;
-        let _ = self.router.catalog_at(revision.0).await; // if it takes longer, it is not known yet
+        let _ = self.router().catalog_at(revision.0).await; // if it takes longer, it is not known yet
         self.internal_partition(kind).ok_or_else(|| self.no_leader(what.into(), GroupId::CATALOG))
     }
 }

@@ -4,40 +4,29 @@ use super::{Cause, Service, ServiceError, Target};
 use crate::hop::Hop;
 use crate::router::{self, RouteError};
 use balsa_client::Leader;
-use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_group::driver::{forwarded, CommandError};
 use balsa_group::effects::ProposeError;
-use balsa_state::catalog::{CatalogCommand, TopicKind, LEVEL_OF_PLANS};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 impl Service {
     /// This node.
     #[must_use]
     pub fn node(&self) -> NodeId {
-        self.router.node()
+        self.router().node()
     }
 
     /// Where a node listens for clients; empty if the catalog does not know it.
     #[must_use]
     pub fn client_address(&self, node: NodeId) -> String {
-        self.router.catalog().node(node).map(|node| node.client_address.to_string()).unwrap_or_default()
-    }
-
-    /// The cluster's id, and all nodes with their addresses for clients.
-    #[must_use]
-    pub fn nodes_known(&self) -> (String, Vec<(NodeId, String)>) {
-        let catalog = self.router.catalog();
-        let nodes = catalog.nodes().map(|node| (node.id, node.client_address.to_string())).collect();
-        (catalog.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(), nodes)
+        self.router().catalog().node(node).map(|node| node.client_address.to_string()).unwrap_or_default()
     }
 
     /// The way to another node, for a request that it has to answer. It speaks for the caller there.
     #[must_use]
     pub fn hop(&self, node: NodeId) -> Hop {
-        let hop = self.router.hops().to(node, self.client_address(node));
-        hop.on_behalf_of(&self.caller_header()).over(self.caller.channels.clone())
+        let hop = self.router().hops().to(node, self.client_address(node));
+        hop.on_behalf_of(&self.access().caller_header()).over(self.caller.channels.clone())
     }
 
     /// Who leads a partition, as far as this node knows.
@@ -49,32 +38,12 @@ impl Service {
     /// The other node that leads a partition; `None` if this one does, or knows of none.
     #[must_use]
     pub fn leads_elsewhere(&self, topic: &str, partition: u32) -> Option<NodeId> {
-        let group = *self.router.catalog().topic(topic)?.groups.get(partition as usize)?;
-        self.router.leader_node(group).filter(|node| *node != self.node())
-    }
-
-    /// Waits while the coordinator is being elected, for at most `patience`.
-    pub async fn wait_for_coordinator(&self, patience: Duration) {
-        let Some(group) = self.router.catalog().internal_group(TopicKind::Consumers) else { return };
-        let elected = async {
-            while self.leader_of(group).is_none() {
-                self.router.wait_for_leader_change(group).await;
-            }
-        };
-        let _ = tokio::time::timeout(patience, elected).await;
-    }
-
-    /// The way to the node that coordinates consumers; `None` if this one does.
-    ///
-    /// # Errors
-    /// If nobody does now.
-    pub async fn coordinator_elsewhere(&self) -> Result<Option<Hop>, ServiceError> {
-        let leader = self.coordinator().await?;
-        Ok((leader.node != self.node()).then(|| self.hop(leader.node)))
+        let group = *self.router().catalog().topic(topic)?.groups.get(partition as usize)?;
+        self.router().leader_node(group).filter(|node| *node != self.node())
     }
 
     pub(super) fn leader_of(&self, group: GroupId) -> Option<Leader> {
-        let (node, term) = match self.router.leader(group) {
+        let (node, term) = match self.router().leader(group) {
             router::Leader::Here(term) => (self.node(), term),
             router::Leader::At(node, term) => (node, term),
             router::Leader::Nobody => return None,
@@ -94,48 +63,19 @@ impl Service {
     /// # Errors
     /// `NoLeader` or `NoQuorum` if no node with a replica can be reached.
     pub fn replica_of(&self, target: &Target, passed_on: bool) -> Result<Option<Hop>, ServiceError> {
-        if self.router.driver().view(target.group()).is_some() {
+        if self.router().driver().view(target.group()).is_some() {
             return Ok(None);
         }
         let nowhere = || self.error_at(target, self.no_leader(target.to_string(), target.group()));
-        let node = self.router.reachable_host(&target.partition).filter(|_| !passed_on).ok_or_else(nowhere)?;
+        let node = self.router().reachable_host(&target.partition).filter(|_| !passed_on).ok_or_else(nowhere)?;
         Ok(Some(self.hop(node).for_read()))
-    }
-
-    /// Asks the leader of a partition, which must be this node, to hand over to the replica on another, and has the
-    /// cluster remember that this one is to lead.
-    ///
-    /// # Errors
-    /// If it does not lead here, or the other node hosts no replica.
-    pub async fn transfer_leader(&self, target: &Target, to: NodeId) -> Result<(), ServiceError> {
-        self.permit_cluster(Operation::Alter)?;
-        self.audited(format!("make node {to} the leader of {target}"), self.transfer(target, to)).await
-    }
-
-    async fn transfer(&self, target: &Target, to: NodeId) -> Result<(), ServiceError> {
-        if !target.partition.members.nodes().contains(&to) {
-            return Err(Cause::Invalid(format!("node {to} hosts no replica of {target}")).into());
-        }
-        let catalog = self.router.catalog();
-        let group = target.group();
-        let partition = catalog.partition(group).unwrap_or(&target.partition);
-        let mut voters = partition.nodes();
-        if catalog.level() >= LEVEL_OF_PLANS && partition.preferred() != Some(to) && voters.contains(&to) {
-            voters.sort_by_key(|node| *node != to);
-            let as_of = catalog.as_of();
-            let command = CatalogCommand::PlaceReplicas { group, voters, learners: Vec::new(), as_of };
-            // If the catalog can't be told, the node leads all the same, until it is another's turn.
-            let _ = self.router.propose(GroupId::CATALOG, command.encode()).await;
-        }
-        let moved = self.router.driver().transfer(target.group(), None, to).await;
-        moved.map_err(|error| self.route_failed(target.to_string(), target.group(), RouteError::Here(error)).into())
     }
 
     /// What a routing failure means to the client. Wherever a majority may be what is lacking, it names the nodes out
     /// of reach.
     pub(super) fn route_failed(&self, what: String, group: GroupId, error: RouteError) -> Cause {
         if error.may_have_happened() {
-            return Cause::Unknown { what, reason: error.to_string(), missing: self.router.missing(group) };
+            return Cause::Unknown { what, reason: error.to_string(), missing: self.router().missing(group) };
         }
         match error {
             RouteError::Here(CommandError::Propose(ProposeError::NoQuorum { silent, .. })) => {
@@ -147,7 +87,7 @@ impl Service {
             RouteError::LevelTooLow { .. } => Cause::Invalid(error.to_string()),
             RouteError::Here(source) if !source.is_not_leader() => Cause::Command { what, source },
             RouteError::There(error) if forwarded::is_disk_full(&error) => {
-                let full = self.router.leader_node(group).into_iter().collect();
+                let full = self.router().leader_node(group).into_iter().collect();
                 Cause::Command { what, source: CommandError::DiskFull { group, full } }
             }
             RouteError::There(error) if forwarded::is_overload(&error) => Cause::Overloaded(format!("{what}: {error}")),
@@ -162,12 +102,18 @@ impl Service {
 
     /// Nobody leads, with these nodes silent, and those that cannot be reached.
     fn without(&self, what: String, group: GroupId, mut missing: BTreeSet<NodeId>) -> Cause {
-        missing.extend(self.router.missing(group));
+        missing.extend(self.router().missing(group));
         let missing: Vec<NodeId> = missing.into_iter().collect();
-        if self.router.lacks_majority(group, &missing) {
+        if self.router().lacks_majority(group, &missing) {
             Cause::NoQuorum { what, missing }
         } else {
             Cause::NoLeader { what, missing }
         }
+    }
+
+    /// The nodes that answer, this one among them.
+    #[must_use]
+    pub fn up(&self) -> BTreeSet<NodeId> {
+        self.router().up()
     }
 }

@@ -9,13 +9,13 @@ impl Service {
     /// Whether all nodes run 0.4.0 or later.
     #[must_use]
     pub fn is_at_level_4(&self) -> bool {
-        self.router.catalog().level() >= Level(4)
+        self.router().catalog().level() >= Level(4)
     }
 
     /// A new cluster starts at the first level, like one that is being upgraded from 0.1.0, but all its nodes run this
     /// release.
     pub(super) fn is_new_cluster(&self) -> bool {
-        let catalog = self.router.catalog();
+        let catalog = self.router().catalog();
         catalog.level() == Level::FIRST
             && catalog.nodes().all(|node| node.program().version == env!("CARGO_PKG_VERSION"))
     }
@@ -28,8 +28,8 @@ impl Service {
             return Ok(catalog);
         }
         if self.is_new_cluster() {
-            let _ = self.router.await_level(Level(2)).await; // the caller handles a level that stays low
+            let _ = self.router().await_level(Level(2)).await; // the caller handles a level that stays low
         }
-        Ok(self.router.catalog())
+        Ok(self.router().catalog())
     }
 }

@@ -4,8 +4,14 @@
 //! transport has taken it. No number of fast senders or slow readers can therefore push a node over the limit. When the
 //! budget is exhausted, requests are refused, or queue for a limited time: the current holders may never release their
 //! memory, and another node may have capacity.
+//!
+//! [`Memory`] owns the budgets that all protocols share, and touches no log. It calls no other capability.
 
-use super::Cause;
+use super::{Cause, Service, ServiceError};
+use balsa_common::limits::{
+    APPENDS_HELD_BYTES_MAX, BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, LARGE_APPENDS_INFLIGHT_BYTES,
+    LARGE_READS_HELD_BYTES_MAX, LARGE_REQUESTS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX, SMALL_BYTES_MAX,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -28,6 +34,109 @@ pub(super) struct MemoryBudget {
 /// Room that somebody has taken, until it is dropped.
 #[derive(Debug)]
 pub struct Reservation(OwnedSemaphorePermit);
+
+/// A gigabyte of other requests may be ahead in the queue.
+const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
+
+struct LargeBudgets {
+    requests: MemoryBudget,
+    appends: MemoryBudget,
+    reads: MemoryBudget,
+}
+
+impl Default for LargeBudgets {
+    fn default() -> LargeBudgets {
+        LargeBudgets {
+            requests: MemoryBudget::new(LARGE_REQUESTS_HELD_BYTES_MAX, "large requests").waiting(LARGE_REQUEST_TIMEOUT),
+            appends: MemoryBudget::new(LARGE_APPENDS_INFLIGHT_BYTES, "large batches in flight"),
+            reads: MemoryBudget::new(LARGE_READS_HELD_BYTES_MAX, "large responses that clients have not read"),
+        }
+    }
+}
+
+/// Reserves memory for requests and responses.
+#[derive(Clone, Copy)]
+pub struct Memory<'a> {
+    state: &'a MemoryState,
+}
+
+pub(super) struct MemoryState {
+    request_room: MemoryBudget,
+    read_room: MemoryBudget,
+    large: LargeBudgets,
+}
+
+impl Default for MemoryState {
+    fn default() -> MemoryState {
+        MemoryState {
+            request_room: MemoryBudget::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
+            read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
+            large: LargeBudgets::default(),
+        }
+    }
+}
+
+impl Service {
+    #[inline]
+    #[must_use]
+    pub fn memory(&self) -> Memory<'_> {
+        Memory { state: &self.shared.memory }
+    }
+}
+
+impl Memory<'_> {
+    /// Room for a request, once there is some.
+    ///
+    /// # Errors
+    /// If others hold all of it for too long.
+    pub async fn room_for(self, bytes: usize) -> Result<Reservation, ServiceError> {
+        Ok(self.state.request_room.take(bytes).await?)
+    }
+
+    /// Memory for a request, if it is available at once.
+    pub(super) fn room_now(self, bytes: usize) -> Result<Reservation, Cause> {
+        self.state.request_room.take_now(bytes)
+    }
+
+    /// Room for an answer that another node gives.
+    ///
+    /// # Errors
+    /// If readers that do not take theirs hold all of it for too long.
+    pub async fn room_for_answer(self, bytes: usize) -> Result<Reservation, ServiceError> {
+        Ok(self.state.read_room.take(bytes).await?)
+    }
+
+    /// Memory for a large request that has yet to be received.
+    ///
+    /// # Errors
+    /// If other large requests use all of it, now or, with `may_wait`, for too long.
+    pub async fn room_for_large_request(self, bytes: usize, may_wait: bool) -> Result<Reservation, ServiceError> {
+        let budget = &self.state.large.requests;
+        Ok(if may_wait { budget.take(bytes).await? } else { budget.take_now(bytes)? })
+    }
+
+    /// Memory for a batch until its outcome is known. Only a large one waits.
+    pub(super) async fn room_to_append(self, bytes: usize) -> Result<Reservation, Cause> {
+        match bytes > SMALL_BYTES_MAX {
+            true => Box::pin(self.state.large.appends.take(bytes.min(LARGE_APPENDS_INFLIGHT_BYTES))).await,
+            false => self.state.request_room.take_now(bytes),
+        }
+    }
+
+    /// Memory for a read of about `bytes`. A batch is returned whole even if it exceeds that.
+    pub(super) async fn room_to_read(self, bytes: usize, is_large: bool) -> Result<Reservation, Cause> {
+        match is_large {
+            true => self.state.large.reads.take(bytes.max(BATCH_BYTES_MAX)).await,
+            false => self.state.read_room.take(bytes + BATCH_BYTES_DEFAULT).await,
+        }
+    }
+
+    /// Memory for a large response that another node has sent, if there is any now.
+    #[must_use]
+    pub fn room_for_large_answer(self, bytes: usize) -> Option<Reservation> {
+        self.state.large.reads.take_now(bytes).ok()
+    }
+}
 
 impl MemoryBudget {
     pub fn new(bytes_max: usize, what: &'static str) -> MemoryBudget {

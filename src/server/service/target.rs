@@ -62,7 +62,7 @@ impl Service {
     /// *not found* would make a client give up on a topic that is there. Then it says that the catalog has no leader.
     /// A caller without the right does not learn whether it exists.
     pub async fn target_for(&self, operation: Operation, topic: &str, partition: u32) -> Result<Target, ServiceError> {
-        self.permit(operation, Kind::Topic, topic)?;
+        self.access().permit(operation, Kind::Topic, topic)?;
         self.look_up(|| self.known_target(topic, partition)).await
     }
 
@@ -76,7 +76,7 @@ impl Service {
         topic: &str,
         partition: u32,
     ) -> Result<Target, ServiceError> {
-        self.permit_cluster(operation)?;
+        self.access().permit_cluster(operation)?;
         self.look_up(|| self.known_target(topic, partition)).await
     }
 
@@ -93,7 +93,7 @@ impl Service {
     }
 
     fn known_target(&self, topic: &str, partition: u32) -> Result<Target, Cause> {
-        let catalog = self.router.catalog();
+        let catalog = self.router().catalog();
         let Some(found) = catalog.topic(topic) else {
             if TopicKind::of(topic) != TopicKind::Records {
                 return Err(Cause::Invalid(format!("{topic} is an internal topic, which the cluster manages itself")));

@@ -2,9 +2,12 @@
 //! transferring their data, by requesting the same range from every node.
 //!
 //! Reads and appends have priority: the node verifies one range at a time across all clients, and pauses after each.
+//!
+//! [`Verification`] owns the pace of verification, and proposes nothing. It calls these capabilities: `access`.
 
-use super::read::MOVES_MAX;
+use super::reads::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
+use crate::router::Router;
 use balsa_common::access::Operation;
 use balsa_common::ids::{Digest, GroupId, LogIndex, Offset};
 use balsa_common::telemetry::chain;
@@ -80,23 +83,44 @@ pub struct VerifiedRange {
 }
 
 /// The lock is held during a read.
-pub(super) type VerifyPace = Arc<Mutex<Pace>>;
+type VerifyPace = Arc<Mutex<Pace>>;
 
 #[derive(Default)]
-pub(super) struct Pace {
+struct Pace {
     /// The earliest time for reading the next range.
     next_turn: Option<Instant>,
     /// Where clients were told to continue in snapshot files. Any other position would look like damage.
     continuations: VecDeque<(GroupId, LogIndex, u64)>,
 }
 
+/// Verifies local replicas.
+#[derive(Clone, Copy)]
+pub struct Verification<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    state: &'a VerificationState,
+}
+
+#[derive(Default)]
+pub(super) struct VerificationState {
+    verify_pace: VerifyPace,
+}
+
 impl Service {
+    #[inline]
+    #[must_use]
+    pub fn verification(&self) -> Verification<'_> {
+        Verification { service: self, router: self.router(), state: &self.shared.verification }
+    }
+}
+
+impl Verification<'_> {
     /// Verifies a range of a log on this node's disk.
     ///
     /// # Errors
     /// If there is no local replica, or the node is stopping. Damage is not an error.
-    pub async fn verify(&self, group: GroupId, request: VerifyRequest) -> Result<VerifyAnswer, ServiceError> {
-        self.permit_cluster(Operation::Describe)?;
+    pub async fn verify(self, group: GroupId, request: VerifyRequest) -> Result<VerifyAnswer, ServiceError> {
+        self.service.access().permit_cluster(Operation::Describe)?;
         let mut walk = Walk::new(group, request.after, request.through, STRETCH_BYTES_MAX, request.known);
         let ToVerify { mut kept, first, .. } = self.to_verify(group, &walk).await?;
         // Behind the other: what was trimmed meanwhile is no loss.
@@ -113,7 +137,7 @@ impl Service {
         if !(kept.start..kept.end).contains(&request.after.next()) || walk.is_done() {
             return Ok(VerifyAnswer { kept, first, start, needed_index, sum: walk.sum(), bytes: 0, damage: None });
         }
-        let mut pace = self.verify_pace.lock().await;
+        let mut pace = self.state.verify_pace.lock().await;
         if let Some(at) = pace.next_turn {
             sleep_until(at).await;
         }
@@ -125,16 +149,16 @@ impl Service {
     }
 
     /// The Raft group of a partition, of an internal topic, or of the catalog if `topic` is empty.
-    pub async fn group_to_verify(&self, topic: &str, partition: u32) -> Result<GroupId, ServiceError> {
-        match self.internal_partition(TopicKind::of(topic)).filter(|it| it.kind() != TopicKind::Records) {
+    pub async fn group_to_verify(self, topic: &str, partition: u32) -> Result<GroupId, ServiceError> {
+        match self.service.internal_partition(TopicKind::of(topic)).filter(|it| it.kind() != TopicKind::Records) {
             _ if topic.is_empty() => Ok(GroupId::CATALOG),
             Some(internal) if partition == 0 => Ok(internal.group),
-            _ => Ok(self.target_in_cluster(Operation::Describe, topic, partition).await?.group()),
+            _ => Ok(self.service.target_in_cluster(Operation::Describe, topic, partition).await?.group()),
         }
     }
 
     /// The internal topics whose replicas on this node have files to verify: a large state, or records.
-    pub fn large_states(&self) -> Vec<String> {
+    pub fn large_states(self) -> Vec<String> {
         let is_large = |machine: &MachineView| match machine {
             MachineView::Keys(keys) => SteppedSnapshot::is_large(&**keys),
             MachineView::Consumers(consumers) => SteppedSnapshot::is_large(&**consumers),
@@ -143,7 +167,7 @@ impl Service {
         };
         let internal = [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas]
             .into_iter()
-            .filter_map(|it| self.internal_partition(it));
+            .filter_map(|it| self.service.internal_partition(it));
         let large =
             internal.filter(|it| self.router.driver().look(it.group, |view| is_large(&view.machine)) == Some(true));
         large.map(|partition| partition.topic_name.to_string()).collect()
@@ -152,14 +176,14 @@ impl Service {
     /// Verifies the checksums in a range of a snapshot file. Position zero begins with the replica's current file.
     ///
     /// # Errors
-    /// As [`Service::verify`].
+    /// As [`Verification::verify`].
     pub async fn verify_snapshot(
-        &self,
+        self,
         group: GroupId,
         (index, position): (LogIndex, u64),
     ) -> Result<VerifiedRange, ServiceError> {
-        self.permit_cluster(Operation::Describe)?;
-        let (driver, mut pace) = (self.router.driver(), self.verify_pace.lock().await);
+        self.service.access().permit_cluster(Operation::Describe)?;
+        let (driver, mut pace) = (self.router.driver(), self.state.verify_pace.lock().await);
         if position > 0 && !pace.continuations.contains(&(group, index, position)) {
             return Err(Cause::Invalid(
                 "the verification of a snapshot file cannot continue there; start again".to_owned(),
@@ -196,7 +220,7 @@ impl Service {
     }
 
     /// Why this node's replica of a group is fenced, if its state differs from that of others.
-    pub async fn verdict_on(&self, group: GroupId) -> Option<DivergenceMarker> {
+    pub async fn verdict_on(self, group: GroupId) -> Option<DivergenceMarker> {
         let driver = self.router.driver();
         if driver.view(group).is_some() {
             return None;
@@ -208,7 +232,7 @@ impl Service {
     /// What is kept, once that is more than `kept`, or nothing came for a while: most followers lack the newest entries
     /// for a moment.
     async fn once_longer(
-        &self,
+        self,
         group: GroupId,
         walk: &Walk,
         kept: Range<LogIndex>,
@@ -226,7 +250,7 @@ impl Service {
     }
 
     pub(super) async fn walked(
-        &self,
+        self,
         group: GroupId,
         walk: &mut Walk,
     ) -> Result<(Range<LogIndex>, Option<VerifyDamage>), ServiceError> {
@@ -257,7 +281,7 @@ impl Service {
         }
     }
 
-    async fn to_verify(&self, group: GroupId, walk: &Walk) -> Result<ToVerify, ServiceError> {
+    async fn to_verify(self, group: GroupId, walk: &Walk) -> Result<ToVerify, ServiceError> {
         let found = self.router.driver().verify(group, walk.at(), STRETCH_BYTES_MAX).await;
         Ok(found.map_err(|source| Cause::Command { what: "verifying".to_owned(), source })?)
     }

@@ -31,7 +31,9 @@ impl ServingNode {
     }
 
     pub async fn keys(&self) -> LocalKeys {
-        let Ok(KeysAt::Here(keys)) = at_once(self.service.keys(false)).await else { panic!("they are here") };
+        let Ok(KeysAt::Here(keys)) = at_once(self.service.keys().locate_keys(false)).await else {
+            panic!("they are here")
+        };
         keys
     }
 
@@ -80,7 +82,7 @@ impl ServingNode {
 
     /// The service for a client with this proof.
     pub async fn enter(&self, proof: Proof, authorization: Option<&str>) -> Service {
-        self.service.of_nobody().enter(&client(proof), None, authorization).await.expect("it enters")
+        self.service.of_nobody().access().enter(&client(proof), None, authorization).await.expect("it enters")
     }
 
     /// The same for a user with a certificate.

@@ -56,7 +56,7 @@ impl ServingNode {
         let ((stopping, seen), clock, metrics) = (watch::channel(false), Clock::default(), Arc::<Metrics>::default());
         let service =
             Service::new(node.router.clone(), seen, [0; 32], clock.clone(), metrics.clone(), node.log.clone());
-        tokio::spawn(service.clone().follow_access());
+        tokio::spawn(service.access().follow_access());
         ServingNode { node, service, clock, metrics, stopping }
     }
 

@@ -159,7 +159,7 @@ impl LeaderTask for Cleaner {
             running += 1;
         }
         let stuck = self.partitions.iter().filter_map(|((group, _), it)| Some((*group, it.stuck.clone()?)));
-        self.service.set_stuck_compactions(stuck.collect());
+        self.service.topics().set_stuck_compactions(stuck.collect());
         Next::After(if due.len() > 0 { BUSY_ROUND } else { ROUND })
     }
 }

@@ -4,7 +4,8 @@
 //! unauthenticated clients can fill them.
 
 use super::caller::{Caller, Identity};
-use crate::service::{Service, ServiceError};
+use super::AccessControl;
+use crate::service::ServiceError;
 use balsa_common::access::{Permission, Refusal, Refusals};
 use balsa_common::ids::Incarnation;
 use balsa_common::limits::{ERROR_TEXT_BYTES_MAX, REFUSALS_MAX, RIGHT_NAME_BYTES_MAX};
@@ -111,17 +112,17 @@ fn bounded(text: &dyn Display) -> String {
     text.to_string().chars().take(ERROR_TEXT_BYTES_MAX).collect()
 }
 
-impl Service {
-    fn write_audit(&self, outcome: &str, (user, host): &Who, mut line: Value) {
+impl AccessControl<'_> {
+    fn write_audit(self, outcome: &str, (user, host): &Who, mut line: Value) {
         (line["audit"], line["user"], line["host"]) = (json!(outcome), json!(user.as_deref()), json!(&**host));
-        (line["time_ms"], line["node"]) = (json!(self.clock.now().0), json!(self.node().0));
+        (line["time_ms"], line["node"]) = (json!(self.service.clock().now().0), json!(self.service.node().0));
         info!(self.guard.audit.log, #AUDIT, "{}", line);
     }
 
     /// Carries out a change, and writes down who asked for it and what came of it. A caller that hangs up half way leaves
     /// its line all the same.
     pub(in crate::service) async fn audited<T, E: Into<ServiceError>>(
-        &self,
+        self,
         action: String,
         change: impl std::future::Future<Output = Result<T, E>>,
     ) -> Result<T, ServiceError> {
@@ -130,12 +131,12 @@ impl Service {
 
     /// The same for what a node's directory asks again and again while it waits: each outcome has one line.
     pub(in crate::service) async fn audited_for<T, E: Into<ServiceError>>(
-        &self,
+        self,
         directory: Option<Incarnation>,
         action: String,
         change: impl std::future::Future<Output = Result<T, E>>,
     ) -> Result<T, ServiceError> {
-        let mut line = PendingLine { service: self, directory, action, outcome: "unknown" };
+        let mut line = PendingLine { access: self, directory, action, outcome: "unknown" };
         let result = change.await.map_err(Into::into);
         line.outcome = match &result {
             Ok(_) => "done",
@@ -145,8 +146,8 @@ impl Service {
         result
     }
 
-    pub(super) fn audit_refusal(&self, action: &dyn Display, reason: &dyn Display) {
-        let (who, mut tables) = (self.caller.to_who(), self.guard.audit.tables());
+    pub(super) fn audit_refusal(self, action: &dyn Display, reason: &dyn Display) {
+        let (who, mut tables) = (self.service.caller.to_who(), self.guard.audit.tables());
         if let Some(count) = tables.repeated.get_mut(&who) {
             *count += 1;
         } else if tables.repeated.len() >= NAMED_MAX {
@@ -157,13 +158,13 @@ impl Service {
         }
     }
 
-    pub(super) fn tally_refusal(&self, access: &Access, wanted: &Permission) {
-        let who = (self.caller.user(access).ok().cloned(), self.caller.host.clone());
+    pub(super) fn tally_refusal(self, access: &Access, wanted: &Permission) {
+        let who = (self.service.caller.user(access).ok().cloned(), self.service.caller.host.clone());
         self.guard.audit.tables().count(who, wanted, Instant::now());
     }
 
     /// Writes the counts down once a minute, and when it is dropped: a node that stops loses none.
-    pub(super) async fn sum_up_refusals(&self) {
+    pub(super) async fn sum_up_refusals(self) {
         loop {
             let _counts = PendingCounts(self);
             tokio::time::sleep(SUM_UP_EVERY).await;
@@ -171,9 +172,9 @@ impl Service {
     }
 
     /// What this node was asked within the last day that the present rights don't permit.
-    pub(super) fn refusals_here(&self) -> Refusals {
+    pub(super) fn refusals_here(self) -> Refusals {
         let mut tables = self.guard.audit.tables();
-        tables.thin_out(&self.access(), Instant::now());
+        tables.thin_out(&self.applied_access(), Instant::now());
         let counts = tables.refusals.iter().flat_map(|((user, host), own)| {
             let refusal = |permission| Refusal { user: user.clone(), host: host.clone(), permission };
             own.iter().map(move |(wanted, (count, _))| (refusal(wanted.clone()), *count))
@@ -185,7 +186,7 @@ impl Service {
 
 /// Written when it is dropped.
 struct PendingLine<'a> {
-    service: &'a Service,
+    access: AccessControl<'a>,
     directory: Option<Incarnation>,
     action: String,
     outcome: &'static str,
@@ -193,20 +194,20 @@ struct PendingLine<'a> {
 
 impl Drop for PendingLine<'_> {
     fn drop(&mut self) {
-        let (who, audit) = (self.service.caller.to_who(), &self.service.guard.audit);
+        let (who, audit) = (self.access.service.caller.to_who(), &self.access.guard.audit);
         let is_told = |directory| audit.tables().is_told((who.clone(), directory, self.outcome), Instant::now());
         if !self.directory.is_some_and(is_told) {
-            self.service.write_audit(self.outcome, &who, json!({ "action": self.action }));
+            self.access.write_audit(self.outcome, &who, json!({ "action": self.action }));
         }
     }
 }
 
 /// The refusals that were counted and not listed. When it is dropped they are written, and outdated ones make room.
-struct PendingCounts<'a>(&'a Service);
+struct PendingCounts<'a>(AccessControl<'a>);
 
 impl Drop for PendingCounts<'_> {
     fn drop(&mut self) {
-        self.0.guard.audit.tables().thin_out(&self.0.access(), Instant::now());
+        self.0.guard.audit.tables().thin_out(&self.0.applied_access(), Instant::now());
         let repeated = std::mem::take(&mut self.0.guard.audit.tables().repeated);
         for (who, count) in repeated.into_iter().filter(|(_, count)| *count > 0) {
             self.0.write_audit("refused", &who, json!({ "more": count }));

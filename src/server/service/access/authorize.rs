@@ -4,18 +4,19 @@
 //! permissions are disabled, both allow everything, and `permit` records what it would have refused.
 
 use super::caller::Identity;
-use crate::service::{Cause, Service, ServiceError, Target};
+use super::AccessControl;
+use crate::service::{Cause, ServiceError, Target};
 use balsa_common::access::{Kind, Names, Operation, Permission};
 use balsa_state::access::Access;
 use std::sync::Arc;
 
-impl Service {
+impl AccessControl<'_> {
     /// What the rights say, whether they are on or not.
-    fn judge(&self, access: &Access, wanted: &Permission) -> Result<(), Cause> {
-        if self.caller.identity == Identity::Node {
+    fn judge(self, access: &Access, wanted: &Permission) -> Result<(), Cause> {
+        if self.service.caller.identity == Identity::Node {
             return Ok(());
         }
-        let user = self.caller.user(access).map_err(Cause::Unauthenticated)?;
+        let user = self.service.caller.user(access).map_err(Cause::Unauthenticated)?;
         match access.permits(user, wanted) {
             true => Ok(()),
             false => Err(Cause::Denied { user: user.clone(), wanted: Box::new(wanted.clone()) }),
@@ -24,11 +25,11 @@ impl Service {
 
     /// Judges a request that has to pass if `is_on` says so.
     pub(super) fn enforce(
-        &self,
+        self,
         is_on: impl FnOnce(&Access) -> bool,
         wanted: impl FnOnce() -> Permission,
     ) -> Result<(), ServiceError> {
-        let access = self.access();
+        let access = self.applied_access();
         if !access.is_in_use() {
             return Ok(());
         }
@@ -46,36 +47,36 @@ impl Service {
     ///
     /// # Errors
     /// `Denied`, or `Unauthenticated` if the caller has no name.
-    pub fn permit(&self, operation: Operation, kind: Kind, name: &str) -> Result<(), ServiceError> {
+    pub fn permit(self, operation: Operation, kind: Kind, name: &str) -> Result<(), ServiceError> {
         self.enforce(|access| access.is_on_for(kind), || Permission { kind, names: Names::one(name), operation })
     }
 
     /// The same for a partition's topic.
-    pub(in crate::service) fn permit_at(&self, operation: Operation, at: &Target) -> Result<(), ServiceError> {
+    pub(in crate::service) fn permit_at(self, operation: Operation, at: &Target) -> Result<(), ServiceError> {
         self.permit(operation, Kind::Topic, &at.topic.name)
     }
 
     /// The same for the cluster.
     ///
     /// # Errors
-    /// As [`Service::permit`].
-    pub fn permit_cluster(&self, operation: Operation) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`].
+    pub fn permit_cluster(self, operation: Operation) -> Result<(), ServiceError> {
         self.enforce(|access| access.is_on_for(Kind::Cluster), || Permission::cluster(operation))
     }
 
     /// The same for a subject of the schema registry.
     ///
     /// # Errors
-    /// As [`Service::permit`].
-    pub fn permit_subject(&self, operation: Operation, subject: &str) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`].
+    pub fn permit_subject(self, operation: Operation, subject: &str) -> Result<(), ServiceError> {
         self.permit(operation, Kind::Subject, subject)
     }
 
     /// The same for the registry's global settings. They affect every subject, so they need the permission on all.
     ///
     /// # Errors
-    /// As [`Service::permit`].
-    pub fn permit_registry(&self, operation: Operation) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`].
+    pub fn permit_registry(self, operation: Operation) -> Result<(), ServiceError> {
         let kind = Kind::Subject;
         self.enforce(|access| access.is_on_for(kind), || Permission { kind, names: Names::ALL, operation })
     }
@@ -83,14 +84,14 @@ impl Service {
     /// The same for what reaches keys and topics alike, such as users and nodes: it is guarded as soon as any rights are on.
     ///
     /// # Errors
-    /// As [`Service::permit`].
-    pub fn permit_administration(&self, operation: Operation) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`].
+    pub fn permit_administration(self, operation: Operation) -> Result<(), ServiceError> {
         self.enforce(Access::is_on, || Permission::cluster(operation))
     }
 
     /// The same for what a node asks before it has a place. Its key counts: that opens the nodes' port anyway.
-    pub(in crate::service) fn permit_node(&self) -> Result<(), ServiceError> {
-        match self.caller.identity {
+    pub(in crate::service) fn permit_node(self) -> Result<(), ServiceError> {
+        match self.service.caller.identity {
             Identity::KeyHolder => Ok(()),
             _ => self.permit_administration(Operation::Alter),
         }
@@ -99,8 +100,8 @@ impl Service {
     /// As in Kafka, the right to create on the cluster counts for every topic.
     ///
     /// # Errors
-    /// As [`Service::permit`].
-    pub fn permit_creation(&self, topic: &str) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`].
+    pub fn permit_creation(self, topic: &str) -> Result<(), ServiceError> {
         match self.has(&Permission::cluster(Operation::Create)) {
             true => Ok(()),
             false => self.permit(Operation::Create, Kind::Topic, topic),
@@ -108,9 +109,9 @@ impl Service {
     }
 
     /// As in Kafka, a caller that may write to some topic may have a producer's id.
-    pub(in crate::service) fn permit_producer(&self) -> Result<(), ServiceError> {
-        let access = self.access();
-        match self.caller.user(&access) {
+    pub(in crate::service) fn permit_producer(self) -> Result<(), ServiceError> {
+        let access = self.applied_access();
+        match self.service.caller.user(&access) {
             Ok(user) if access.permits_some(user, Operation::Write, Kind::Topic) => Ok(()),
             _ => self.permit_cluster(Operation::IdempotentWrite),
         }
@@ -120,11 +121,12 @@ impl Service {
     ///
     /// # Errors
     /// `Unauthenticated`.
-    pub fn admit(&self, kind: Kind) -> Result<(), ServiceError> {
-        let access = self.access();
-        match self.caller.user(&access) {
+    pub fn admit(self, kind: Kind) -> Result<(), ServiceError> {
+        let access = self.applied_access();
+        match self.service.caller.user(&access) {
             Err(why)
-                if access.is_on_for(kind) && !matches!(self.caller.identity, Identity::Node | Identity::KeyHolder) =>
+                if access.is_on_for(kind)
+                    && !matches!(self.service.caller.identity, Identity::Node | Identity::KeyHolder) =>
             {
                 self.audit_refusal(&"enter", &why);
                 Err(Cause::Unauthenticated(why).into())
@@ -133,54 +135,54 @@ impl Service {
         }
     }
 
-    /// Whether [`Service::permit`] would let it pass.
+    /// Whether [`AccessControl::permit`] would let it pass.
     #[must_use]
-    pub fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
+    pub fn may(self, operation: Operation, kind: Kind, name: &str) -> bool {
         !self.rights_are_on(kind) || self.has(&Permission { kind, names: Names::one(name), operation })
     }
 
-    /// Whether [`Service::permit_subject`] would let it pass.
+    /// Whether [`AccessControl::permit_subject`] would let it pass.
     #[must_use]
-    pub fn may_on_subject(&self, operation: Operation, subject: &str) -> bool {
+    pub fn may_on_subject(self, operation: Operation, subject: &str) -> bool {
         self.may(operation, Kind::Subject, subject)
     }
 
     /// Whether the caller may describe the cluster, which shows the names of all topics.
     #[must_use]
-    pub fn may_describe_cluster(&self) -> bool {
+    pub fn may_describe_cluster(self) -> bool {
         self.may_on_cluster(Operation::Describe)
     }
 
-    /// Whether [`Service::permit_cluster`] would let it pass.
-    pub(in crate::service) fn may_on_cluster(&self, operation: Operation) -> bool {
+    /// Whether [`AccessControl::permit_cluster`] would let it pass.
+    pub(in crate::service) fn may_on_cluster(self, operation: Operation) -> bool {
         !self.rights_are_on(Kind::Cluster) || self.has(&Permission::cluster(operation))
     }
 
     /// Whether the caller has a permission, whether rights are on or not.
-    pub(super) fn has(&self, wanted: &Permission) -> bool {
-        self.judge(&self.access(), wanted).is_ok()
+    pub(super) fn has(self, wanted: &Permission) -> bool {
+        self.judge(&self.applied_access(), wanted).is_ok()
     }
 
     #[must_use]
-    pub fn rights_are_on(&self, kind: Kind) -> bool {
-        self.access().is_on_for(kind)
+    pub fn rights_are_on(self, kind: Kind) -> bool {
+        self.applied_access().is_on_for(kind)
     }
 
     /// Whether a caller without a name can do nothing but log in.
     #[must_use]
-    pub fn all_rights_are_on(&self) -> bool {
+    pub fn all_rights_are_on(self) -> bool {
         self.rights_are_on(Kind::Keys) && self.rights_are_on(Kind::Cluster)
     }
 
     /// The caller's name, if it has proved one.
     #[must_use]
-    pub fn user(&self) -> Option<Arc<str>> {
-        self.caller.user(&self.access()).ok().cloned()
+    pub fn user(self) -> Option<Arc<str>> {
+        self.service.caller.user(&self.applied_access()).ok().cloned()
     }
 
     /// Completes once `permit` refuses; it is asked now, and after each change of rights. A stream waits for this while it has
     /// nothing to send.
-    pub async fn refused(&self, permit: impl Fn() -> Result<(), ServiceError>) -> ServiceError {
+    pub async fn refused(self, permit: impl Fn() -> Result<(), ServiceError>) -> ServiceError {
         let mut changes = self.access_changes();
         loop {
             if let Err(error) = permit() {

@@ -5,10 +5,11 @@
 
 use super::caller::Identity;
 use super::implied::{check_password_holder, implied_by};
+use super::AccessControl;
 use crate::hop::Hop;
 use crate::router::catalog_of;
 use crate::service::error::at_most;
-use crate::service::{Cause, Service, ServiceError};
+use crate::service::{Cause, ServiceError};
 use balsa_common::access::{AccessChange, Operation, Permission, Refusals};
 use balsa_common::ids::{NodeId, Revision};
 use balsa_common::limits::ACCESS_BYTES_MAX;
@@ -31,33 +32,33 @@ pub struct AccessChanged {
     pub lagging: Vec<NodeId>,
 }
 
-impl Service {
+impl AccessControl<'_> {
     /// Users, roles and rights: the newest, or without a majority those that this node knows. A user without the right to
     /// describe the cluster gets its own.
     ///
     /// # Errors
     /// `Unauthenticated`.
-    pub async fn describe_access(&self) -> Result<Arc<Access>, ServiceError> {
+    pub async fn describe_access(self) -> Result<Arc<Access>, ServiceError> {
         if self.user().is_none() {
             self.permit_administration(Operation::Describe)?;
         }
-        let _ = self.newest_catalog().await;
-        let access = self.access();
+        let _ = self.service.newest_catalog().await;
+        let access = self.applied_access();
         if !access.is_on() || self.has(&Permission::cluster(Operation::Describe)) {
             return Ok(access);
         }
-        Ok(Arc::new(access.of_user(self.caller.user(&access).map_err(Cause::Unauthenticated)?)))
+        Ok(Arc::new(access.of_user(self.service.caller.user(&access).map_err(Cause::Unauthenticated)?)))
     }
 
     /// The revision at which they last changed.
     #[must_use]
-    pub fn access_revision(&self) -> Revision {
-        self.access().revision()
+    pub fn access_revision(self) -> Revision {
+        self.applied_access().revision()
     }
 
     /// The nodes that take connections without TLS from other nodes. Rights stay off until there is none.
     #[must_use]
-    pub fn nodes_without_tls(&self) -> Vec<NodeId> {
+    pub fn nodes_without_tls(self) -> Vec<NodeId> {
         self.router.catalog().nodes_without_tls()
     }
 
@@ -65,14 +66,14 @@ impl Service {
     ///
     /// # Errors
     /// `Access` if one is refused; `Unknown` if they may have happened.
-    pub async fn change_access(&self, mut changes: Vec<AccessChange>) -> Result<AccessChanged, ServiceError> {
+    pub async fn change_access(self, mut changes: Vec<AccessChange>) -> Result<AccessChanged, ServiceError> {
         self.permit_changes(&changes)?;
         changes.iter().try_for_each(AccessChange::check).map_err(Cause::Invalid)?;
         // A node that was cut off must not let a deposed administrator give itself its rights back.
-        self.newest_catalog().await?;
+        self.service.newest_catalog().await?;
         self.permit_changes(&changes)?;
         self.check_switches(&changes)?;
-        let access = self.access();
+        let access = self.applied_access();
         changes.iter().try_for_each(|change| check_password_holder(change, &access)).map_err(Cause::Invalid)?;
         changes.extend(implied_by(&changes, &access));
         if !changes.is_empty() {
@@ -81,7 +82,7 @@ impl Service {
         let revision = self.access_revision();
         let nodes: Vec<NodeId> = self.router.catalog().nodes().map(|node| node.id).collect();
         let lagging = nodes.into_iter().map(|node| async move {
-            let holds = match node == self.node() {
+            let holds = match node == self.service.node() {
                 true => self.holds_here(revision).await,
                 false => timeout(NODES_TIMEOUT, self.own_hop(node).await_access(revision)).await.unwrap_or(false),
             };
@@ -90,17 +91,17 @@ impl Service {
         Ok(AccessChanged { revision, lagging: join_all(lagging).await.into_iter().flatten().collect() })
     }
 
-    fn permit_changes(&self, changes: &[AccessChange]) -> Result<(), ServiceError> {
+    fn permit_changes(self, changes: &[AccessChange]) -> Result<(), ServiceError> {
         let makes_a_user = |change: &AccessChange| {
             matches!(change, AccessChange::AddUser(_) | AccessChange::SetVerifier(..) | AccessChange::Assign { .. })
         };
-        match self.caller.identity == Identity::KeyHolder && changes.iter().all(makes_a_user) {
+        match self.service.caller.identity == Identity::KeyHolder && changes.iter().all(makes_a_user) {
             true => Ok(()),
             false => self.permit_administration(Operation::Alter),
         }
     }
 
-    fn check_switches(&self, changes: &[AccessChange]) -> Result<(), ServiceError> {
+    fn check_switches(self, changes: &[AccessChange]) -> Result<(), ServiceError> {
         let switches_rest = changes.contains(&AccessChange::SwitchRest(true));
         if switches_rest {
             // The caller shows that it can switch them off again. etcd's clients can't: they log in once rights are on.
@@ -118,11 +119,11 @@ impl Service {
         Ok(())
     }
 
-    async fn agree_on_access(&self, changes: Vec<AccessChange>) -> Result<(), Cause> {
-        let command = AccessCommand { secret: self.new_secret(), changes };
+    async fn agree_on_access(self, changes: Vec<AccessChange>) -> Result<(), Cause> {
+        let command = AccessCommand { secret: self.service.new_secret(), changes };
         let proposal = command.change();
         at_most("the size of these changes in bytes", proposal.command.len(), ACCESS_BYTES_MAX)?;
-        self.change_catalog("users and permissions", proposal).await.map_err(|cause| {
+        self.service.change_catalog("users and permissions", proposal).await.map_err(|cause| {
             let Cause::Rejected { rejection, .. } = cause else { return cause };
             let fault = AccessFault::from_rejection(rejection);
             let named = fault.and_then(|(fault, number)| Some((fault, command.changes.get(number)?.to_string())));
@@ -131,11 +132,11 @@ impl Service {
     }
 
     /// Use the node's own identity: the caller may have just revoked its own permissions.
-    fn own_hop(&self, node: NodeId) -> Hop {
-        self.of_node().hop(node).for_read()
+    fn own_hop(self, node: NodeId) -> Hop {
+        self.service.of_node().hop(node).for_read()
     }
 
-    async fn holds_here(&self, revision: Revision) -> bool {
+    async fn holds_here(self, revision: Revision) -> bool {
         let mut view = self.router.catalog_view();
         let durable = async {
             let applied = view.wait_for(|view| catalog_of(view).revision() >= revision).await.ok()?.applied;
@@ -146,7 +147,7 @@ impl Service {
 
     /// Waits until a node that starts knows the rights that it knew before, or those that held when it `joined`. An empty
     /// catalog would let everybody in.
-    pub async fn recall_access(&self, joined: Revision) {
+    pub async fn recall_access(self, joined: Revision) {
         let mut view = self.router.catalog_view();
         let committed = view.borrow().durable_commit;
         let recalled =
@@ -160,7 +161,7 @@ impl Service {
     ///
     /// # Errors
     /// If that takes more than some seconds.
-    pub async fn await_access(&self, revision: Revision) -> Result<(), ServiceError> {
+    pub async fn await_access(self, revision: Revision) -> Result<(), ServiceError> {
         self.permit_administration(Operation::Describe)?;
         let late = || {
             Cause::Overloaded(format!("this node has not yet received the permissions of revision {revision}")).into()
@@ -172,10 +173,10 @@ impl Service {
     ///
     /// # Errors
     /// Without the right to describe the cluster.
-    pub async fn refusals(&self, local_only: bool) -> Result<Refusals, ServiceError> {
+    pub async fn refusals(self, local_only: bool) -> Result<Refusals, ServiceError> {
         self.permit_administration(Operation::Describe)?;
         let (mut all, catalog) = (self.refusals_here(), self.router.catalog());
-        let others = catalog.nodes().map(|node| node.id).filter(|node| !local_only && *node != self.node());
+        let others = catalog.nodes().map(|node| node.id).filter(|node| !local_only && *node != self.service.node());
         let others: Vec<NodeId> = others.collect();
         let lists = join_all(others.iter().map(|node| timeout(LIST_TIMEOUT, self.own_hop(*node).refusals()))).await;
         for (node, list) in others.into_iter().zip(lists) {

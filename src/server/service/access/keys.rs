@@ -3,17 +3,18 @@
 //! A transaction needs the permissions for both branches, at every depth. Returning a previous value counts as a read.
 //! Revoking or renewing a lease needs permission on its keys, because it controls their lifetime.
 
-use crate::service::{LocalKeys, Service, ServiceError};
+use super::AccessControl;
+use crate::service::{LocalKeys, ServiceError};
 use balsa_common::access::{Kind, Names, Operation, Permission};
 use balsa_state::keys::{Keys, TxnOperation, TxnRequest};
 use std::collections::BTreeSet;
 
-impl Service {
+impl AccessControl<'_> {
     /// Lets the caller read or write every key of a range, given as in etcd's requests.
     ///
     /// # Errors
-    /// As [`Service::permit`].
-    pub fn permit_keys(&self, operation: Operation, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`].
+    pub fn permit_keys(self, operation: Operation, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
         let wanted = || Permission::keys(operation, Names::from_range(start, end));
         self.enforce(|access| access.is_on_for(Kind::Keys), wanted)
     }
@@ -21,25 +22,25 @@ impl Service {
     /// The same for all keys there can be.
     ///
     /// # Errors
-    /// As [`Service::permit`].
-    pub fn permit_all_keys(&self, operation: Operation) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`].
+    pub fn permit_all_keys(self, operation: Operation) -> Result<(), ServiceError> {
         self.permit_keys(operation, &[0], &[0])
     }
 
     /// Lets the caller do something to each key of a lease.
     ///
     /// # Errors
-    /// As [`Service::permit`]. It names a key that the caller may not know: the protocol keeps that to itself.
-    pub fn permit_lease(&self, operation: Operation, keys: &Keys, lease: i64) -> Result<(), ServiceError> {
+    /// As [`AccessControl::permit`]. It names a key that the caller may not know: the protocol keeps that to itself.
+    pub fn permit_lease(self, operation: Operation, keys: &Keys, lease: i64) -> Result<(), ServiceError> {
         self.admit(Kind::Keys)?;
-        if !self.access().is_in_use() || self.has(&Permission::keys(operation, Names::ALL)) {
+        if !self.applied_access().is_in_use() || self.has(&Permission::keys(operation, Names::ALL)) {
             return Ok(());
         }
         keys.keys_of(lease).try_for_each(|key| self.permit_keys(operation, &key, &[]))
     }
 
     /// Judges the keys of a transaction, and collects the leases that it attaches keys to.
-    fn permit_operations(&self, request: &TxnRequest, leases: &mut BTreeSet<i64>) -> Result<(), ServiceError> {
+    fn permit_operations(self, request: &TxnRequest, leases: &mut BTreeSet<i64>) -> Result<(), ServiceError> {
         let read = |start: &[u8], end: &[u8]| self.permit_keys(Operation::Read, start, end);
         let write = |start: &[u8], end: &[u8], shows_previous: bool| {
             self.permit_keys(Operation::Write, start, end)?;
@@ -67,18 +68,18 @@ impl Service {
 impl LocalKeys {
     pub(in crate::service) async fn permit_transaction(&self, request: &TxnRequest) -> Result<(), ServiceError> {
         let mut leases = BTreeSet::new();
-        self.service().permit_operations(request, &mut leases)?;
+        self.service().access().permit_operations(request, &mut leases)?;
         self.permit_leases(leases).await
     }
 
     /// Lets the caller change leases. This replica may lag behind, and lack a key that another user has attached.
     pub(in crate::service) async fn permit_leases(&self, leases: BTreeSet<i64>) -> Result<(), ServiceError> {
         let service = self.service();
-        let writes_all = || service.has(&Permission::keys(Operation::Write, Names::ALL));
-        if leases.is_empty() || !service.rights_are_on(Kind::Keys) || writes_all() {
+        let writes_all = || service.access().has(&Permission::keys(Operation::Write, Names::ALL));
+        if leases.is_empty() || !service.access().rights_are_on(Kind::Keys) || writes_all() {
             return Ok(());
         }
         let newest = Box::pin(self.newest()).await?;
-        leases.into_iter().try_for_each(|lease| service.permit_lease(Operation::Write, &newest, lease))
+        leases.into_iter().try_for_each(|lease| service.access().permit_lease(Operation::Write, &newest, lease))
     }
 }

@@ -5,6 +5,7 @@
 
 use super::caller::{Caller, Credential, Identity, Unproven};
 use super::token::{sign, Token};
+use super::AccessControl;
 use crate::arrival::Arrival;
 use crate::service::{Cause, Service, ServiceError};
 use balsa_common::access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
@@ -60,14 +61,14 @@ pub(super) fn verifier_of(access: &Access, name: &str, mechanism: Option<Mechani
     })
 }
 
-impl Service {
+impl AccessControl<'_> {
     /// The service for one request. `on_behalf_of` is what another node says of the caller, and counts on the nodes' port
     /// alone. `authorization` is what the caller says of itself, and goes before its certificate.
     ///
     /// # Errors
     /// If this node can't tell now who the caller is.
     pub async fn enter(
-        &self,
+        self,
         arrival: &Arrival,
         on_behalf_of: Option<&str>,
         authorization: Option<&str>,
@@ -82,9 +83,9 @@ impl Service {
             _ => Identity::Nobody(Unproven::Anonymous),
         };
         let (host, is_by_tls, channels) = (arrival.host().clone(), arrival.is_by_tls(), Some(arrival.channels()));
-        let mut service = self.of(Caller { identity, host, is_by_tls, channels });
-        if let Some(header) = authorization.filter(|header| !header.is_empty() && self.access().is_in_use()) {
-            service = service.with_identity(Box::pin(service.identify(header)).await?);
+        let mut service = self.service.of(Caller { identity, host, is_by_tls, channels });
+        if let Some(header) = authorization.filter(|header| !header.is_empty() && self.applied_access().is_in_use()) {
+            service = service.access().with_identity(Box::pin(service.access().identify(header)).await?);
         }
         if !matches!(service.caller.identity, Identity::Nobody(_)) {
             arrival.mark_as_named();
@@ -93,26 +94,26 @@ impl Service {
     }
 
     /// This node must not judge by older rights than those of the node where the request entered.
-    async fn enter_passed_on(&self, header: &str) -> Result<Service, ServiceError> {
+    async fn enter_passed_on(self, header: &str) -> Result<Service, ServiceError> {
         let (caller, known) = Caller::from_header(header).unwrap_or((Caller::nobody(), Revision::ZERO));
         let caught_up = self.router.catalog_at(known.0).await;
-        caught_up.map_err(|_| self.no_leader("the cluster metadata".into(), GroupId::CATALOG))?;
-        Ok(self.of(caller))
+        caught_up.map_err(|_| self.service.no_leader("the cluster metadata".into(), GroupId::CATALOG))?;
+        Ok(self.service.of(caller))
     }
 
     /// What another node is told of the caller.
-    pub(in crate::service) fn caller_header(&self) -> String {
-        self.caller.to_header(self.access().revision())
+    pub(in crate::service) fn caller_header(self) -> String {
+        self.service.caller.to_header(self.applied_access().revision())
     }
 
-    pub(super) fn with_identity(&self, identity: Identity) -> Service {
-        self.of(Caller { identity, ..Caller::clone(&self.caller) })
+    fn with_identity(self, identity: Identity) -> Service {
+        self.service.of(Caller { identity, ..Caller::clone(&self.service.caller) })
     }
 
     /// etcd's clients send a token without a scheme.
-    async fn identify(&self, header: &str) -> Result<Identity, Cause> {
+    async fn identify(self, header: &str) -> Result<Identity, Cause> {
         match header.split_once(' ') {
-            _ if !self.caller.is_by_tls => Ok(Identity::Nobody(Unproven::WithoutTls)),
+            _ if !self.service.caller.is_by_tls => Ok(Identity::Nobody(Unproven::WithoutTls)),
             Some((scheme, pair)) if scheme.eq_ignore_ascii_case("basic") => {
                 let pair = BASE64_STANDARD.decode(pair.trim()).unwrap_or_default();
                 let mut parts = pair.splitn(2, |byte| *byte == b':');
@@ -124,10 +125,10 @@ impl Service {
         }
     }
 
-    async fn check_token(&self, text: &str) -> Identity {
+    async fn check_token(self, text: &str) -> Identity {
         let Some((token, signature)) = Token::from_text(text) else { return Identity::Nobody(Unproven::BadToken) };
-        let is_signed = self.access().secret().is_some_and(|secret| token.signature(secret) == signature);
-        if !is_signed || token.ends <= self.clock.now() {
+        let is_signed = self.applied_access().secret().is_some_and(|secret| token.signature(secret) == signature);
+        if !is_signed || token.ends <= self.service.clock().now() {
             return Identity::Nobody(Unproven::BadToken);
         }
         // Another node may have issued it for a password that has yet to arrive here.
@@ -135,8 +136,8 @@ impl Service {
         Identity::User(token.user, Credential::Token(token.password_revision))
     }
 
-    async fn check_password(&self, name: &str, password: &[u8]) -> Result<Identity, Cause> {
-        let (access, passwords) = (self.access(), &self.guard.passwords);
+    async fn check_password(self, name: &str, password: &[u8]) -> Result<Identity, Cause> {
+        let (access, passwords) = (self.applied_access(), &self.guard.passwords);
         let Some(secret) = access.secret().filter(|_| password.len() <= PASSWORD_BYTES_MAX) else {
             return Ok(self.wrong_password(name));
         };
@@ -159,9 +160,9 @@ impl Service {
         Ok(user(proof))
     }
 
-    pub(super) fn wrong_password(&self, name: &str) -> Identity {
+    pub(super) fn wrong_password(self, name: &str) -> Identity {
         // What is no user's name may be a password in the wrong field.
-        let name = if self.access().users().contains_key(name) { name } else { "an unknown user" };
+        let name = if self.applied_access().users().contains_key(name) { name } else { "an unknown user" };
         self.audit_refusal(&format_args!("log in as {name}"), &Unproven::WrongPassword);
         Identity::Nobody(Unproven::WrongPassword)
     }
@@ -170,12 +171,12 @@ impl Service {
     ///
     /// # Errors
     /// `Unauthenticated` if it is wrong, or came without TLS.
-    pub async fn log_in(&self, name: &str, password: &[u8]) -> Result<Service, ServiceError> {
+    pub async fn log_in(self, name: &str, password: &[u8]) -> Result<Service, ServiceError> {
         self.require_tls()?;
         self.logged_in(self.check_password(name, password).await?)
     }
 
-    pub(super) fn logged_in(&self, identity: Identity) -> Result<Service, ServiceError> {
+    pub(super) fn logged_in(self, identity: Identity) -> Result<Service, ServiceError> {
         match identity {
             Identity::Nobody(why) => Err(Cause::Unauthenticated(why).into()),
             user => Ok(self.with_identity(user)),
@@ -184,11 +185,11 @@ impl Service {
 
     /// Whether the caller came by TLS.
     #[must_use]
-    pub fn is_by_tls(&self) -> bool {
-        self.caller.is_by_tls
+    pub fn is_by_tls(self) -> bool {
+        self.service.caller.is_by_tls
     }
 
-    fn require_tls(&self) -> Result<(), Cause> {
+    fn require_tls(self) -> Result<(), Cause> {
         self.is_by_tls().then_some(()).ok_or(Cause::Unauthenticated(Unproven::WithoutTls))
     }
 
@@ -196,12 +197,12 @@ impl Service {
     ///
     /// # Errors
     /// If it came without TLS, or is empty or too long.
-    pub async fn new_password(&self, user: String, password: String) -> Result<[AccessChange; 2], ServiceError> {
+    pub async fn new_password(self, user: String, password: String) -> Result<[AccessChange; 2], ServiceError> {
         self.require_tls()?;
         if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
             return Err(Cause::Invalid(format!("a password must be 1 to {PASSWORD_BYTES_MAX} bytes")).into());
         }
-        let (turn, salt) = (self.guard.passwords.turn().await?, self.new_secret());
+        let (turn, salt) = (self.guard.passwords.turn().await?, self.service.new_secret());
         Ok(compute(turn, move || AccessChange::set_password(&user, password.as_bytes(), salt)).await?.0)
     }
 
@@ -209,11 +210,11 @@ impl Service {
     ///
     /// # Errors
     /// Unless the caller came with its password: a token or a certificate must not outlive itself in a new token.
-    pub fn issue_token(&self, lasts_ms: Option<u64>) -> Result<(String, TimestampMs), ServiceError> {
-        let (access, lasts_ms) = (self.access(), lasts_ms.unwrap_or(TOKEN_MS));
-        let user = self.caller.user(&access).map_err(Cause::Unauthenticated)?.clone();
+    pub fn issue_token(self, lasts_ms: Option<u64>) -> Result<(String, TimestampMs), ServiceError> {
+        let (access, lasts_ms) = (self.applied_access(), lasts_ms.unwrap_or(TOKEN_MS));
+        let user = self.service.caller.user(&access).map_err(Cause::Unauthenticated)?.clone();
         let (Identity::User(_, Credential::Password(revision)), Some(secret)) =
-            (&self.caller.identity, access.secret())
+            (&self.service.caller.identity, access.secret())
         else {
             return Err(Cause::Invalid("a token can be issued only after a password login".into()).into());
         };
@@ -222,15 +223,16 @@ impl Service {
                 Cause::TooLarge { what: "the token lifetime in ms", actual: lasts_ms, limit: TOKEN_MS_MAX }.into()
             );
         }
-        let token = Token { user, password_revision: *revision, ends: TimestampMs(self.clock.now().0 + lasts_ms) };
+        let token =
+            Token { user, password_revision: *revision, ends: TimestampMs(self.service.clock().now().0 + lasts_ms) };
         Ok((token.to_text(secret), token.ends))
     }
 }
 
 #[cfg(any(test, feature = "test-util"))]
-impl Service {
+impl AccessControl<'_> {
     /// No password is checked while this is held.
-    pub async fn hold_passwords(&self) -> OwnedMutexGuard<()> {
+    pub async fn hold_passwords(self) -> OwnedMutexGuard<()> {
         self.guard.passwords.turn.clone().lock_owned().await
     }
 }

@@ -1,9 +1,12 @@
 //! Authentication and authorization.
 //!
-//! A request enters through [`Service::enter`] (`login`), which returns a service bound to its [`Caller`]. Each
+//! A request enters through [`AccessControl::enter`] (`login`), which returns a service bound to its [`Caller`]. Each
 //! operation then checks every resource with `authorize` before it proposes or reads anything. Both steps use the local
 //! catalog, and never contact a majority. `changes` modifies users and permissions, `audit` writes the audit log, and
 //! `table` lists the permissions that each request needs.
+//!
+//! [`AccessControl`] owns the audit log and the password checks, and changes only the catalog. It calls no other
+//! capability.
 
 mod audit;
 mod authorize;
@@ -25,10 +28,11 @@ pub use scram::Scram;
 pub(super) use caller::Caller;
 
 use super::Service;
-use crate::router::catalog_of;
+use crate::router::{catalog_of, Router};
 use balsa_common::ids::Revision;
 use balsa_common::watch;
 use balsa_state::access::Access;
+use futures::future::BoxFuture;
 use slog::Logger;
 use std::sync::Arc;
 
@@ -47,7 +51,21 @@ impl Guard {
     }
 }
 
+/// Authenticates and authorizes callers, and changes users and permissions.
+#[derive(Clone, Copy)]
+pub struct AccessControl<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    guard: &'a Guard,
+}
+
 impl Service {
+    #[inline]
+    #[must_use]
+    pub fn access(&self) -> AccessControl<'_> {
+        AccessControl { service: self, router: self.router(), guard: &self.shared.access }
+    }
+
     /// The same service as a caller may use it.
     fn of(&self, caller: Caller) -> Service {
         Service { shared: self.shared.clone(), caller: Arc::new(caller), client_id: None }
@@ -63,30 +81,37 @@ impl Service {
     pub(super) fn of_node(&self) -> Service {
         self.of(Caller::node())
     }
+}
 
+impl AccessControl<'_> {
     /// Users and rights, as this node has applied them.
-    fn access(&self) -> Arc<Access> {
+    fn applied_access(self) -> Arc<Access> {
         self.router.catalog().access().clone()
     }
 
     /// Changes whenever rights do: open streams are judged again then.
     #[must_use]
-    pub fn access_changes(&self) -> watch::Receiver<Revision> {
+    pub fn access_changes(self) -> watch::Receiver<Revision> {
         self.guard.revision.subscribe()
     }
 
     /// A task of the node: tells open streams of new rights, and the log of counted refusals.
-    pub async fn follow_access(self) {
-        let wake_streams = async {
-            let mut view = self.router.catalog_view();
-            loop {
-                let revision = catalog_of(&view.borrow_and_update()).access().revision();
-                self.guard.revision.send_if_modified(|known| std::mem::replace(known, revision) != revision);
-                if view.changed().await.is_err() {
-                    return;
+    #[must_use]
+    pub fn follow_access(self) -> BoxFuture<'static, ()> {
+        let service = self.service.clone();
+        Box::pin(async move {
+            let access = service.access();
+            let wake_streams = async {
+                let mut view = access.router.catalog_view();
+                loop {
+                    let revision = catalog_of(&view.borrow_and_update()).access().revision();
+                    access.guard.revision.send_if_modified(|known| std::mem::replace(known, revision) != revision);
+                    if view.changed().await.is_err() {
+                        return;
+                    }
                 }
-            }
-        };
-        futures::join!(wake_streams, self.sum_up_refusals());
+            };
+            futures::join!(wake_streams, access.sum_up_refusals());
+        })
     }
 }

@@ -9,6 +9,7 @@
 
 use super::caller::{Credential, Identity};
 use super::login::verifier_of;
+use super::AccessControl;
 use crate::service::{Cause, Service, ServiceError};
 use balsa_common::access::{Mechanism, Verifier};
 use balsa_common::ids::Revision;
@@ -70,18 +71,18 @@ impl Scram {
     }
 }
 
-impl Service {
+impl AccessControl<'_> {
     /// Takes a client's first message.
     ///
     /// # Errors
     /// If it can't be read. An unknown user fails at the end, as a wrong password does.
-    pub fn begin_scram(&self, mechanism: Mechanism, message: &[u8]) -> Result<Scram, ServiceError> {
+    pub fn begin_scram(self, mechanism: Mechanism, message: &[u8]) -> Result<Scram, ServiceError> {
         let unreadable = || {
             Cause::Invalid("the first SCRAM message is malformed, or its authorization id names another user".into())
         };
         let first = ClientFirst::parse(message).ok_or_else(unreadable)?;
-        let (verifier, password_revision) = verifier_of(&self.access(), &first.user, Some(mechanism));
-        let nonce = format!("{}{:x}", first.nonce, u128::from_le_bytes(self.new_secret()));
+        let (verifier, password_revision) = verifier_of(&self.applied_access(), &first.user, Some(mechanism));
+        let nonce = format!("{}{:x}", first.nonce, u128::from_le_bytes(self.service.new_secret()));
         Ok(Scram { first, verifier, password_revision, nonce })
     }
 
@@ -89,7 +90,7 @@ impl Service {
     ///
     /// # Errors
     /// `Unauthenticated` if it is wrong.
-    pub fn finish_scram(&self, scram: &Scram, message: &[u8]) -> Result<(Service, String), ServiceError> {
+    pub fn finish_scram(self, scram: &Scram, message: &[u8]) -> Result<(Service, String), ServiceError> {
         let name = scram.first.user.as_str();
         let (identity, answer) = match scram.answer(message).zip(scram.password_revision) {
             Some((answer, revision)) => (Identity::User(name.into(), Credential::Password(revision)), answer),

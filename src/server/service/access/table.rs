@@ -3,7 +3,8 @@
 //! The protocols use this table to refuse anonymous callers before reading their requests. The operations check the
 //! rest. `tests/nodes/rights` tests them against the table, and writes the table into `docs/security.md`.
 
-use crate::service::{Service, ServiceError};
+use super::AccessControl;
+use crate::service::ServiceError;
 use balsa_common::access::Kind;
 
 pub struct Row {
@@ -295,14 +296,14 @@ pub const fn judged(path: &str) -> &str {
     path
 }
 
-impl Service {
+impl AccessControl<'_> {
     /// Lets a request come as far as its operation.
     ///
     /// # Errors
     /// `Unauthenticated`.
-    pub fn admit_request(&self, request: &str) -> Result<(), ServiceError> {
-        let access = self.access();
-        if !access.is_on() || self.caller.user(&access).is_ok() {
+    pub fn admit_request(self, request: &str) -> Result<(), ServiceError> {
+        let access = self.applied_access();
+        if !access.is_on() || self.service.caller.user(&access).is_ok() {
             return Ok(());
         }
         row_of(request).map_or(REST, |row| row.gate).map_or(Ok(()), |kind| self.admit(kind))

@@ -7,9 +7,13 @@
 //!
 //! Offsets are stored by topic id. A member's commit refers to the topic that had the name when the generation began,
 //! because a recreated topic has different records. The coordinator ends a generation that reads a recreated topic.
+//!
+//! [`ConsumerGroups`] owns the coordinator's state, and proposes to `:consumers` and the catalog. It calls these
+//! capabilities: `access`, `queues`, `transactions`.
 
 mod assignment;
 mod events;
+mod group_settings;
 mod offsets;
 mod rebalance;
 mod shard;
@@ -20,9 +24,12 @@ pub use assignment::assigned;
 pub use rebalance::{Claim, JoinRequest, Joined, JoinedMember, Synced};
 pub use subscribers::ShareHeartbeat;
 
-pub(super) use shard::{ConsumerGroups, INLINE_WALK_BYTES_MAX};
+pub(super) use shard::INLINE_WALK_BYTES_MAX;
 
 use super::{Cause, Service, ServiceError};
+use crate::coordinator::Coordinator;
+use crate::hop::Hop;
+use crate::router::Router;
 use balsa_client::Leader;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset};
@@ -31,6 +38,7 @@ use balsa_common::results::Rejection;
 use balsa_state::catalog::{Topic, TopicKind};
 use balsa_state::consumers::machine::BOUND_OF_BYTES;
 use balsa_state::consumers::{ConsumersCommand, Generation, OffsetCommit, NO_OFFSET};
+use shard::GroupShard;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -149,23 +157,49 @@ pub struct GroupDescription {
     pub generation: Generation,
 }
 
+/// Coordinates consumer groups and share groups, and stores their offsets and settings.
+#[derive(Clone, Copy)]
+pub struct ConsumerGroups<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    state: &'a ConsumerGroupsState,
+}
+
+pub(super) struct ConsumerGroupsState {
+    consumer_groups: Coordinator<GroupShard>,
+}
+
+impl ConsumerGroupsState {
+    pub fn new(router: Router) -> ConsumerGroupsState {
+        ConsumerGroupsState { consumer_groups: Coordinator::new(router) }
+    }
+}
+
 impl Service {
+    #[inline]
+    #[must_use]
+    pub fn consumer_groups(&self) -> ConsumerGroups<'_> {
+        ConsumerGroups { service: self, router: self.router(), state: &self.shared.consumer_groups }
+    }
+}
+
+impl ConsumerGroups<'_> {
     /// Who coordinates consumers. Makes their topic if nobody did.
     ///
     /// # Errors
     /// If nobody leads it now.
-    pub async fn coordinator(&self) -> Result<Leader, ServiceError> {
-        let partition = self.ensure_internal(TopicKind::Consumers, CONSUMERS).await?;
-        let nobody = || self.no_leader(CONSUMERS.into(), partition.group).into();
-        self.leader_of(partition.group).ok_or_else(nobody)
+    pub async fn coordinator(self) -> Result<Leader, ServiceError> {
+        let partition = self.service.ensure_internal(TopicKind::Consumers, CONSUMERS).await?;
+        let nobody = || self.service.no_leader(CONSUMERS.into(), partition.group).into();
+        self.service.leader_of(partition.group).ok_or_else(nobody)
     }
 
     /// Adds a consumer to a group. Completes once all members have joined.
     ///
     /// # Errors
     /// If it can't be in the group, or has to join once more with an id.
-    pub async fn join_group(&self, name: &str, request: JoinRequest) -> Result<Joined, GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+    pub async fn join_group(self, name: &str, request: JoinRequest) -> Result<Joined, GroupError> {
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         check_names([&request.client, &request.host, &request.instance, &request.member].map(|text| {
             if text.is_empty() {
@@ -185,7 +219,7 @@ impl Service {
         self.await_classic_turn(&here, name, Duration::from_millis(wait_ms.into())).await?;
         let known_as = if request.instance.is_empty() { &request.client } else { &request.instance };
         let known_as: String = known_as.chars().take(CONSUMER_NAME_BYTES_MAX / 8).collect();
-        let new_id = format!("{known_as}-{}", uuid::Uuid::from_bytes(self.new_uuid()));
+        let new_id = format!("{known_as}-{}", uuid::Uuid::from_bytes(self.service.new_uuid()));
         self.await_group(&here, name, |group, now, reply| group.join(now, request, new_id.into(), reply)).await
     }
 
@@ -194,12 +228,12 @@ impl Service {
     /// # Errors
     /// If it is no member of that generation, or the members are to join again.
     pub async fn sync_group(
-        &self,
+        self,
         name: &str,
         claim: Claim<'_>,
         assignments: Vec<(Arc<str>, bytes::Bytes)>,
     ) -> Result<Synced, GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
         self.await_group(&here, name, |group, now, reply| group.sync(now, claim, assignments, reply)).await
     }
@@ -208,8 +242,8 @@ impl Service {
     ///
     /// # Errors
     /// If it is none, or is to join again.
-    pub async fn heartbeat(&self, name: &str, claim: Claim<'_>) -> Result<(), GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+    pub async fn heartbeat(self, name: &str, claim: Claim<'_>) -> Result<(), GroupError> {
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
         self.in_group(&here, name, |group, now| group.heartbeat(now, claim))?
     }
@@ -218,8 +252,8 @@ impl Service {
     ///
     /// # Errors
     /// If it is none.
-    pub async fn leave_group(&self, name: &str, member: &str, instance: &str) -> Result<(), GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+    pub async fn leave_group(self, name: &str, member: &str, instance: &str) -> Result<(), GroupError> {
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
         match self.in_group(&here, name, |group, now| group.leave(now, member, instance))? {
             Err(GroupError::UnknownMember) => self.remove_subscriber(&here, name, member, instance).await,
@@ -232,18 +266,18 @@ impl Service {
     /// # Errors
     /// If it is no member, or has no place yet; or they can't be agreed on.
     pub async fn commit_offsets(
-        &self,
+        self,
         name: &str,
         claim: Option<Claim<'_>>,
         offsets: Vec<PartitionOffset>,
     ) -> Result<Vec<Committed>, GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
         let is_outsider = claim.is_some_and(|claim| claim.generation == Claim::NO_GENERATION)
             && self.in_group(&here, name, |group, _| group.is_empty())?;
         let claim = claim.filter(|_| !is_outsider);
-        let is_subscriber = Service::committing_subscriber(&here, name, claim)?.is_some();
+        let is_subscriber = ConsumerGroups::committing_subscriber(&here, name, claim)?.is_some();
         if let Some(claim) = claim.filter(|_| !is_subscriber) {
             self.in_group(&here, name, |group, now| group.commits(now, claim))??;
         }
@@ -266,15 +300,15 @@ impl Service {
 
     /// Checks the offsets of a transaction. As in Kafka, a producer need not name a member, and a rebalance does not stop it.
     pub(super) async fn check_pending_offsets(
-        &self,
+        self,
         name: &str,
         claim: Option<Claim<'_>>,
         offsets: Vec<PartitionOffset>,
     ) -> Result<(Vec<Committed>, Vec<OffsetCommit>), GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
-        if let (Some(claim), None) = (claim, Service::committing_subscriber(&here, name, claim)?) {
+        if let (Some(claim), None) = (claim, ConsumerGroups::committing_subscriber(&here, name, claim)?) {
             self.in_group(&here, name, |group, now| group.check(now, claim))??;
         }
         self.resolve_offsets(&here, name, claim, offsets).await
@@ -282,7 +316,7 @@ impl Service {
 
     /// The outcome for each offset, and the valid ones by topic id.
     async fn resolve_offsets(
-        &self,
+        self,
         here: &shard::Here,
         name: &str,
         claim: Option<Claim<'_>>,
@@ -290,15 +324,15 @@ impl Service {
     ) -> Result<(Vec<Committed>, Vec<OffsetCommit>), GroupError> {
         let known = here.state.group(name).filter(|_| claim.is_some());
         let below = known.map_or(GroupId(u64::MAX), |group| group.generation.topics_below);
-        let subscriber = Service::committing_subscriber(here, name, claim)?;
+        let subscriber = ConsumerGroups::committing_subscriber(here, name, claim)?;
         let below = subscriber.as_ref().map_or(below, |member| member.topics_below);
         if known.is_some() && self.router.catalog().next_group() < below {
             // It would take a topic for the one that had its name before.
-            self.newest_catalog().await.map_err(ServiceError::from)?;
+            self.service.newest_catalog().await.map_err(ServiceError::from)?;
         }
         let (mut committed, mut new) = (Vec::new(), Vec::new());
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
-            committed.push(match self.target_for(Operation::Read, &topic, partition).await {
+            committed.push(match self.service.target_for(Operation::Read, &topic, partition).await {
                 Err(error) if error.is_denial() => Committed::Denied,
                 Err(_) => Committed::Unknown,
                 Ok(_) if text.len() > OFFSET_METADATA_BYTES_MAX => Committed::TextTooLong,
@@ -322,8 +356,8 @@ impl Service {
     ///
     /// # Errors
     /// If somebody is in it.
-    pub async fn set_offsets(&self, name: &str, offsets: Vec<PartitionOffset>) -> Result<(), GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+    pub async fn set_offsets(self, name: &str, offsets: Vec<PartitionOffset>) -> Result<(), GroupError> {
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         if self.load_consumer_groups().await?.state.is_share_group(name) {
             let outcomes = Box::pin(self.set_start_offsets(name, offsets)).await?;
@@ -339,7 +373,7 @@ impl Service {
     ///
     /// # Errors
     /// If this node does not coordinate consumers, or no majority answers.
-    pub async fn committed_offsets(&self, name: &str) -> Result<Vec<PartitionOffset>, GroupError> {
+    pub async fn committed_offsets(self, name: &str) -> Result<Vec<PartitionOffset>, GroupError> {
         Ok(self.committed_and_unstable_offsets(name).await?.0)
     }
 
@@ -347,29 +381,29 @@ impl Service {
     /// wait, or it would process records twice.
     ///
     /// # Errors
-    /// As [`Service::committed_offsets`].
+    /// As [`ConsumerGroups::committed_offsets`].
     pub async fn committed_and_unstable_offsets(
-        &self,
+        self,
         name: &str,
     ) -> Result<(Vec<PartitionOffset>, BTreeSet<(String, u32)>), GroupError> {
-        self.permit(Operation::Describe, Kind::Group, name)?;
+        self.service.access().permit(Operation::Describe, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
         let consumers = self.newest_consumers(&here).await?;
         let mut unstable = BTreeSet::new();
         let pending = consumers.transactions.unstable_offsets(name);
         if !pending.is_empty() {
-            let catalog = self.newest_catalog().await.map_err(ServiceError::from)?;
+            let catalog = self.service.newest_catalog().await.map_err(ServiceError::from)?;
             unstable.extend(
                 pending
                     .into_iter()
                     .filter_map(|(topic, number)| Some((catalog.topic_by_id(topic)?.name.to_string(), number))),
             );
-            unstable.retain(|(topic, _)| self.may(Operation::Describe, Kind::Topic, topic));
+            unstable.retain(|(topic, _)| self.service.access().may(Operation::Describe, Kind::Topic, topic));
         }
         let Some(group) = consumers.group(name) else { return Ok((Vec::new(), unstable)) };
-        let newest = async { self.newest_catalog().await.map_err(|cause| ServiceError::from(cause).into()) };
+        let newest = async { self.service.newest_catalog().await.map_err(|cause| ServiceError::from(cause).into()) };
         let mut offsets = offsets::named(group, self.router.catalog(), newest).await?;
-        offsets.retain(|offset| self.may(Operation::Describe, Kind::Topic, &offset.topic));
+        offsets.retain(|offset| self.service.access().may(Operation::Describe, Kind::Topic, &offset.topic));
         Ok((offsets, unstable))
     }
 
@@ -377,7 +411,7 @@ impl Service {
     ///
     /// # Errors
     /// If this one would, and can't now.
-    pub async fn consumer_groups(&self) -> Result<Vec<GroupDescription>, GroupError> {
+    pub async fn list_groups(self) -> Result<Vec<GroupDescription>, GroupError> {
         let here = match self.load_consumer_groups().await {
             Err(GroupError::NotHere) => return Ok(Vec::new()),
             here => here?,
@@ -393,7 +427,7 @@ impl Service {
                 tokio::task::yield_now().await;
             }
             let visible: Vec<_> =
-                names.iter().filter(|name| self.may(Operation::Describe, Kind::Group, name)).collect();
+                names.iter().filter(|name| self.service.access().may(Operation::Describe, Kind::Group, name)).collect();
             let catalog = self.router.catalog();
             self.in_shard(&here, |shard, consumers| {
                 groups.extend(visible.into_iter().filter_map(|name| shard.describe_all(consumers, &catalog, name)));
@@ -406,8 +440,8 @@ impl Service {
     ///
     /// # Errors
     /// If this node does not coordinate consumers.
-    pub async fn consumer_group(&self, name: &str) -> Result<Option<GroupDescription>, GroupError> {
-        self.permit(Operation::Describe, Kind::Group, name)?;
+    pub async fn consumer_group(self, name: &str) -> Result<Option<GroupDescription>, GroupError> {
+        self.service.access().permit(Operation::Describe, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
         let catalog = self.router.catalog();
         self.in_shard(&here, |shard, consumers| shard.describe_all(consumers, &catalog, &name.into()))
@@ -417,8 +451,8 @@ impl Service {
     ///
     /// # Errors
     /// If it has members, or there is none.
-    pub async fn delete_group(&self, name: &str) -> Result<(), GroupError> {
-        self.permit(Operation::Delete, Kind::Group, name)?;
+    pub async fn delete_group(self, name: &str) -> Result<(), GroupError> {
+        self.service.access().permit(Operation::Delete, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
         let has_subscribers = here.state.group(name).is_some_and(|group| !group.subscribers.is_empty());
         if has_subscribers || self.in_shard(&here, |shard, _| shard.has_members(name))? {
@@ -430,7 +464,7 @@ impl Service {
             Err(GroupError::UnknownMember) if had_queues => {}
             outcome => outcome?,
         }
-        self.consumer_groups.with(here.leadership, |shard| shard.forget(name));
+        self.state.consumer_groups.with(here.leadership, |shard| shard.forget(name));
         Ok(())
     }
 
@@ -438,14 +472,36 @@ impl Service {
     ///
     /// # Errors
     /// If there is no such group.
-    pub async fn delete_offsets(&self, name: &str, partitions: &[(String, u32)]) -> Result<(), GroupError> {
-        self.permit(Operation::Delete, Kind::Group, name)?;
-        partitions.iter().try_for_each(|(topic, _)| self.permit(Operation::Read, Kind::Topic, topic))?;
+    pub async fn delete_offsets(self, name: &str, partitions: &[(String, u32)]) -> Result<(), GroupError> {
+        self.service.access().permit(Operation::Delete, Kind::Group, name)?;
+        partitions
+            .iter()
+            .try_for_each(|(topic, _)| self.service.access().permit(Operation::Read, Kind::Topic, topic))?;
         let here = self.load_consumer_groups().await?;
         let catalog = self.router.catalog();
         let offsets = partitions.iter().filter_map(|(topic, one)| Some((catalog.topic(topic)?.id, Some(*one))));
         let (group, offsets) = (Some(name.into()), offsets.collect());
         self.agree_on(here.leadership, ConsumersCommand::DeleteOffsets { group, offsets }).await
+    }
+
+    /// Waits while the coordinator is being elected, for at most `patience`.
+    pub async fn wait_for_coordinator(self, patience: Duration) {
+        let Some(group) = self.router.catalog().internal_group(TopicKind::Consumers) else { return };
+        let elected = async {
+            while self.service.leader_of(group).is_none() {
+                self.router.wait_for_leader_change(group).await;
+            }
+        };
+        let _ = tokio::time::timeout(patience, elected).await;
+    }
+
+    /// The way to the node that coordinates consumers; `None` if this one does.
+    ///
+    /// # Errors
+    /// If nobody does now.
+    pub async fn coordinator_elsewhere(self) -> Result<Option<Hop>, ServiceError> {
+        let leader = self.coordinator().await?;
+        Ok((leader.node != self.service.node()).then(|| self.service.hop(leader.node)))
     }
 }
 

@@ -6,9 +6,9 @@
 use super::events::Event;
 use super::rebalance::{Phase, Rebalance, Reply};
 use super::subscribers::LiveGroup;
-use super::{assigned, is_since, GroupDescription, GroupError, CONSUMERS};
+use super::{assigned, is_since, ConsumerGroups, GroupDescription, GroupError, CONSUMERS};
 use crate::coordinator::{Loaded, Shard};
-use crate::service::{Cause, Service, ServiceError};
+use crate::service::{Cause, ServiceError};
 use balsa_common::background;
 use balsa_common::ids::{GroupId, TopicId};
 use balsa_common::limits::COMMAND_BYTES_MAX;
@@ -19,6 +19,7 @@ use balsa_state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_B
 use balsa_state::proposal::Proposal;
 use balsa_state::stepped::{SteppedSnapshot, SteppedState};
 use balsa_state::MachineView;
+use futures::future::BoxFuture;
 use slog::{warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,10 +43,10 @@ pub const INLINE_WALK_BYTES_MAX: usize = 1 << 20;
 /// How many groups are listed before other tasks get a turn.
 pub(super) const GROUPS_PER_TURN: usize = 1_024;
 
-pub(super) type Here = Loaded<ConsumerGroups>;
+pub(super) type Here = Loaded<GroupShard>;
 
 /// The groups that have members, or differ from what is agreed on.
-pub(in crate::service) struct ConsumerGroups {
+pub(in crate::service) struct GroupShard {
     groups: BTreeMap<Arc<str>, Rebalance>,
     /// The groups with subscribers. Any other is dropped at the next tick.
     live: BTreeMap<Arc<str>, LiveGroup>,
@@ -61,7 +62,7 @@ pub(in crate::service) struct ConsumerGroups {
     events: Vec<(Arc<str>, Event)>,
 }
 
-impl Shard for ConsumerGroups {
+impl Shard for GroupShard {
     const TOPIC: TopicKind = TopicKind::Consumers;
     type State = Consumers;
 
@@ -70,11 +71,11 @@ impl Shard for ConsumerGroups {
     }
 
     /// Every member's time begins: a silent one goes, whether or not somebody else asks for its group.
-    fn loaded(_: Leadership, consumers: &Consumers) -> ConsumerGroups {
+    fn loaded(_: Leadership, consumers: &Consumers) -> GroupShard {
         let groups = consumers.groups().filter(|(_, group)| !group.generation.members.is_empty());
         let groups = groups.map(|(name, group)| (name.clone(), Rebalance::of(&group.generation, 0))).collect();
         let (loaded_at, looked_below) = (Instant::now(), GroupId::default());
-        ConsumerGroups {
+        GroupShard {
             groups,
             live: BTreeMap::new(),
             loaded_at,
@@ -87,7 +88,7 @@ impl Shard for ConsumerGroups {
     }
 }
 
-impl ConsumerGroups {
+impl GroupShard {
     pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.groups.keys()
     }
@@ -221,13 +222,18 @@ pub(super) async fn walk<T: Default + Send + 'static>(
     background::result_of(async move { visit(&consumers) }).await.unwrap_or_default()
 }
 
-impl Service {
+impl ConsumerGroups<'_> {
     /// Lets time pass for the groups that this node coordinates. Runs until the node stops.
-    pub async fn coordinate(self, log: Logger) {
-        self.consumer_groups.run(|here| self.tick_consumer_groups(here, &log)).await;
+    #[must_use]
+    pub fn coordinate(self, log: Logger) -> BoxFuture<'static, ()> {
+        let service = self.service.clone();
+        Box::pin(async move {
+            let groups = service.consumer_groups();
+            groups.state.consumer_groups.run(|here| groups.tick_consumer_groups(here, &log)).await;
+        })
     }
 
-    async fn tick_consumer_groups(&self, here: Here, log: &Logger) {
+    async fn tick_consumer_groups(self, here: Here, log: &Logger) {
         let catalog = self.router.catalog();
         let ticked = self.in_shard(&here, |shard, consumers| (shard.tick(consumers, &catalog, log), shard.ticks));
         let Ok((to_store, ticks)) = ticked else { return };
@@ -236,7 +242,7 @@ impl Service {
             self.expire_subscribers(&here).await;
         }
         if here.state.transactions.active().next().is_some() {
-            self.transactions().tick().await;
+            self.service.transactions().tick().await;
         }
         if here.state.needs_higher_limit() && catalog.level() >= LEVEL_OF_RAISED_LIMIT {
             // The next tick retries.
@@ -250,17 +256,17 @@ impl Service {
     }
 
     /// Forgets groups that hold nothing: each program that reads once under a name of its own leaves one.
-    async fn forget_unused_groups(&self, here: &Here) {
+    async fn forget_unused_groups(self, here: &Here) {
         if self.router.catalog().level() < LEVEL_OF_BROUGHT {
             return;
         }
-        let now = self.clock.now();
+        let now = self.service.clock().now();
         for group in walk(here.state.clone(), move |consumers| consumers.unused(now)).await {
             let _ = self.agree_on(here.leadership, ConsumersCommand::DeleteUnused { group }).await;
         }
     }
 
-    async fn forget_deleted_topics(&self, here: &Here) {
+    async fn forget_deleted_topics(self, here: &Here) {
         let used = walk(here.state.clone(), |consumers| {
             let mut used = BTreeSet::new();
             used.extend(consumers.groups().flat_map(|(_, group)| group.offsets().map(|((topic, _), _)| *topic)));
@@ -273,42 +279,42 @@ impl Service {
             return;
         }
         // This node may lag behind: a topic that it does not know yet is not gone.
-        let Ok(catalog) = self.newest_catalog().await else { return };
+        let Ok(catalog) = self.service.newest_catalog().await else { return };
         gone.retain(|topic| catalog.topic_by_id(*topic).is_none());
         let offsets = gone.into_iter().map(|topic| (topic, None)).collect();
         let _ = self.agree_on(here.leadership, ConsumersCommand::DeleteOffsets { group: None, offsets }).await;
     }
 
-    pub(super) async fn load_consumer_groups(&self) -> Result<Here, GroupError> {
-        self.consumer_groups.load().await.map_err(|error| self.unconfirmed(error))?.ok_or(GroupError::NotHere)
+    pub(super) async fn load_consumer_groups(self) -> Result<Here, GroupError> {
+        self.state.consumer_groups.load().await.map_err(|error| self.unconfirmed(error))?.ok_or(GroupError::NotHere)
     }
 
     /// At least as new as everything that was agreed on before the call.
-    pub(super) async fn newest_consumers(&self, here: &Here) -> Result<Arc<Consumers>, GroupError> {
-        let newest = self.consumer_groups.newest(here.leadership).await;
+    pub(super) async fn newest_consumers(self, here: &Here) -> Result<Arc<Consumers>, GroupError> {
+        let newest = self.state.consumer_groups.newest(here.leadership).await;
         newest.map_err(|error| self.unconfirmed(error))?.ok_or(GroupError::NotHere)
     }
 
-    pub(in crate::service) fn unconfirmed(&self, error: CommandError) -> GroupError {
+    pub(in crate::service) fn unconfirmed(self, error: CommandError) -> GroupError {
         let Some(group) = self.router.catalog().internal_group(TopicKind::Consumers) else {
             return GroupError::NotHere;
         };
-        ServiceError::from(self.route_failed(CONSUMERS.into(), group, error.into())).into()
+        ServiceError::from(self.service.route_failed(CONSUMERS.into(), group, error.into())).into()
     }
 
     /// Acts on the shard, with a state that is no older than the one that the last request saw.
     pub(super) fn in_shard<T>(
-        &self,
+        self,
         here: &Here,
-        act: impl FnOnce(&mut ConsumerGroups, &Consumers) -> T,
+        act: impl FnOnce(&mut GroupShard, &Consumers) -> T,
     ) -> Result<T, GroupError> {
-        let act = |shard: &mut ConsumerGroups| Some(act(shard, &*self.consumer_groups.applied()?));
-        self.consumer_groups.with(here.leadership, act).flatten().ok_or(GroupError::NotHere)
+        let act = |shard: &mut GroupShard| Some(act(shard, &*self.state.consumer_groups.applied()?));
+        self.state.consumer_groups.with(here.leadership, act).flatten().ok_or(GroupError::NotHere)
     }
 
     /// Acts on one group, and has a generation agreed on that comes of it.
     pub(super) fn in_group<T>(
-        &self,
+        self,
         here: &Here,
         name: &str,
         act: impl FnOnce(&mut Rebalance, u64) -> T,
@@ -325,7 +331,7 @@ impl Service {
 
     /// The same with an answer that may come later.
     pub(super) async fn await_group<T>(
-        &self,
+        self,
         here: &Here,
         name: &str,
         act: impl FnOnce(&mut Rebalance, u64, Reply<T>),
@@ -335,25 +341,25 @@ impl Service {
         tokio::select! {
             biased;
             answer = answer => answer.unwrap_or(Err(GroupError::NotHere)),
-            () = self.stopped() => Err(GroupError::NotHere),
+            () = self.service.stopped() => Err(GroupError::NotHere),
         }
     }
 
     /// Has a generation agreed on, in a task of its own: the member that asked may go before it is done.
-    fn store(&self, leadership: Leadership, name: Arc<str>, generation: Generation) {
-        let service = self.clone();
+    fn store(self, leadership: Leadership, name: Arc<str>, generation: Generation) {
+        let service = self.service.clone();
         tokio::spawn(async move {
-            let mut next = Some(generation);
+            let (groups, mut next) = (service.consumer_groups(), Some(generation));
             while let Some(generation) = next {
                 let number = generation.number;
-                let outcome = service.store_now(leadership, name.clone(), generation).await;
-                let stored = |shard: &mut ConsumerGroups| {
+                let outcome = groups.store_now(leadership, name.clone(), generation).await;
+                let stored = |shard: &mut GroupShard| {
                     let now = shard.now_ms();
                     let group = shard.groups.get_mut(&name)?;
                     group.stored(now, number, outcome);
                     group.take_to_store()
                 };
-                next = service.consumer_groups.with(leadership, stored).flatten();
+                next = groups.state.consumer_groups.with(leadership, stored).flatten();
             }
         });
     }
@@ -361,14 +367,14 @@ impl Service {
     /// Returns what the names of the generation's topics mean. That is settled when it begins: a member that comes back to
     /// it must not make the others' offsets count for a topic that was made again.
     async fn store_now(
-        &self,
+        self,
         leadership: Leadership,
         group: Arc<str>,
         mut generation: Generation,
     ) -> Result<GroupId, GroupError> {
         if generation.topics_below == GroupId::default() {
             // As new as what the members saw when they divided the partitions.
-            generation.topics_below = self.newest_catalog().await.map_err(ServiceError::from)?.next_group();
+            generation.topics_below = self.service.newest_catalog().await.map_err(ServiceError::from)?.next_group();
         }
         let topics_below = generation.topics_below;
         let mut command = ConsumersCommand::SetGeneration { group, generation };
@@ -378,19 +384,19 @@ impl Service {
         self.agree_on(leadership, command).await.map(|()| topics_below)
     }
 
-    pub(super) async fn agree_on(&self, leadership: Leadership, command: ConsumersCommand) -> Result<(), GroupError> {
+    pub(super) async fn agree_on(self, leadership: Leadership, command: ConsumersCommand) -> Result<(), GroupError> {
         self.propose_to_groups(leadership, command.change()).await
     }
 
     /// The same, and then waits until this node's applied state shows the command.
-    pub(super) async fn agree_and_apply(&self, here: &Here, command: ConsumersCommand) -> Result<(), GroupError> {
+    pub(super) async fn agree_and_apply(self, here: &Here, command: ConsumersCommand) -> Result<(), GroupError> {
         let proposal = Proposal { command: command.encode(), read: |_, step, _| Some(step) };
         let step = self.propose_to_groups(here.leadership, proposal).await?;
         self.await_consumers(here, |consumers| consumers.steps() >= step).await
     }
 
     pub(super) async fn await_consumers(
-        &self,
+        self,
         here: &Here,
         holds: impl Fn(&Consumers) -> bool,
     ) -> Result<(), GroupError> {
@@ -399,20 +405,25 @@ impl Service {
         reached.map(drop).map_err(|_| GroupError::NotHere)
     }
 
-    async fn propose_to_groups<R>(&self, leadership: Leadership, proposal: Proposal<R>) -> Result<R, GroupError> {
+    async fn propose_to_groups<R>(self, leadership: Leadership, proposal: Proposal<R>) -> Result<R, GroupError> {
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge);
         }
-        self.replicate_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
+        self.service.replicate_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration,
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember,
             Cause::Rejected { rejection: Rejection::Exists, .. } => GroupError::NotFound,
             Cause::Rejected { rejection: Rejection::LimitReached { limit, .. }, .. } => {
-                self.consumer_groups.with(leadership, |shard| shard.is_full = true);
+                self.state.consumer_groups.with(leadership, |shard| shard.is_full = true);
                 GroupError::Full(limit)
             }
             cause => ServiceError::from(cause).into(),
         })
+    }
+
+    /// The groups and transactions as the local replica has applied them, if there is one.
+    pub(in crate::service) fn applied_consumers(self) -> Option<Arc<Consumers>> {
+        self.state.consumer_groups.applied()
     }
 }
 

@@ -4,9 +4,9 @@
 //! of `:consumers`, so a deletion looks for them even if the group is unknown.
 
 use super::shard::Here;
-use super::{check_name, GroupError, PartitionOffset, CONSUMERS};
+use super::{check_name, ConsumerGroups, GroupError, PartitionOffset, CONSUMERS};
 use crate::service::queues::QueueStatus;
-use crate::service::{Cause, Service, ServiceError, Target};
+use crate::service::{Cause, ServiceError, Target};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_common::results::Rejection;
@@ -19,38 +19,38 @@ use std::sync::Arc;
 /// How many queues one request changes concurrently.
 const CHANGES_AT_ONCE: usize = 64;
 
-impl Service {
+impl ConsumerGroups<'_> {
     /// Creates a share group unless it exists, from any node. A node with a replica of `:consumers` writes nothing for a
     /// name that is in use.
     ///
     /// # Errors
     /// `Invalid` if a consumer group has the name.
-    pub async fn register_share_group(&self, name: &Arc<str>) -> Result<(), ServiceError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+    pub async fn register_share_group(self, name: &Arc<str>) -> Result<(), ServiceError> {
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let taken = || {
             Cause::Invalid(format!(
                 "{name} is a consumer group; choose another name for the share group, or run `balsa consumers delete`"
             ))
         };
-        let raft_group = self.ensure_internal(TopicKind::Consumers, CONSUMERS).await?.group;
+        let raft_group = self.service.ensure_internal(TopicKind::Consumers, CONSUMERS).await?.group;
         match self.confirmed_consumers().await {
             Some(consumers) if consumers.is_share_group(name) => return Ok(()),
             Some(consumers) if consumers.is_consumer_group(name) => return Err(taken().into()),
             _ => {}
         }
         let create = ConsumersCommand::Share { group: name.clone(), change: None }.change();
-        match self.replicate(CONSUMERS, raft_group, create).await {
+        match self.service.replicate(CONSUMERS, raft_group, create).await {
             Err(Cause::Rejected { rejection: Rejection::Exists, .. }) => Err(taken().into()),
             outcome => Ok(outcome?),
         }
     }
 
     /// The local replica's state, once it has all that is committed. An older state could show a deleted group.
-    async fn confirmed_consumers(&self) -> Option<Arc<Consumers>> {
+    async fn confirmed_consumers(self) -> Option<Arc<Consumers>> {
         let group = self.router.catalog().internal_group(TopicKind::Consumers)?;
-        let term = self.leader_of(group)?.term;
-        self.consumer_groups.newest(Leadership { group, term }).await.ok().flatten()
+        let term = self.service.leader_of(group)?.term;
+        self.state.consumer_groups.newest(Leadership { group, term }).await.ok().flatten()
     }
 
     /// Restarts queues at these offsets, and creates the share group if necessary. Returns the outcome for each offset.
@@ -59,15 +59,15 @@ impl Service {
     /// `NotFound` for a consumer group, and `NotEmpty` while it has members or locked records. If a partition is
     /// unavailable, others may have been changed.
     pub async fn set_start_offsets(
-        &self,
+        self,
         name: &str,
         offsets: Vec<PartitionOffset>,
     ) -> Result<Vec<Result<(), ServiceError>>, GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
         // Unlike a deletion, this must work while other partitions are unavailable.
-        let queues = Box::pin(self.of_node().queue_statuses(name)).await.unwrap_or_default();
+        let queues = Box::pin(self.service.of_node().queues().queue_statuses(name)).await.unwrap_or_default();
         self.require_idle(&here, name, &queues).await?;
         if !here.state.is_share_group(name) {
             self.agree_and_apply(&here, ConsumersCommand::Share { group: name.into(), change: None }).await?;
@@ -86,8 +86,8 @@ impl Service {
         Ok(outcomes)
     }
 
-    async fn set_start_offset(&self, group: &Arc<str>, start: &PartitionOffset) -> Result<(), GroupError> {
-        let target = self.target_for(Operation::Read, &start.topic, start.partition).await?;
+    async fn set_start_offset(self, group: &Arc<str>, start: &PartitionOffset) -> Result<(), GroupError> {
+        let target = self.service.target_for(Operation::Read, &start.topic, start.partition).await?;
         if start.offset.is_none() {
             return Err(ServiceError::from(Cause::Invalid("a start offset must not be negative".into())).into());
         }
@@ -97,13 +97,13 @@ impl Service {
     /// Deletes a share group's queues in these topics. Returns for each topic whether it had any, or that it is forbidden.
     ///
     /// # Errors
-    /// As [`Service::set_start_offsets`], and `NotFound` if there is no such group.
+    /// As [`ConsumerGroups::set_start_offsets`], and `NotFound` if there is no such group.
     pub async fn delete_start_offsets(
-        &self,
+        self,
         name: &str,
         topics: &[String],
     ) -> Result<Vec<Result<bool, ServiceError>>, GroupError> {
-        self.permit(Operation::Delete, Kind::Group, name)?;
+        self.service.access().permit(Operation::Delete, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
         let queues = self.idle_queues(&here, name).await?;
@@ -112,7 +112,7 @@ impl Service {
         }
         let mut outcomes = Vec::new();
         for topic in topics {
-            let allowed = self.permit(Operation::Read, Kind::Topic, topic);
+            let allowed = self.service.access().permit(Operation::Read, Kind::Topic, topic);
             let wanted = Vec::from_iter(queues.iter().filter(|it| allowed.is_ok() && *it.topic == **topic).cloned());
             self.delete_queues(name, &wanted).await?;
             outcomes.push(allowed.map(|()| !wanted.is_empty()));
@@ -121,13 +121,13 @@ impl Service {
     }
 
     /// Returns whether the group had any. As in Kafka, this needs no permission on their topics.
-    pub(super) async fn delete_all_queues(&self, here: &Here, name: &str) -> Result<bool, GroupError> {
+    pub(super) async fn delete_all_queues(self, here: &Here, name: &str) -> Result<bool, GroupError> {
         let queues = self.idle_queues(here, name).await?;
         self.delete_queues(name, &queues).await?;
         Ok(!queues.is_empty())
     }
 
-    async fn delete_queues(&self, name: &str, queues: &[QueueStatus]) -> Result<(), GroupError> {
+    async fn delete_queues(self, name: &str, queues: &[QueueStatus]) -> Result<(), GroupError> {
         let group = Arc::<str>::from(name);
         for queues in queues.chunks(CHANGES_AT_ONCE) {
             let deletions = Vec::from_iter(queues.iter().map(|queue| self.delete_queue(&group, queue)));
@@ -136,26 +136,26 @@ impl Service {
         Ok(())
     }
 
-    async fn delete_queue(&self, group: &Arc<str>, queue: &QueueStatus) -> Result<(), GroupError> {
-        let target = self.of_node().target_for(Operation::Read, &queue.topic, queue.partition).await?;
+    async fn delete_queue(self, group: &Arc<str>, queue: &QueueStatus) -> Result<(), GroupError> {
+        let target = self.service.of_node().target_for(Operation::Read, &queue.topic, queue.partition).await?;
         self.reset_idle_queue(group, &target, None).await
     }
 
     async fn reset_idle_queue(
-        &self,
+        self,
         group: &Arc<str>,
         target: &Target,
         start: Option<Offset>,
     ) -> Result<(), GroupError> {
-        self.reset_queue(group, target, start).await.map_err(|error| match error.cause {
+        self.service.queues().reset_queue(group, target, start).await.map_err(|error| match error.cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::NotEmpty,
             _ => error.into(),
         })
     }
 
     /// The queues of a share group that has neither members nor locked records.
-    async fn idle_queues(&self, here: &Here, name: &str) -> Result<Vec<QueueStatus>, GroupError> {
-        let queues = match Box::pin(self.all_queue_statuses(name)).await {
+    async fn idle_queues(self, here: &Here, name: &str) -> Result<Vec<QueueStatus>, GroupError> {
+        let queues = match Box::pin(self.service.queues().all_queue_statuses(name)).await {
             // An unknown group is not found, even while some partition is unavailable.
             Err(_) if !here.state.is_share_group(name) => Vec::new(),
             queues => queues?,
@@ -164,7 +164,7 @@ impl Service {
         Ok(queues)
     }
 
-    async fn require_idle(&self, here: &Here, name: &str, queues: &[QueueStatus]) -> Result<(), GroupError> {
+    async fn require_idle(self, here: &Here, name: &str, queues: &[QueueStatus]) -> Result<(), GroupError> {
         // Partitions do not check who coordinates, so a deposed coordinator must not act on its old state.
         let has_members = self.newest_consumers(here).await?.group(name).is_some_and(|it| it.share_members() > 0);
         self.refuse_consumer_group(here, name)?;
@@ -175,7 +175,7 @@ impl Service {
     }
 
     /// Also refuses a classic group whose first generation is not stored yet.
-    pub(super) fn refuse_consumer_group(&self, here: &Here, name: &str) -> Result<(), GroupError> {
+    pub(super) fn refuse_consumer_group(self, here: &Here, name: &str) -> Result<(), GroupError> {
         self.in_shard(here, |shard, consumers| {
             match consumers.is_consumer_group(name) || (shard.has_members(name) && !consumers.is_share_group(name)) {
                 true => Err(GroupError::NotFound),

@@ -45,12 +45,17 @@ impl Story {
     }
 
     pub async fn join(&self, request: JoinRequest) -> Result<Joined, GroupError> {
-        at_once(self.service.join_group("g", request)).await
+        at_once(self.service.consumer_groups().join_group("g", request)).await
     }
 
     /// A member that is alone gives itself a place.
     pub async fn sync(&self, joined: &Joined, assignment: Bytes) -> Result<Synced, GroupError> {
-        at_once(self.service.sync_group("g", claim(joined), vec![(joined.member.clone(), assignment)])).await
+        at_once(self.service.consumer_groups().sync_group(
+            "g",
+            claim(joined),
+            vec![(joined.member.clone(), assignment)],
+        ))
+        .await
     }
 
     /// The only member, which reads `t`.
@@ -61,21 +66,28 @@ impl Story {
     }
 
     pub async fn leave(&self, joined: &Joined) {
-        self.service.leave_group("g", &joined.member, "").await.unwrap();
+        self.service.consumer_groups().leave_group("g", &joined.member, "").await.unwrap();
         settle().await;
     }
 
     pub async fn commit(&self, claim: Option<Claim<'_>>, topic: &str) -> Result<Committed, GroupError> {
-        Ok(self.service.commit_offsets("g", claim, vec![offset(topic)]).await?[0])
+        Ok(self.service.consumer_groups().commit_offsets("g", claim, vec![offset(topic)]).await?[0])
     }
 
     /// The topics in which the group is told that it has an offset.
     pub async fn topics(&self) -> Vec<String> {
-        self.service.committed_offsets("g").await.unwrap().into_iter().map(|offset| offset.topic).collect()
+        self.service
+            .consumer_groups()
+            .committed_offsets("g")
+            .await
+            .unwrap()
+            .into_iter()
+            .map(|offset| offset.topic)
+            .collect()
     }
 
     pub async fn state(&self) -> Option<&'static str> {
-        self.service.consumer_group("g").await.unwrap().map(|group| group.state)
+        self.service.consumer_groups().consumer_group("g").await.unwrap().map(|group| group.state)
     }
 
     pub fn agreed(&self) -> Arc<Consumers> {
@@ -105,7 +117,7 @@ impl Story {
         }));
         self.node.agree(GroupId::CATALOG, &AccessCommand { secret: [1; 32], changes }.change().command);
         let arrival = Arrival::new("127.0.0.1".into(), Port::Clients, Proof::Client("ann".into()));
-        self.service.enter(&arrival, None, None).await.unwrap()
+        self.service.access().enter(&arrival, None, None).await.unwrap()
     }
 }
 
@@ -134,8 +146,14 @@ async fn names_and_sessions_beyond_their_bounds_are_refused() {
     let story = Story::new().await;
     let long: Arc<str> = "n".repeat(CONSUMER_NAME_BYTES_MAX + 1).into();
     for name in ["", &*long] {
-        assert!(matches!(at_once(story.service.join_group(name, request())).await, Err(GroupError::BadName)));
-        assert!(matches!(story.service.set_offsets(name, vec![offset("t")]).await, Err(GroupError::BadName)));
+        assert!(matches!(
+            at_once(story.service.consumer_groups().join_group(name, request())).await,
+            Err(GroupError::BadName)
+        ));
+        assert!(matches!(
+            story.service.consumer_groups().set_offsets(name, vec![offset("t")]).await,
+            Err(GroupError::BadName)
+        ));
     }
     assert!(matches!(story.join(JoinRequest { client: long.clone(), ..request() }).await, Err(GroupError::BadName)));
     assert!(matches!(story.join(JoinRequest { session_ms: 5_999, ..request() }).await, Err(GroupError::SessionTime)));
@@ -158,17 +176,17 @@ async fn a_user_without_rights_on_a_group_neither_sees_nor_touches_it() {
     let story = Story::new().await;
     let member = story.member().await;
     let ann = story.user_who_may(&[(Operation::Read, Kind::Topic, "t")]).await;
-    assert!(is_denied(at_once(ann.join_group("g", request())).await));
-    assert!(is_denied(at_once(ann.sync_group("g", claim(&member), Vec::new())).await));
-    assert!(is_denied(ann.heartbeat("g", claim(&member)).await));
-    assert!(is_denied(ann.leave_group("g", &member.member, "").await));
-    assert!(is_denied(ann.commit_offsets("g", Some(claim(&member)), vec![offset("t")]).await));
-    assert!(is_denied(ann.committed_offsets("g").await));
-    assert!(is_denied(ann.consumer_group("g").await));
-    assert!(is_denied(ann.delete_group("g").await));
-    assert!(is_denied(ann.delete_offsets("g", &[("t".into(), 0)]).await));
-    assert!(ann.consumer_groups().await.unwrap().is_empty());
-    assert_eq!(story.service.consumer_groups().await.unwrap().len(), 1);
+    assert!(is_denied(at_once(ann.consumer_groups().join_group("g", request())).await));
+    assert!(is_denied(at_once(ann.consumer_groups().sync_group("g", claim(&member), Vec::new())).await));
+    assert!(is_denied(ann.consumer_groups().heartbeat("g", claim(&member)).await));
+    assert!(is_denied(ann.consumer_groups().leave_group("g", &member.member, "").await));
+    assert!(is_denied(ann.consumer_groups().commit_offsets("g", Some(claim(&member)), vec![offset("t")]).await));
+    assert!(is_denied(ann.consumer_groups().committed_offsets("g").await));
+    assert!(is_denied(ann.consumer_groups().consumer_group("g").await));
+    assert!(is_denied(ann.consumer_groups().delete_group("g").await));
+    assert!(is_denied(ann.consumer_groups().delete_offsets("g", &[("t".into(), 0)]).await));
+    assert!(ann.consumer_groups().list_groups().await.unwrap().is_empty());
+    assert_eq!(story.service.consumer_groups().list_groups().await.unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -176,9 +194,9 @@ async fn rights_on_a_group_give_none_on_its_topics() {
     let story = Story::new().await;
     story.commit(None, "t").await.unwrap();
     let ann = story.user_who_may(&[(Operation::Read, Kind::Group, "g"), (Operation::Delete, Kind::Group, "g")]).await;
-    assert_eq!(ann.commit_offsets("g", None, vec![offset("t")]).await.unwrap(), [Committed::Denied]);
-    assert_eq!(ann.committed_offsets("g").await.unwrap(), []);
-    assert!(is_denied(ann.delete_offsets("g", &[("t".into(), 0)]).await));
+    assert_eq!(ann.consumer_groups().commit_offsets("g", None, vec![offset("t")]).await.unwrap(), [Committed::Denied]);
+    assert_eq!(ann.consumer_groups().committed_offsets("g").await.unwrap(), []);
+    assert!(is_denied(ann.consumer_groups().delete_offsets("g", &[("t".into(), 0)]).await));
     assert_eq!(story.topics().await, ["t"]);
 }
 
@@ -187,14 +205,19 @@ async fn each_offset_of_a_commit_has_its_own_outcome() {
     let story = Story::new().await;
     let with_text = |bytes: usize| PartitionOffset { text: "x".repeat(bytes).into(), ..offset("t") };
     let refused = vec![offset("unknown"), with_text(OFFSET_METADATA_BYTES_MAX + 1)];
-    let outcomes = story.service.commit_offsets("g", None, refused.clone()).await.unwrap();
+    let outcomes = story.service.consumer_groups().commit_offsets("g", None, refused.clone()).await.unwrap();
     assert_eq!(outcomes, [Committed::Unknown, Committed::TextTooLong]);
     assert_eq!(story.state().await, None, "that makes no group");
 
     let good = with_text(OFFSET_METADATA_BYTES_MAX);
-    let outcomes = story.service.commit_offsets("g", None, [vec![good.clone()], refused].concat()).await.unwrap();
+    let outcomes = story
+        .service
+        .consumer_groups()
+        .commit_offsets("g", None, [vec![good.clone()], refused].concat())
+        .await
+        .unwrap();
     assert_eq!(outcomes, [Committed::Yes, Committed::Unknown, Committed::TextTooLong]);
-    assert_eq!(story.service.committed_offsets("g").await.unwrap(), [good]);
+    assert_eq!(story.service.consumer_groups().committed_offsets("g").await.unwrap(), [good]);
 }
 
 #[tokio::test]
@@ -204,9 +227,12 @@ async fn an_outsider_commits_only_while_nobody_is_in_the_group() {
     let joined = story.join(request()).await.unwrap();
     assert!(matches!(story.commit(Some(OUTSIDER), "t").await, Err(GroupError::UnknownMember)));
     story.sync(&joined, READS_T).await.unwrap();
-    assert!(matches!(story.service.set_offsets("g", vec![offset("t")]).await, Err(GroupError::NotEmpty)));
+    assert!(matches!(
+        story.service.consumer_groups().set_offsets("g", vec![offset("t")]).await,
+        Err(GroupError::NotEmpty)
+    ));
     story.leave(&joined).await;
-    story.service.set_offsets("g", vec![offset("t")]).await.expect("nobody is in it");
+    story.service.consumer_groups().set_offsets("g", vec![offset("t")]).await.expect("nobody is in it");
 }
 
 #[tokio::test]
@@ -216,7 +242,7 @@ async fn a_member_commits_from_when_it_has_its_place_until_it_leaves() {
     assert!(matches!(story.commit(Some(claim(&joined)), "t").await, Err(GroupError::Rebalancing)));
     story.sync(&joined, READS_T).await.unwrap();
     assert_eq!(story.commit(Some(claim(&joined)), "t").await.unwrap(), Committed::Yes);
-    story.service.heartbeat("g", claim(&joined)).await.expect("a commit disturbs nobody");
+    story.service.consumer_groups().heartbeat("g", claim(&joined)).await.expect("a commit disturbs nobody");
     story.leave(&joined).await;
     assert!(matches!(story.commit(Some(claim(&joined)), "t").await, Err(GroupError::UnknownMember)));
 }
@@ -228,7 +254,12 @@ async fn offsets_are_committed_and_told_while_the_catalog_has_no_majority() {
     story.node.set_majority(GroupId::CATALOG, false);
     assert_eq!(story.commit(Some(claim(&member)), "t").await.unwrap(), Committed::Yes);
     assert_eq!(story.topics().await, ["t"]);
-    story.service.set_offsets("other", vec![offset("t")]).await.expect("a group without members needs none either");
+    story
+        .service
+        .consumer_groups()
+        .set_offsets("other", vec![offset("t")])
+        .await
+        .expect("a group without members needs none either");
 }
 
 /// The consumer would skip as many records of the new topic as it has read of the old one.
@@ -239,7 +270,10 @@ async fn an_offset_in_a_deleted_topic_does_not_count_for_the_next_one_of_its_nam
     story.make_t_again();
     assert_eq!(story.commit(Some(claim(&member)), "t").await.unwrap(), Committed::MadeAgain);
     assert!(story.topics().await.is_empty());
-    assert!(matches!(story.service.heartbeat("g", claim(&member)).await, Err(GroupError::Rebalancing)));
+    assert!(matches!(
+        story.service.consumer_groups().heartbeat("g", claim(&member)).await,
+        Err(GroupError::Rebalancing)
+    ));
 
     let again = story.join(JoinRequest { member: member.member, ..request() }).await.unwrap();
     story.sync(&again, READS_T).await.unwrap();
@@ -266,7 +300,7 @@ async fn a_coordinator_that_may_be_deposed_tells_no_offsets() {
     let story = Story::new().await;
     story.commit(None, "t").await.unwrap();
     story.node.set_majority(OFFSETS, false);
-    assert!(story.service.committed_offsets("g").await.is_err());
+    assert!(story.service.consumer_groups().committed_offsets("g").await.is_err());
 }
 
 /// Its successor may have made the group.
@@ -284,9 +318,12 @@ async fn a_group_is_deleted_with_its_offsets_once_nobody_is_in_it() {
     let story = Story::new().await;
     story.commit(None, "t").await.unwrap();
     let joined = story.join(request()).await.unwrap();
-    assert!(matches!(story.service.delete_group("g").await, Err(GroupError::NotEmpty)), "though none is agreed on");
+    assert!(
+        matches!(story.service.consumer_groups().delete_group("g").await, Err(GroupError::NotEmpty)),
+        "though none is agreed on"
+    );
     story.leave(&joined).await;
-    story.service.delete_group("g").await.unwrap();
+    story.service.consumer_groups().delete_group("g").await.unwrap();
     assert!(story.topics().await.is_empty() && story.state().await.is_none());
     assert_eq!(story.join(request()).await.unwrap().generation, 1, "the next one of its name begins anew");
 }
@@ -295,8 +332,8 @@ async fn a_group_is_deleted_with_its_offsets_once_nobody_is_in_it() {
 async fn only_the_offsets_that_are_named_are_deleted() {
     let story = Story::new().await;
     story.node.create_topic("u", 1);
-    story.service.set_offsets("g", vec![offset("t"), offset("u")]).await.unwrap();
-    story.service.delete_offsets("g", &[("t".into(), 0), ("u".into(), 1)]).await.unwrap();
+    story.service.consumer_groups().set_offsets("g", vec![offset("t"), offset("u")]).await.unwrap();
+    story.service.consumer_groups().delete_offsets("g", &[("t".into(), 0), ("u".into(), 1)]).await.unwrap();
     assert_eq!(story.topics().await, ["u"]);
 }
 
@@ -313,8 +350,8 @@ async fn each_offset_comes_back_as_it_was_committed_also_one_that_says_that_noth
             text: text.into(),
         },
     );
-    story.service.set_offsets("g", offsets.to_vec()).await.unwrap();
-    assert_eq!(story.service.committed_offsets("g").await.unwrap(), offsets);
+    story.service.consumer_groups().set_offsets("g", offsets.to_vec()).await.unwrap();
+    assert_eq!(story.service.consumer_groups().committed_offsets("g").await.unwrap(), offsets);
 }
 
 #[tokio::test]
@@ -373,7 +410,7 @@ async fn all_that_a_member_says_of_itself_is_agreed_on_and_described() {
     let generation = Generation { number: 1, kind, protocol, leader: id, topics_below: GroupId(3), members };
     assert_eq!(*story.agreed().group("g").unwrap().generation, generation);
     for _coordinator in 0..2 {
-        let described = story.service.consumer_group("g").await.unwrap().unwrap();
+        let described = story.service.consumer_groups().consumer_group("g").await.unwrap().unwrap();
         assert_eq!((&*described.name, described.state, &described.generation), ("g", "Stable", &generation));
         story.node.driver().group(OFFSETS).elect(Some(replica(1, 1)));
     }
@@ -420,11 +457,12 @@ async fn generations_and_commits_count_only_in_the_term_of_their_coordinator() {
 #[tokio::test]
 async fn the_list_has_groups_that_only_keep_offsets_and_those_whose_first_generation_is_being_agreed_on() {
     let story = Story::new().await;
-    story.service.set_offsets("kept", vec![offset("t")]).await.unwrap();
+    story.service.consumer_groups().set_offsets("kept", vec![offset("t")]).await.unwrap();
     let joined = story.join(request()).await.unwrap();
     let _looks_at_the_catalog = story.node.hold(|request| matches!(request, DriverRequest::Tail { .. }));
-    assert!(futures::poll!(Box::pin(story.service.sync_group("g", claim(&joined), Vec::new()))).is_pending());
-    let groups = story.service.consumer_groups().await.unwrap();
+    assert!(futures::poll!(Box::pin(story.service.consumer_groups().sync_group("g", claim(&joined), Vec::new())))
+        .is_pending());
+    let groups = story.service.consumer_groups().list_groups().await.unwrap();
     let listed = Vec::from_iter(groups.iter().map(|group| (&*group.name, group.state, group.generation.members.len())));
     assert_eq!(listed, [("g", "CompletingRebalance", 1), ("kept", "Empty", 0)]);
 }

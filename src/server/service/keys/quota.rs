@@ -3,10 +3,10 @@
 //! The leader proposes the default once the cluster supports quotas. A node that is asked to write much before then
 //! proposes it too. That is safe, because a default never replaces a quota.
 
-use super::{LocalKeys, ELECTION_TIMEOUT, KEYS};
+use super::{KeyStore, LocalKeys, ELECTION_TIMEOUT, KEYS};
 use crate::coordinator::leader_task::{self, LeaderTask, Next, Tick};
 use crate::coordinator::TICK;
-use crate::service::cluster_figures::NODE_TIMEOUT;
+use crate::service::monitoring::NODE_TIMEOUT;
 use crate::service::{Cause, KeysSize, Service, ServiceError};
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, NodeId};
@@ -15,6 +15,7 @@ use balsa_common::memory_limit;
 use balsa_state::catalog::TopicKind;
 use balsa_state::keys::KeysCommand;
 use futures::future::join_all;
+use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -37,41 +38,44 @@ impl LeaderTask for DefaultQuota {
 
     async fn tick(&mut self, tick: &Tick) -> Next {
         let led = tick.catalog.internal_group(TopicKind::Keys).and_then(|group| tick.leadership(group));
-        if let Some(leadership) = led.filter(|_| self.0.lacks_keys_quota()) {
-            let _ = self.0.propose_default_quota(leadership.group).await; // the next tick retries
+        if let Some(leadership) = led.filter(|_| self.0.keys().lacks_keys_quota()) {
+            let _ = self.0.keys().propose_default_quota(leadership.group).await;
+            // the next tick retries
         }
         Next::OnChange { earliest: TICK, latest: Duration::from_secs(1) }
     }
 }
 
-impl Service {
+impl KeyStore<'_> {
     /// Gives keys that this node leads their default quota. Runs until the node stops.
-    pub async fn set_default_keys_quota(self) {
-        leader_task::run(self.router.clone(), DefaultQuota(self)).await;
+    #[must_use]
+    pub fn set_default_keys_quota(self) -> BoxFuture<'static, ()> {
+        Box::pin(leader_task::run(self.router.clone(), DefaultQuota(self.service.clone())))
     }
 
-    fn lacks_keys_quota(&self) -> bool {
-        self.is_at_level_4() && self.applied_keys().is_some_and(|keys| keys.quota().is_none())
+    fn lacks_keys_quota(self) -> bool {
+        self.service.is_at_level_4() && self.applied_keys().is_some_and(|keys| keys.quota().is_none())
     }
 
     /// Returns the step from which the keys have a quota.
-    async fn propose_default_quota(&self, group: GroupId) -> Result<u64, Cause> {
+    async fn propose_default_quota(self, group: GroupId) -> Result<u64, Cause> {
         let bytes = default_for(self.smallest_memory().await.map(|(bytes, _)| bytes));
-        let (_, tail) = self.replicate(KEYS, group, KeysCommand::SetQuota { bytes, is_default: true }.change()).await?;
+        let (_, tail) =
+            self.service.replicate(KEYS, group, KeysCommand::SetQuota { bytes, is_default: true }.change()).await?;
         Ok(tail.0)
     }
 
     /// Among the nodes that respond. All of them count, because replicas move.
-    async fn smallest_memory(&self) -> Option<(u64, NodeId)> {
-        let asked = self.up().into_iter().map(|node| self.memory_of(node));
+    async fn smallest_memory(self) -> Option<(u64, NodeId)> {
+        let asked = self.service.up().into_iter().map(|node| self.memory_of(node));
         join_all(asked).await.into_iter().flatten().min()
     }
 
-    async fn memory_of(&self, node: NodeId) -> Option<(u64, NodeId)> {
-        if node == self.node() {
+    async fn memory_of(self, node: NodeId) -> Option<(u64, NodeId)> {
+        if node == self.service.node() {
             return Some((memory_limit::of_this_process()?, node));
         }
-        let hop = self.of_node().hop(node);
+        let hop = self.service.of_node().hop(node);
         let pong = timeout(NODE_TIMEOUT, hop.ping()).await.ok()??;
         Some((pong.memory_bytes?, node))
     }
@@ -94,11 +98,11 @@ impl LocalKeys {
     /// # Errors
     /// If the caller may not, the quota is refused, or some nodes don't support quotas; `Unknown` if it may have happened.
     pub async fn set_quota(&self, bytes: u64, is_forced: bool) -> Result<KeysSize, ServiceError> {
-        self.service.permit_administration(Operation::AlterConfigs)?;
+        self.service.access().permit_administration(Operation::AlterConfigs)?;
         let size = KeysSize::of(&*self.newest().await?);
-        check(bytes, is_forced, &size, self.service.smallest_memory().await).map_err(Cause::Invalid)?;
+        check(bytes, is_forced, &size, self.service.keys().smallest_memory().await).map_err(Cause::Invalid)?;
         let change = self.change(KeysCommand::SetQuota { bytes, is_default: false }.change());
-        self.service.audited(format!("set the quota of the keys to {bytes} bytes"), change).await?;
+        self.service.access().audited(format!("set the quota of the keys to {bytes} bytes"), change).await?;
         Ok(KeysSize::of(&self.local()))
     }
 
@@ -107,7 +111,7 @@ impl LocalKeys {
         let Some(used) = Some(self.local()).filter(|keys| keys.quota().is_none()).map(|keys| keys.used_bytes()) else {
             return;
         };
-        let sent = self.service.early_key_writes.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let sent = self.service.keys().state.early_key_writes.bytes.fetch_add(bytes, Ordering::Relaxed);
         if used.max(sent) + bytes > EARLY_BYTES_MAX {
             // If this fails, the write reports why.
             let _ = timeout(ELECTION_TIMEOUT, Box::pin(self.ensure_quota())).await;
@@ -115,9 +119,9 @@ impl LocalKeys {
     }
 
     async fn ensure_quota(&self) -> Result<(), ServiceError> {
-        let _turn = self.service.early_key_writes.proposing.lock().await;
-        if self.service.lacks_keys_quota() {
-            let step = self.service.propose_default_quota(self.group).await?;
+        let _turn = self.service.keys().state.early_key_writes.proposing.lock().await;
+        if self.service.keys().lacks_keys_quota() {
+            let step = self.service.keys().propose_default_quota(self.group).await?;
             self.at_step(step).await?;
         }
         Ok(())

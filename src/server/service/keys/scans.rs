@@ -31,7 +31,7 @@ impl LocalKeys {
     /// # Errors
     /// `Overloaded` if other reads keep the memory for too long.
     pub async fn reserve_scan(&self, bytes: usize) -> Result<Reservation, ServiceError> {
-        Ok(self.service.key_scan_room.take(bytes.min(KEYS_HELD_BYTES_MAX / 4)).await?)
+        Ok(self.service.keys().state.key_scan_room.take(bytes.min(KEYS_HELD_BYTES_MAX / 4)).await?)
     }
 
     /// Runs a read that visits about so many keys.
@@ -56,7 +56,7 @@ impl LocalKeys {
             (response, bytes, Some(working))
         };
         let memory = match bytes > LARGE_RESPONSE_BYTES {
-            true => Some(self.service.key_response_room.take(bytes.min(KEYS_HELD_BYTES_MAX)).await?),
+            true => Some(self.service.keys().state.key_response_room.take(bytes.min(KEYS_HELD_BYTES_MAX)).await?),
             false => None,
         };
         Ok(Reserved { response, memory })

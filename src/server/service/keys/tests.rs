@@ -30,7 +30,7 @@ impl Story {
         let (_stopping, seen) = watch::channel(false);
         let service =
             Service::new(node.router.clone(), seen, [0; 32], Clock::default(), Arc::default(), node.log.clone());
-        let Ok(KeysAt::Here(keys)) = at_once(service.keys(false)).await else { panic!("they are here") };
+        let Ok(KeysAt::Here(keys)) = at_once(service.keys().locate_keys(false)).await else { panic!("they are here") };
         Story { node, keys, _stopping }
     }
 
@@ -108,7 +108,9 @@ async fn a_new_replica_has_to_catch_up_once_too() {
     story.node.driver().host(GROUP, replica(1, 9), &Machine::initial_partition(GROUP, TopicKind::Keys, 0));
     story.node.driver().group(GROUP).lags = true;
     story.put_elsewhere("1");
-    let Ok(KeysAt::Here(keys)) = at_once(story.keys.service().keys(false)).await else { panic!("they are here") };
+    let Ok(KeysAt::Here(keys)) = at_once(story.keys.service().keys().locate_keys(false)).await else {
+        panic!("they are here")
+    };
     assert_eq!(story.once_applied(keys.range(&get(true))).await.response.count, 1);
 }
 
@@ -179,7 +181,7 @@ async fn a_change_of_the_catalog_may_have_happened_if_this_node_does_not_catch_u
 #[tokio::test]
 async fn a_change_is_refused_while_other_requests_hold_all_room() {
     let stub = ServingNode::with_keys(1).await;
-    let (keys, all_room) = (stub.keys().await, stub.service.room_for(256 << 20).await.unwrap());
+    let (keys, all_room) = (stub.keys().await, stub.service.memory().room_for(256 << 20).await.unwrap());
     assert!(matches!(at_once(keys.transact(put("1"))).await.unwrap_err().cause, Cause::Overloaded(_)));
     drop(all_room);
     assert_eq!(keys.transact(put("1")).await.unwrap().header.unwrap().revision, 2);
@@ -191,8 +193,13 @@ async fn a_node_without_the_keys_passes_on_once_to_one_that_has_them() {
     stub.create_topic("before", 1);
     stub.create_keys(1);
     stub.reach(&[2, 3]);
-    assert!(matches!(at_once(stub.service.keys(false)).await, Ok(KeysAt::There(hop)) if hop.node() == NodeId(2)));
-    assert!(matches!(at_once(stub.service.keys(true)).await, Err(ServiceError { cause: Cause::NoLeader { .. }, .. })));
+    assert!(
+        matches!(at_once(stub.service.keys().locate_keys(false)).await, Ok(KeysAt::There(hop)) if hop.node() == NodeId(2))
+    );
+    assert!(matches!(
+        at_once(stub.service.keys().locate_keys(true)).await,
+        Err(ServiceError { cause: Cause::NoLeader { .. }, .. })
+    ));
 }
 
 #[tokio::test]
@@ -251,14 +258,14 @@ async fn a_node_that_is_to_have_the_keys_waits_for_its_replica_and_passes_nothin
         settle().await;
         stub.host(GROUP, TopicKind::Keys);
     };
-    assert!(matches!(tokio::join!(stub.service.keys(false), hosted).0, Ok(KeysAt::Here(_))));
+    assert!(matches!(tokio::join!(stub.service.keys().locate_keys(false), hosted).0, Ok(KeysAt::Here(_))));
 }
 
 #[tokio::test]
 async fn the_clusters_number_is_the_first_half_of_its_id() {
     let stub = ServingNode::of(StubNode::unfounded().await);
-    assert_eq!(stub.service.cluster_number(), 0);
+    assert_eq!(stub.service.keys().cluster_number(), 0);
     let cluster_id = ClusterId(std::array::from_fn(|at| at as u8 + 1));
     stub.change(CatalogCommand::Bootstrap(Bootstrap { cluster_id, ..genesis(1, Level::NEWEST) }));
-    assert_eq!(stub.service.cluster_number(), 0x0102_0304_0506_0708);
+    assert_eq!(stub.service.keys().cluster_number(), 0x0102_0304_0506_0708);
 }

@@ -4,9 +4,9 @@
 //! flight had succeeded, so they do not compete for the same records.
 
 use super::selection::{Budget, Selection};
-use super::{QueueSettings, QueueStart, Submitted};
+use super::{QueueSettings, QueueStart, Submitted, WorkQueues};
 use crate::service::large::{aside, begins_large};
-use crate::service::{Cause, Found, Position, Reservation, Service, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use crate::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_common::access::Operation;
 use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
@@ -107,18 +107,18 @@ impl AcquireRequest {
     }
 }
 
-impl Service {
+impl<'a> WorkQueues<'a> {
     /// Locks records in partitions that this node leads, and returns an outcome for each target. It waits until there are
     /// records or an error, or until `cancelled` completes. Records locked by a dropped call wait for their locks to expire.
-    pub async fn acquire(&self, request: &AcquireRequest, cancelled: impl Future<Output = ()> + Send) -> Vec<Outcome> {
+    pub async fn acquire(self, request: &AcquireRequest, cancelled: impl Future<Output = ()> + Send) -> Vec<Outcome> {
         let (until, mut cancelled) = (Instant::now() + request.wait, std::pin::pin!(cancelled));
         let mut gap_reads = 0;
         loop {
             let changed = self.next_change(&request.targets, until);
             let (outcomes, has_proposed) = Box::pin(self.acquire_now(request)).await;
             if outcomes.iter().any(|outcome| !outcome.as_ref().is_ok_and(|it| it.deliveries.is_empty())) {
-                self.metrics.reads.requests.add(1);
-                outcomes.iter().flatten().for_each(|acquired| self.count_answer(&acquired.batches));
+                self.service.metrics().reads.requests.add(1);
+                outcomes.iter().flatten().for_each(|acquired| self.service.reads().count_answer(&acquired.batches));
                 return outcomes;
             }
             gap_reads += usize::from(has_proposed);
@@ -131,8 +131,8 @@ impl Service {
         }
     }
 
-    /// Waits until [`Service::acquire`] has something to do or report, and locks nothing. False once the time is up.
-    pub async fn await_acquirable(&self, request: &AcquireRequest) -> bool {
+    /// Waits until [`WorkQueues::acquire`] has something to do or report, and locks nothing. False once the time is up.
+    pub async fn await_acquirable(self, request: &AcquireRequest) -> bool {
         let until = Instant::now() + request.wait;
         loop {
             let (changed, settings) = (self.next_change(&request.targets, until), self.queue_settings(&request.group));
@@ -151,7 +151,7 @@ impl Service {
     }
 
     /// Whether one of the replicas changes between this call and `until`.
-    fn next_change<'a>(&'a self, targets: &[Target], until: Instant) -> impl Future<Output = bool> + Send + 'a {
+    fn next_change(self, targets: &[Target], until: Instant) -> impl Future<Output = bool> + Send + 'a {
         let mut changes = FuturesUnordered::new();
         for mut view in targets.iter().filter_map(|target| self.router.driver().view(target.group())) {
             view.mark_unchanged();
@@ -161,7 +161,7 @@ impl Service {
             Instant::now() < until
                 && tokio::select! {
                     biased;
-                    () = self.stopped() => false,
+                    () = self.service.stopped() => false,
                     () = sleep_until(until) => false,
                     Some(has_changed) = changes.next() => has_changed,
                 }
@@ -169,21 +169,21 @@ impl Service {
     }
 
     fn led_partition(
-        &self,
+        self,
         request: &AcquireRequest,
         target: &Target,
     ) -> Result<(Leadership, PartitionView), ServiceError> {
         self.permit_queue(Operation::Read, &request.group, target)?;
         let led = self.router.leadership(target.group()).zip(self.router.partition(target.group()));
-        led.ok_or_else(|| self.error_at(target, self.no_leader(target.to_string(), target.group())))
+        led.ok_or_else(|| self.service.error_at(target, self.service.no_leader(target.to_string(), target.group())))
     }
 
     /// One pass over the partitions, from a random one so that none starves. Also returns whether it proposed anything.
-    async fn acquire_now(&self, request: &AcquireRequest) -> (Vec<Outcome>, bool) {
+    async fn acquire_now(self, request: &AcquireRequest) -> (Vec<Outcome>, bool) {
         let mut outcomes = self.open_queues(request).await;
         let (settings, count) = (self.queue_settings(&request.group), outcomes.len());
         let mut budget = Budget::new(request.records_max, request.bytes_max.min(READ_RESPONSE_BYTES_MAX));
-        let (first, mut submitted) = (self.any_below(count as u32) as usize, Vec::new());
+        let (first, mut submitted) = (self.service.any_below(count as u32) as usize, Vec::new());
         for index in (first..count).chain(0..first) {
             if outcomes[index].is_ok() && !budget.is_spent() {
                 match self.propose_acquisition(request, &settings, &request.targets[index], &mut budget).await {
@@ -200,7 +200,7 @@ impl Service {
     }
 
     /// Creates the missing queues. All are created at once, because `latest` would skip records in one created later.
-    async fn open_queues(&self, request: &AcquireRequest) -> Vec<Outcome> {
+    async fn open_queues(self, request: &AcquireRequest) -> Vec<Outcome> {
         let (mut outcomes, mut missing) = (Vec::new(), Vec::new());
         for (index, target) in request.targets.iter().enumerate() {
             let led = self.led_partition(request, target);
@@ -222,24 +222,25 @@ impl Service {
     }
 
     async fn open_queue(
-        &self,
+        self,
         request: &AcquireRequest,
         target: &Target,
         registered: &OnceCell<()>,
     ) -> Result<(), ServiceError> {
         let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
-        allowed.map_err(|error| self.route_failed(target.to_string(), target.group(), error))?;
-        let (leadership, tail) = (self.led_partition(request, target)?.0, self.tail(target, false).await?.tail);
-        registered.get_or_try_init(|| self.register_share_group(&request.group)).await?;
+        allowed.map_err(|error| self.service.route_failed(target.to_string(), target.group(), error))?;
+        let (leadership, tail) =
+            (self.led_partition(request, target)?.0, self.service.reads().tail(target, false).await?.tail);
+        registered.get_or_try_init(|| self.service.consumer_groups().register_share_group(&request.group)).await?;
         // The setting may have been changed through another node a moment ago.
-        self.newest_catalog().await?;
+        self.service.newest_catalog().await?;
         let default = if request.is_native { QueueStart::Earliest } else { QueueStart::Latest };
         let start = match self.queue_settings(&request.group).start.unwrap_or(default) {
             QueueStart::Earliest => Offset::ZERO,
             QueueStart::Latest => tail,
             QueueStart::Ago { ms } => {
-                let time = TimestampMs(self.clock.now().0.saturating_sub(ms));
-                Box::pin(self.first_of_time(target, time)).await?.map_or(tail, |(offset, _)| offset)
+                let time = TimestampMs(self.service.clock().now().0.saturating_sub(ms));
+                Box::pin(self.service.reads().first_of_time(target, time)).await?.map_or(tail, |(offset, _)| offset)
             }
         };
         self.submit_queue_change(leadership, &request.group, target, QueueChange::Open { start }).await?.await.map(drop)
@@ -247,7 +248,7 @@ impl Service {
 
     /// `None` if nothing is available.
     async fn propose_acquisition(
-        &self,
+        self,
         request: &AcquireRequest,
         settings: &QueueSettings,
         target: &Target,
@@ -257,7 +258,7 @@ impl Service {
         if Outlook::of(&view, request, settings).and_then(|outlook| outlook.first_available()).is_none() {
             return Ok(None);
         }
-        let active = self.active_queues.get(leadership, &request.group);
+        let active = self.state.active_queues.get(leadership, &request.group);
         let mut turn = active.lock().await;
         // Before the view is taken, so that each acquisition is in at least one of the two.
         let proposed = Vec::from_iter(turn.proposed.iter().filter_map(Weak::upgrade));
@@ -276,10 +277,10 @@ impl Service {
             follower_term: None,
             reads_committed,
         };
-        let found = match self.found_at(&position, bytes_max).await {
+        let found = match self.service.reads().found_at(&position, bytes_max).await {
             // The trim has also moved the queue.
             Err(Cause::Trimmed { .. }) => return Ok(None),
-            found => found.map_err(|cause| self.error_at(target, cause))?,
+            found => found.map_err(|cause| self.service.error_at(target, cause))?,
         };
         turn.measure(&found.batches);
         let selection = Selection::new(
@@ -314,13 +315,13 @@ impl Service {
     }
 
     /// Completes a selection, and keeps the memory that its batches need.
-    async fn select(&self, selection: Selection, found: Found) -> Result<(Selection, Option<Reservation>), Cause> {
+    async fn select(self, selection: Selection, found: Found) -> Result<(Selection, Option<Reservation>), Cause> {
         let Found { batches, aborts, mut room, .. } = found;
         let (was_large, is_slow) = (begins_large(&batches), Selection::is_slow(&batches));
         let select = move || selection.among(&batches, &aborts);
         let selection = if is_slow { aside(select).await?? } else { select()? };
         if !was_large && begins_large(&selection.batches) {
-            room = Some(self.room_to_read(0, true).await?);
+            room = Some(self.service.memory().room_to_read(0, true).await?);
         }
         Ok((selection, room))
     }

@@ -4,11 +4,13 @@
 //! loses it.
 
 use super::upkeep::RETRY;
-use crate::service::consume::unpacked;
+use super::WorkQueues;
 use crate::service::large::aside;
+use crate::service::reads::unpacked;
 use crate::service::{AppendRequest, Cause, Position, Service, ServiceError, Target};
 use balsa_batch::{self as batch, BatchBuilder, Record, RecordRef};
 use balsa_common::access::Operation;
+use balsa_common::ids::GroupId;
 use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
 use balsa_group::driver::Leadership;
@@ -36,19 +38,26 @@ struct Writer<'a> {
     source: Target,
 }
 
-impl Service {
-    pub(super) async fn archive_failed(&self, leadership: Leadership, group: &Arc<str>) {
+impl WorkQueues<'_> {
+    pub(super) async fn archive_failed(self, leadership: Leadership, group: &Arc<str>) {
         let Some(partition) = self.router.catalog().partition(leadership.group).cloned() else { return };
-        let source = self.target_for(Operation::Read, &partition.topic_name, partition.number).await;
+        let source = self.service.target_for(Operation::Read, &partition.topic_name, partition.number).await;
         let Some(source) = source.ok().filter(|source| source.group() == leadership.group) else { return };
-        let outcome = Writer { service: self, leadership, group, source }.run().await;
-        self.active_queues.set_stuck(leadership, group, outcome.as_ref().err().map(ToString::to_string));
+        let outcome = Writer { service: self.service, leadership, group, source }.run().await;
+        self.state.active_queues.set_stuck(leadership, group, outcome.as_ref().err().map(ToString::to_string));
         let Err(error) = outcome else { return };
-        if self.router.leadership(leadership.group) == Some(leadership) && self.failed_dead_letters.is_due(group) {
-            warn!(self.log, "cannot write dead letters; retrying"; "group" => %leadership.group, "share_group" => &**group,
+        if self.router.leadership(leadership.group) == Some(leadership) && self.state.failed_dead_letters.is_due(group)
+        {
+            warn!(self.service.log(), "cannot write dead letters; retrying"; "group" => %leadership.group,
+                "share_group" => &**group,
                 "reason" => %error, "advice" => "check the group's dead-letter topic; see docs/queues.md#dead-letters");
         }
         tokio::time::sleep(RETRY).await;
+    }
+
+    /// The partitions whose dead letters cannot be written, each with the reason.
+    pub(in crate::service) fn stuck_dead_letters(self) -> Vec<(GroupId, String)> {
+        self.state.active_queues.stuck()
     }
 }
 
@@ -60,7 +69,7 @@ impl Writer<'_> {
         }
         // A stale catalog might lack a dead-letter topic that was set before these records failed.
         self.service.newest_catalog().await?;
-        let settings = self.service.queue_settings(self.group);
+        let settings = self.service.queues().queue_settings(self.group);
         let Some(topic) = settings.dead_letters else { return self.archive(&letters).await };
         if *topic == *self.source.topic.name {
             return Err(Cause::Invalid(format!("{topic} cannot be its own dead-letter topic")).into());
@@ -90,7 +99,7 @@ impl Writer<'_> {
     }
 
     fn failed_records(&self) -> Vec<Letter> {
-        let (view, mut letters) = (self.service.router.partition(self.leadership.group), Vec::new());
+        let (view, mut letters) = (self.service.router().partition(self.leadership.group), Vec::new());
         for span in view.iter().filter_map(|view| view.queue(self.group)).flat_map(|queue| queue.spans()) {
             let RecordState::Failed { is_rejected } = span.state else { continue };
             let offsets = (span.offsets.start.0..span.offsets.end.0).map(Offset);
@@ -115,7 +124,7 @@ impl Writer<'_> {
             reads_committed: false,
             follower_term: None,
         };
-        let found = match self.service.found_at(&position, bytes_max).await {
+        let found = match self.service.reads().found_at(&position, bytes_max).await {
             Err(Cause::Trimmed { start, .. }) => return Ok(letters.partition_point(|it| it.offset < start).max(1)),
             found => found?,
         };
@@ -147,7 +156,7 @@ impl Writer<'_> {
 
     /// A batch of the first letters, at least one, and their number.
     fn batch_of(&self, letters: &[Letter], destination: &Target) -> (usize, Result<Bytes, Cause>) {
-        let (mut builder, now) = (BatchBuilder::new(), self.service.clock.now());
+        let (mut builder, now) = (BatchBuilder::new(), self.service.clock().now());
         for letter in letters {
             match self.push(&mut builder, letter, now, destination) {
                 Ok(true) => {}
@@ -197,6 +206,7 @@ impl Writer<'_> {
         let (topic, partition) =
             (destination.topic.name.to_string(), self.source.partition.number % destination.topic_partitions());
         self.service
+            .appends()
             .append(AppendRequest { topic, partition, batch: batch?, conditions: Default::default() })
             .await
             .map(drop)
@@ -207,6 +217,11 @@ impl Writer<'_> {
         let change = QueueChange::Archive {
             offsets: runs.map(|run| run[0].offset..run[0].offset.plus(run.len() as u64)).collect(),
         };
-        self.service.submit_queue_change(self.leadership, self.group, &self.source, change).await?.await.map(drop)
+        self.service
+            .queues()
+            .submit_queue_change(self.leadership, self.group, &self.source, change)
+            .await?
+            .await
+            .map(drop)
     }
 }

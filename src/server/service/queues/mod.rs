@@ -4,6 +4,9 @@
 //! - `acquire`: reads records and locks them; `selection` decides which.
 //! - `upkeep`: expires locks; `dead_letters` finishes failed records.
 //! - `settings` and `status`: for operators.
+//!
+//! [`WorkQueues`] owns the lock deadlines of the queues that this node leads, and proposes to partitions. It calls
+//! these capabilities: `access`, `appends`, `consumer_groups`, `memory`, `reads`.
 
 mod acquire;
 mod dead_letters;
@@ -20,13 +23,13 @@ pub use routing::QueueRoute;
 pub use settings::{QueueSettings, QueueStart};
 pub(super) use status::QueueReports;
 pub use status::QueueStatus;
-pub(super) use upkeep::ActiveQueues;
 pub use upkeep::QueueUpkeep;
 
 use super::consumers::check_name;
 use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};
-use crate::router::RouteError;
+use crate::once_a_minute::OnceAMinute;
+use crate::router::{RouteError, Router};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_common::results::{CommandResult, Rejection};
@@ -36,6 +39,7 @@ use futures::future::{BoxFuture, FutureExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use upkeep::ActiveQueues;
 
 /// The outcome of a command that is on its way into the log.
 pub type Submitted<T> = BoxFuture<'static, Result<T, ServiceError>>;
@@ -49,11 +53,33 @@ pub enum AckOutcome {
     NotHeld { is_finished: bool },
 }
 
+/// Locks records for workers, and takes their acknowledgements.
+#[derive(Clone, Copy)]
+pub struct WorkQueues<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    state: &'a WorkQueuesState,
+}
+
+#[derive(Default)]
+pub(super) struct WorkQueuesState {
+    active_queues: ActiveQueues,
+    failed_dead_letters: OnceAMinute,
+}
+
 impl Service {
+    #[inline]
+    #[must_use]
+    pub fn queues(&self) -> WorkQueues<'_> {
+        WorkQueues { service: self, router: self.router(), state: &self.shared.queues }
+    }
+}
+
+impl WorkQueues<'_> {
     /// A holder that nobody else has.
     #[must_use]
-    pub fn new_holder(&self) -> Holder {
-        Holder(u64::from_le_bytes(self.new_secret()))
+    pub fn new_holder(self) -> Holder {
+        Holder(u64::from_le_bytes(self.service.new_secret()))
     }
 
     /// Submits acknowledgements. On the leader, they precede any later acquisition in the log. Another node forwards them
@@ -62,7 +88,7 @@ impl Service {
     /// # Errors
     /// `Invalid` unless the ranges are ascending and disjoint, or if the group forbids a renewal.
     pub async fn acknowledge(
-        &self,
+        self,
         group: &Arc<str>,
         holder: Holder,
         target: &Target,
@@ -87,23 +113,27 @@ impl Service {
     /// Releases the records that a holder has at the time of the call, if this node leads the partition. Locks that this
     /// misses expire.
     #[must_use]
-    pub fn release_all(&self, group: &Arc<str>, holder: Holder, target: &Target) -> BoxFuture<'static, ()> {
+    pub fn release_all(self, group: &Arc<str>, holder: Holder, target: &Target) -> BoxFuture<'static, ()> {
         let view = self.router.partition(target.group());
         let spans = view.as_ref().and_then(|view| view.queue(group)).map_or(&[][..], |queue| queue.spans());
         let locks = spans.iter().filter_map(Span::lock).filter(|lock| lock.holder == holder);
         match self.router.leadership(target.group()) {
-            Some(leadership) => {
-                self.clone().expire(leadership, group.clone(), locks.map(|it| it.number).collect()).boxed()
-            }
+            Some(leadership) => self.expire(leadership, group.clone(), locks.map(|it| it.number).collect()),
             None => std::future::ready(()).boxed(),
         }
     }
 
-    async fn expire(self, leadership: Leadership, group: Arc<str>, locks: BTreeSet<u64>) {
-        if !locks.is_empty() {
-            let change = QueueChange::Expire { locks, deliveries_max: self.queue_settings(&group).deliveries_max };
-            let _ = self.router.propose_as(leadership, QueueCommand { group, change }.encode()).await;
-        }
+    fn expire(self, leadership: Leadership, group: Arc<str>, locks: BTreeSet<u64>) -> BoxFuture<'static, ()> {
+        let service = self.service.clone();
+        Box::pin(async move {
+            if !locks.is_empty() {
+                let change = QueueChange::Expire {
+                    locks,
+                    deliveries_max: service.queues().queue_settings(&group).deliveries_max,
+                };
+                let _ = service.router().propose_as(leadership, QueueCommand { group, change }.encode()).await;
+            }
+        })
     }
 
     /// Restarts a queue at an offset, or deletes it. The caller checks that the group has no members, and authorizes.
@@ -111,7 +141,7 @@ impl Service {
     /// # Errors
     /// `Rejected` with `Conflict` while records are locked.
     pub(super) async fn reset_queue(
-        &self,
+        self,
         group: &Arc<str>,
         target: &Target,
         start: Option<Offset>,
@@ -123,15 +153,15 @@ impl Service {
         }
     }
 
-    fn permit_queue(&self, operation: Operation, group: &str, target: &Target) -> Result<(), ServiceError> {
-        self.permit(operation, Kind::Group, group)?;
-        self.permit_at(operation, target)?;
+    fn permit_queue(self, operation: Operation, group: &str, target: &Target) -> Result<(), ServiceError> {
+        self.service.access().permit(operation, Kind::Group, group)?;
+        self.service.access().permit_at(operation, target)?;
         Ok(check_name(group)?)
     }
 
     /// Commits a change, wherever the leader is.
     async fn change_queue(
-        &self,
+        self,
         group: &Arc<str>,
         target: &Target,
         change: QueueChange,
@@ -142,7 +172,7 @@ impl Service {
 
     /// Returns once the change has its place among this node's proposals.
     async fn submit_queue_change(
-        &self,
+        self,
         Leadership { group: raft_group, term }: Leadership,
         group: &Arc<str>,
         target: &Target,
@@ -150,17 +180,17 @@ impl Service {
     ) -> Result<Submitted<Committed>, ServiceError> {
         let command = QueueCommand { group: group.clone(), change }.encode();
         let allowed = self.router.require_level(&command).await;
-        allowed.map_err(|error| self.route_failed(target.to_string(), raft_group, error))?;
+        allowed.map_err(|error| self.service.route_failed(target.to_string(), raft_group, error))?;
         let (reply, outcome) = oneshot::channel();
         let append =
             Append { group: raft_group, term: Some(term), commands: command.into(), waiter: Waiter::Once(reply) };
         self.router.driver().append_all(&mut vec![append]).await.map_err(|_| Cause::ShuttingDown)?;
-        let (service, target) = (self.clone(), target.clone());
+        let (service, target) = (self.service.clone(), target.clone());
         Ok(Box::pin(async move {
             let outcome = outcome.await.unwrap_or(Err(CommandError::ShuttingDown { handed_over: true }));
-            let committed = service.queue_outcome(&target, outcome.map_err(RouteError::from))?;
+            let committed = service.queues().queue_outcome(&target, outcome.map_err(RouteError::from))?;
             // The proposer's next step must find the change in the view.
-            if let Some(mut view) = service.router.driver().view(raft_group) {
+            if let Some(mut view) = service.router().driver().view(raft_group) {
                 let shown = view.wait_for(|view| view.applied >= committed.index);
                 let _ = tokio::time::timeout(upkeep::RETRY, shown).await;
             }
@@ -168,19 +198,15 @@ impl Service {
         }))
     }
 
-    fn queue_outcome(
-        &self,
-        target: &Target,
-        outcome: Result<Committed, RouteError>,
-    ) -> Result<Committed, ServiceError> {
+    fn queue_outcome(self, target: &Target, outcome: Result<Committed, RouteError>) -> Result<Committed, ServiceError> {
         let cause = match outcome {
             Ok(Committed { result: CommandResult::Rejected(rejection), .. }) => {
                 Cause::Rejected { what: target.to_string(), rejection }
             }
             Ok(committed) => return Ok(committed),
-            Err(error) => self.route_failed(target.to_string(), target.group(), error),
+            Err(error) => self.service.route_failed(target.to_string(), target.group(), error),
         };
-        Err(self.error_at(target, cause))
+        Err(self.service.error_at(target, cause))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Finds the leaders for a worker that names only a topic, and checks whether their queues are empty.
 
+use super::WorkQueues;
 use crate::service::consumers::check_name;
-use crate::service::{Cause, Service, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use crate::service::{Cause, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::NodeId;
 use balsa_state::partition::{QueueCounts, LEVEL_OF_QUEUES};
@@ -15,17 +16,17 @@ pub struct QueueRoute {
     pub targets: Vec<Target>,
 }
 
-impl Service {
+impl WorkQueues<'_> {
     /// Authorizes a worker, before its request is forwarded to a node that might be too old to know it.
     ///
     /// # Errors
     /// `Denied`; `Invalid` for a bad name, or below feature level 4.
-    pub async fn admit_worker(&self, group: &str) -> Result<(), ServiceError> {
-        self.permit(Operation::Read, Kind::Group, group)?;
+    pub async fn admit_worker(self, group: &str) -> Result<(), ServiceError> {
+        self.service.access().permit(Operation::Read, Kind::Group, group)?;
         check_name(group)?;
-        if !self.is_at_level_4() {
+        if !self.service.is_at_level_4() {
             // A node that is only catching up must not refuse the worker for good.
-            Box::pin(self.newest_catalog()).await?;
+            Box::pin(self.service.newest_catalog()).await?;
         }
         let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
         Ok(allowed.map_err(|error| Cause::Invalid(format!("queues need Balsa 0.4.0 or later: {error}")))?)
@@ -37,22 +38,22 @@ impl Service {
     /// # Errors
     /// As [`Service::target_for`].
     pub async fn queue_routes(
-        &self,
+        self,
         topic: &str,
         partitions: &[u32],
         may_forward: bool,
     ) -> Result<Vec<QueueRoute>, ServiceError> {
         let highest = partitions.iter().copied().max();
-        let count = self.target_for(Operation::Read, topic, highest.unwrap_or(0)).await?.topic_partitions();
+        let count = self.service.target_for(Operation::Read, topic, highest.unwrap_or(0)).await?.topic_partitions();
         let mut is_named = vec![highest.is_none(); count as usize];
         partitions.iter().for_each(|number| is_named[*number as usize] = true);
-        let (first, mut routes) = (self.any_below(count), Vec::<QueueRoute>::new());
+        let (first, mut routes) = (self.service.any_below(count), Vec::<QueueRoute>::new());
         for number in (first..count).chain(0..first) {
             if !is_named[number as usize] {
                 continue;
             }
-            let target = self.target_for(Operation::Read, topic, number).await?;
-            let node = self.router.leader_node(target.group()).filter(|_| may_forward).unwrap_or(self.node());
+            let target = self.service.target_for(Operation::Read, topic, number).await?;
+            let node = self.router.leader_node(target.group()).filter(|_| may_forward).unwrap_or(self.service.node());
             match routes.iter_mut().find(|route| route.node == node) {
                 Some(route) => {
                     route.partitions.push(number);
@@ -68,7 +69,7 @@ impl Service {
     ///
     /// # Errors
     /// If a partition has no majority.
-    pub async fn are_queues_empty(&self, group: &str, targets: &[Target]) -> Result<bool, ServiceError> {
+    pub async fn are_queues_empty(self, group: &str, targets: &[Target]) -> Result<bool, ServiceError> {
         for targets in targets.chunks(CONFIRMATIONS_AT_ONCE) {
             let checks = Vec::from_iter(targets.iter().map(|target| self.is_queue_empty(group, target)));
             if try_join_all(checks).await?.contains(&false) {
@@ -78,9 +79,9 @@ impl Service {
         Ok(true)
     }
 
-    async fn is_queue_empty(&self, group: &str, target: &Target) -> Result<bool, ServiceError> {
+    async fn is_queue_empty(self, group: &str, target: &Target) -> Result<bool, ServiceError> {
         self.permit_queue(Operation::Read, group, target)?;
-        let tail = self.tail(target, false).await?.tail;
+        let tail = self.service.reads().tail(target, false).await?.tail;
         let counts = self.router.partition(target.group()).and_then(|view| Some(view.queue(group)?.counts(tail)));
         Ok(counts == Some(QueueCounts::default()))
     }

@@ -1,6 +1,6 @@
 //! The settings of a share group, decoded from the catalog.
 
-use crate::service::Service;
+use super::WorkQueues;
 use balsa_state::catalog::GroupSettings;
 use std::sync::Arc;
 
@@ -33,10 +33,10 @@ pub struct QueueSettings {
     pub copies_records: bool,
 }
 
-impl Service {
+impl WorkQueues<'_> {
     /// As this node has applied them. It does not authorize.
     #[must_use]
-    pub fn queue_settings(&self, group: &str) -> QueueSettings {
+    pub fn queue_settings(self, group: &str) -> QueueSettings {
         let settings = self.router.catalog().group_settings(group);
         QueueSettings {
             session_ms: settings.share_session_ms(),

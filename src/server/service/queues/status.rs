@@ -4,9 +4,10 @@
 //! applied, and the most advanced replica counts. It has every acknowledged change, unless the leader that acknowledged
 //! it has just become unreachable.
 
+use super::WorkQueues;
 use crate::hop::{Holdings, QueueProgress, ReplicaQueues};
 use crate::service::consumers::check_name;
-use crate::service::{Service, ServiceError};
+use crate::service::ServiceError;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, NodeId, Offset, TopicId};
 use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};
@@ -75,24 +76,24 @@ impl QueueReports {
     }
 }
 
-impl Service {
+impl WorkQueues<'_> {
     /// A group's queues in the topics that the caller may describe, by topic and partition.
     ///
     /// # Errors
     /// If the caller may not describe the group, or only some partitions of one of its topics have a reachable replica.
-    pub async fn queue_statuses(&self, group: &str) -> Result<Vec<QueueStatus>, ServiceError> {
-        self.permit(Operation::Describe, Kind::Group, group)?;
+    pub async fn queue_statuses(self, group: &str) -> Result<Vec<QueueStatus>, ServiceError> {
+        self.service.access().permit(Operation::Describe, Kind::Group, group)?;
         check_name(group)?;
         self.await_queue_statuses(group, false).await
     }
 
     /// All of a group's queues, whatever the caller may see. Fails unless the leader of every partition responds.
-    pub(in crate::service) async fn all_queue_statuses(&self, group: &str) -> Result<Vec<QueueStatus>, ServiceError> {
-        self.of_node().await_queue_statuses(group, true).await
+    pub(in crate::service) async fn all_queue_statuses(self, group: &str) -> Result<Vec<QueueStatus>, ServiceError> {
+        self.service.of_node().queues().await_queue_statuses(group, true).await
     }
 
     /// The queues of all groups, as far as the caller may describe them and a replica is reachable.
-    pub async fn queue_statuses_by_group(&self) -> Statuses {
+    pub async fn queue_statuses_by_group(self) -> Statuses {
         let mut reports = QueueReports::default();
         self.collect_queue_reports(None, &mut reports).await;
         self.visible_queues(&reports, &self.router.catalog())
@@ -102,8 +103,8 @@ impl Service {
     ///
     /// # Errors
     /// If the caller may not describe the cluster.
-    pub async fn queue_holdings(&self, group: Option<&str>) -> Result<Holdings, ServiceError> {
-        self.permit_cluster(Operation::Describe)?;
+    pub async fn queue_holdings(self, group: Option<&str>) -> Result<Holdings, ServiceError> {
+        self.service.access().permit_cluster(Operation::Describe)?;
         group.map_or(Ok(()), check_name)?;
         // An event loop answers a proposal before it publishes the view. This request waits for that iteration to end.
         let _ = self.router.driver().figures().await;
@@ -111,7 +112,7 @@ impl Service {
     }
 
     /// For one group it lists every replica, and otherwise only those that have ever had a queue.
-    pub(in crate::service) fn local_queues(&self, group: Option<&str>) -> BTreeMap<GroupId, ReplicaQueues> {
+    pub(in crate::service) fn local_queues(self, group: Option<&str>) -> BTreeMap<GroupId, ReplicaQueues> {
         let report = |partition: &Arc<CatalogPartition>| {
             let local = self.router.driver().look(partition.group, |view| (view.applied, view.machine.partition()));
             let (applied, view) = local?;
@@ -131,11 +132,12 @@ impl Service {
         reports.collect()
     }
 
-    pub(in crate::service) fn may_see_queue(&self, group: &str, topic: &str) -> bool {
-        self.may(Operation::Describe, Kind::Group, group) && self.may(Operation::Describe, Kind::Topic, topic)
+    pub(in crate::service) fn may_see_queue(self, group: &str, topic: &str) -> bool {
+        self.service.access().may(Operation::Describe, Kind::Group, group)
+            && self.service.access().may(Operation::Describe, Kind::Topic, topic)
     }
 
-    fn visible_queues(&self, reports: &QueueReports, catalog: &Catalog) -> Statuses {
+    fn visible_queues(self, reports: &QueueReports, catalog: &Catalog) -> Statuses {
         let mut all = reports.statuses(catalog);
         all.retain(|group, queues| {
             queues.retain(|queue| self.may_see_queue(group, &queue.topic));
@@ -145,10 +147,10 @@ impl Service {
     }
 
     /// Asks again while a report is missing, as it is during an election or just after a topic's creation.
-    async fn await_queue_statuses(&self, group: &str, needs_leaders: bool) -> Result<Vec<QueueStatus>, ServiceError> {
+    async fn await_queue_statuses(self, group: &str, needs_leaders: bool) -> Result<Vec<QueueStatus>, ServiceError> {
         let (until, mut reports) = (Instant::now() + REPORT_TIMEOUT, QueueReports::default());
         loop {
-            let catalog = self.newest_catalog().await?;
+            let catalog = self.service.newest_catalog().await?;
             if catalog.level() < LEVEL_OF_QUEUES {
                 return Ok(Vec::new());
             }
@@ -160,23 +162,23 @@ impl Service {
             if Instant::now() >= until {
                 // The caller may have no permission to know the topic's name.
                 let what = format!("a partition that may have a queue of group {group}");
-                return Err(self.no_leader(what, missing.group).into());
+                return Err(self.service.no_leader(what, missing.group).into());
             }
             sleep(REPORT_PAUSE).await;
         }
     }
 
-    async fn collect_queue_reports(&self, group: Option<&str>, reports: &mut QueueReports) {
-        let requests = Vec::from_iter(self.up().into_iter().map(|node| self.queue_report_of(node, group)));
+    async fn collect_queue_reports(self, group: Option<&str>, reports: &mut QueueReports) {
+        let requests = Vec::from_iter(self.service.up().into_iter().map(|node| self.queue_report_of(node, group)));
         join_all(requests).await.into_iter().flatten().for_each(|holdings| reports.add(holdings.queues));
     }
 
     /// Asks in this node's own name, because the caller may have no permissions on the cluster.
-    async fn queue_report_of(&self, node: NodeId, group: Option<&str>) -> Option<Holdings> {
-        let own = self.of_node();
+    async fn queue_report_of(self, node: NodeId, group: Option<&str>) -> Option<Holdings> {
+        let own = self.service.of_node();
         let report = async {
-            match node == self.node() {
-                true => own.queue_holdings(group).await.ok(),
+            match node == self.service.node() {
+                true => own.queues().queue_holdings(group).await.ok(),
                 false => own.hop(node).queues(group).await,
             }
         };

@@ -170,7 +170,7 @@ impl Leader {
         stub.driver().group(raft_group).set_time(TimestampMs(1));
         let values = settings.iter().map(|it| it.split_once('=').unwrap());
         let values = Vec::from_iter(values.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))));
-        stub.service.configure_group("g", &values, false).await.unwrap();
+        stub.service.consumer_groups().configure_group("g", &values, false).await.unwrap();
         [1, 2_000, 3].into_iter().for_each(|bytes| stub.append(raft_group, large(1, bytes)));
         [OPEN].iter().chain(changes).for_each(|change| stub.agree(raft_group, &command(change.clone())));
         stub.append(raft_group, large(1, 4));
@@ -191,7 +191,7 @@ impl Leader {
         let (group, holder, targets, wait) = ("g".into(), Holder(2), vec![self.target.clone()], Duration::ZERO);
         let request =
             AcquireRequest { group, holder, targets, records_max: 3, bytes_max: 9_999, wait, is_native: true };
-        let acquired = at_once(self.stub.service.acquire(&request, std::future::pending())).await.remove(0)?;
+        let acquired = at_once(self.stub.service.queues().acquire(&request, std::future::pending())).await.remove(0)?;
         Ok(acquired.deliveries.iter().flat_map(|it| each(&it.offsets)).collect())
     }
 
@@ -209,7 +209,7 @@ impl Leader {
         let (leadership, group) = (self.stub.router.leadership(self.target.group()).unwrap(), Arc::<str>::from("g"));
         tokio::select! {
             biased;
-            () = self.stub.service.archive_failed(leadership, &group) => {}
+            () = self.stub.service.queues().archive_failed(leadership, &group) => {}
             () = settle() => {}
         }
     }
@@ -252,10 +252,10 @@ async fn each_setting_reaches_the_queue() {
         copies_records: true,
     };
     let leader = Leader::with(&settings, &[]).await;
-    assert_eq!(leader.stub.service.queue_settings("g"), expected);
-    let other = leader.stub.service.queue_settings("other");
+    assert_eq!(leader.stub.service.queues().queue_settings("g"), expected);
+    let other = leader.stub.service.queues().queue_settings("other");
     assert!(matches!(other, QueueSettings { may_renew: true, start: None, reads_committed: None, .. }));
-    assert_eq!(leader.stub.service.configured_groups().await.unwrap(), [Arc::<str>::from("g")]);
+    assert_eq!(leader.stub.service.consumer_groups().configured_groups().await.unwrap(), [Arc::<str>::from("g")]);
     assert_eq!(leader.poll().await.unwrap(), [0]);
 }
 
@@ -291,7 +291,7 @@ async fn an_acknowledgement_reports_why_it_was_not_applied() {
         (vec![ack(0..1, Accept), ack(1..2, Accept)], Some(AckOutcome::Applied { lock_ms: 30_000 })),
         (vec![ack(0..2, Accept)], Some(AckOutcome::NotHeld { is_finished: true })),
     ] {
-        match leader.stub.service.acknowledge(&"g".into(), Holder(1), &leader.target, acks).await {
+        match leader.stub.service.queues().acknowledge(&"g".into(), Holder(1), &leader.target, acks).await {
             Ok(submitted) => assert_eq!(Some(submitted.await.unwrap()), expected),
             Err(error) => assert!(expected.is_none() && matches!(error.cause, Cause::Invalid(_)), "{error}"),
         }
@@ -305,7 +305,7 @@ async fn a_leader_ends_the_locks_that_are_due_or_whose_holder_left() {
     assert_eq!(leader.counts(), QueueCounts { waiting: 2, locked: 2, failed: 0 });
     assert_eq!(leader.stub.driver().group(leader.target.group()).records.bound_to, Some(Term(1)));
     for (holder, locked) in [(2, 2), (1, 0)] {
-        leader.stub.service.release_all(&"g".into(), Holder(holder), &leader.target).await;
+        leader.stub.service.queues().release_all(&"g".into(), Holder(holder), &leader.target).await;
         assert_eq!(leader.counts().locked, locked);
     }
 }

@@ -91,11 +91,11 @@ impl QueueUpkeep {
 
     fn search(&self, tick: &Tick) {
         let views =
-            tick.catalog.partitions().filter_map(|it| Some((it.group, self.service.router.partition(it.group)?)));
+            tick.catalog.partitions().filter_map(|it| Some((it.group, self.service.router().partition(it.group)?)));
         for (raft_group, view) in views {
             for (name, _) in view.all_queues().filter(|(_, queue)| needs_upkeep(queue)) {
                 if let Some(leadership) = tick.leadership(raft_group) {
-                    self.service.active_queues.get(leadership, name);
+                    self.service.queues().state.active_queues.get(leadership, name);
                 }
             }
         }
@@ -103,11 +103,11 @@ impl QueueUpkeep {
 
     /// Starts what is due, in tasks of its own so that one partition cannot delay others. Returns whether more is to come.
     fn attend(&self, leadership: Leadership, name: &Arc<str>, active: &mut ActiveQueue) -> bool {
-        let view = self.service.router.partition(leadership.group);
+        let view = self.service.router().partition(leadership.group);
         let Some(queue) = view.as_ref().and_then(|view| view.queue(name)) else { return false };
         let expired = active.expired_locks(queue);
         if !expired.is_empty() {
-            tokio::spawn(self.service.clone().expire(leadership, name.clone(), expired));
+            tokio::spawn(self.service.queues().expire(leadership, name.clone(), expired));
         }
         if !queue.spans().iter().any(Span::is_failed) {
             active.stuck = None;
@@ -115,7 +115,7 @@ impl QueueUpkeep {
             let (service, name, running) = (self.service.clone(), name.clone(), Arc::new(()));
             active.writer = Arc::downgrade(&running);
             tokio::spawn(async move {
-                service.archive_failed(leadership, &name).await;
+                service.queues().archive_failed(leadership, &name).await;
                 drop(running);
             });
         }
@@ -135,7 +135,7 @@ impl LeaderTask for QueueUpkeep {
         if self.ticks.is_multiple_of(SEARCH_TICKS) {
             self.search(tick);
         }
-        self.service.active_queues.all().retain(|(raft_group, term, name), active| {
+        self.service.queues().state.active_queues.all().retain(|(raft_group, term, name), active| {
             let is_in_use = Arc::strong_count(&active.turn) > 1;
             let leadership = tick.leadership(*raft_group).filter(|leadership| leadership.term == *term);
             leadership.is_some_and(|leadership| self.attend(leadership, name, active) || is_in_use)

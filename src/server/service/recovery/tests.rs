@@ -16,7 +16,7 @@ fn give_up(stub: &ServingNode, node: u32) {
 }
 
 async fn refusal(stub: &ServingNode, partition: (&str, u32), confirmed: Option<GroupId>) -> String {
-    let refusal = stub.service.recover_partition(partition, confirmed).await.unwrap_err().to_string();
+    let refusal = stub.service.recovery().recover_partition(partition, confirmed).await.unwrap_err().to_string();
     assert!(stub.node.proposed(GroupId::CATALOG).is_empty(), "{refusal}");
     refusal
 }
@@ -62,13 +62,13 @@ async fn a_partition_that_was_just_made_or_is_not_there_is_not_recovered() {
 #[tokio::test]
 async fn a_plan_changes_nothing_and_is_carried_out_only_for_the_raft_group_that_it_named() {
     let (stub, [group, other]) = after_a_loss().await;
-    let plan = stub.service.recover_partition(("t", 0), None).await.unwrap();
+    let plan = stub.service.recovery().recover_partition(("t", 0), None).await.unwrap();
     assert_eq!((plan.group, plan.survivor), (group, None));
     assert!(plan.account.starts_with("t/0 resumes on node 1; permanently retired: node 2, 3."), "{}", plan.account);
     let outdated = "t/0 was recovered or recreated in the meantime";
     assert_eq!(refusal(&stub, ("t", 0), Some(other)).await, outdated);
 
-    stub.service.recover_partition(("t", 0), Some(group)).await.unwrap();
+    stub.service.recovery().recover_partition(("t", 0), Some(group)).await.unwrap();
     assert_eq!((stub.node.proposed(GroupId::CATALOG).len(), stub.node.logged("\"recover t/0\"").len()), (1, 1));
     assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, outdated);
     assert_eq!(refusal(&stub, ("t", 0), None).await, "node 1 is already recovering t/0");
@@ -81,7 +81,7 @@ async fn a_partition_is_not_recovered_before_the_offsets_of_its_readers() {
     stub.service.ensure_internal(TopicKind::Consumers, "").await.unwrap();
     stub.node.proposed(GroupId::CATALOG);
     [2, 3].into_iter().for_each(|node| give_up(&stub, node));
-    stub.service.recover_partition(("t", 0), None).await.expect("a plan is shown all the same");
+    stub.service.recovery().recover_partition(("t", 0), None).await.expect("a plan is shown all the same");
     let expected = "the committed offsets of t/0 are unavailable; recover :consumers first";
     assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, expected);
 }
@@ -89,17 +89,17 @@ async fn a_partition_is_not_recovered_before_the_offsets_of_its_readers() {
 #[tokio::test]
 async fn a_status_points_to_accounts_until_an_administrator_has_read_all() {
     let (stub, groups) = after_a_loss().await;
-    assert_eq!(stub.service.unread_note(), None);
+    assert_eq!(stub.service.recovery().unread_note(), None);
     for (topic, group) in ["t", "u"].into_iter().zip(groups) {
-        stub.service.recover_partition((topic, 0), Some(group)).await.unwrap();
+        stub.service.recovery().recover_partition((topic, 0), Some(group)).await.unwrap();
     }
     for (through, are_read) in [(0, [false, false]), (1, [true, false]), (2, [true, true])] {
-        let accounts = stub.service.accounts(through).await.unwrap();
+        let accounts = stub.service.recovery().accounts(through).await.unwrap();
         assert_eq!(accounts.iter().map(|account| account.is_read).collect::<Vec<_>>(), are_read);
-        assert_eq!(stub.service.unread_note().is_some(), through < 2);
+        assert_eq!(stub.service.recovery().unread_note().is_some(), through < 2);
     }
     stub.node.set_majority(GroupId::CATALOG, false);
-    assert_eq!(stub.service.accounts(0).await.unwrap().len(), 2, "they are shown without a majority");
+    assert_eq!(stub.service.recovery().accounts(0).await.unwrap().len(), 2, "they are shown without a majority");
 }
 
 /// Both reach the keys, whose rights are all that is on here.
@@ -108,8 +108,8 @@ async fn recoveries_and_copies_need_an_administrator_as_soon_as_any_rights_are_o
     let stub = ServingNode::with_keys(1).await;
     stub.administer([grant("ann", Operation::Describe, Kind::Cluster, "*"), AccessChange::SwitchKeys(true)]).await;
     let ann = stub.user("ann").await;
-    assert!(ann.recover_partition((":keys", 0), None).await.unwrap_err().is_denial());
-    assert!(ann.copy_log(GroupId(1), LogPiece::Oldest).await.unwrap_err().is_denial());
+    assert!(ann.recovery().recover_partition((":keys", 0), None).await.unwrap_err().is_denial());
+    assert!(ann.backups().copy_log(GroupId(1), LogPiece::Oldest).await.unwrap_err().is_denial());
 }
 
 #[tokio::test]
@@ -128,15 +128,15 @@ async fn a_recovery_waits_for_committed_offsets_that_only_lack_a_leader() {
 #[tokio::test]
 async fn the_log_of_a_recovered_partition_is_not_copied_any_more() {
     let (stub, [group, _]) = after_a_loss().await;
-    stub.service.recover_partition(("t", 0), Some(group)).await.unwrap();
-    let refusal = stub.service.copy_log(group, LogPiece::Oldest).await.unwrap_err();
+    stub.service.recovery().recover_partition(("t", 0), Some(group)).await.unwrap();
+    let refusal = stub.service.backups().copy_log(group, LogPiece::Oldest).await.unwrap_err();
     assert!(matches!(refusal.cause, Cause::Invalid(_)), "{refusal}");
 }
 
 #[tokio::test]
 async fn a_partition_is_not_judged_by_a_catalog_that_does_not_have_it_yet() {
     let stub = ServingNode::among(1).await;
-    let mut recovery = Box::pin(stub.service.recover_partition(("t", 0), None));
+    let mut recovery = Box::pin(stub.service.recovery().recover_partition(("t", 0), None));
     for _looks_at_the_catalog in 0..2 {
         assert!(futures::poll!(&mut recovery).is_pending());
         crate::stub::settle().await;
@@ -150,10 +150,10 @@ async fn the_note_on_unread_accounts_has_the_time_of_the_last_one() {
     let (stub, groups) = after_a_loss().await;
     for (day, (topic, group)) in (1..).zip(["t", "u"].into_iter().zip(groups)) {
         stub.driver().group(GroupId::CATALOG).records.time = TimestampMs(day * 86_400_000);
-        stub.service.recover_partition((topic, 0), Some(group)).await.unwrap();
+        stub.service.recovery().recover_partition((topic, 0), Some(group)).await.unwrap();
     }
     let time = utc_text(TimestampMs(2 * 86_400_000));
     let note =
         format!("records may have been lost in a restore or an unsafe recovery on {time}: see `balsa recover show`");
-    assert_eq!(stub.service.notes(), [note]);
+    assert_eq!(stub.service.topics().notes(), [note]);
 }

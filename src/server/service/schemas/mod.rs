@@ -4,7 +4,10 @@
 //! appends on the condition that the log still ends there. So even an append that arrives after its writer has timed
 //! out takes effect on the state that it was checked against, or not at all.
 //!
-//! Nothing here authorizes: callers use [`Service::permit_subject`] and [`Service::permit_registry`].
+//! Nothing here authorizes: callers use [`AccessControl::permit_subject`] and [`AccessControl::permit_registry`].
+//!
+//! [`Schemas`] owns this node's snapshot of the registry, and proposes to `:schemas`. It calls these capabilities:
+//! `reads`.
 
 mod read;
 mod snapshot;
@@ -13,6 +16,7 @@ pub mod state;
 pub use snapshot::{RegistrySnapshot, REGISTRY_BYTES_MAX, REGISTRY_RESERVE_BYTES};
 
 use super::{Cause, Service, ServiceError};
+use crate::router::Router;
 use balsa_common::ids::TimestampMs;
 use balsa_common::results::{CommandResult, Rejection};
 use balsa_state::catalog::{schema_id_at, TopicKind};
@@ -47,9 +51,25 @@ pub enum Commit {
     Conflict,
 }
 
+/// Reads and appends to the schema registry's log.
+#[derive(Clone, Copy)]
+pub struct Schemas<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    schema_log: &'a SchemaLog,
+}
+
 impl Service {
+    #[inline]
+    #[must_use]
+    pub fn schemas(&self) -> Schemas<'_> {
+        Schemas { service: self, router: self.router(), schema_log: &self.shared.schemas }
+    }
+}
+
+impl<'a> Schemas<'a> {
     /// Held from a snapshot to its commit, so that this node's writers do not conflict with each other.
-    pub async fn schema_write_turn(&self, needs_new_id: bool) -> WriteTurn<'_> {
+    pub async fn schema_write_turn(self, needs_new_id: bool) -> WriteTurn<'a> {
         let id_turn = if needs_new_id { Some(self.schema_log.id_turn.lock().await) } else { None };
         (self.schema_log.write_turn.lock().await, id_turn)
     }
@@ -59,24 +79,24 @@ impl Service {
     /// # Errors
     /// `TooLarge` if the registry is full; `Invalid` below feature level 4; otherwise as for an append. After `Unknown` the
     /// caller must not decide again: it could, for example, delete a second "latest" version.
-    pub async fn commit_schemas(&self, seen: &RegistrySnapshot, changes: Vec<Change>) -> Result<Commit, ServiceError> {
+    pub async fn commit_schemas(self, seen: &RegistrySnapshot, changes: Vec<Change>) -> Result<Commit, ServiceError> {
         if changes.is_empty() {
             return Ok(Commit::Done);
         }
-        let group = Box::pin(self.ensure_internal(TopicKind::Schemas, REGISTRY)).await?.group;
+        let group = Box::pin(self.service.ensure_internal(TopicKind::Schemas, REGISTRY)).await?.group;
         if group != seen.history {
             return Ok(Commit::Conflict);
         }
         let id = changes.iter().filter_map(snapshot::id_of).max();
-        if let Some(wait) = id.and_then(|id| wait_for_id(id, seen, self.clock.now())) {
+        if let Some(wait) = id.and_then(|id| wait_for_id(id, seen, self.service.clock().now())) {
             sleep(wait).await;
         }
-        let batch = seen.batch_of(&changes, self.clock.now())?;
+        let batch = seen.batch_of(&changes, self.service.clock().now())?;
         let append = PartitionCommand::Append(AppendCommand { expected_offset: Some(seen.end), fence: None, batch });
         let outcome = self.router.propose(group, append.encode()).await;
         // Later lookups on this node must see the change.
         self.expire_cached_schemas();
-        match outcome.map_err(|error| self.route_failed(REGISTRY.into(), group, error))?.result {
+        match outcome.map_err(|error| self.service.route_failed(REGISTRY.into(), group, error))?.result {
             CommandResult::Rejected(Rejection::WrongExpectedOffset { .. }) => Ok(Commit::Conflict),
             CommandResult::Rejected(rejection) => Err(Cause::Rejected { what: REGISTRY.into(), rejection }.into()),
             _ => Ok(Commit::Done),

@@ -24,9 +24,9 @@ async fn nothing_that_an_older_node_cannot_read_is_accepted_below_level_4() {
         target.check_batch(&wide(65_536, 1_000)).unwrap();
         assert!(wide_ones.iter().all(|batch| target.check_batch(batch).is_ok() == is_accepted));
         for batch in [wide_ones[0].clone(), gzipped(&wide_ones[1]), document.clone()] {
-            assert_eq!(stub.service.produce(&target, batch).await.is_ok(), is_accepted);
+            assert_eq!(stub.service.appends().produce(&target, batch).await.is_ok(), is_accepted);
         }
-        assert_eq!(stub.service.alter_topic("t", None, Some((1 << 20) + 1)).await.is_ok(), is_accepted);
+        assert_eq!(stub.service.topics().alter_topic("t", None, Some((1 << 20) + 1)).await.is_ok(), is_accepted);
     }
 }
 
@@ -35,10 +35,14 @@ async fn a_topic_can_limit_its_decompressed_records() {
     let stub = ServingNode::among(1).await;
     stub.topic("t", 1, 1);
     let kept = [("max.decompressed.message.bytes".into(), Some("1500000".into()))].into();
-    stub.service.configure_topic(ConfigureTopic { name: "t".into(), kept, ..Default::default() }).await.unwrap();
+    stub.service
+        .topics()
+        .configure_topic(ConfigureTopic { name: "t".into(), kept, ..Default::default() })
+        .await
+        .unwrap();
     let target = target_of(&stub).await;
     for (bytes, is_accepted) in [(1_499_000, true), (1_500_001, false)] {
-        assert_eq!(stub.service.produce(&target, gzipped(&large(1, bytes))).await.is_ok(), is_accepted);
+        assert_eq!(stub.service.appends().produce(&target, gzipped(&large(1, bytes))).await.is_ok(), is_accepted);
     }
 }
 
@@ -60,7 +64,7 @@ async fn an_older_reader_gets_the_records_before_a_batch_that_it_cannot_read_and
                 accepts_sparse_batches: false,
                 accepts_large_batches,
             };
-            let mut answers = stub.service.read(target_of(&stub).await, request).await.unwrap();
+            let mut answers = stub.service.reads().read(target_of(&stub).await, request).await.unwrap();
             let (mut records, mut error) = (0, String::new());
             while let Some(answer) = answers.recv().await {
                 match answer {
@@ -78,12 +82,12 @@ async fn an_older_reader_gets_the_records_before_a_batch_that_it_cannot_read_and
 async fn a_large_append_waits_for_other_large_ones_and_a_small_one_does_not() {
     let stub = ServingNode::among(1).await;
     stub.topic("t", 1, 1);
-    stub.service.alter_topic("t", None, Some(4_000_000)).await.unwrap();
+    stub.service.topics().alter_topic("t", None, Some(4_000_000)).await.unwrap();
     let append = |batch| {
         let conditions = AppendConditions::default();
-        Box::pin(stub.service.append(AppendRequest { topic: "t".into(), partition: 0, batch, conditions }))
+        Box::pin(stub.service.appends().append(AppendRequest { topic: "t".into(), partition: 0, batch, conditions }))
     };
-    let others = stub.service.room_to_append(LARGE_APPENDS_INFLIGHT_BYTES).await.unwrap();
+    let others = stub.service.memory().room_to_append(LARGE_APPENDS_INFLIGHT_BYTES).await.unwrap();
     let mut waiting = append(large(1, 3_000_000));
     assert!(waits(&mut waiting).await);
     assert_eq!(append(small(1)).await.unwrap().receipt.offset.0, 0);

@@ -15,9 +15,9 @@ async fn a_node_that_joins_has_a_version_of_64_bytes_at_most_and_a_line_in_the_a
         let request = newcomer(2);
         JoinRequest { version: format!("{:0>bytes$}", request.version), ..request }
     };
-    assert_eq!(refusal(stub.service.join(of(65))).await, "the version is too long");
-    assert_eq!(refusal(stub.service.join(of(65))).await, "the version is too long");
-    assert_eq!(stub.service.join(of(64)).await.unwrap().replica.node(), NodeId(2));
+    assert_eq!(refusal(stub.service.nodes().join(of(65))).await, "the version is too long");
+    assert_eq!(refusal(stub.service.nodes().join(of(65))).await, "the version is too long");
+    assert_eq!(stub.service.nodes().join(of(64)).await.unwrap().replica.node(), NodeId(2));
     assert_eq!(*stub.catalog().node(NodeId(2)).unwrap().version, *of(64).version);
     let lines = stub.logged(r#""action":"admit a node at 127.0.0.2:2""#);
     assert_eq!(Vec::from_iter(lines.iter().map(|line| line.contains(r#""audit":"done""#))), [false, true]);
@@ -28,9 +28,9 @@ async fn the_sixty_fifth_node_is_told_the_limit() {
     let stub = ServingNode::among(1).await;
     let of = |host: u32| JoinRequest { incarnation: Incarnation([host as u8; 16]), ..newcomer(host) };
     for host in 2..=64 {
-        stub.service.join(of(host)).await.unwrap();
+        stub.service.nodes().join(of(host)).await.unwrap();
     }
-    assert!(refusal(stub.service.join(of(65))).await.ends_with(": the limit of 64 nodes is reached"));
+    assert!(refusal(stub.service.nodes().join(of(65))).await.ends_with(": the limit of 64 nodes is reached"));
 }
 
 #[tokio::test]
@@ -43,10 +43,11 @@ async fn a_learner_whose_directory_is_gone_comes_once() {
         Members { index: LogIndex(5), learners: partition.newcomers().collect(), ..(*partition.members).clone() };
     stub.change(CatalogCommand::ReportMembers { group, members, as_of: None });
     stub.service
+        .nodes()
         .join(JoinRequest { node: NodeId(4), former: Some(Incarnation([4; 16])), ..newcomer(4) })
         .await
         .unwrap();
-    let fourth = stub.service.layout().await.unwrap().nodes.remove(3);
+    let fourth = stub.service.nodes().layout().await.unwrap().nodes.remove(3);
     assert_eq!([fourth.replicas, fourth.coming, fourth.going], [0, 1, 0]);
 }
 
@@ -67,8 +68,11 @@ async fn nine_replicas_are_not_too_many() {
     let stub = ServingNode::among(9).await;
     stub.topic("t", 1, 9);
     let nodes = Vec::from_iter((1..=9).rev().map(NodeId));
-    assert_eq!(stub.service.set_replication("t", 9, true).await.unwrap().moving, 0);
-    assert_eq!(stub.service.move_partition(&target_of(&stub).await, &nodes, true).await.unwrap().moves[0].to, nodes);
+    assert_eq!(stub.service.nodes().set_replication("t", 9, true).await.unwrap().moving, 0);
+    assert_eq!(
+        stub.service.nodes().move_partition(&target_of(&stub).await, &nodes, true).await.unwrap().moves[0].to,
+        nodes
+    );
 }
 
 #[tokio::test]
@@ -76,17 +80,17 @@ async fn a_move_and_a_handover_go_by_the_plan_as_it_is_and_not_as_it_was_when_th
     let stub = ServingNode::among(3).await;
     let (group, target) = (stub.topic("t", 1, 2)[0], target_of(&stub).await);
     stub.place(group, &[1, 3]);
-    stub.service.transfer_leader(&target, NodeId(2)).await.unwrap();
+    stub.service.nodes().transfer_leader(&target, NodeId(2)).await.unwrap();
     assert!(stub.proposed(GroupId::CATALOG).is_empty(), "node 2 is to leave it");
-    stub.service.move_partition(&target, &[NodeId(3), NodeId(1)], true).await.expect("node 3 is no newcomer");
-    let refused = refusal(stub.service.move_partition(&target, &[NodeId(2), NodeId(1)], true)).await;
+    stub.service.nodes().move_partition(&target, &[NodeId(3), NodeId(1)], true).await.expect("node 3 is no newcomer");
+    let refused = refusal(stub.service.nodes().move_partition(&target, &[NodeId(2), NodeId(1)], true)).await;
     assert_eq!(refused, "node 2 is unreachable; choose another node, or start it first");
 }
 
 #[tokio::test]
 async fn a_node_of_the_first_release_is_not_left_behind_for_a_drain() {
     let stub = ServingNode::at(2, Level::FIRST).await;
-    let mut drain = Box::pin(stub.service.mark_node(NodeId(2), None, NodeMark::Draining, false, false));
+    let mut drain = Box::pin(stub.service.nodes().mark_node(NodeId(2), None, NodeMark::Draining, false, false));
     assert!(waits(&mut drain).await && stub.proposed(GroupId::CATALOG).is_empty());
     (1..=2).for_each(|node| stub.change(CatalogCommand::RegisterNode(registration(node, Level(2)))));
     at_once(drain).await.unwrap();
@@ -97,7 +101,7 @@ async fn a_node_of_the_first_release_is_not_left_behind_for_a_drain() {
 #[tokio::test]
 async fn a_directory_that_takes_the_place_of_a_node_while_that_is_given_up_stays() {
     let stub = ServingNode::among(3).await;
-    let mut give_up = Box::pin(stub.service.mark_node(NodeId(3), None, NodeMark::Lost, false, true));
+    let mut give_up = Box::pin(stub.service.nodes().mark_node(NodeId(3), None, NodeMark::Lost, false, true));
     for _looks_at_the_catalog in 0..2 {
         assert!(futures::poll!(&mut give_up).is_pending());
         settle().await;
@@ -105,7 +109,7 @@ async fn a_directory_that_takes_the_place_of_a_node_while_that_is_given_up_stays
     let node = NodeRegistration { incarnation: Incarnation([99; 16]), ..registration(3, Level::NEWEST) };
     stub.change(CatalogCommand::BeginAnew { node, former: Incarnation([3; 16]) });
     assert_eq!(at_once(give_up).await.unwrap().incarnation, Some(Incarnation([3; 16])));
-    assert_eq!(stub.service.mark_of(NodeId(3)), catalog::NodeMark::None);
+    assert_eq!(stub.service.monitoring().mark_of(NodeId(3)), catalog::NodeMark::None);
 }
 
 #[tokio::test]
@@ -125,7 +129,7 @@ async fn a_node_that_is_left_behind_is_shut_out_only_once_the_others_have_risen(
         let version = Program { version: "1.0.0", written: Level::FIRST, known: Level(2) }.to_string().into();
         stub.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(node, Level::FIRST) }));
     }
-    let mut give_up = Box::pin(stub.service.mark_node(NodeId(3), None, NodeMark::Lost, false, false));
+    let mut give_up = Box::pin(stub.service.nodes().mark_node(NodeId(3), None, NodeMark::Lost, false, false));
     assert!(waits(&mut give_up).await);
     assert_eq!(stub.proposed(GroupId::CATALOG).len(), 1);
     stub.driver().drop_replica(GroupId::CATALOG);

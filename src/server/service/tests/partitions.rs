@@ -28,7 +28,7 @@ async fn the_end_of_a_term_is_not_guessed_where_its_entries_are_gone() {
     stub.driver().group(group).records.terms = vec![(LogIndex(1), Term(2)), (LogIndex(4), Term(3))];
     let target = target_of(&stub).await;
     assert_eq!(
-        refusal(stub.service.term_end(&target, Term(2))).await,
+        refusal(stub.service.reads().term_end(&target, Term(2))).await,
         "t/0 was trimmed during the request; try again shortly"
     );
 }
@@ -40,7 +40,7 @@ async fn a_producer_waits_while_16_mebibytes_are_under_way_in_its_partition_and_
     let (first, second) = (target_of(&stub).await, stub.service.target_for(Operation::Write, "t", 1).await.unwrap());
     // Nothing is stored before the test lets the driver run. A kibibyte is the least that a batch takes.
     let batch = large(1, (1 << 20) - 1_000);
-    let produce = |target, batch| Box::pin(tokio::task::unconstrained(stub.service.produce(target, batch)));
+    let produce = |target, batch| Box::pin(tokio::task::unconstrained(stub.service.appends().produce(target, batch)));
     assert!((0..16).all(|_| produce(&first, batch.clone()).now_or_never().is_some()));
     let mut waiting = produce(&first, small(1));
     assert!(waiting.as_mut().now_or_never().is_none() && produce(&second, small(1)).now_or_never().is_some());
@@ -62,7 +62,7 @@ async fn a_receipt_has_the_term_the_hash_and_the_time_of_its_entry_and_says_repe
     ] {
         let committed = Committed { index: LogIndex(8), term, timestamp, result, chain: hash, answer: "".into() };
         let expected = Receipt { partition: 1, offset, count, term, hash, timestamp, repeated };
-        assert_eq!(stub.service.receipt(&target, Ok(committed)).unwrap(), expected);
+        assert_eq!(stub.service.appends().receipt(&target, Ok(committed)).unwrap(), expected);
     }
 }
 
@@ -88,7 +88,7 @@ async fn a_producer_is_sent_to_the_leader_and_its_batch_is_not_handed_to_a_follo
     let (group, target) = (stub.topic("t", 1, 3)[0], target_of(&stub).await);
     stub.reach(&[2, 3]);
     stub.driver().group(group).step_down(Some(replica(2, 1)));
-    let ServiceError { cause, leader } = stub.service.produce(&target, small(1)).await.err().unwrap();
+    let ServiceError { cause, leader } = stub.service.appends().produce(&target, small(1)).await.err().unwrap();
     let leader = leader.map(|leader| (leader.node, leader.term, leader.address));
     assert_eq!(leader, Some((NodeId(2), Term(2), "127.0.0.2:1".into())));
     assert!(matches!(cause, Cause::NoLeader { .. }), "{cause}");
@@ -99,7 +99,7 @@ async fn a_producer_is_sent_to_the_leader_and_its_batch_is_not_handed_to_a_follo
 async fn a_produced_batch_waits_until_all_nodes_know_its_command() {
     let stub = ServingNode::at(1, Level::FIRST).await;
     let (group, target) = (stub.topic("t", 1, 1)[0], target_of(&stub).await);
-    let mut produced = Box::pin(stub.service.produce(&target, small(1)));
+    let mut produced = Box::pin(stub.service.appends().produce(&target, small(1)));
     assert!(waits(&mut produced).await && stub.proposed(group).is_empty());
     stub.change(CatalogCommand::RegisterNode(registration(1, Level(2))));
     assert_eq!(produced.await.unwrap().await.unwrap().receipt.count, 1);

@@ -31,17 +31,17 @@ async fn reader_at(offset: u64) -> (ServingNode, GroupId, [Position; 1]) {
 async fn a_consumer_at_the_tail_needs_neither_a_majority_nor_room() {
     let (stub, group, positions) = reader_at(2).await;
     stub.set_majority(group, false);
-    let _all_room = stub.service.room_for_answer(256 << 20).await.unwrap();
-    let found = at_once(stub.service.read_all(&positions, 0, 1 << 20, HOUR)).await.remove(0).unwrap();
+    let _all_room = stub.service.memory().room_for_answer(256 << 20).await.unwrap();
+    let found = at_once(stub.service.reads().read_all(&positions, 0, 1 << 20, HOUR)).await.remove(0).unwrap();
     assert_eq!((found.batches.len(), found.start, found.tail, found.term), (0, Offset(0), Offset(2), Term(1)));
 }
 
 #[tokio::test]
 async fn a_consumer_that_wants_more_holds_the_room_of_its_batches_and_reads_nothing_until_the_node_stops() {
     let (stub, group, positions) = reader_at(0).await;
-    let mut waiting = Box::pin(stub.service.read_all(&positions, 1 << 20, 1 << 20, HOUR));
+    let mut waiting = Box::pin(stub.service.reads().read_all(&positions, 1 << 20, 1 << 20, HOUR));
     assert!(waits(&mut waiting).await);
-    drop(at_once(stub.service.room_for_answer((256 << 20) - 1_024)).await.unwrap());
+    drop(at_once(stub.service.memory().room_for_answer((256 << 20) - 1_024)).await.unwrap());
     stub.driver().group(group).records.faults.push_back(ReadOutcome::Trimmed { start: Offset(1) });
     assert!(waits(&mut waiting).await, "a read would have failed");
     stub.stop();
@@ -62,7 +62,7 @@ async fn a_follower_is_never_told_a_tail_before_the_end_of_its_batches() {
         accepts_sparse_batches: false,
         accepts_large_batches: false,
     };
-    let mut answers = stub.service.read(target, request).await.unwrap();
+    let mut answers = stub.service.reads().read(target, request).await.unwrap();
     stub.append(group, small(3));
     let first = answers.recv().await.unwrap().unwrap();
     assert_eq!((first.from, first.batches.len(), first.tail), (Offset(0), 2, Offset(5)));
@@ -73,19 +73,19 @@ async fn readers_and_writers_each_have_their_own_256_mebibytes() {
     let (stub, _, positions) = reader_at(0).await;
     let append = || {
         let conditions = Default::default();
-        stub.service.append(AppendRequest { topic: "t".into(), partition: 0, batch: small(1), conditions })
+        stub.service.appends().append(AppendRequest { topic: "t".into(), partition: 0, batch: small(1), conditions })
     };
-    let of_writers = at_once(stub.service.room_for(256 << 20)).await.unwrap();
+    let of_writers = at_once(stub.service.memory().room_for(256 << 20)).await.unwrap();
     assert_eq!(
         refusal(append()).await,
         "this node has reached its limit of 268435456 bytes of pending requests; try again shortly"
     );
-    assert!(at_once(stub.service.read_all(&positions, 1, 1, HOUR)).await[0].is_ok());
+    assert!(at_once(stub.service.reads().read_all(&positions, 1, 1, HOUR)).await[0].is_ok());
     drop(of_writers);
 
-    let _of_readers = at_once(stub.service.room_for_answer(256 << 20)).await.unwrap();
+    let _of_readers = at_once(stub.service.memory().room_for_answer(256 << 20)).await.unwrap();
     assert!(at_once(append()).await.is_ok());
-    assert!(waits(&mut Box::pin(stub.service.read_all(&positions, 1, 1, HOUR))).await);
+    assert!(waits(&mut Box::pin(stub.service.reads().read_all(&positions, 1, 1, HOUR))).await);
     let target = positions[0].target.clone();
-    assert!(waits(&mut Box::pin(stub.service.fetch(target, (ReadFrom::Earliest, None), true, 1, HOUR))).await);
+    assert!(waits(&mut Box::pin(stub.service.reads().fetch(target, (ReadFrom::Earliest, None), true, 1, HOUR))).await);
 }

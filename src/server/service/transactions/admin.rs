@@ -20,17 +20,17 @@ pub struct TransactionDescription {
     pub age_ms: Option<u64>,
 }
 
-impl Transactions {
+impl Transactions<'_> {
     /// All ids that the caller may describe.
     ///
     /// # Errors
     /// If this node is not the coordinator.
-    pub async fn list(&self) -> Result<Vec<TransactionDescription>, TransactionError> {
+    pub async fn list(self) -> Result<Vec<TransactionDescription>, TransactionError> {
         let state = self.newest(self.leadership().await?).await?;
         let visible = state
             .transactions
             .iter()
-            .filter(|(id, _)| self.service.may(Operation::Describe, Kind::TransactionalId, id));
+            .filter(|(id, _)| self.service.access().may(Operation::Describe, Kind::TransactionalId, id));
         Ok(visible.map(|(id, state)| self.description(id.clone(), state)).collect())
     }
 
@@ -38,7 +38,7 @@ impl Transactions {
     ///
     /// # Errors
     /// If this node is not the coordinator.
-    pub async fn describe(&self, id: &str) -> Result<Option<TransactionDescription>, TransactionError> {
+    pub async fn describe(self, id: &str) -> Result<Option<TransactionDescription>, TransactionError> {
         let state = self.newest(self.enter(Operation::Describe, id).await?).await?;
         Ok(state.transactions.get(id).map(|state| self.description(id.into(), state)))
     }
@@ -48,13 +48,13 @@ impl Transactions {
     /// # Errors
     /// If this node is not the coordinator.
     pub async fn abort(
-        &self,
+        self,
         TransactionDescription { id, state, .. }: &TransactionDescription,
     ) -> Result<bool, TransactionError> {
         let leader = self.enter(Operation::Write, id).await?;
         let abort = CoordinatorCommand::Abort { producer: state.producer, number: state.number };
         let aborting = async { self.propose(leader, &abort).await.map_err(ServiceError::from) };
-        let aborted = self.service.audited(format!("abort the transaction of {id:?}"), aborting).await?;
+        let aborted = self.service.access().audited(format!("abort the transaction of {id:?}"), aborting).await?;
         let _ = tokio::time::timeout(MARKERS_WAIT, self.markers_written(leader, id)).await;
         Ok(aborted.value > 0)
     }
@@ -63,11 +63,11 @@ impl Transactions {
     ///
     /// # Errors
     /// If this node does not lead the partition.
-    pub async fn open_in_partition(&self, target: &Target) -> Result<Vec<(ProducerId, OpenTransaction)>, ServiceError> {
-        let point = self.service.agreed_tail(target).await?;
+    pub async fn open_in_partition(self, target: &Target) -> Result<Vec<(ProducerId, OpenTransaction)>, ServiceError> {
+        let point = self.service.reads().agreed_tail(target).await?;
         // This waits until the local view has reached that point.
-        self.service.stable_offset(target, point).await?;
-        let transactions = self.service.router.partition(target.group()).and_then(|view| view.transactions);
+        self.service.reads().stable_offset(target, point).await?;
+        let transactions = self.router.partition(target.group()).and_then(|view| view.transactions);
         let open = transactions.iter().flat_map(|it| it.open.iter());
         Ok(open.map(|(producer, open)| (*producer, *open)).collect())
     }
@@ -75,29 +75,29 @@ impl Transactions {
     /// Why a producer does not hold an id, if the local replica of the coordinator's log shows it. That replica may lag or be
     /// missing, so this can explain a refusal, but never decide one.
     #[must_use]
-    pub fn why_not_holder(&self, id: &str, producer: ProducerId, epoch: u16) -> Option<TransactionRejection> {
-        let state = self.service.unfinished_transactions.applied()?;
+    pub fn why_not_holder(self, id: &str, producer: ProducerId, epoch: u16) -> Option<TransactionRejection> {
+        let state = self.state.unfinished_transactions.applied()?;
         match state.transactions.get(id).filter(|known| known.producer == producer) {
             Some(known) => (known.epoch != epoch).then_some(TransactionRejection::Fenced),
             None => Some(TransactionRejection::UnknownProducer),
         }
     }
 
-    async fn newest(&self, leader: Leadership) -> Result<Arc<Consumers>, GroupError> {
-        let newest = self.service.unfinished_transactions.newest(leader).await;
-        newest.map_err(|error| self.service.unconfirmed(error))?.ok_or(GroupError::NotHere)
+    async fn newest(self, leader: Leadership) -> Result<Arc<Consumers>, GroupError> {
+        let newest = self.state.unfinished_transactions.newest(leader).await;
+        newest.map_err(|error| self.service.consumer_groups().unconfirmed(error))?.ok_or(GroupError::NotHere)
     }
 
-    fn description(&self, id: Arc<str>, state: &Arc<Transactional>) -> TransactionDescription {
-        let catalog = self.service.router.catalog();
+    fn description(self, id: Arc<str>, state: &Arc<Transactional>) -> TransactionDescription {
+        let catalog = self.router.catalog();
         let named = state
             .partitions
             .iter()
             .filter_map(|(topic, number)| Some((catalog.topic_by_id(*topic)?.name.to_string(), *number)));
         let mut partitions: Vec<_> =
-            named.filter(|(topic, _)| self.service.may(Operation::Describe, Kind::Topic, topic)).collect();
+            named.filter(|(topic, _)| self.service.access().may(Operation::Describe, Kind::Topic, topic)).collect();
         partitions.sort_unstable();
-        let age_ms = state.is_active().then(|| self.service.clock.now().0.saturating_sub(state.began.0));
+        let age_ms = state.is_active().then(|| self.service.clock().now().0.saturating_sub(state.began.0));
         TransactionDescription { id, state: state.clone(), partitions, age_ms }
     }
 }

@@ -30,8 +30,8 @@ impl ConnectionOrder {
     /// Must be called before a response is sent to the client.
     pub fn responding(&self, service: &Service) {
         self.first_response.get_or_init(|| {
-            let group = service.router.catalog().internal_group(TopicKind::Consumers)?;
-            service.router.driver().look(group, |view| (group, super::steps_of(&view.machine)))
+            let group = service.router().catalog().internal_group(TopicKind::Consumers)?;
+            service.router().driver().look(group, |view| (group, super::steps_of(&view.machine)))
         });
     }
 

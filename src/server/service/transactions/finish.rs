@@ -68,13 +68,14 @@ impl Unfinished {
     }
 }
 
-impl Transactions {
+impl Transactions<'_> {
     /// Called on each tick of the coordinator.
-    pub(in crate::service) async fn tick(&self) {
-        let shard = &self.service.unfinished_transactions;
+    pub(in crate::service) async fn tick(self) {
+        let shard = &self.state.unfinished_transactions;
         let Ok(Some(here)) = shard.load().await else { return };
         for (id, expired) in shard.with(here.leadership, |it| it.tick(&here.state)).unwrap_or_default() {
-            tokio::spawn(self.clone().time_out(here.leadership, id, expired));
+            let (service, leader) = (self.service.clone(), here.leadership);
+            tokio::spawn(async move { service.transactions().time_out(leader, id, expired).await });
         }
         here.state.transactions.active().for_each(|(_, state)| drop(self.finish(here.leadership, state)));
     }
@@ -82,29 +83,31 @@ impl Transactions {
     async fn time_out(self, leader: Leadership, id: Arc<str>, open: Arc<Transactional>) {
         let abort = CoordinatorCommand::Abort { producer: open.producer, number: open.number };
         if self.propose(leader, &abort).await.is_ok_and(|aborted| aborted.value > 0) {
-            self.service.metrics.transactions.timed_out.add(1);
-            info!(self.service.log, "a transaction timed out and is aborted"; "id" => &*id, "timeout_ms" => open.timeout_ms);
+            self.service.metrics().transactions.timed_out.add(1);
+            info!(self.service.log(), "a transaction timed out and is aborted";
+                "id" => &*id, "timeout_ms" => open.timeout_ms);
         }
     }
 
     /// Waits for the markers of the id's transaction, if it is ending.
-    pub(super) async fn markers_written(&self, leader: Leadership, id: &str) {
-        let state = self.service.unfinished_transactions.applied();
+    pub(super) async fn markers_written(self, leader: Leadership, id: &str) {
+        let state = self.state.unfinished_transactions.applied();
         if let Some(written) = state.and_then(|state| self.finish(leader, state.transactions.get(id)?)) {
             let _ = written.await;
         }
     }
 
     /// Starts the task for an ending transaction, unless it is running. It outlives the client's request.
-    fn finish(&self, leader: Leadership, state: &Arc<Transactional>) -> Option<Written> {
+    fn finish(self, leader: Leadership, state: &Arc<Transactional>) -> Option<Written> {
         let marker = state.marker()?;
         let start = || {
             let (written, receiver) = oneshot::channel();
-            tokio::spawn(self.clone().complete(leader, state.clone(), marker, written));
+            let (service, state) = (self.service.clone(), state.clone());
+            tokio::spawn(async move { service.transactions().complete(leader, state, marker, written).await });
             receiver.shared()
         };
         let key = (marker.producer, marker.number);
-        self.service.unfinished_transactions.with(leader, |it| it.ending.entry(key).or_insert_with(start).clone())
+        self.state.unfinished_transactions.with(leader, |it| it.ending.entry(key).or_insert_with(start).clone())
     }
 
     async fn complete(
@@ -122,18 +125,18 @@ impl Transactions {
             // The client is released once this is queued, so its next transaction can follow in the same write.
             let (completed, _) =
                 futures::future::join(self.propose(leader, &complete), async { written.send(()) }).await;
-            let counters = &self.service.metrics.transactions;
+            let counters = &self.service.metrics().transactions;
             let counter = if marker.commit.is_some() { &counters.committed } else { &counters.aborted };
             counter.add(completed.is_ok().into());
         }
-        self.service.unfinished_transactions.with(leader, |it| it.ending.remove(&(producer, number)));
+        self.state.unfinished_transactions.with(leader, |it| it.ending.remove(&(producer, number)));
     }
 
     /// Retries until the marker is committed or the topic is deleted. False if the leadership ends first.
-    async fn write_marker(&self, leader: Leadership, (topic, partition): TopicPartition, command: &Bytes) -> bool {
-        let router = &self.service.router;
+    async fn write_marker(self, leader: Leadership, (topic, partition): TopicPartition, command: &Bytes) -> bool {
+        let router = self.router;
         let group_in = |catalog: Arc<Catalog>| catalog.topic_by_id(topic)?.groups.get(partition as usize).copied();
-        while router.leadership(leader.group) == Some(leader) && !*self.service.stopping.borrow() {
+        while router.leadership(leader.group) == Some(leader) && !self.service.is_stopping() {
             let is_done = match group_in(router.catalog()) {
                 Some(group) => router
                     .propose(group, command.clone())

@@ -5,6 +5,9 @@
 //! - `admin`: lists and aborts transactions for operators.
 //!
 //! `state::consumers::transactions` makes the decisions. Every operation may be repeated after any error.
+//!
+//! [`Transactions`] owns the timers and pending markers of unfinished transactions, and proposes to `:consumers` and to
+//! partitions. It calls these capabilities: `access`, `appends`, `consumer_groups`, `memory`, `reads`.
 
 mod admin;
 mod connection;
@@ -12,10 +15,11 @@ mod finish;
 
 pub use admin::TransactionDescription;
 pub use connection::ConnectionOrder;
-pub(super) use finish::Unfinished;
 
 use super::consumers::{check_name, Claim, Committed as OffsetOutcome, GroupError, PartitionOffset};
 use super::{Cause, Service, ServiceError, Target};
+use crate::coordinator::Coordinator;
+use crate::router::Router;
 use balsa_batch as batch;
 use balsa_client::{Leader, Receipt};
 use balsa_common::access::{Kind, Operation};
@@ -29,6 +33,7 @@ use balsa_state::proposal::Proposal;
 use balsa_state::stepped::SteppedState;
 use balsa_state::MachineView;
 use bytes::Bytes;
+use finish::Unfinished;
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,12 +97,6 @@ pub struct Sender<'a> {
     pub connection: Option<&'a ConnectionOrder>,
 }
 
-/// The operations, as one caller may use them.
-#[derive(Clone)]
-pub struct Transactions {
-    service: Service,
-}
-
 struct Accepted {
     value: u64,
     step: u64,
@@ -109,36 +108,55 @@ fn steps_of(machine: &MachineView) -> u64 {
     machine.consumers().map_or(0, |consumers| consumers.steps())
 }
 
-impl Service {
-    #[must_use]
-    pub fn transactions(&self) -> Transactions {
-        Transactions { service: self.clone() }
-    }
+/// Begins, extends and ends transactions.
+#[derive(Clone, Copy)]
+pub struct Transactions<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    state: &'a TransactionsState,
+}
 
-    /// Whether the local replica may contain markers or aborted records.
-    #[must_use]
-    pub fn has_had_transactions(&self, target: &Target) -> bool {
-        self.router.partition(target.group()).is_none_or(|view| view.transactions.is_some())
+pub(super) struct TransactionsState {
+    unfinished_transactions: Coordinator<Unfinished>,
+}
+
+impl TransactionsState {
+    pub fn new(router: Router) -> TransactionsState {
+        TransactionsState { unfinished_transactions: Coordinator::new(router) }
     }
 }
 
-impl Transactions {
+impl Service {
+    #[inline]
+    #[must_use]
+    pub fn transactions(&self) -> Transactions<'_> {
+        Transactions { service: self, router: self.router(), state: &self.shared.transactions }
+    }
+}
+
+impl Transactions<'_> {
+    /// Whether the local replica may contain markers or aborted records.
+    #[must_use]
+    pub fn has_had_transactions(self, target: &Target) -> bool {
+        self.router.partition(target.group()).is_none_or(|view| view.transactions.is_some())
+    }
+
     /// A new id for a client that names none. Clients cannot choose one, because they may share a random seed.
     #[must_use]
-    pub fn anonymous_id(&self) -> String {
+    pub fn anonymous_id(self) -> String {
         format!("balsa-{}", uuid::Uuid::from_bytes(self.service.new_uuid()))
     }
 
     /// The node that coordinates an id.
     ///
     /// # Errors
-    /// `Invalid` below feature level 4; otherwise as [`Service::coordinator`].
-    pub async fn coordinator(&self, id: &str) -> Result<Leader, ServiceError> {
-        self.service.permit(Operation::Describe, Kind::TransactionalId, id)?;
+    /// `Invalid` below feature level 4; otherwise as [`ConsumerGroups::coordinator`].
+    pub async fn coordinator(self, id: &str) -> Result<Leader, ServiceError> {
+        self.service.access().permit(Operation::Describe, Kind::TransactionalId, id)?;
         let any = CoordinatorCommand::Query { producer: ProducerId(0), number: 0 }.encode();
-        let allowed = self.service.router.require_level(&any).await;
+        let allowed = self.router.require_level(&any).await;
         allowed.map_err(|error| self.service.route_failed(COORDINATOR.into(), GroupId::CATALOG, error))?;
-        self.service.coordinator().await
+        self.service.consumer_groups().coordinator().await
     }
 
     /// Gives the caller the id's next epoch, after aborting any open transaction. Returns the producer id and the epoch.
@@ -146,7 +164,7 @@ impl Transactions {
     /// # Errors
     /// `Fenced` if `current` is given, and is no longer the holder. `Concurrent` while a transaction is ending.
     pub async fn init(
-        &self,
+        self,
         id: &str,
         timeout_ms: u32,
         current: Option<(ProducerId, u16)>,
@@ -159,7 +177,7 @@ impl Transactions {
             id: id.into(),
             timeout_ms,
             current,
-            unused: self.service.unused_producer().await?,
+            unused: self.service.appends().unused_producer().await?,
         };
         let mut accepted = self.propose_when_idle(leader, id, &init).await?;
         if accepted.answer.is_empty() {
@@ -174,15 +192,15 @@ impl Transactions {
     /// # Errors
     /// If the sender does not hold the id. `Concurrent` while the last transaction is ending, or a partition has no leader.
     pub async fn add(
-        &self,
+        self,
         sender: Sender<'_>,
         targets: &[Target],
         group: Option<&str>,
     ) -> Result<(), TransactionError> {
         let leader = self.enter(Operation::Write, sender.id).await?;
-        targets.iter().try_for_each(|target| self.service.permit_at(Operation::Write, target))?;
+        targets.iter().try_for_each(|target| self.service.access().permit_at(Operation::Write, target))?;
         if let Some(group) = group {
-            self.service.permit(Operation::Read, Kind::Group, group)?;
+            self.service.access().permit(Operation::Read, Kind::Group, group)?;
             check_name(group)?;
         }
         let partitions = targets.iter().map(|target| (target.topic.id, target.partition.number)).collect();
@@ -192,15 +210,13 @@ impl Transactions {
         try_join_all(targets.iter().map(|target| self.begin_in(target, begin.clone()))).await.map(drop)
     }
 
-    async fn begin_in(&self, target: &Target, begin: Bytes) -> Result<(), TransactionError> {
-        match self.service.router.propose(target.group(), begin).await.map(|committed| committed.result) {
+    async fn begin_in(self, target: &Target, begin: Bytes) -> Result<(), TransactionError> {
+        match self.router.propose(target.group(), begin).await.map(|committed| committed.result) {
             Ok(CommandResult::Rejected(rejection)) => {
                 Err(Cause::Rejected { what: target.to_string(), rejection }.into())
             }
             Ok(_) => Ok(()),
-            Err(error)
-                if self.service.router.lacks_majority(target.group(), &self.service.router.missing(target.group())) =>
-            {
+            Err(error) if self.router.lacks_majority(target.group(), &self.router.missing(target.group())) => {
                 Err(self.service.route_failed(target.to_string(), target.group(), error).into())
             }
             Err(_) => Err(TransactionRejection::Concurrent.into()),
@@ -213,23 +229,25 @@ impl Transactions {
     /// # Errors
     /// If the batch is invalid, or the transaction is not open in that partition.
     pub async fn append(
-        &self,
+        self,
         sender: Sender<'_>,
         target: &Target,
         batch: &Bytes,
         sequence: u32,
     ) -> Result<Receipt, ServiceError> {
         let service = &self.service;
-        service.permit(Operation::Write, Kind::TransactionalId, sender.id)?;
-        service.permit_at(Operation::Write, target)?;
-        let _room = service.room_to_append(batch.len()).await?;
+        service.access().permit(Operation::Write, Kind::TransactionalId, sender.id)?;
+        service.access().permit_at(Operation::Write, target)?;
+        let _room = service.memory().room_to_append(batch.len()).await?;
         target.check_batch(batch)?;
-        service.count_append(batch);
+        service.appends().count_append(batch);
         let batch = batch::in_transaction(batch, (sender.producer, sender.epoch), sequence as i32 & i32::MAX);
-        let committed = service.router.propose(target.group(), TransactionCommand::Produce { batch }.encoded()).await;
-        let outcome =
-            service.receipt(target, committed).map(|receipt| super::Acknowledgement { receipt, leader: None });
-        service.count_outcome(&outcome, 1);
+        let committed = service.router().propose(target.group(), TransactionCommand::Produce { batch }.encoded()).await;
+        let outcome = service
+            .appends()
+            .receipt(target, committed)
+            .map(|receipt| super::Acknowledgement { receipt, leader: None });
+        service.appends().count_outcome(&outcome, 1);
         Ok(outcome?.receipt)
     }
 
@@ -238,14 +256,14 @@ impl Transactions {
     /// # Errors
     /// If the sender does not hold the id, or `claim` is not a current member (KIP-447).
     pub async fn commit_offsets(
-        &self,
+        self,
         sender: Sender<'_>,
         group: &str,
         claim: Option<Claim<'_>>,
         offsets: Vec<PartitionOffset>,
     ) -> Result<Vec<OffsetOutcome>, TransactionError> {
         let leader = self.enter(Operation::Write, sender.id).await?;
-        let (outcomes, offsets) = self.service.check_pending_offsets(group, claim, offsets).await?;
+        let (outcomes, offsets) = self.service.consumer_groups().check_pending_offsets(group, claim, offsets).await?;
         if offsets.is_empty() {
             return Ok(outcomes);
         }
@@ -258,27 +276,30 @@ impl Transactions {
     ///
     /// # Errors
     /// If the sender does not hold the id. `InvalidState` if nothing is open, and the last outcome was a different one.
-    pub async fn end(&self, sender: Sender<'_>, commits: bool) -> Result<(), TransactionError> {
+    pub async fn end(self, sender: Sender<'_>, commits: bool) -> Result<(), TransactionError> {
         let leader = self.enter(Operation::Write, sender.id).await?;
         self.propose_for(leader, sender, false, |holder| CoordinatorCommand::End { holder, commits }).await?;
         let _ = timeout(MARKERS_WAIT, self.markers_written(leader, sender.id)).await;
         Ok(())
     }
 
-    async fn enter(&self, operation: Operation, id: &str) -> Result<Leadership, TransactionError> {
-        self.service.permit(operation, Kind::TransactionalId, id)?;
+    async fn enter(self, operation: Operation, id: &str) -> Result<Leadership, TransactionError> {
+        self.service.access().permit(operation, Kind::TransactionalId, id)?;
         check_name(id).map_err(|_| TransactionError::BadId)?;
         self.leadership().await
     }
 
-    async fn leadership(&self) -> Result<Leadership, TransactionError> {
-        let loaded = self.service.unfinished_transactions.load().await;
-        Ok(loaded.map_err(|error| self.service.unconfirmed(error))?.ok_or(GroupError::NotHere)?.leadership)
+    async fn leadership(self) -> Result<Leadership, TransactionError> {
+        let loaded = self.state.unfinished_transactions.load().await;
+        Ok(loaded
+            .map_err(|error| self.service.consumer_groups().unconfirmed(error))?
+            .ok_or(GroupError::NotHere)?
+            .leadership)
     }
 
     /// Returns the transaction's number.
     async fn propose_for(
-        &self,
+        self,
         leader: Leadership,
         sender: Sender<'_>,
         is_offsets: bool,
@@ -295,7 +316,7 @@ impl Transactions {
 
     /// Waits once for the id's last transaction to complete. Clients would back off for much longer.
     async fn propose_when_idle(
-        &self,
+        self,
         leader: Leadership,
         id: &str,
         command: &CoordinatorCommand,
@@ -310,7 +331,7 @@ impl Transactions {
     }
 
     /// Returns once the local view shows the command's effect.
-    async fn propose(&self, leader: Leadership, command: &CoordinatorCommand) -> Result<Accepted, TransactionError> {
+    async fn propose(self, leader: Leadership, command: &CoordinatorCommand) -> Result<Accepted, TransactionError> {
         let proposal =
             Proposal { command: command.encode(), read: |value, step, answer| Some(Accepted { value, step, answer }) };
         if proposal.command.len() > COMMAND_BYTES_MAX {
@@ -321,7 +342,7 @@ impl Transactions {
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember.into(),
             cause => TransactionError::from(cause),
         })?;
-        if let Some(mut view) = self.service.router.driver().view(leader.group) {
+        if let Some(mut view) = self.router.driver().view(leader.group) {
             let _ = view.wait_for(|view| steps_of(&view.machine) >= accepted.step).await.is_ok();
         }
         Ok(accepted)

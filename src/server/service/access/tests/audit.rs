@@ -22,9 +22,9 @@ async fn a_change_is_done_failed_or_unknown_also_if_its_caller_hangs_up() {
     let (ann, holder) = (stub.user("ann").await, stub.enter(Proof::Node, None).await);
     let in_doubt = Cause::Unknown { what: String::new(), reason: String::new(), missing: Vec::new() };
     for (caller, result) in [(&ann, Ok(())), (&holder, Err(Cause::ShuttingDown)), (&stub.service, Err(in_doubt))] {
-        let _ = caller.audited("act".into(), ready(result)).await;
+        let _ = caller.access().audited("act".into(), ready(result)).await;
     }
-    assert!(futures::poll!(Box::pin(ann.audited("leave".into(), pending::<Result<(), Cause>>()))).is_pending());
+    assert!(futures::poll!(Box::pin(ann.access().audited("leave".into(), pending::<Result<(), Cause>>()))).is_pending());
     let expected = json!([
         ["done", "ann", "act"],
         ["failed", "(a node's key)", "act"],
@@ -39,8 +39,11 @@ async fn a_directory_that_asks_again_has_one_line_for_each_outcome() {
     let stub = guarded([]).await;
     for (directory, is_done) in [(1, false), (1, false), (2, false), (1, true), (1, true)] {
         let result = is_done.then_some(()).ok_or(Cause::ShuttingDown);
-        let _ =
-            stub.service.audited_for(Some(Incarnation([directory; 16])), directory.to_string(), ready(result)).await;
+        let _ = stub
+            .service
+            .access()
+            .audited_for(Some(Incarnation([directory; 16])), directory.to_string(), ready(result))
+            .await;
     }
     assert_eq!(
         lines(&stub),
@@ -54,11 +57,11 @@ async fn the_first_refusal_of_each_caller_has_a_line_and_a_name_that_is_no_users
     for name in ["ann", "bob", "ann"] {
         let user = stub.user(name).await;
         assert!(
-            !user.may(Operation::Read, Kind::Topic, "unasked")
-                && user.permit(Operation::Read, Kind::Topic, "t").is_err()
+            !user.access().may(Operation::Read, Kind::Topic, "unasked")
+                && user.access().permit(Operation::Read, Kind::Topic, "t").is_err()
         );
     }
-    assert!(stub.enter(Proof::Anonymous, None).await.log_in("my-password", b"ann").await.is_err());
+    assert!(stub.enter(Proof::Anonymous, None).await.access().log_in("my-password", b"ann").await.is_err());
     let expected = json!([
         ["refused", "ann", "read topic 't'"],
         ["refused", "bob", "read topic 't'"],
@@ -73,11 +76,11 @@ async fn while_rights_are_off_refusals_are_counted_and_not_logged_and_silent_nod
     stub.administer([]).await;
     let ann = stub.user("ann").await;
     for key in ["a", "b", "a", &"long".repeat(1_000)] {
-        assert_eq!(outcome(ann.permit_keys(Operation::Read, key.as_bytes(), b"")), "ok");
+        assert_eq!(outcome(ann.access().permit_keys(Operation::Read, key.as_bytes(), b"")), "ok");
     }
     stub.change_rights([grant("ann", Operation::Read, Kind::Keys, "b")]).await;
     for (local_only, silent) in [(true, vec![]), (false, vec![NodeId(2), NodeId(3)])] {
-        let refusals = stub.service.refusals(local_only).await.unwrap();
+        let refusals = stub.service.access().refusals(local_only).await.unwrap();
         let rows = refusals
             .counts
             .iter()
@@ -92,10 +95,10 @@ async fn while_rights_are_off_refusals_are_counted_and_not_logged_and_silent_nod
 async fn the_log_names_256_callers_a_minute_and_counts_the_others_as_one() {
     let stub = guarded([]).await;
     for number in 0..260 {
-        assert!(stub.user(&number.to_string()).await.permit_cluster(Operation::Alter).is_err());
+        assert!(stub.user(&number.to_string()).await.access().permit_cluster(Operation::Alter).is_err());
     }
     assert_eq!(stub.node.logged("refused").len(), 256);
-    assert!(futures::poll!(Box::pin(stub.service.sum_up_refusals())).is_pending());
+    assert!(futures::poll!(Box::pin(stub.service.access().sum_up_refusals())).is_pending());
     let counts = stub.node.logged("refused");
     assert!(counts.len() == 1 && counts[0].contains(r#""more":4,"#), "{counts:?}");
 }
@@ -105,10 +108,10 @@ async fn a_line_says_who_asked_from_where_at_which_node_and_when_and_repeated_re
     let stub = guarded([]).await;
     let (ann, bob, before) = (stub.user("ann").await, stub.user("bob").await, stub.clock.now().0);
     for caller in [&ann, &ann, &ann, &bob] {
-        assert!(caller.permit(Operation::Read, Kind::Topic, "t").is_err());
+        assert!(caller.access().permit(Operation::Read, Kind::Topic, "t").is_err());
     }
-    assert!(futures::poll!(Box::pin(stub.service.sum_up_refusals())).is_pending());
-    assert!(ann.permit_keys(Operation::Read, &[b'k'; 2_000], b"").is_err());
+    assert!(futures::poll!(Box::pin(stub.service.access().sum_up_refusals())).is_pending());
+    assert!(ann.access().permit_keys(Operation::Read, &[b'k'; 2_000], b"").is_err());
     let mut lines: Vec<Value> =
         stub.node.logged("\"audit\"").iter().map(|line| serde_json::from_str(line).unwrap()).collect();
     for line in &mut lines {
@@ -131,24 +134,28 @@ async fn each_change_of_an_operator_has_a_line_and_a_dry_run_has_none() {
     stub.lead_new_partitions();
     let service = &stub.service;
     let new = NewTopic { replication: Some(1), ..NewTopic::default() };
-    service.create_topic("t", &new, Default::default()).await.unwrap();
-    service.alter_topic("t", Some(2), Some(700)).await.unwrap();
+    service.topics().create_topic("t", &new, Default::default()).await.unwrap();
+    service.topics().alter_topic("t", Some(2), Some(700)).await.unwrap();
     let change = SettingsChange { retention_ms: Some(Some(5)), retention_bytes: Some(None), has_log_time: None };
-    service.set_topic("t", change).await.unwrap();
-    service.set_topic_defaults(TopicDefaults { create_topics: Some(true), topic_partitions: None }).await.unwrap();
+    service.topics().set_topic("t", change).await.unwrap();
+    service
+        .topics()
+        .set_topic_defaults(TopicDefaults { create_topics: Some(true), topic_partitions: None })
+        .await
+        .unwrap();
     let target = service.target_for(Operation::Alter, "t", 0).await.unwrap();
-    service.trim(&target, Offset(1)).await.unwrap_err();
-    service.transfer_leader(&target, NodeId(1)).await.unwrap();
+    service.appends().trim(&target, Offset(1)).await.unwrap_err();
+    service.nodes().transfer_leader(&target, NodeId(1)).await.unwrap();
     for dry_run in [true, false] {
-        service.move_partition(&target, &[NodeId(2)], dry_run).await.unwrap();
+        service.nodes().move_partition(&target, &[NodeId(2)], dry_run).await.unwrap();
     }
     for dry_run in [true, false] {
-        service.set_replication("t", 2, dry_run).await.unwrap();
-        service.mark_node(NodeId(3), None, NodeMark::Lost, dry_run, true).await.unwrap();
+        service.nodes().set_replication("t", 2, dry_run).await.unwrap();
+        service.nodes().mark_node(NodeId(3), None, NodeMark::Lost, dry_run, true).await.unwrap();
     }
-    service.mark_node(NodeId(3), None, NodeMark::None, false, false).await.unwrap();
-    service.accounts(1).await.unwrap();
-    service.delete_topic("t", false).await.unwrap();
+    service.nodes().mark_node(NodeId(3), None, NodeMark::None, false, false).await.unwrap();
+    service.recovery().accounts(1).await.unwrap();
+    service.topics().delete_topic("t", false).await.unwrap();
     let expected = [
         "create topic t",
         "alter topic t, partitions = 2, batch_bytes_max = 700",
@@ -172,18 +179,18 @@ async fn a_caller_without_a_name_has_a_line_wherever_it_is_turned_away() {
     let stub = guarded([]).await;
     let from = async |host: &str| {
         let arrival = Arrival::new(host.into(), Port::Clients, Proof::Anonymous);
-        stub.service.enter(&arrival, None, None).await.unwrap()
+        stub.service.access().enter(&arrival, None, None).await.unwrap()
     };
-    assert_eq!(outcome(from("first").await.admit_request("Fetch")), NO_NAME);
-    assert_eq!(outcome(from("second").await.describe_access().await), NO_NAME);
+    assert_eq!(outcome(from("first").await.access().admit_request("Fetch")), NO_NAME);
+    assert_eq!(outcome(from("second").await.access().describe_access().await), NO_NAME);
     assert_eq!(lines(&stub), json!([["refused", null, "enter"], ["refused", null, "describe cluster"]]));
 }
 
 #[tokio::test]
 async fn a_cluster_without_users_counts_no_refusals() {
     let stub = ServingNode::among(1).await;
-    assert_eq!(outcome(stub.user("ann").await.permit(Operation::Read, Kind::Topic, "t")), "ok");
-    assert_eq!(stub.service.refusals(true).await.unwrap().counts.len(), 0);
+    assert_eq!(outcome(stub.user("ann").await.access().permit(Operation::Read, Kind::Topic, "t")), "ok");
+    assert_eq!(stub.service.access().refusals(true).await.unwrap().counts.len(), 0);
 }
 
 #[tokio::test]
@@ -191,7 +198,10 @@ async fn a_change_of_rights_has_one_line_with_all_its_parts() {
     let stub = guarded([]).await;
     let admin = stub.user("admin").await;
     for _again in 0..2 {
-        let _ = admin.change_access(vec![AddUser("ann".into()), grant("ann", Operation::Read, Kind::Topic, "t")]).await;
+        let _ = admin
+            .access()
+            .change_access(vec![AddUser("ann".into()), grant("ann", Operation::Read, Kind::Topic, "t")])
+            .await;
     }
     let action = "add user ann, grant that User:ann may read topic 't'";
     assert_eq!(lines(&stub), json!([["done", "admin", action], ["failed", "admin", action]]));
@@ -201,11 +211,11 @@ async fn a_change_of_rights_has_one_line_with_all_its_parts() {
 async fn refusals_that_are_permitted_by_now_make_room_though_nobody_asks_for_the_list() {
     let stub = guarded([]).await;
     let ann = stub.user("ann").await;
-    let is_refused = |topic: &str| ann.permit(Operation::Read, Kind::Topic, topic).is_err();
+    let is_refused = |topic: &str| ann.access().permit(Operation::Read, Kind::Topic, topic).is_err();
     assert!((0..200).all(|number| is_refused(&format!("old-{number}"))));
     stub.change_rights([grant("ann", Operation::Read, Kind::Topic, "old-*")]).await;
-    assert!(futures::poll!(Box::pin(stub.service.sum_up_refusals())).is_pending());
+    assert!(futures::poll!(Box::pin(stub.service.access().sum_up_refusals())).is_pending());
     assert!(is_refused("new"));
-    let refusals = stub.service.refusals(true).await.unwrap();
+    let refusals = stub.service.access().refusals(true).await.unwrap();
     assert_eq!((refusals.counts.len(), refusals.unlisted), (1, 0));
 }

@@ -13,11 +13,11 @@ fn assign(user: &str, role: &str) -> AccessChange {
 #[tokio::test]
 async fn a_change_answers_with_its_revision_and_the_nodes_that_have_not_heard() {
     let stub = ServingNode::among(3).await;
-    let changed = stub.service.change_access(vec![AddUser("ann".into())]).await.unwrap();
+    let changed = stub.service.access().change_access(vec![AddUser("ann".into())]).await.unwrap();
     assert_eq!((changed.revision, changed.lagging), (stub.node.catalog().revision(), vec![NodeId(2), NodeId(3)]));
     stub.node.create_topic("t", 1);
     stub.node.proposed(GroupId::CATALOG);
-    assert_eq!(stub.service.change_access(Vec::new()).await.unwrap().revision, changed.revision);
+    assert_eq!(stub.service.access().change_access(Vec::new()).await.unwrap().revision, changed.revision);
     assert!(stub.node.proposed(GroupId::CATALOG).is_empty(), "no change only asks who has heard");
 }
 
@@ -32,11 +32,15 @@ async fn a_refusal_names_the_change_that_is_at_fault_and_none_of_the_others_happ
         (on_keys, "keys support only the operations read and write"),
         (AddRole("".into()), "the name of a user or role is empty"),
     ] {
-        let refused =
-            admin.change_access(vec![AddUser("ann".into()), second, AddRole("last".into())]).await.err().unwrap();
+        let refused = admin
+            .access()
+            .change_access(vec![AddUser("ann".into()), second, AddRole("last".into())])
+            .await
+            .err()
+            .unwrap();
         assert_eq!((refused.to_string(), refused.may_have_happened()), (refusal.into(), false));
     }
-    let many = outcome(admin.change_access(vec![AddUser("x".repeat(100).into()); 10_000]).await);
+    let many = outcome(admin.access().change_access(vec![AddUser("x".repeat(100).into()); 10_000]).await);
     assert!(many.ends_with("at most 1048576 is allowed"), "{many}");
     assert_eq!(stub.node.catalog().revision(), before);
 }
@@ -47,11 +51,10 @@ async fn an_administrator_who_was_deposed_changes_nothing_at_a_node_that_has_not
     let old = stub.user("old").await;
     stub.change_rights_elsewhere([AccessChange::Unassign { user: "old".into(), role: ROOT.into() }]);
     stub.node.driver().group(GroupId::CATALOG).lags = true;
-    assert!(
-        outcome(old.change_access(vec![assign("old", ROOT)]).await).starts_with("the cluster metadata has no leader")
-    );
+    assert!(outcome(old.access().change_access(vec![assign("old", ROOT)]).await)
+        .starts_with("the cluster metadata has no leader"));
     stub.node.driver().group(GroupId::CATALOG).lags = false;
-    assert_eq!(outcome(old.change_access(vec![assign("old", ROOT)]).await), "user old may not alter cluster");
+    assert_eq!(outcome(old.access().change_access(vec![assign("old", ROOT)]).await), "user old may not alter cluster");
     assert!(stub.node.proposed(GroupId::CATALOG).is_empty());
 }
 
@@ -69,10 +72,10 @@ async fn a_nodes_key_makes_users_with_roles_and_changes_nothing_else() {
         AccessChange::Unassign { user: "admin".into(), role: ROOT.into() },
         grant("new", Operation::Read, Kind::Keys, "*"),
     ] {
-        assert_eq!(outcome(holder.change_access([user.clone(), vec![more]].concat()).await), NO_NAME);
+        assert_eq!(outcome(holder.access().change_access([user.clone(), vec![more]].concat()).await), NO_NAME);
     }
-    assert_eq!(outcome(stub.service.of_nobody().change_access(user.clone()).await), NO_NAME);
-    assert_eq!(outcome(holder.change_access(user).await), "ok");
+    assert_eq!(outcome(stub.service.of_nobody().access().change_access(user.clone()).await), NO_NAME);
+    assert_eq!(outcome(holder.access().change_access(user).await), "ok");
 }
 
 #[tokio::test]
@@ -81,13 +84,13 @@ async fn neither_switch_goes_on_while_a_node_lacks_tls() {
     stub.change_rights([AddUser("admin".into()), assign("admin", ROOT)]).await;
     let admin = stub.user("admin").await;
     for switch in [SwitchKeys, SwitchRest] {
-        let refused = outcome(admin.change_access(vec![AddRole("role".into()), switch(true)]).await);
+        let refused = outcome(admin.access().change_access(vec![AddRole("role".into()), switch(true)]).await);
         assert!(
             refused.starts_with("permissions require TLS-only connections")
                 && refused.contains("these nodes still accept plaintext: 1, 2."),
             "{refused}"
         );
-        assert_eq!(outcome(admin.change_access(vec![switch(false)]).await), "ok");
+        assert_eq!(outcome(admin.access().change_access(vec![switch(false)]).await), "ok");
     }
 }
 
@@ -96,12 +99,15 @@ async fn the_rights_on_the_rest_are_switched_on_only_by_who_could_switch_them_of
     let stub = ServingNode::among(1).await;
     stub.administer([]).await;
     for (name, expected) in [("ann", "user ann may not alter cluster"), ("admin", "ok")] {
-        assert_eq!(outcome(stub.user(name).await.change_access(vec![SwitchRest(true)]).await), expected);
+        assert_eq!(outcome(stub.user(name).await.access().change_access(vec![SwitchRest(true)]).await), expected);
     }
     let ann = stub.user("ann").await;
-    let asked = [outcome(ann.refusals(true).await), outcome(ann.await_access(ann.access_revision()).await)];
+    let asked = [
+        outcome(ann.access().refusals(true).await),
+        outcome(ann.access().await_access(ann.access().access_revision()).await),
+    ];
     assert_eq!(asked, ["user ann may not describe cluster"; 2]);
-    assert!(!ann.may_describe_cluster() && stub.user("admin").await.may_describe_cluster());
+    assert!(!ann.access().may_describe_cluster() && stub.user("admin").await.access().may_describe_cluster());
 }
 
 #[tokio::test]
@@ -110,14 +116,15 @@ async fn rights_are_described_as_the_newest_if_possible_and_to_a_user_as_far_as_
         (right("ann", Operation::Read, Kind::Topic, "t"), right("bob", Operation::Describe, Kind::Cluster, "*"));
     let stub = guarded([AccessChange::Grant(others.clone())]).await;
     stub.change_rights_elsewhere([AccessChange::Grant(own.clone())]);
-    let seen =
-        async |name| stub.user(name).await.describe_access().await.unwrap().rights().cloned().collect::<Vec<Right>>();
+    let seen = async |name| {
+        stub.user(name).await.access().describe_access().await.unwrap().rights().cloned().collect::<Vec<Right>>()
+    };
     stub.node.set_majority(GroupId::CATALOG, false);
     assert_eq!(seen("ann").await, []);
     stub.node.set_majority(GroupId::CATALOG, true);
     assert_eq!(seen("ann").await, std::slice::from_ref(&own));
     assert_eq!(seen("bob").await, [own, others]);
-    assert_eq!(outcome(stub.service.of_nobody().describe_access().await), NO_NAME);
+    assert_eq!(outcome(stub.service.of_nobody().access().describe_access().await), NO_NAME);
     stub.change_rights([SwitchKeys(false), SwitchRest(false)]).await;
     assert_eq!(seen("ann").await.len(), 2);
 }
@@ -126,7 +133,7 @@ async fn rights_are_described_as_the_newest_if_possible_and_to_a_user_as_far_as_
 async fn a_node_says_that_rights_hold_only_once_it_has_them() {
     let stub = guarded([]).await;
     stub.change_rights_elsewhere([AddUser("ann".into())]);
-    let mut holds = Box::pin(stub.service.await_access(stub.node.catalog().revision()));
+    let mut holds = Box::pin(stub.service.access().await_access(stub.node.catalog().revision()));
     assert!(futures::poll!(&mut holds).is_pending());
     stub.node.driver().group(GroupId::CATALOG).catch_up();
     assert_eq!(outcome(holds.await), "ok");
@@ -136,7 +143,7 @@ async fn a_node_says_that_rights_hold_only_once_it_has_them() {
 async fn a_cluster_that_never_had_rights_waits_for_no_disk() {
     let stub = ServingNode::among(1).await;
     stub.driver().group(GroupId::CATALOG).set_time(TimestampMs(1));
-    let changed = at_once(stub.service.change_access(Vec::new())).await.unwrap();
+    let changed = at_once(stub.service.access().change_access(Vec::new())).await.unwrap();
     assert_eq!((changed.revision, changed.lagging), (Revision::ZERO, vec![]));
 }
 
@@ -148,7 +155,7 @@ async fn each_cluster_draws_its_own_secret_with_its_first_user() {
         let ServingNode { node, stopping, clock, metrics, .. } = ServingNode::among(1).await;
         let service =
             Service::new(node.router.clone(), stopping.subscribe(), [seed; 32], clock, metrics, node.log.clone());
-        service.change_access(vec![AddUser("ann".into())]).await.unwrap();
+        service.access().change_access(vec![AddUser("ann".into())]).await.unwrap();
         assert!(secrets.insert(*node.catalog().access().secret().unwrap()));
     }
 }
@@ -172,12 +179,12 @@ async fn a_password_that_is_changed_or_deleted_for_one_mechanism_stops_working_f
         (vec![set(Sha256, "f"), set(Sha512, "f")], &[Sha256, Sha512]),
         (vec![remove(Sha512)], &[]),
     ] {
-        stub.service.change_access(changes.clone()).await.unwrap();
+        stub.service.access().change_access(changes.clone()).await.unwrap();
         let verifiers = stub.node.catalog().access().users()["ann"].verifiers.clone();
         assert_eq!(Vec::from_iter(verifiers.into_keys()), left, "after {changes:?}");
     }
     let [with_colon, _] = AccessChange::set_password("a:b", b"secret", [0; 16]);
-    assert!(outcome(stub.service.change_access(vec![AddUser("a:b".into()), with_colon]).await)
+    assert!(outcome(stub.service.access().change_access(vec![AddUser("a:b".into()), with_colon]).await)
         .contains("cannot have a colon"));
 }
 
@@ -187,6 +194,6 @@ async fn a_removed_user_keeps_its_denials_and_nothing_else() {
     let denied = Right { denies: true, ..allowed.clone() };
     let stub =
         guarded([AddUser("gone".into()), AccessChange::Grant(allowed), AccessChange::Grant(denied.clone())]).await;
-    stub.service.change_access(vec![AccessChange::RemoveUser("gone".into())]).await.unwrap();
+    stub.service.access().change_access(vec![AccessChange::RemoveUser("gone".into())]).await.unwrap();
     assert_eq!(Vec::from_iter(stub.node.catalog().access().rights()), [&denied]);
 }

@@ -12,36 +12,42 @@ async fn each_switch_guards_its_own_kinds_and_either_guards_administration() {
     for (keys, rest) in [(false, false), (true, false), (false, true), (true, true)] {
         stub.change_rights([SwitchKeys(keys), SwitchRest(rest)]).await;
         for caller in [&nobody, &ann] {
-            let of_keys = [caller.permit_keys(Operation::Read, b"a", b""), caller.permit_all_keys(Operation::Write)];
-            let of_rest = [
-                caller.permit(Operation::Read, Kind::Topic, "t"),
-                caller.permit(Operation::Read, Kind::Group, "g"),
-                caller.permit_cluster(Operation::Describe),
-                caller.permit_creation("t"),
-                caller.permit_producer(),
+            let of_keys = [
+                caller.access().permit_keys(Operation::Read, b"a", b""),
+                caller.access().permit_all_keys(Operation::Write),
             ];
-            let of_both = [caller.permit_administration(Operation::Describe), caller.permit_node()];
+            let of_rest = [
+                caller.access().permit(Operation::Read, Kind::Topic, "t"),
+                caller.access().permit(Operation::Read, Kind::Group, "g"),
+                caller.access().permit_cluster(Operation::Describe),
+                caller.access().permit_creation("t"),
+                caller.access().permit_producer(),
+            ];
+            let of_both = [caller.access().permit_administration(Operation::Describe), caller.access().permit_node()];
             assert_eq!(of_keys.map(|it| it.is_err()), [keys; 2]);
             assert_eq!(of_rest.map(|it| it.is_err()), [rest; 5]);
             assert_eq!(of_both.map(|it| it.is_err()), [keys || rest; 2]);
-            assert_eq!([caller.may(Operation::Read, Kind::Topic, "t"), caller.may_describe_cluster()], [!rest; 2]);
+            assert_eq!(
+                [caller.access().may(Operation::Read, Kind::Topic, "t"), caller.access().may_describe_cluster()],
+                [!rest; 2]
+            );
         }
         let requests = ["/etcdserverpb.KV/Put", "Fetch", "a request without a row", "/metrics"];
-        assert_eq!(requests.map(|it| nobody.admit_request(it).is_err()), [keys, rest, rest, false]);
-        assert!(requests.iter().all(|it| ann.admit_request(it).is_ok()));
-        assert_eq!([Kind::Keys, Kind::Topic].map(|kind| nobody.admit(kind).is_err()), [keys, rest]);
-        assert_eq!(nobody.all_rights_are_on(), keys && rest);
-        assert!(stub.service.permit_administration(Operation::Alter).is_ok(), "the node itself may do all");
+        assert_eq!(requests.map(|it| nobody.access().admit_request(it).is_err()), [keys, rest, rest, false]);
+        assert!(requests.iter().all(|it| ann.access().admit_request(it).is_ok()));
+        assert_eq!([Kind::Keys, Kind::Topic].map(|kind| nobody.access().admit(kind).is_err()), [keys, rest]);
+        assert_eq!(nobody.access().all_rights_are_on(), keys && rest);
+        assert!(stub.service.access().permit_administration(Operation::Alter).is_ok(), "the node itself may do all");
     }
 }
 
 #[tokio::test]
 async fn a_nodes_key_joins_nodes_and_has_no_other_right() {
     let holder = guarded([]).await.enter(Proof::Node, None).await;
-    assert_eq!([outcome(holder.admit(Kind::Cluster)), outcome(holder.permit_node())], ["ok"; 2]);
-    assert_eq!(outcome(holder.permit_administration(Operation::Describe)), NO_NAME);
-    assert_eq!(outcome(holder.permit_keys(Operation::Read, b"a", b"")), NO_NAME);
-    assert_eq!(outcome(holder.permit(Operation::Read, Kind::Topic, "t")), NO_NAME);
+    assert_eq!([outcome(holder.access().admit(Kind::Cluster)), outcome(holder.access().permit_node())], ["ok"; 2]);
+    assert_eq!(outcome(holder.access().permit_administration(Operation::Describe)), NO_NAME);
+    assert_eq!(outcome(holder.access().permit_keys(Operation::Read, b"a", b"")), NO_NAME);
+    assert_eq!(outcome(holder.access().permit(Operation::Read, Kind::Topic, "t")), NO_NAME);
 }
 
 #[tokio::test]
@@ -69,8 +75,12 @@ async fn topics_are_created_and_producers_named_as_in_kafka() {
         ("admin", [true; 4]),
     ] {
         let user = stub.user(name).await;
-        let asked =
-            [user.permit_creation("mine-1"), user.permit_creation("other"), user.permit_producer(), user.permit_node()];
+        let asked = [
+            user.access().permit_creation("mine-1"),
+            user.access().permit_creation("other"),
+            user.access().permit_producer(),
+            user.access().permit_node(),
+        ];
         assert_eq!(asked.map(|it| it.is_ok()), expected, "{name}");
     }
 }
@@ -78,7 +88,7 @@ async fn topics_are_created_and_producers_named_as_in_kafka() {
 #[tokio::test]
 async fn open_streams_are_woken_by_rights_and_by_no_other_change_of_the_catalog() {
     let stub = guarded([]).await;
-    let mut changes = stub.service.access_changes();
+    let mut changes = stub.service.access().access_changes();
     stub.node.create_topic("t", 1);
     crate::stub::settle().await;
     assert!(futures::poll!(Box::pin(changes.changed())).is_pending());

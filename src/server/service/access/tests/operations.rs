@@ -36,24 +36,29 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
     let record = || [PlainRecord { key: None, value: None, headers: Vec::new(), timestamp: None }].into_iter();
     needs(
         write,
-        ann.append(AppendRequest { topic: "t".into(), partition: 0, batch: small(1), conditions: conditions() }),
+        ann.appends().append(AppendRequest {
+            topic: "t".into(),
+            partition: 0,
+            batch: small(1),
+            conditions: conditions(),
+        }),
     );
     for partition in [None, Some(0)] {
-        needs(write, ann.append_records("t".into(), partition, record(), conditions(), None));
+        needs(write, ann.appends().append_records("t".into(), partition, record(), conditions(), None));
     }
-    needs(write, ann.produce(&target, small(1)));
-    needs(write, ann.raise_fence(&target, ("f".into(), 1)));
-    needs(write, ann.open_session(&target, String::new()));
-    needs(write, ann.close_session(&target, ProducerId(1), 0));
-    needs("idempotent-write cluster", ann.new_producer());
-    needs("delete topic 't'", ann.trim(&target, Offset(0)));
-    needs("delete topic 't'", ann.request_compaction(&target));
-    needs("describe topic 't'", ann.compaction_report(&target));
+    needs(write, ann.appends().produce(&target, small(1)));
+    needs(write, ann.appends().raise_fence(&target, ("f".into(), 1)));
+    needs(write, ann.appends().open_session(&target, String::new()));
+    needs(write, ann.appends().close_session(&target, ProducerId(1), 0));
+    needs("idempotent-write cluster", ann.appends().new_producer());
+    needs("delete topic 't'", ann.appends().trim(&target, Offset(0)));
+    needs("delete topic 't'", ann.topics().request_compaction(&target));
+    needs("describe topic 't'", ann.topics().compaction_report(&target));
 
     let from = ReadFrom::Earliest;
     needs(
         read,
-        ann.read(
+        ann.reads().read(
             target.clone(),
             ReadRequest {
                 from,
@@ -68,7 +73,7 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
             },
         ),
     );
-    needs(read, ann.fetch(target.clone(), (from, None), true, 0, Duration::ZERO));
+    needs(read, ann.reads().fetch(target.clone(), (from, None), true, 0, Duration::ZERO));
     let positions = [Position {
         target,
         offset: Offset(0),
@@ -77,7 +82,7 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
         follower_term: None,
         reads_committed: false,
     }];
-    needs(read, async { ann.read_all(&positions, 1, 1, Duration::from_secs(60)).await.remove(0) });
+    needs(read, async { ann.reads().read_all(&positions, 1, 1, Duration::from_secs(60)).await.remove(0) });
 }
 
 #[tokio::test]
@@ -85,22 +90,25 @@ async fn partitions_take_the_right_to_alter_a_topic_and_settings_that_to_alter_i
     let (stub, _, ann) = ann_with([]).await;
     let (configs, change) = ("alter-configs topic 't'", SettingsChange::default());
     let configure = || ConfigureTopic { name: "t".into(), ..ConfigureTopic::default() };
-    needs("create topic 'u'", ann.create_topic("u", &NewTopic::default(), Default::default()));
-    needs("create topic 't'", ann.configure_new_topic(configure()));
-    needs("create topic 't'", ann.topic_for(Operation::Create, "t"));
-    needs("describe-configs topic 't'", ann.topic_for(Operation::DescribeConfigs, "t"));
-    needs("alter topic 't'", ann.alter_topic("t", Some(2), None));
-    needs(configs, ann.alter_topic("t", None, Some(700)));
-    needs(configs, ann.set_topic("t", change));
-    needs(configs, ann.configure_topic(configure()));
-    needs("describe topic 't'", ann.alter_and_set_topic("t", None, None, change));
-    needs("delete topic 't'", ann.delete_topic("t", true));
-    assert_eq!((ann.topic_named([b't'; 16]), ann.topics().await.unwrap().len()), (None, 0));
+    needs("create topic 'u'", ann.topics().create_topic("u", &NewTopic::default(), Default::default()));
+    needs("create topic 't'", ann.topics().configure_new_topic(configure()));
+    needs("create topic 't'", ann.topics().topic_for(Operation::Create, "t"));
+    needs("describe-configs topic 't'", ann.topics().topic_for(Operation::DescribeConfigs, "t"));
+    needs("alter topic 't'", ann.topics().alter_topic("t", Some(2), None));
+    needs(configs, ann.topics().alter_topic("t", None, Some(700)));
+    needs(configs, ann.topics().set_topic("t", change));
+    needs(configs, ann.topics().configure_topic(configure()));
+    needs("describe topic 't'", ann.topics().alter_and_set_topic("t", None, None, change));
+    needs("delete topic 't'", ann.topics().delete_topic("t", true));
+    assert_eq!((ann.topics().topic_named([b't'; 16]), ann.topics().list_topics().await.unwrap().len()), (None, 0));
 
     stub.change_rights([grant("ann", Operation::Alter, Kind::Topic, "t")]).await;
-    needs(configs, ann.alter_topic("t", Some(2), Some(700)));
-    needs(configs, ann.alter_and_set_topic("t", Some(2), None, change));
-    assert_eq!((ann.topic_named([b't'; 16]), ann.topics().await.unwrap().len()), (Some("t".into()), 1));
+    needs(configs, ann.topics().alter_topic("t", Some(2), Some(700)));
+    needs(configs, ann.topics().alter_and_set_topic("t", Some(2), None, change));
+    assert_eq!(
+        (ann.topics().topic_named([b't'; 16]), ann.topics().list_topics().await.unwrap().len()),
+        (Some("t".into()), 1)
+    );
     assert!(stub.proposed(GroupId::CATALOG).is_empty());
 }
 
@@ -109,10 +117,10 @@ async fn who_may_create_in_the_cluster_keeps_the_settings_of_a_new_topic_and_cha
     let (_stub, _, ann) = ann_with([grant("ann", Operation::Create, Kind::Cluster, "*")]).await;
     let kept = [("cleanup.policy".into(), Some("delete".into()))].into();
     let configure = ConfigureTopic { name: "t".into(), kept, ..ConfigureTopic::default() };
-    needs("alter-configs topic 't'", ann.configure_topic(configure.clone()));
-    assert_eq!(outcome(ann.topic_for(Operation::Create, "t").await), "ok");
-    assert_eq!(outcome(ann.configure_new_topic(configure).await), "ok");
-    assert_ne!(ann.kept_settings("t"), Default::default());
+    needs("alter-configs topic 't'", ann.topics().configure_topic(configure.clone()));
+    assert_eq!(outcome(ann.topics().topic_for(Operation::Create, "t").await), "ok");
+    assert_eq!(outcome(ann.topics().configure_new_topic(configure).await), "ok");
+    assert_ne!(ann.topics().kept_settings("t"), Default::default());
 }
 
 #[tokio::test]
@@ -120,54 +128,54 @@ async fn the_cluster_is_looked_at_by_one_right_and_changed_by_another() {
     let (stub, target, ann) = ann_with([]).await;
     let (describe, alter, node) = ("describe cluster", "alter cluster", NodeId(1));
     let stretch = VerifyRequest { after: LogIndex(1), through: LogIndex(2), known: None };
-    needs(describe, ann.layout());
-    needs(describe, ann.holdings(false));
-    needs(describe, ann.verify(target.group(), stretch));
-    needs(describe, ann.accounts(0));
-    needs(describe, ann.refusals(true));
-    needs(describe, ann.await_access(Revision::ZERO));
+    needs(describe, ann.nodes().layout());
+    needs(describe, ann.monitoring().holdings(false));
+    needs(describe, ann.verification().verify(target.group(), stretch));
+    needs(describe, ann.recovery().accounts(0));
+    needs(describe, ann.access().refusals(true));
+    needs(describe, ann.access().await_access(Revision::ZERO));
     needs(describe, ann.target_in_cluster(Operation::Describe, "t", 0));
 
     stub.change_rights([grant("ann", Operation::Describe, Kind::Cluster, "*")]).await;
     for dry_run in [true, false] {
-        needs(alter, ann.mark_node(node, None, NodeMark::Draining, dry_run, false));
-        needs(alter, ann.move_partition(&target, &[node], dry_run));
-        needs(alter, ann.set_replication("t", 1, dry_run));
+        needs(alter, ann.nodes().mark_node(node, None, NodeMark::Draining, dry_run, false));
+        needs(alter, ann.nodes().move_partition(&target, &[node], dry_run));
+        needs(alter, ann.nodes().set_replication("t", 1, dry_run));
     }
-    needs(alter, ann.transfer_leader(&target, node));
-    needs(alter, ann.recover_partition(("t", 0), None));
-    needs(alter, ann.copy_log(target.group(), LogPiece::Oldest));
-    needs(alter, ann.accounts(1));
-    needs(alter, ann.change_access(Vec::new()));
-    needs(alter, ann.delete_topic(":consumers", true));
-    needs(alter, ann.join(crate::service::tests::newcomer(2)));
-    needs("alter-configs cluster", ann.set_topic_defaults(TopicDefaults::default()));
+    needs(alter, ann.nodes().transfer_leader(&target, node));
+    needs(alter, ann.recovery().recover_partition(("t", 0), None));
+    needs(alter, ann.backups().copy_log(target.group(), LogPiece::Oldest));
+    needs(alter, ann.recovery().accounts(1));
+    needs(alter, ann.access().change_access(Vec::new()));
+    needs(alter, ann.topics().delete_topic(":consumers", true));
+    needs(alter, ann.nodes().join(crate::service::tests::newcomer(2)));
+    needs("alter-configs cluster", ann.topics().set_topic_defaults(TopicDefaults::default()));
 
     stub.change_rights([grant("ann", Operation::Alter, Kind::Cluster, "*")]).await;
-    assert_eq!(outcome(ann.set_replication("t", 1, true).await), "ok", "it needs no right on the topic");
+    assert_eq!(outcome(ann.nodes().set_replication("t", 1, true).await), "ok", "it needs no right on the topic");
 }
 
 #[tokio::test]
 async fn a_consumer_group_is_joined_described_and_deleted_each_by_its_own_right() {
     let (stub, _, ann) = ann_with([]).await;
     let (read, claim) = ("read group 'g'", Claim { member: "m", instance: "", generation: 1 });
-    needs(read, ann.join_group("g", JoinRequest::default()));
-    needs(read, ann.sync_group("g", claim, Vec::new()));
-    needs(read, ann.heartbeat("g", claim));
-    needs(read, ann.leave_group("g", "m", ""));
-    needs(read, ann.commit_offsets("g", Some(claim), Vec::new()));
-    needs(read, ann.set_offsets("g", Vec::new()));
-    needs("describe group 'g'", ann.committed_offsets("g"));
-    needs("describe group 'g'", ann.consumer_group("g"));
-    needs("delete group 'g'", ann.delete_group("g"));
-    needs("delete group 'g'", ann.delete_offsets("g", &[]));
+    needs(read, ann.consumer_groups().join_group("g", JoinRequest::default()));
+    needs(read, ann.consumer_groups().sync_group("g", claim, Vec::new()));
+    needs(read, ann.consumer_groups().heartbeat("g", claim));
+    needs(read, ann.consumer_groups().leave_group("g", "m", ""));
+    needs(read, ann.consumer_groups().commit_offsets("g", Some(claim), Vec::new()));
+    needs(read, ann.consumer_groups().set_offsets("g", Vec::new()));
+    needs("describe group 'g'", ann.consumer_groups().committed_offsets("g"));
+    needs("describe group 'g'", ann.consumer_groups().consumer_group("g"));
+    needs("delete group 'g'", ann.consumer_groups().delete_group("g"));
+    needs("delete group 'g'", ann.consumer_groups().delete_offsets("g", &[]));
 
     stub.change_rights([
         grant("ann", Operation::Delete, Kind::Group, "g"),
         grant("ann", Operation::Read, Kind::Topic, "t"),
     ])
     .await;
-    needs("read topic 'u'", ann.delete_offsets("g", &[("t".into(), 0), ("u".into(), 0)]));
+    needs("read topic 'u'", ann.consumer_groups().delete_offsets("g", &[("t".into(), 0), ("u".into(), 0)]));
 }
 
 #[tokio::test]
@@ -184,16 +192,16 @@ async fn offsets_and_groups_are_shown_as_far_as_the_caller_may_describe_them() {
         text: "".into(),
     };
     for group in ["hers", "hidden"] {
-        stub.service.set_offsets(group, vec![at("t"), at("u")]).await.unwrap();
+        stub.service.consumer_groups().set_offsets(group, vec![at("t"), at("u")]).await.unwrap();
     }
     let nothing_read = PartitionOffset { partition: 1, offset: None, ..at("t") };
     stub.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(2), batch_bytes_max: None });
-    stub.service.set_offsets("hers", vec![nothing_read.clone()]).await.unwrap();
-    let held = at_once(ann.holdings(true)).await.unwrap().consumers;
+    stub.service.consumer_groups().set_offsets("hers", vec![nothing_read.clone()]).await.unwrap();
+    let held = at_once(ann.monitoring().holdings(true)).await.unwrap().consumers;
     let held = Vec::from_iter(held.into_iter().map(|group| (group.name, group.offsets)));
     assert_eq!(held, [("hers".into(), [(target.group(), Offset(4))].into())]);
-    assert_eq!(ann.committed_offsets("hers").await.unwrap(), [at("t"), nothing_read]);
-    let groups = ann.consumer_groups().await.unwrap();
+    assert_eq!(ann.consumer_groups().committed_offsets("hers").await.unwrap(), [at("t"), nothing_read]);
+    let groups = ann.consumer_groups().list_groups().await.unwrap();
     assert_eq!(Vec::from_iter(groups.iter().map(|group| &*group.name)), ["hers"]);
 }
 
@@ -209,7 +217,7 @@ fn put_under(lease: i64) -> TxnRequest {
 }
 
 async fn keys_of(caller: &Service) -> LocalKeys {
-    let Ok(KeysAt::Here(keys)) = caller.keys(false).await else { panic!("they are here") };
+    let Ok(KeysAt::Here(keys)) = caller.keys().locate_keys(false).await else { panic!("they are here") };
     keys
 }
 
@@ -225,7 +233,7 @@ async fn keys_are_read_by_a_right_on_the_whole_range_and_a_lease_is_looked_at_by
             assert_eq!(keys.range(&range).await.err().map(|error| error.is_denial()), (!is_permitted).then_some(true));
         }
     }
-    assert_eq!(outcome(stub.service.of_nobody().permit_lease(Operation::Read, &keys.local(), 7)), NO_NAME);
+    assert_eq!(outcome(stub.service.of_nobody().access().permit_lease(Operation::Read, &keys.local(), 7)), NO_NAME);
 }
 
 #[tokio::test]

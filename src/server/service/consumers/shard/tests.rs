@@ -14,15 +14,15 @@ use futures::FutureExt;
 use std::time::Duration;
 
 impl Story {
-    async fn shard<T>(&self, act: impl FnOnce(&mut ConsumerGroups) -> T) -> T {
-        let here = self.service.load_consumer_groups().await.unwrap();
-        self.service.in_shard(&here, |shard, _| act(shard)).unwrap()
+    async fn shard<T>(&self, act: impl FnOnce(&mut GroupShard) -> T) -> T {
+        let here = self.service.consumer_groups().load_consumer_groups().await.unwrap();
+        self.service.consumer_groups().in_shard(&here, |shard, _| act(shard)).unwrap()
     }
 
     async fn ticks(&self, count: u64) {
         for _ in 0..count {
-            let here = self.service.load_consumer_groups().await.unwrap();
-            at_once(self.service.tick_consumer_groups(here, &self.node.log)).await;
+            let here = self.service.consumer_groups().load_consumer_groups().await.unwrap();
+            at_once(self.service.consumer_groups().tick_consumer_groups(here, &self.node.log)).await;
         }
         settle().await;
     }
@@ -41,7 +41,7 @@ impl Story {
 async fn groups_that_nobody_is_in_are_not_remembered() {
     let story = Story::new().await;
     let stranger = Claim { member: "nobody", instance: "", generation: 1 };
-    assert!(matches!(story.service.heartbeat("g", stranger).await, Err(GroupError::UnknownMember)));
+    assert!(matches!(story.service.consumer_groups().heartbeat("g", stranger).await, Err(GroupError::UnknownMember)));
     assert_eq!(story.shard(|shard| shard.groups.len()).await, 0);
 
     let member = story.member().await;
@@ -63,12 +63,15 @@ async fn a_group_is_described_as_it_stands_and_not_as_it_was_last_agreed_on() {
     assert_eq!(story.state().await, Some("CompletingRebalance"));
     story.sync(&first, READS_T).await.unwrap();
     assert_eq!(story.state().await, Some("Stable"));
-    assert!(story.service.join_group("g", request()).now_or_never().is_none(), "the first one must join again");
+    assert!(
+        story.service.consumer_groups().join_group("g", request()).now_or_never().is_none(),
+        "the first one must join again"
+    );
     assert_eq!(story.state().await, Some("PreparingRebalance"));
 
     story.node.set_majority(OFFSETS, false);
-    for member in story.service.consumer_group("g").await.unwrap().unwrap().generation.members {
-        story.service.leave_group("g", &member.id, "").await.unwrap();
+    for member in story.service.consumer_groups().consumer_group("g").await.unwrap().unwrap().generation.members {
+        story.service.consumer_groups().leave_group("g", &member.id, "").await.unwrap();
     }
     assert_eq!((story.state().await, story.agreed_members()), (Some("Empty"), 1));
 }
@@ -99,7 +102,7 @@ async fn a_coordinator_lets_time_pass_by_itself() {
     tokio::select! {
         biased;
         _ = view.changed() => assert_eq!(story.agreed_members(), 0),
-        _ = tokio::time::timeout(Duration::from_secs(10), story.service.clone().coordinate(story.node.log.clone())) => {
+        _ = tokio::time::timeout(Duration::from_secs(10), story.service.consumer_groups().coordinate(story.node.log.clone())) => {
             panic!("the silent member stays");
         }
     }
@@ -118,8 +121,8 @@ async fn a_group_whose_last_member_left_during_an_outage_can_be_reset_after_it()
     story.ticks(2).await;
     story.ticks(1).await;
     assert_eq!(story.node.proposed(OFFSETS).len(), 1);
-    story.service.set_offsets("g", vec![offset("t")]).await.expect("nobody is in it");
-    story.service.delete_group("g").await.expect("nobody is in it");
+    story.service.consumer_groups().set_offsets("g", vec![offset("t")]).await.expect("nobody is in it");
+    story.service.consumer_groups().delete_group("g").await.expect("nobody is in it");
 }
 
 #[tokio::test]
@@ -132,7 +135,7 @@ async fn who_waits_for_a_rebalance_is_sent_on_when_the_coordinator_is_deposed_or
                 story.stopping.send_replace(true);
             } else {
                 story.node.driver().group(OFFSETS).elect(None);
-                assert!(story.service.consumer_groups().await.unwrap().is_empty());
+                assert!(story.service.consumer_groups().list_groups().await.unwrap().is_empty());
             }
         };
         let (waited, ()) = futures::join!(story.join(request()), end);
@@ -146,10 +149,13 @@ async fn members_join_again_when_a_topic_of_theirs_was_made_again_and_not_for_an
     let member = story.member().await;
     story.node.create_topic("other", 1);
     story.ticks(LOOK_TICKS).await;
-    story.service.heartbeat("g", claim(&member)).await.expect("it does not read that one");
+    story.service.consumer_groups().heartbeat("g", claim(&member)).await.expect("it does not read that one");
     story.make_t_again();
     story.ticks(LOOK_TICKS).await;
-    assert!(matches!(story.service.heartbeat("g", claim(&member)).await, Err(GroupError::Rebalancing)));
+    assert!(matches!(
+        story.service.consumer_groups().heartbeat("g", claim(&member)).await,
+        Err(GroupError::Rebalancing)
+    ));
 }
 
 #[tokio::test]
@@ -161,7 +167,7 @@ async fn a_generation_does_not_end_for_what_the_one_before_it_read() {
     let again = story.join(JoinRequest { member: member.member, ..request() }).await.unwrap();
     story.sync(&again, READS_T).await.unwrap();
     story.shard(|shard| shard.end_generations_of_old_topics(&before, &story.node.catalog())).await;
-    story.service.heartbeat("g", claim(&again)).await.expect("it reads the new topic");
+    story.service.consumer_groups().heartbeat("g", claim(&again)).await.expect("it reads the new topic");
 }
 
 #[tokio::test]
@@ -235,12 +241,12 @@ async fn the_log_says_once_a_minute_that_consumers_find_no_room() {
     assert!(matches!(story.sync(&joined, vec![1; 1 << 20].into()).await, Err(GroupError::Full(_))));
 
     let (log, catalog) = (&story.node.log, story.node.catalog());
-    let warnings = |shard: &mut ConsumerGroups, ticks: u64| {
+    let warnings = |shard: &mut GroupShard, ticks: u64| {
         (0..ticks).for_each(|_| drop(shard.tick(&Consumers::default(), &catalog, log)));
         story.node.logged("refusing consumer group requests").len()
     };
     assert_eq!(story.shard(|shard| warnings(shard, 1)).await, 1);
-    let shard = &mut ConsumerGroups::loaded(Leadership { group: OFFSETS, term: Term(1) }, &Consumers::default());
+    let shard = &mut GroupShard::loaded(Leadership { group: OFFSETS, term: Term(1) }, &Consumers::default());
     assert_eq!(warnings(shard, 1), 0);
     let mut refused = |ticks| {
         shard.is_full = true;
@@ -260,9 +266,9 @@ fn commit(group: &str, topic: TopicId, partitions: u32, text: &str) -> Bytes {
 async fn a_silent_share_member_expires_after_the_share_session_timeout_and_its_group_stays() {
     let story = Story::new().await;
     let timeout = [("share.session.timeout.ms".to_owned(), Some("6000".to_owned()))];
-    story.service.configure_group("g", &timeout, false).await.unwrap();
+    story.service.consumer_groups().configure_group("g", &timeout, false).await.unwrap();
     let join = ShareHeartbeat { member: "a".into(), topics: Some(vec!["t".into()]), ..Default::default() };
-    story.service.share_heartbeat("g", join).await.unwrap();
+    story.service.consumer_groups().share_heartbeat("g", join).await.unwrap();
     assert_eq!(story.state().await, Some("Stable"));
     story.silence().await;
     story.ticks(EXPIRE_TICKS).await;

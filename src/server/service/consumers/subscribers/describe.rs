@@ -3,8 +3,8 @@
 use super::live::{assignor_of, topics_of, LiveGroup};
 use super::share;
 use crate::service::consumers::assignment::{encode_assignment, encode_subscription};
+use crate::service::consumers::ConsumerGroups;
 use crate::service::consumers::{check_name, GroupDescription, GroupError};
-use crate::service::Service;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::TopicId;
 use balsa_state::catalog::Catalog;
@@ -103,25 +103,25 @@ impl LiveGroup {
     }
 }
 
-impl Service {
+impl ConsumerGroups<'_> {
     /// Describes a group that uses the consumer protocol.
     ///
     /// # Errors
     /// `NotFound` for other types of group. As in Kafka, the caller must be allowed to describe all assigned topics.
-    pub async fn describe_subscribers(&self, name: &str) -> Result<SubscribersDescription, GroupError> {
+    pub async fn describe_subscribers(self, name: &str) -> Result<SubscribersDescription, GroupError> {
         self.describe_members(name, false).await
     }
 
     /// Describes a share group. Its members have no target assignment.
     ///
     /// # Errors
-    /// As [`Service::describe_subscribers`].
-    pub async fn describe_share_group(&self, name: &str) -> Result<SubscribersDescription, GroupError> {
+    /// As [`ConsumerGroups::describe_subscribers`].
+    pub async fn describe_share_group(self, name: &str) -> Result<SubscribersDescription, GroupError> {
         self.describe_members(name, true).await
     }
 
-    async fn describe_members(&self, name: &str, is_share: bool) -> Result<SubscribersDescription, GroupError> {
-        self.permit(Operation::Describe, Kind::Group, name)?;
+    async fn describe_members(self, name: &str, is_share: bool) -> Result<SubscribersDescription, GroupError> {
+        self.service.access().permit(Operation::Describe, Kind::Group, name)?;
         check_name(name)?;
         let (here, catalog) = (self.load_consumer_groups().await?, self.router.catalog());
         let described = self.in_shard(&here, |shard, consumers| {
@@ -130,7 +130,7 @@ impl Service {
         })?;
         let described = described.ok_or(GroupError::NotFound)?;
         let mut topics = described.members.iter().flat_map(|member| member.assigned.iter().chain(&member.target));
-        if topics.any(|topic| !self.may(Operation::Describe, Kind::Topic, &topic.name)) {
+        if topics.any(|topic| !self.service.access().may(Operation::Describe, Kind::Topic, &topic.name)) {
             return Err(GroupError::HiddenTopics);
         }
         Ok(described)

@@ -18,8 +18,7 @@ pub(super) use live::LiveGroup;
 
 use super::events::{Event, Who};
 use super::shard::Here;
-use super::{check_name, Claim, GroupError};
-use crate::service::Service;
+use super::{check_name, Claim, ConsumerGroups, GroupError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_state::consumers::{ConsumerGroup, Consumers, ConsumersCommand, Subscriber};
@@ -45,12 +44,12 @@ pub struct MemberAssignment {
     pub partitions: Vec<TopicPartition>,
 }
 
-impl Service {
+impl ConsumerGroups<'_> {
     /// Whether clients should be offered this protocol. librdkafka asks once, so a cluster that is about to reach its
     /// feature level counts.
     #[must_use]
-    pub fn offers_subscribers(&self) -> bool {
-        self.is_new_cluster() || self.router.catalog().level_known() >= LEVEL_OF_SUBSCRIBERS
+    pub fn offers_subscribers(self) -> bool {
+        self.service.is_new_cluster() || self.router.catalog().level_known() >= LEVEL_OF_SUBSCRIBERS
     }
 
     /// Handles a heartbeat. Returns `None` if the member has left.
@@ -58,14 +57,18 @@ impl Service {
     /// # Errors
     /// If the request is invalid, the member must join again, or a change cannot be committed.
     pub async fn subscriber_heartbeat(
-        &self,
+        self,
         name: &str,
         mut request: SubscriberHeartbeat,
     ) -> Result<Option<MemberAssignment>, GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
-        request.names.iter().flatten().try_for_each(|topic| self.permit(Operation::Describe, Kind::Topic, topic))?;
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
+        request
+            .names
+            .iter()
+            .flatten()
+            .try_for_each(|topic| self.service.access().permit(Operation::Describe, Kind::Topic, topic))?;
         if request.member.is_empty() && request.intent == Intent::Join {
-            request.member = uuid::Uuid::from_bytes(self.new_uuid()).to_string().into();
+            request.member = uuid::Uuid::from_bytes(self.service.new_uuid()).to_string().into();
         }
         validate(name, &mut request)?;
         let here = self.load_consumer_groups().await?;
@@ -96,7 +99,7 @@ impl Service {
         })
     }
 
-    async fn record_heartbeat(&self, here: &Here, name: &str, request: &SubscriberHeartbeat) -> Result<(), GroupError> {
+    async fn record_heartbeat(self, here: &Here, name: &str, request: &SubscriberHeartbeat) -> Result<(), GroupError> {
         let (id, catalog, is_join) = (&request.member, self.router.catalog(), request.intent == Intent::Join);
         let matched_at = Some((live::topics_version(&catalog), catalog.access().revision().0));
         let to_match = self.in_live_group(here, name, |live, group, now| {
@@ -143,7 +146,7 @@ impl Service {
     }
 
     async fn advance_subscriber(
-        &self,
+        self,
         here: &Here,
         name: &str,
         request: &SubscriberHeartbeat,
@@ -201,7 +204,7 @@ impl Service {
 
     /// Removes a subscriber for an administrator, who names its member id, its instance id or both.
     pub(super) async fn remove_subscriber(
-        &self,
+        self,
         here: &Here,
         name: &str,
         id: &str,
@@ -215,7 +218,7 @@ impl Service {
     }
 
     /// Holds back a classic member while subscribers have the group. After `wait`, its client is told to try again.
-    pub(super) async fn await_classic_turn(&self, here: &Here, name: &str, wait: Duration) -> Result<(), GroupError> {
+    pub(super) async fn await_classic_turn(self, here: &Here, name: &str, wait: Duration) -> Result<(), GroupError> {
         let may_join = |consumers: &Consumers| {
             consumers.group(name).is_none_or(|group| group.subscribers.is_empty() || group.is_classic())
         };
@@ -226,13 +229,13 @@ impl Service {
     }
 
     /// Removes the subscribers whose time is up.
-    pub(super) async fn expire_subscribers(&self, here: &Here) {
+    pub(super) async fn expire_subscribers(self, here: &Here) {
         let (catalog, mut removals) = (self.router.catalog(), Vec::new());
         let _ = self.in_shard(here, |shard, consumers| {
             let now = shard.now_ms();
             for (name, group) in consumers.subscribed_groups() {
                 let session_ms = match group.is_share() {
-                    true => self.queue_settings(name).session_ms,
+                    true => self.service.queues().queue_settings(name).session_ms,
                     false => catalog.group_settings(name).session_ms(),
                 };
                 for (change, event) in shard.live(name).expire(&group.subscribers, session_ms, now) {
@@ -251,7 +254,7 @@ impl Service {
     }
 
     async fn change_subscriber(
-        &self,
+        self,
         here: &Here,
         name: &str,
         change: SubscriberChange,
@@ -262,7 +265,7 @@ impl Service {
 
     /// Returns once the applied state shows the change.
     async fn change_member(
-        &self,
+        self,
         here: &Here,
         name: &str,
         command: ConsumersCommand,
@@ -277,7 +280,7 @@ impl Service {
 
     /// Acts on a group's in-memory and applied state, at the current time.
     fn in_live_group<T>(
-        &self,
+        self,
         here: &Here,
         name: &str,
         act: impl FnOnce(&mut LiveGroup, &ConsumerGroup, u64) -> Result<T, GroupError>,

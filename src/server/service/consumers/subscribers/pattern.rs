@@ -1,7 +1,7 @@
 //! Subscriptions by regular expression. As in Kafka, a pattern has RE2's syntax, and must match a topic's whole name.
 
+use crate::service::consumers::ConsumerGroups;
 use crate::service::consumers::GroupError;
-use crate::service::Service;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::background;
 use balsa_common::ids::TopicId;
@@ -48,17 +48,18 @@ fn unquote(mut rest: &str) -> String {
     plain + rest
 }
 
-impl Service {
+impl ConsumerGroups<'_> {
     /// The matching topics that the caller may describe.
-    pub(super) async fn match_topics(&self, pattern: &str, catalog: &Catalog) -> Result<BTreeSet<TopicId>, GroupError> {
+    pub(super) async fn match_topics(self, pattern: &str, catalog: &Catalog) -> Result<BTreeSet<TopicId>, GroupError> {
         if pattern.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let (regex, topics, service) = (compile(pattern)?, Vec::from_iter(catalog.topics().cloned()), self.clone());
+        let (regex, topics, service) =
+            (compile(pattern)?, Vec::from_iter(catalog.topics().cloned()), self.service.clone());
         let matching = async move {
             let mut matched = BTreeSet::new();
             for (at, topic) in topics.into_iter().enumerate() {
-                if regex.is_match(&topic.name) && service.may(Operation::Describe, Kind::Topic, &topic.name) {
+                if regex.is_match(&topic.name) && service.access().may(Operation::Describe, Kind::Topic, &topic.name) {
                     matched.insert(topic.id);
                 }
                 if at % TOPICS_PER_TURN == 0 {

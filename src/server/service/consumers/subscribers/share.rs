@@ -5,8 +5,9 @@
 use super::{live, reconcile, validate, Intent, MemberAssignment, SubscriberHeartbeat, RECONCILING_INTERVAL_MS};
 use crate::service::consumers::events::Event;
 use crate::service::consumers::shard::Here;
+use crate::service::consumers::ConsumerGroups;
 use crate::service::consumers::GroupError;
-use crate::service::{Service, ServiceError};
+use crate::service::ServiceError;
 use balsa_common::access::{Kind, Operation};
 use balsa_state::catalog::Catalog;
 use balsa_state::consumers::{ConsumersCommand, Subscriber, SubscriberChange, Subscribers};
@@ -30,18 +31,22 @@ pub struct ShareHeartbeat {
     pub topics: Option<Vec<Arc<str>>>,
 }
 
-impl Service {
+impl ConsumerGroups<'_> {
     /// Handles a heartbeat on the coordinator. Returns `None` if the member has left.
     ///
     /// # Errors
     /// `NotFound` if a consumer group has the name. After `UnknownMember` or `FencedEpoch`, the member must join again.
     pub async fn share_heartbeat(
-        &self,
+        self,
         name: &str,
         request: ShareHeartbeat,
     ) -> Result<Option<MemberAssignment>, GroupError> {
-        self.permit(Operation::Read, Kind::Group, name)?;
-        request.topics.iter().flatten().try_for_each(|topic| self.permit(Operation::Describe, Kind::Topic, topic))?;
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
+        request
+            .topics
+            .iter()
+            .flatten()
+            .try_for_each(|topic| self.service.access().permit(Operation::Describe, Kind::Topic, topic))?;
         let request = validated(name, request)?;
         let here = self.load_consumer_groups().await?;
         self.router.await_level(LEVEL_OF_SUBSCRIBERS).await.map_err(|_| GroupError::NotUpgraded)?;
@@ -58,7 +63,7 @@ impl Service {
     }
 
     async fn try_share_heartbeat(
-        &self,
+        self,
         here: &Here,
         name: &str,
         request: &SubscriberHeartbeat,
@@ -76,10 +81,10 @@ impl Service {
         let mut catalog = self.router.catalog();
         if known.is_some_and(|known| catalog.next_group() < known.topics_below) {
             // With older metadata than the last coordinator's, this node would take existing topics for deleted ones.
-            catalog = self.newest_catalog().await.map_err(ServiceError::from)?;
+            catalog = self.service.newest_catalog().await.map_err(ServiceError::from)?;
         }
         let member = next_record(&group.subscribers, request, &catalog)?;
-        let mut interval_ms = self.queue_settings(name).heartbeat_ms;
+        let mut interval_ms = self.service.queues().queue_settings(name).heartbeat_ms;
         if member.selection.matched.len() < member.selection.names.len() {
             interval_ms = interval_ms.min(RECONCILING_INTERVAL_MS);
         }

@@ -35,7 +35,7 @@ fn keep(stub: &ServingNode, logs: Vec<(GroupId, LogEnd)>) {
 
 /// Recovers a partition, and returns the plan.
 async fn recover(stub: &ServingNode, partition: (&str, u32), group: GroupId) -> RecoveryPlan {
-    once_answered(async || match stub.service.recover_partition(partition, Some(group)).await {
+    once_answered(async || match stub.service.recovery().recover_partition(partition, Some(group)).await {
         Err(ServiceError { cause: Cause::Overloaded(_), .. }) => None,
         outcome => Some(outcome.unwrap()),
     })
@@ -85,7 +85,8 @@ async fn a_survivor_that_can_be_elected_by_the_members_in_its_own_log_needs_no_r
         (&[1, 2, 3], &[1], false),
     ] {
         keep(&stub, vec![(group, log_of(1, (2, 9), voters, outgoing))]);
-        let refusal = stub.service.recover_partition(("t", 0), None).await.err().map(|error| error.to_string());
+        let refusal =
+            stub.service.recovery().recover_partition(("t", 0), None).await.err().map(|error| error.to_string());
         let expected = has_majority.then_some("t/0 has a majority; there is nothing to recover");
         assert_eq!(refusal.as_deref(), expected, "{voters:?} {outgoing:?}");
     }
@@ -154,7 +155,7 @@ async fn the_account_names_the_consumer_groups_that_have_read_beyond_the_end_of_
     {
         let (topic, offset) = (topic.into(), Some(Offset(offset)));
         let at = PartitionOffset { topic, partition, offset, epoch: 0, text: "".into() };
-        stub.service.commit_offsets(name, None, vec![at]).await.unwrap();
+        stub.service.consumer_groups().commit_offsets(name, None, vec![at]).await.unwrap();
     }
     let mut machine = Machine::restore(&Machine::initial_partition(offsets, TopicKind::Consumers, 0)).unwrap();
     for command in stub.proposed(offsets) {
@@ -177,7 +178,7 @@ async fn the_keys_and_the_committed_offsets_are_recovered_in_any_order() {
     for (topic, group, end) in
         [(":keys", GroupId(1), "no key is left"), (":consumers", offsets, "no committed offset is left")]
     {
-        let plan = stub.service.recover_partition((topic, 0), Some(group)).await.unwrap();
+        let plan = stub.service.recovery().recover_partition((topic, 0), Some(group)).await.unwrap();
         assert!(plan.account.ends_with(end), "{}", plan.account);
     }
 }

@@ -1,0 +1,43 @@
+//! Appends batches to partitions.
+//!
+//! - `append`: one batch, a fencing token or a trim; `stream`: pipelined batches; `records`: plain records.
+//! - `produce`: batches from Kafka-style producers, and their ids; `sessions`: Balsa's own producers.
+//!
+//! [`Appends`] owns the unused producer ids and each partition's bytes in flight, and proposes to partitions and the
+//! catalog. It calls these capabilities: `access`, `memory`, `topics`.
+
+mod append;
+mod produce;
+mod records;
+mod sessions;
+mod stream;
+
+pub use append::{Acknowledgement, AppendRequest};
+pub use records::{PlainRecord, SessionPosition};
+pub use sessions::OpenedSession;
+pub use stream::{BatchRange, ClientGone, NumberedAppend, NumberedOutcome};
+
+use super::Service;
+use crate::router::Router;
+
+/// Appends to partitions.
+#[derive(Clone, Copy)]
+pub struct Appends<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    state: &'a AppendsState,
+}
+
+#[derive(Default)]
+pub(super) struct AppendsState {
+    producer_ids: produce::ProducerIds,
+    produced: produce::InFlight,
+}
+
+impl Service {
+    #[inline]
+    #[must_use]
+    pub fn appends(&self) -> Appends<'_> {
+        Appends { service: self, router: self.router(), state: &self.shared.appends }
+    }
+}

@@ -1,0 +1,175 @@
+//! Appends from Kafka-style producers, which open no session and assign their own sequence numbers.
+//!
+//! Each batch is submitted before the next is examined, so a connection's batches keep their order; their outcomes are
+//! awaited concurrently. If a partition has too many bytes in flight, the next batch waits, because a refused batch
+//! would be resent out of order. Only the leader accepts batches. Forwarding would be just as safe, but the producer
+//! would never learn the leader.
+
+use super::Appends;
+use crate::router::RouteError;
+use crate::service::large::{aside, LEVEL_OF_LARGE_BATCHES};
+use crate::service::memory::{MemoryBudget, Reservation};
+use crate::service::{Acknowledgement, Cause, ServiceError, Target};
+use balsa_batch as batch;
+use balsa_batch::{ContentLimits, PackedError};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, Offset, ProducerId};
+use balsa_common::limits::{RAFT_UNCOMMITTED_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_group::driver::{Append, CommandError, Waiter};
+use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
+use balsa_state::catalog::CatalogCommand;
+use balsa_state::partition::{PartitionCommand, TransactionCommand, LEVEL_OF_PRODUCE_ON};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// Producer ids that this node has reserved but not yet assigned. Ids left over at shutdown are never used.
+#[derive(Default)]
+pub(super) struct ProducerIds(Mutex<Range<u64>>);
+
+/// The limit on one partition's in-flight bytes on this node. Raft refuses proposals beyond twice this amount.
+const IN_FLIGHT_BYTES: usize = RAFT_UNCOMMITTED_BYTES_MAX as usize / 2;
+
+/// Each partition's memory budget for in-flight batches.
+#[derive(Default)]
+pub(super) struct InFlight(Mutex<BTreeMap<GroupId, MemoryBudget>>);
+
+impl InFlight {
+    async fn room(&self, group: GroupId, bytes: usize) -> Result<Reservation, Cause> {
+        let new = || MemoryBudget::new(IN_FLIGHT_BYTES, "pending batches for this partition");
+        let room = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone();
+        room.take(bytes).await
+    }
+}
+
+const IDS_AT_ONCE: u32 = 1_000;
+const _: () = assert!(IDS_AT_ONCE <= PRODUCERS_GIVEN_MAX);
+
+impl Appends<'_> {
+    /// The log start offset, as far as this node knows.
+    #[must_use]
+    pub fn local_start_offset(self, target: &Target) -> Offset {
+        self.router.driver().look(target.group(), |view| view.start).unwrap_or_default()
+    }
+
+    /// Submits one batch, which may be compressed. The returned future resolves to its outcome.
+    ///
+    /// # Errors
+    /// If the batch is refused, or this node does not lead the partition. The append did not happen.
+    pub async fn produce(
+        self,
+        target: &Target,
+        batch: Bytes,
+    ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
+        self.produce_as(None, target, batch).await
+    }
+
+    /// The same for a request that may name a transactional id, as a transactional batch requires.
+    ///
+    /// # Errors
+    /// As [`Appends::produce`].
+    pub async fn produce_as(
+        self,
+        transactional_id: Option<&str>,
+        target: &Target,
+        batch: Bytes,
+    ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
+        if batch::is_transactional(&batch) {
+            let id = transactional_id.ok_or(Cause::Batch(batch::BatchError::Transactional))?;
+            self.service.access().permit(Operation::Write, Kind::TransactionalId, id)?;
+        }
+        self.service.access().permit_at(Operation::Write, target)?;
+        let began = Instant::now();
+        self.count_append(&batch);
+        let handed_over = self.submit_produced(target, batch).await;
+        let outcome = handed_over.map_err(|cause| self.service.error_at(target, cause));
+        let outcome = outcome.inspect_err(|error| self.service.metrics().appends.failed(error.failure(), 1))?;
+        let (service, target) = (self.service.clone(), target.clone());
+        Ok(async move {
+            let shut_down = || Err(CommandError::ShuttingDown { handed_over: true });
+            let committed = outcome.await.unwrap_or_else(|_| shut_down()).map_err(RouteError::from);
+            let outcome =
+                service.appends().receipt(&target, committed).map(|receipt| Acknowledgement { receipt, leader: None });
+            service.appends().count_outcome(&outcome, 1);
+            outcome.inspect(|_| service.metrics().appends.durations.add(began.elapsed(), 1))
+        })
+    }
+
+    async fn submit_produced(
+        self,
+        target: &Target,
+        batch: Bytes,
+    ) -> Result<oneshot::Receiver<balsa_group::driver::CommitResult>, Cause> {
+        let batch = self.admit_packed(target, batch).await?;
+        if !self.router.leader(target.group()).is_here() {
+            return Err(self.service.no_leader(target.to_string(), target.group()));
+        }
+        // Before the batch is copied into its command.
+        let turn = if batch.len() > SMALL_BYTES_MAX {
+            Some(self.service.memory().room_to_append(batch.len()).await?)
+        } else {
+            None
+        };
+        let command = match self.router.catalog().level() >= LEVEL_OF_PRODUCE_ON {
+            _ if batch::is_transactional(&batch) => {
+                PartitionCommand::Transaction(TransactionCommand::Produce { batch })
+            }
+            true => PartitionCommand::ProduceOn { batch },
+            false => PartitionCommand::Produce { batch },
+        };
+        let command = command.encode();
+        let failed = |error| self.service.route_failed(target.to_string(), target.group(), error);
+        self.router.require_level(&command).await.map_err(failed)?;
+        let room = match turn {
+            Some(turn) => turn,
+            None => self.state.produced.room(target.group(), command.len()).await?,
+        };
+        let (reply, outcome) = oneshot::channel();
+        let waiter = Waiter::Roomed(reply, room.into_permit());
+        let append = Append { group: target.group(), term: None, commands: command.into(), waiter };
+        let handed = self.router.driver().append_all(&mut vec![append]).await;
+        handed.map_err(|_| Cause::ShuttingDown)?;
+        Ok(outcome)
+    }
+
+    /// Allocates a producer id that has never been used.
+    ///
+    /// # Errors
+    /// If this node cannot reserve more ids in the catalog.
+    pub async fn new_producer(self) -> Result<ProducerId, ServiceError> {
+        self.service.access().permit_producer()?;
+        self.unused_producer().await
+    }
+
+    pub(in crate::service) async fn unused_producer(self) -> Result<ProducerId, ServiceError> {
+        let next = || self.state.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner).next();
+        if let Some(id) = next() {
+            return Ok(ProducerId(id));
+        }
+        let give = CatalogCommand::allocate_producer_ids(IDS_AT_ONCE);
+        let ProducerId(first) = self.service.replicate("producer ids", GroupId::CATALOG, give).await?;
+        // A concurrent call may have reserved another range. Its remaining ids are discarded.
+        *self.state.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner) =
+            first + 1..first + u64::from(IDS_AT_ONCE);
+        Ok(ProducerId(first))
+    }
+
+    /// The full check of a batch that may be compressed. Returns it as it is to be stored.
+    async fn admit_packed(self, target: &Target, batch: Bytes) -> Result<Bytes, Cause> {
+        let mut limits =
+            if target.level < LEVEL_OF_LARGE_BATCHES { ContentLimits::BELOW_LEVEL_4 } else { ContentLimits::NEWEST };
+        match target.admit_packed(batch.clone(), limits.quick()) {
+            Err(Cause::Packed(PackedError::UnpackedTooLong { .. } | PackedError::RecordTooLong { .. })) => {}
+            admitted => return admitted,
+        }
+        let (settings, target) = (self.service.topics().kept_settings(&target.topic.name), target.clone());
+        if let Some(Ok(bytes)) = settings.get("max.decompressed.message.bytes").map(|value| value.parse::<usize>()) {
+            limits.record_bytes = limits.record_bytes.min(bytes);
+        }
+        aside(move || target.admit_packed(batch, limits)).await?
+    }
+}

@@ -1,0 +1,429 @@
+//! Keys and leases: their internal topic, and its local replica.
+//!
+//! The topic is created on first use. A write goes through the leader's log, and is acknowledged only after this node
+//! has applied it too, so a client reads its own writes here. The local replica serves reads and watches; a node
+//! without one forwards them.
+//!
+//! [`KeyStore`] owns the memory budgets for reads of keys and the count of writes before the first quota, and proposes
+//! to `:keys`. It calls these capabilities: `access`, `memory`.
+
+mod key_figures;
+mod quota;
+mod scans;
+
+pub use key_figures::KeysSize;
+pub use scans::{Reserved, ResponseSize};
+
+use super::memory::MemoryBudget;
+use super::{Cause, Service, ServiceError};
+use crate::hop::Hop;
+use crate::router::{RouteError, Router, View};
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
+use balsa_common::limits::COMMAND_BYTES_MAX;
+use balsa_common::limits::KEYS_HELD_BYTES_MAX;
+use balsa_common::metrics::KeyOperation;
+use balsa_common::results::{KeysRejection, Rejection};
+use balsa_common::watch;
+use balsa_group::driver::GroupView;
+use balsa_group::machine::Command;
+use balsa_state::catalog::{Node, TopicKind};
+use balsa_state::keys::command::Needs;
+use balsa_state::keys::{Keys, KeysCommand, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+use balsa_state::proposal::Proposal;
+use balsa_state::stepped::SteppedState;
+use balsa_state::MachineView;
+use quota::EarlyWrites;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How keys are called in errors.
+const KEYS: &str = "the key-value store";
+/// How long a replica that is to come up here, or to catch up, is waited for.
+const HERE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a leader is waited for that has yet to be elected.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a replica that came up waits for a majority before it is content with what it has stored.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
+
+/// Where keys are served.
+#[allow(clippy::large_enum_variant)] // made for each request, and taken apart at once
+pub enum KeysAt {
+    Here(LocalKeys),
+    /// On another node.
+    There(Hop),
+}
+
+/// The replica here that has caught up with the cluster since it came up; zero if none has.
+#[derive(Default)]
+struct CaughtUp(AtomicU64);
+
+/// The replica of this node. Cheap to clone.
+#[derive(Clone)]
+pub struct LocalKeys {
+    service: Service,
+    group: GroupId,
+    view: View,
+}
+
+/// Finds the replica that serves keys and leases.
+#[derive(Clone, Copy)]
+pub struct KeyStore<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    state: &'a KeyStoreState,
+}
+
+pub(super) struct KeyStoreState {
+    keys_caught_up: CaughtUp,
+    early_key_writes: EarlyWrites,
+    key_scan_room: MemoryBudget,
+    key_response_room: MemoryBudget,
+}
+
+impl Default for KeyStoreState {
+    fn default() -> KeyStoreState {
+        KeyStoreState {
+            keys_caught_up: CaughtUp::default(),
+            early_key_writes: EarlyWrites::default(),
+            key_scan_room: MemoryBudget::new(KEYS_HELD_BYTES_MAX, "long reads of keys"),
+            key_response_room: MemoryBudget::new(KEYS_HELD_BYTES_MAX, "keys that clients have not read"),
+        }
+    }
+}
+
+impl Service {
+    #[inline]
+    #[must_use]
+    pub fn keys(&self) -> KeyStore<'_> {
+        KeyStore { service: self, router: self.router(), state: &self.shared.keys }
+    }
+}
+
+impl KeyStore<'_> {
+    /// The node that serves the keys: this one, or another unless the request was already forwarded.
+    ///
+    /// # Errors
+    /// If their topic cannot be created now, or no node with a replica is reachable.
+    pub async fn locate_keys(self, passed_on: bool) -> Result<KeysAt, ServiceError> {
+        let partition = Box::pin(self.service.ensure_internal(TopicKind::Keys, KEYS)).await?;
+        let (group, me) = (partition.group, self.service.node());
+        if partition.members.voters.iter().any(|voter| voter.node() == me) {
+            let hosted = tokio::time::timeout(HERE_TIMEOUT, self.router.driver().view_once_hosted(group)).await;
+            if let Ok(Some(view)) = hosted {
+                return Ok(KeysAt::Here(LocalKeys { service: self.service.clone(), group, view }));
+            }
+        }
+        match self.router.reachable_host(&partition).filter(|_| !passed_on) {
+            Some(node) => Ok(KeysAt::There(self.service.hop(node))),
+            None => Err(self.service.no_leader(KEYS.into(), group).into()),
+        }
+    }
+
+    /// The keys' revision and term, if they have a replica here. It waits for nothing.
+    #[must_use]
+    pub fn keys_revision(self) -> Option<(i64, Term)> {
+        self.router
+            .driver()
+            .look(self.service.internal_partition(TopicKind::Keys)?.group, |view| (keys_in(view).revision(), view.term))
+    }
+
+    /// The first half of the cluster id; zero before bootstrap.
+    #[must_use]
+    pub fn cluster_number(self) -> u64 {
+        let half = self.router.catalog().cluster().and_then(|cluster| cluster.id.0.first_chunk().copied());
+        u64::from_be_bytes(half.unwrap_or_default())
+    }
+
+    /// The cluster's nodes, for clients that ask for members, each with whether it votes on the keys.
+    #[must_use]
+    pub fn members(self) -> Vec<(Arc<Node>, bool)> {
+        let (catalog, partition) = (self.router.catalog(), self.service.internal_partition(TopicKind::Keys));
+        let voters = partition.as_ref().map(|partition| &partition.members.voters);
+        let votes = |node: NodeId| voters.is_none_or(|voters| voters.iter().any(|voter| voter.node() == node));
+        catalog.nodes().map(|node| (node.clone(), votes(node.id))).collect()
+    }
+
+    /// A number that nobody has drawn, for a lease.
+    #[must_use]
+    pub fn new_lease_id(self) -> i64 {
+        let [bytes @ .., _, _, _, _, _, _, _, _] = self.service.new_uuid();
+        (i64::from_be_bytes(bytes) & i64::MAX).max(1)
+    }
+}
+
+impl LocalKeys {
+    /// As this node knows them.
+    #[must_use]
+    pub fn local(&self) -> Arc<Keys> {
+        keys_in(&self.view.borrow())
+    }
+
+    /// At least as new as every change that was acknowledged before the call.
+    ///
+    /// # Errors
+    /// If no majority answers.
+    pub async fn newest(&self) -> Result<Arc<Keys>, ServiceError> {
+        let point = self.service.router().driver().tail(self.group).await;
+        let point = point.map_err(|error| self.failed(RouteError::Here(error)))?;
+        self.at_step(point.tail.0).await
+    }
+
+    /// The local, possibly stale keys. They include all writes acknowledged before this replica started, unless no
+    /// majority responds; the locally stored state is then used.
+    pub async fn recent(&self) -> Arc<Keys> {
+        let (replica, caught_up) = (self.view.borrow().id.0, &self.service.keys().state.keys_caught_up.0);
+        if caught_up.load(Ordering::Relaxed) == replica {
+            return self.local();
+        }
+        let newest = async {
+            while self.newest().await.is_err() {
+                tokio::time::sleep(CATCH_UP_PAUSE).await;
+            }
+        };
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, newest).await;
+        caught_up.store(replica, Ordering::Relaxed);
+        self.local()
+    }
+
+    /// The same for a request that must be answered soon, even without a majority.
+    pub async fn recent_or_stored(&self) -> Arc<Keys> {
+        tokio::time::timeout(ELECTION_TIMEOUT, self.recent()).await.unwrap_or_else(|_| self.local())
+    }
+
+    /// Once this node's replica has come so far.
+    async fn at_step(&self, step: u64) -> Result<Arc<Keys>, ServiceError> {
+        let mut view = self.view.clone();
+        let reached = async { view.wait_for(|view| keys_in(view).steps() >= step).await.map(|view| keys_in(&view)) };
+        match tokio::time::timeout(HERE_TIMEOUT, reached).await {
+            Ok(Ok(keys)) => Ok(keys),
+            Ok(Err(_)) => Err(Cause::ShuttingDown.into()),
+            Err(_) => Err(self.service.no_leader(KEYS.into(), self.group).into()),
+        }
+    }
+
+    /// Changes as they are applied here.
+    #[must_use]
+    pub fn follow(&self) -> watch::Receiver<GroupView<MachineView>> {
+        self.view.clone()
+    }
+
+    /// Whether this replica has stopped advancing because its disk is full.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.view.borrow().is_paused
+    }
+
+    /// The node that serves this one's clients while it is paused.
+    #[must_use]
+    pub fn substitute(&self) -> Option<Hop> {
+        let partition = self.is_paused().then(|| self.service.internal_partition(TopicKind::Keys))??;
+        self.service.router().reachable_host(&partition).map(|node| self.service.hop(node))
+    }
+
+    /// The replica that this is.
+    #[must_use]
+    pub fn replica(&self) -> (GroupId, ReplicaId) {
+        (self.group, self.view.borrow().id)
+    }
+
+    /// Whether somebody leads. Where nobody does a leader is elected once something is asked: a group begins without one.
+    pub async fn has_leader(&self) -> bool {
+        let asked =
+            async { tokio::time::timeout(ELECTION_TIMEOUT, self.newest()).await.is_ok_and(|newest| newest.is_ok()) };
+        self.leader().is_some() || asked.await
+    }
+
+    /// The node that leads, as far as this replica knows.
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        self.view.borrow().leader.map(|leader| leader.node())
+    }
+
+    #[must_use]
+    pub fn term(&self) -> Term {
+        self.view.borrow().term
+    }
+
+    /// The last entry of the keys' log that is applied here.
+    #[must_use]
+    pub fn applied(&self) -> LogIndex {
+        self.view.borrow().applied
+    }
+
+    /// The node that answers.
+    #[must_use]
+    pub fn service(&self) -> &Service {
+        &self.service
+    }
+
+    /// Reads a range: the newest state there is, unless the request is content with what this node knows.
+    ///
+    /// # Errors
+    /// If its revision can't be read, or no majority answers.
+    pub async fn range(&self, request: &RangeRequest) -> Result<Reserved<RangeResponse>, ServiceError> {
+        let work = async {
+            let (keys, request) = (self.for_range(request).await?, request.clone());
+            self.scan(keys.read_cost(&request), move || keys.range(&request)).await
+        };
+        self.service.keys().count_key_request(KeyOperation::Read, work).await
+    }
+
+    /// The keys from which the caller streams a range.
+    ///
+    /// # Errors
+    /// If the caller may not read it, or no majority answers.
+    pub async fn for_stream(&self, request: &RangeRequest) -> Result<Arc<Keys>, ServiceError> {
+        self.service.keys().count_key_request(KeyOperation::Read, self.for_range(request)).await
+    }
+
+    async fn for_range(&self, request: &RangeRequest) -> Result<Arc<Keys>, ServiceError> {
+        self.service.access().permit_keys(Operation::Read, &request.key, &request.range_end)?;
+        Ok(if request.serializable { self.recent().await } else { self.newest().await? })
+    }
+
+    /// Carries out a transaction. One that changes nothing does not go through the log.
+    ///
+    /// # Errors
+    /// If it is refused; `Unknown` if it may have happened.
+    pub async fn transact(&self, request: TxnRequest) -> Result<TxnResponse, ServiceError> {
+        Ok(self.transact_reserved(request).await?.response)
+    }
+
+    /// The same for a transaction whose response may be large.
+    ///
+    /// # Errors
+    /// As [`LocalKeys::transact`].
+    pub async fn transact_reserved(&self, request: TxnRequest) -> Result<Reserved<TxnResponse>, ServiceError> {
+        let needs = Needs::of(&request);
+        let operation = if matches!(needs, Needs::Log) { KeyOperation::Write } else { KeyOperation::Read };
+        let work = async {
+            self.permit_transaction(&request).await?;
+            let keys = match needs {
+                Needs::Anything => Some(self.recent().await),
+                Needs::Newest => Some(self.newest().await?),
+                Needs::Log => None,
+            };
+            if let Some(keys) = keys {
+                let visits = scans::visits_of_transaction(&keys, &request);
+                return Box::pin(self.scan(visits, move || keys.look(&request))).await;
+            }
+            Ok(Reserved { response: self.change(KeysCommand::transact(request)).await?, memory: None })
+        };
+        self.service.keys().count_key_request(operation, work).await
+    }
+
+    /// Forgets what was changed again by this revision. Returns the revision of the whole.
+    ///
+    /// # Errors
+    /// As for a transaction.
+    pub async fn compact(&self, revision: i64) -> Result<i64, ServiceError> {
+        let work = async {
+            self.service.access().permit_all_keys(Operation::Write)?;
+            self.change(KeysCommand::Compact { revision }.change()).await
+        };
+        self.service.keys().count_key_request(KeyOperation::Write, work).await
+    }
+
+    /// Frees the compacted history of this replica now, without waiting for the leader's sweeps.
+    ///
+    /// # Errors
+    /// As for a transaction.
+    pub async fn sweep(&self) -> Result<(), ServiceError> {
+        while self.local().quota().is_some() && self.local().needs_sweep() {
+            self.change(KeysCommand::Sweep.change()).await?;
+        }
+        Ok(())
+    }
+
+    /// Grants a lease.
+    ///
+    /// # Errors
+    /// If there is one of that id, or as for a transaction.
+    pub async fn grant(&self, id: i64, seconds: i64) -> Result<i64, ServiceError> {
+        let work = self.change(KeysCommand::GrantLease { id, seconds }.change());
+        self.service.keys().count_key_request(KeyOperation::Lease, work).await
+    }
+
+    /// Ends a lease, and deletes its keys.
+    ///
+    /// # Errors
+    /// If there is none, or as for a transaction.
+    pub async fn revoke(&self, id: i64) -> Result<i64, ServiceError> {
+        let work = async {
+            self.permit_leases([id].into()).await?;
+            self.change(KeysCommand::RevokeLease { id }.change()).await
+        };
+        self.service.keys().count_key_request(KeyOperation::Lease, work).await
+    }
+
+    /// Gives a lease its full time again, and says how many seconds that is.
+    ///
+    /// # Errors
+    /// If there is none, or as for a transaction.
+    pub async fn renew(&self, id: i64) -> Result<i64, ServiceError> {
+        let work = async {
+            self.permit_leases([id].into()).await?;
+            self.replicate(KeysCommand::renew_lease(id)).await
+        };
+        self.service.keys().count_key_request(KeyOperation::Lease, work).await
+    }
+
+    /// What a lease has left, in milliseconds.
+    ///
+    /// # Errors
+    /// If there is none, or as for a transaction.
+    pub async fn left_of(&self, id: i64) -> Result<u64, ServiceError> {
+        let work = self.replicate(KeysCommand::look_at_lease(id));
+        self.service.keys().count_key_request(KeyOperation::Lease, work).await
+    }
+
+    /// Asks the leader, which must be here, to hand over to the replica on another node.
+    ///
+    /// # Errors
+    /// If it does not lead here, or the other node has no replica.
+    pub async fn hand_over(&self, to: NodeId) -> Result<(), ServiceError> {
+        let moved = self.service.router().driver().transfer(self.group, None, to).await;
+        moved.map_err(|error| self.failed(RouteError::Here(error)))
+    }
+
+    /// Has a change agreed on, and waits until this node has applied it as well.
+    async fn change<R>(&self, change: Proposal<(R, Offset)>) -> Result<R, ServiceError> {
+        let (reply, tail) = self.replicate(change).await?;
+        self.at_step(tail.0).await.map(|_| reply).map_err(|_| {
+            let reason = "the change is committed, but this node has not applied it yet".into();
+            Cause::Unknown { what: KEYS.into(), reason, missing: Vec::new() }.into()
+        })
+    }
+
+    async fn replicate<R>(&self, proposal: Proposal<R>) -> Result<R, ServiceError> {
+        let (actual, limit) = (proposal.command.len() as u64, COMMAND_BYTES_MAX as u64);
+        let _held = self.service.memory().room_now(proposal.command.len())?;
+        if actual > limit && self.service.router().require_level(&proposal.command).await.is_err() {
+            return Err(Cause::TooLarge { what: "the transaction size in bytes", actual, limit }.into());
+        }
+        if KeysCommand::adds_data(&proposal.command) {
+            self.await_quota_for(actual).await;
+        }
+        Ok(self.service.replicate(KEYS, self.group, proposal).await?)
+    }
+
+    fn failed(&self, error: RouteError) -> ServiceError {
+        self.service.route_failed(KEYS.into(), self.group, error).into()
+    }
+}
+
+fn keys_in(view: &GroupView<MachineView>) -> Arc<Keys> {
+    view.machine.keys().cloned().unwrap_or_default()
+}
+
+impl From<KeysRejection> for ServiceError {
+    fn from(rejection: KeysRejection) -> ServiceError {
+        Cause::Rejected { what: KEYS.into(), rejection: Rejection::Keys(rejection) }.into()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,329 @@
+//! Recent cluster events for the web page: node failures, leader changes, partition moves, created and deleted topics.
+//!
+//! Each node finds them by comparing its catalog and its peer connections with those of the previous poll. It sends no
+//! requests for that, and visits the partitions only if the catalog has changed. An event has the time at which this node
+//! noticed it. Events are kept in memory, and filtered by the caller's permissions when they are read.
+
+use super::Monitoring;
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::{GroupId, NodeId, TimestampMs};
+use balsa_state::catalog::Catalog;
+use futures::future::BoxFuture;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// How long a starting node waits for a current catalog, and the pause between its attempts.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
+/// The oldest events are dropped beyond this many events, or this many topics and partitions in all of them.
+const EVENTS_MAX: usize = 100;
+const SUBJECTS_MAX: usize = 40_000;
+/// Leaders return to a restarted node one by one. Those events must not displace the outage that caused them.
+const LEADER_EVENTS_MAX: usize = 50;
+/// An event that affects more topics or partitions shows only their number.
+const NAMED_MAX: usize = 3;
+
+/// Events of the same poll are listed in this order.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum EventKind {
+    NodeJoined(NodeId),
+    NodeRemoved(NodeId),
+    NodeDown(NodeId),
+    NodeUp(NodeId),
+    NodeVersion(NodeId, String),
+    CatalogLeader(NodeId),
+    TopicDeleted,
+    TopicCreated,
+    MoveStarted { to: Vec<NodeId> },
+    Leader { from: NodeId, to: NodeId },
+    MoveFinished,
+}
+
+/// An event, reduced to what one caller may see.
+pub struct RecentEvent {
+    pub time: TimestampMs,
+    pub kind: EventKind,
+    pub text: String,
+}
+
+/// Since when this node has been unable to reach another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Outage {
+    pub since: TimestampMs,
+    /// False if the other node was already down when this one started.
+    pub is_exact: bool,
+}
+
+/// A topic, or one of its partitions.
+type Subject = (Arc<str>, Option<u32>);
+type Changes = BTreeMap<EventKind, Vec<Subject>>;
+
+#[derive(Default)]
+pub(super) struct RecentEvents {
+    /// As of the previous poll; `None` until recording starts.
+    catalog: Option<Arc<Catalog>>,
+    catalog_leader: Option<NodeId>,
+    outages: BTreeMap<NodeId, Outage>,
+    /// Newest first.
+    events: VecDeque<(TimestampMs, EventKind, Arc<[Subject]>)>,
+}
+
+impl RecentEvents {
+    /// Records the changes since the previous poll. Returns the number of leader changes.
+    fn update(
+        &mut self,
+        catalog: &Arc<Catalog>,
+        up: &BTreeSet<NodeId>,
+        leader: Option<NodeId>,
+        now: TimestampMs,
+    ) -> usize {
+        let (before, was_down) = (self.catalog.replace(catalog.clone()), std::mem::take(&mut self.outages));
+        let outage = Outage { since: now, is_exact: before.is_some() };
+        let down = catalog.nodes().filter(|node| !up.contains(&node.id));
+        self.outages = down.map(|node| (node.id, *was_down.get(&node.id).unwrap_or(&outage))).collect();
+        let new_leader = leader.filter(|new| self.catalog_leader.replace(*new).is_some_and(|old| old != *new));
+        let Some(before) = before.filter(|before| before.cluster().is_some()) else { return 0 };
+
+        let mut changes =
+            if before.revision() == catalog.revision() { Changes::new() } else { compare(&before, catalog) };
+        let known = catalog.nodes().map(|node| node.id).filter(|node| before.node(*node).is_some());
+        let connections = known.filter_map(|node| match (was_down.contains_key(&node), up.contains(&node)) {
+            (true, true) => Some(EventKind::NodeUp(node)),
+            (false, false) => Some(EventKind::NodeDown(node)),
+            _ => None,
+        });
+        changes.extend(connections.chain(new_leader.map(EventKind::CatalogLeader)).map(|kind| (kind, Vec::new())));
+        let mut leader_changes = usize::from(new_leader.is_some());
+        for (kind, subjects) in changes {
+            if matches!(kind, EventKind::Leader { .. }) {
+                leader_changes += subjects.len();
+            }
+            self.push(now, kind, subjects);
+        }
+        leader_changes
+    }
+
+    fn push(&mut self, time: TimestampMs, kind: EventKind, subjects: Vec<Subject>) {
+        self.events.push_front((time, kind, subjects.into()));
+        let leader_events =
+            self.events.iter().enumerate().filter(|(_, event)| matches!(event.1, EventKind::Leader { .. }));
+        let excess = leader_events.map(|(position, _)| position).nth(LEADER_EVENTS_MAX);
+        if let Some(position) = excess {
+            self.events.remove(position);
+        }
+        self.events.truncate(EVENTS_MAX);
+        while self.events.iter().map(|(.., subjects)| subjects.len()).sum::<usize>() > SUBJECTS_MAX {
+            self.events.pop_back();
+        }
+    }
+}
+
+fn compare(before: &Catalog, now: &Catalog) -> Changes {
+    let mut changes = Changes::new();
+    let mut add = |kind, subject: Option<Subject>| changes.entry(kind).or_default().extend(subject);
+    for node in before.nodes().filter(|node| now.node(node.id).is_none()) {
+        add(EventKind::NodeRemoved(node.id), None);
+    }
+    for node in now.nodes() {
+        let version = node.program().version;
+        match before.node(node.id) {
+            None => add(EventKind::NodeJoined(node.id), None),
+            Some(old) if old.program().version != version => add(EventKind::NodeVersion(node.id, version.into()), None),
+            Some(_) => {}
+        }
+    }
+    for (with, without, kind) in [(before, now, EventKind::TopicDeleted), (now, before, EventKind::TopicCreated)] {
+        for topic in with.topics().filter(|topic| without.topic_by_id(topic.id).is_none()) {
+            add(kind.clone(), Some((topic.name.clone(), None)));
+        }
+    }
+    for new in now.partitions() {
+        let Some(old) = before.partition(new.group).filter(|old| !Arc::ptr_eq(old, new)) else { continue };
+        let subject = || Some((new.topic_name.clone(), Some(new.number)));
+        if let Some((from, to)) = old.leader.zip(new.leader).filter(|(from, to)| from.node != to.node) {
+            add(EventKind::Leader { from: from.node, to: to.node }, subject());
+        }
+        // A quick move starts and finishes between two polls.
+        let has_moved = old.members.nodes() != new.members.nodes();
+        match (old.plan.wanted.is_some(), new.plan.wanted.is_some()) {
+            (false, true) => add(EventKind::MoveStarted { to: new.nodes() }, subject()),
+            (was_moving, false) if was_moving || has_moved => add(EventKind::MoveFinished, subject()),
+            _ => {}
+        }
+    }
+    changes
+}
+
+fn describe(kind: &EventKind, subjects: &[&Subject]) -> String {
+    let name = |(topic, partition): &&Subject| partition.map_or(format!("topic {topic}"), |it| format!("{topic}/{it}"));
+    let names = match subjects {
+        few if few.len() <= NAMED_MAX => Vec::from_iter(few.iter().map(name)).join(", "),
+        [(_, None), ..] => format!("{} topics", subjects.len()),
+        _ => format!("{} partitions", subjects.len()),
+    };
+    match kind {
+        EventKind::NodeJoined(node) => format!("node {node} joined"),
+        EventKind::NodeRemoved(node) => format!("node {node} was removed"),
+        EventKind::NodeDown(node) => format!("node {node} is down"),
+        EventKind::NodeUp(node) => format!("node {node} is up"),
+        EventKind::NodeVersion(node, version) => format!("node {node} now runs version {version}"),
+        EventKind::CatalogLeader(node) => format!("node {node} is the new metadata leader"),
+        EventKind::TopicDeleted => format!("deleted {names}"),
+        EventKind::TopicCreated => format!("created {names}"),
+        EventKind::MoveStarted { to } => {
+            let nodes = if to.len() == 1 { "node" } else { "nodes" };
+            format!("moving {names} to {nodes} {}", Vec::from_iter(to.iter().map(NodeId::to_string)).join(", "))
+        }
+        EventKind::Leader { from, to } => format!("leader of {names} changed from node {from} to node {to}"),
+        EventKind::MoveFinished => format!("finished moving {names}"),
+    }
+}
+
+impl<'a> Monitoring<'a> {
+    /// The background task that records events.
+    #[must_use]
+    pub fn record_events(self) -> BoxFuture<'static, ()> {
+        let service = self.service.clone();
+        Box::pin(async move {
+            let monitoring = service.monitoring();
+            // Otherwise the changes that this node replays after a restart would look new.
+            let caught_up = async {
+                while monitoring.router.fresh_catalog().await.is_err() {
+                    sleep(CATCH_UP_PAUSE).await;
+                }
+            };
+            let _ = timeout(CATCH_UP_TIMEOUT, caught_up).await;
+            loop {
+                monitoring.poll_events();
+                sleep(POLL_EVERY).await;
+            }
+        })
+    }
+
+    /// The events that the caller may see, newest first.
+    #[must_use]
+    pub fn recent_events(self) -> Vec<RecentEvent> {
+        if self.events().catalog.is_some() {
+            self.poll_events();
+        }
+        let events = self.events().events.clone();
+        let sees_all = self.service.access().may_describe_cluster();
+        let sees = |topic: &str| {
+            sees_all || (!topic.starts_with(':') && self.service.access().may(Operation::Describe, Kind::Topic, topic))
+        };
+        let visible = events.into_iter().filter_map(|(time, kind, subjects)| {
+            let by_topic = subjects.chunk_by(|one, next| one.0 == next.0);
+            let seen: Vec<&Subject> = by_topic.filter(|same| sees(&same[0].0)).flatten().collect();
+            let is_visible = match kind {
+                EventKind::MoveStarted { .. } | EventKind::MoveFinished | EventKind::CatalogLeader(_) => sees_all,
+                _ => subjects.is_empty() || !seen.is_empty(),
+            };
+            is_visible.then(|| RecentEvent { time, text: describe(&kind, &seen), kind })
+        });
+        visible.collect()
+    }
+
+    /// `None` if the node was reachable at the last poll.
+    #[must_use]
+    pub fn outage_of(self, node: NodeId) -> Option<Outage> {
+        self.events().outages.get(&node).copied()
+    }
+
+    fn poll_events(self) {
+        // Locked first, so that concurrent polls cannot record an older state after a newer one.
+        let mut events = self.events();
+        let (catalog, leader) = (self.router.catalog(), self.router.leader_node(GroupId::CATALOG));
+        self.service.metrics().leader_changes.add(events.update(
+            &catalog,
+            &self.service.up(),
+            leader,
+            self.service.clock().now(),
+        ) as u64);
+    }
+
+    fn events(self) -> MutexGuard<'a, RecentEvents> {
+        self.state.recent_events.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::Service;
+    use crate::stub::replica;
+    use crate::stub::serving::ServingNode;
+    use balsa_common::ids::Term;
+    use balsa_state::catalog::CatalogCommand;
+
+    fn texts(service: &Service) -> Vec<String> {
+        service.monitoring().recent_events().into_iter().rev().map(|event| event.text).collect()
+    }
+
+    #[tokio::test]
+    async fn a_user_sees_neither_names_nor_counts_of_other_topics() {
+        let stub = ServingNode::among(3).await;
+        stub.allow_ann(&[(Operation::Describe, Kind::Topic, "t")]);
+        let ann = stub.user("ann").await;
+        stub.service.monitoring().poll_events();
+        let groups = [stub.leaderless_topic("t", 1, 3), stub.leaderless_topic("u", 3, 3)].concat();
+        for (node, term) in [(2, 1), (2, 2), (3, 3)] {
+            for group in groups.iter().copied() {
+                stub.change(CatalogCommand::ReportLeader { group, node: NodeId(node), term: Term(term) });
+            }
+            stub.service.monitoring().poll_events();
+        }
+        stub.place(groups[0], &[2]);
+        stub.change(CatalogCommand::DeleteTopic { name: "u".into() });
+        stub.driver().group(GroupId::CATALOG).elect(Some(replica(2, 1)));
+        let all = [
+            "created topic t, topic u",
+            "leader of 4 partitions changed from node 2 to node 3",
+            "node 2 is the new metadata leader",
+            "deleted topic u",
+            "moving t/0 to node 2",
+        ];
+        assert_eq!(texts(&stub.service), all);
+        assert_eq!(texts(&ann), ["created topic t", "leader of t/0 changed from node 2 to node 3"]);
+        assert_eq!(stub.metrics.leader_changes.get(), 4 + 1, "first elections and re-elections do not count");
+    }
+
+    #[tokio::test]
+    async fn an_outage_keeps_its_start_time_which_is_exact_only_if_this_node_saw_it() {
+        let stub = ServingNode::among(3).await;
+        stub.reach(&[2]);
+        stub.service.monitoring().poll_events();
+        stub.router.peers().set_link(NodeId(2), None);
+        stub.service.monitoring().poll_events();
+        let outages = || [1, 2, 3].map(|node| stub.service.monitoring().outage_of(NodeId(node)));
+        let before = outages();
+        assert_eq!(before.map(|outage| outage.map(|it| it.is_exact)), [None, Some(true), Some(false)]);
+        stub.clock.set_skew_ms(60_000);
+        stub.reach(&[3]);
+        assert_eq!(texts(&stub.service), ["node 2 is down", "node 3 is up"]);
+        assert_eq!(outages(), [None, before[1], None]);
+    }
+
+    #[test]
+    fn leader_changes_do_not_displace_an_outage() {
+        let mut recent = RecentEvents::default();
+        recent.push(TimestampMs(0), EventKind::NodeDown(NodeId(1)), Vec::new());
+        for time in 1..=200 {
+            recent.push(TimestampMs(time), EventKind::Leader { from: NodeId(2), to: NodeId(1) }, Vec::new());
+        }
+        assert!(recent.events.iter().map(|(time, ..)| time.0).eq((151..=200).rev().chain([0])));
+    }
+
+    #[test]
+    fn the_oldest_events_are_dropped_at_either_limit() {
+        for (subjects, kept) in [(1, 100), (1_000, 40)] {
+            let mut recent = RecentEvents::default();
+            for time in 0..=kept {
+                recent.push(TimestampMs(time), EventKind::TopicCreated, vec![("t".into(), None); subjects]);
+            }
+            assert!(recent.events.iter().map(|(time, ..)| time.0).eq((1..=kept).rev()));
+        }
+    }
+}

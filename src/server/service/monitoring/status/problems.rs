@@ -1,0 +1,151 @@
+//! Detects the problems that a status reports.
+
+use crate::router::Leader;
+use crate::service::monitoring::Monitoring;
+use crate::service::{AffectedLog, Problem, ProblemKind as Kind};
+use balsa_client::{NodeState, NodeStatus, PartitionStatus};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_group::driver::DriverStatus;
+use balsa_group::host::{DamagedReplica, Differing, LostRange};
+use balsa_group::quarantine::DivergenceKind;
+use balsa_state::catalog::{balance, Catalog, CatalogPartition};
+use std::collections::BTreeMap;
+
+/// The most partitions that are listed for one kind of problem.
+const NAMED_MAX: usize = 3;
+
+impl Monitoring<'_> {
+    /// Problems that any node can derive from the merged status.
+    pub(super) fn cluster_problems(
+        self,
+        catalog: &Catalog,
+        nodes: &[NodeStatus],
+        partitions: &[PartitionStatus],
+        full: &[NodeId],
+    ) -> Vec<Problem> {
+        let down: Vec<NodeId> = nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| node.id).collect();
+        let unreachable =
+            |node| Problem { peer: Some(self.service.node()), ..Problem::of_node(Kind::NodeUnreachable, node) };
+        let mut problems: Vec<Problem> = down.iter().copied().map(unreachable).collect();
+        problems.extend(full.iter().map(|node| Problem::of_node(Kind::DiskFull, *node)));
+        if self.router.leader(GroupId::CATALOG) == Leader::Nobody {
+            problems.push(Problem::new(Kind::MetadataLeaderless));
+        }
+        let leaderless = partitions.iter().filter(|partition| partition.leader.is_none());
+        problems.extend(Problem::counted(Kind::PartitionsLeaderless, leaderless.count(), partitions.len()));
+        let degraded = partitions.iter().filter(|partition| partition.replicas.iter().any(|node| down.contains(node)));
+        problems.extend(Problem::counted(Kind::UnderReplicated, degraded.count(), partitions.len()));
+        if !partitions.is_empty() || catalog.partition_count() == 0 {
+            problems.extend(Problem::counted(
+                Kind::PartitionsMoving,
+                catalog.moving().count(),
+                catalog.partition_count(),
+            ));
+            problems.extend(catalog.catalog_group().plan.wanted.is_some().then(|| Problem::new(Kind::MetadataMoving)));
+            problems.extend(catalog.moving().filter_map(|it| blocked_move(catalog, it, &down, full)).take(NAMED_MAX));
+            problems.extend(catalog.partitions().filter_map(|it| lost_majority(it, &down)).take(NAMED_MAX));
+        }
+        if catalog.cluster().is_none() {
+            problems.push(Problem::new(Kind::NotBootstrapped));
+        }
+        problems
+    }
+
+    /// Local problems that even a status without partitions reports.
+    pub(super) fn node_problems(self, catalog: &Catalog, driver: &DriverStatus) -> Vec<Problem> {
+        let mut problems: Vec<Problem> =
+            driver.lost.iter().map(|lost| loss(catalog, self.service.node(), lost)).collect();
+        problems.extend(rolled_back(catalog, &self.router.peers().rolled_back()));
+        if self.service.consumer_groups().applied_consumers().is_some_and(|consumers| consumers.is_nearly_full()) {
+            problems.push(Problem::new(Kind::ConsumerGroupsNearlyFull));
+        }
+        if self
+            .service
+            .keys()
+            .applied_keys()
+            .is_some_and(|keys| keys.quota().is_some_and(|it| keys.live_bytes() > it / 10 * 9))
+        {
+            problems.push(Problem::new(Kind::KeysNearlyFull));
+        }
+        problems
+    }
+
+    /// Local problems of this node's replicas, and of the followers of those that lead.
+    pub(super) fn replica_problems(
+        self,
+        catalog: &Catalog,
+        driver: &DriverStatus,
+        up: &BTreeMap<NodeId, bool>,
+    ) -> Vec<Problem> {
+        let (here, mut problems) = (self.service.node(), Vec::new());
+        let of =
+            |kind, raft_group| Problem { log: AffectedLog::of(catalog, raft_group), ..Problem::of_node(kind, here) };
+        for Differing { group, verdict, is_hosted, .. } in &driver.differing {
+            let (kind, detail) = match verdict.kind {
+                _ if !is_hosted => (Kind::FilesQuarantined, String::new()),
+                DivergenceKind::Condemned => (Kind::ReplicaDiverged, String::new()),
+                DivergenceKind::Disputed => (Kind::NoAgreedState, verdict.digests.clone()),
+            };
+            problems.push(Problem { index: Some(verdict.index), detail, ..of(kind, *group) });
+        }
+        for DamagedReplica { group, reason, .. } in driver.damaged.iter().take(NAMED_MAX) {
+            let can_be_rebuilt = catalog.partition(*group).is_some_and(|it| it.members.voters.len() > 2);
+            let kind = if can_be_rebuilt { Kind::ReplicaDamaged } else { Kind::ReplicaNeedsRecovery };
+            problems.push(Problem { detail: reason.to_string(), ..of(kind, *group) });
+        }
+        for (group, leader) in driver.forks.iter().take(NAMED_MAX) {
+            problems.push(Problem { peer: Some(*leader), ..of(Kind::LogForked, *group) });
+        }
+        for (group, detail) in self.service.topics().stuck_compactions().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { detail, ..of(Kind::CompactionStuck, group) });
+        }
+        for (group, detail) in self.service.queues().stuck_dead_letters().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { detail, ..of(Kind::DeadLettersStuck, group) });
+        }
+        problems.extend(self.transaction_problems(catalog, NAMED_MAX));
+        for (group, other) in &driver.doubts {
+            // Both nodes report the same fields, so a merged status has the problem once.
+            let (node, peer) = (Some(here.min(*other)), Some(here.max(*other)));
+            problems.push(Problem { node, peer, ..of(Kind::StateMismatch, *group) });
+        }
+        for (node, logs) in driver.fed.iter().filter(|(node, _)| up.get(node) == Some(&true)) {
+            let (peer, count) = (Some(here), Some(*logs as u64));
+            problems.push(Problem { peer, count, ..Problem::of_node(Kind::CatchingUp, *node) });
+        }
+        problems
+    }
+}
+
+fn loss(catalog: &Catalog, node: NodeId, LostRange { group, offsets, reason }: &LostRange) -> Problem {
+    let (node, start, end, detail) = (Some(node), Some(offsets.start), Some(offsets.end), reason.to_string());
+    match catalog.partition(*group) {
+        Some(partition) => Problem { node, start, end, detail, ..Problem::of_partition(Kind::RecordsLost, partition) },
+        None => Problem { node, detail, ..Problem::new(Kind::MetadataEntriesLost) },
+    }
+}
+
+fn rolled_back(catalog: &Catalog, nodes: &[NodeId]) -> Vec<Problem> {
+    let voters = &catalog.catalog_group().members.voters;
+    let intact = voters.iter().filter(|voter| !nodes.contains(&voter.node())).count();
+    let kind = if intact > voters.len() / 2 { Kind::NodeRolledBack } else { Kind::MajorityRolledBack };
+    nodes.iter().map(|node| Problem::of_node(kind, *node)).collect()
+}
+
+fn blocked_move(catalog: &Catalog, partition: &CatalogPartition, down: &[NodeId], full: &[NodeId]) -> Option<Problem> {
+    let added = partition.newcomers().map(ReplicaId::node).find(|node| down.contains(node) || full.contains(node));
+    let kept = || balance::missed_for_majority(partition, |node| down.contains(&node) || catalog.is_lost(node));
+    let node = added.or_else(kept)?;
+    let kind = match (catalog.is_lost(node), down.contains(&node)) {
+        (true, _) => Kind::MoveTargetLost,
+        (false, true) => Kind::MoveTargetUnreachable,
+        (false, false) => Kind::MoveTargetFull,
+    };
+    Some(Problem { node: Some(node), ..Problem::of_partition(kind, partition) })
+}
+
+fn lost_majority(partition: &CatalogPartition, down: &[NodeId]) -> Option<Problem> {
+    let voters = &partition.members.voters;
+    let is_missing = |voter: &&ReplicaId| down.contains(&voter.node()) || partition.plan.is_lost(**voter);
+    let nodes: Vec<NodeId> = voters.iter().filter(is_missing).map(|voter| voter.node()).collect();
+    (nodes.len() * 2 >= voters.len()).then(|| Problem { nodes, ..Problem::of_partition(Kind::NoMajority, partition) })
+}

@@ -1,0 +1,420 @@
+//! What a status says of nodes and partitions, and when it reports each problem.
+
+use super::*;
+use crate::service::tests::turns_given;
+use crate::service::{AffectedLog, ProblemKind, ProblemKind::*};
+use crate::stub::callers::KEYS;
+use crate::stub::serving::{small, ServingNode};
+use crate::stub::{at_once, registration, replica, StubNode};
+use balsa_common::ids::ReplicaId;
+use balsa_common::ids::{ClusterId, Incarnation, LogIndex, Offset, Term};
+use balsa_common::level::Level;
+use balsa_group::driver::DriverStatus;
+use balsa_group::host::{Differing, LostRange};
+use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
+use balsa_state::catalog::NodeMark;
+use balsa_state::catalog::{CatalogCommand, Members, NodeRegistration};
+use balsa_state::consumers::{ConsumersCommand, Generation, Member};
+use std::future::ready;
+
+const GROUPS_FULL_IN_0_3: &str = "groups of consumers take nearly all the room that there is for them, and new ones \
+                                  will be refused; `balsa consumers delete` makes some";
+
+/// The report of a node whose peers answer with `others`. Each peer also has a problem that is not local.
+async fn report(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> StatusReport {
+    let answer = |status: &ClusterStatus| {
+        let local = status.problems.iter().filter_map(|sentence| Problem::from_legacy(sentence));
+        StatusReport { problems: local.chain([Problem::sample(NodeUnreachable)]).collect(), status: status.clone() }
+    };
+    let ask = |hop: Hop| ready(others.iter().find(|other| other.answered_by == hop.node()).map(answer));
+    at_once(node.service.monitoring().status(scope, false, ask)).await
+}
+
+async fn status(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> ClusterStatus {
+    let StatusReport { status, problems } = report(node, scope, others).await;
+    ClusterStatus { problems: problems.iter().map(|it| it.kind.definition().name.into()).collect(), ..status }
+}
+
+async fn problems(node: &ServingNode) -> Vec<Problem> {
+    report(node, Scope::Now, &[]).await.problems
+}
+
+async fn of_kind(node: &ServingNode, kind: ProblemKind) -> Vec<Problem> {
+    problems(node).await.into_iter().filter(|problem| problem.kind == kind).collect()
+}
+
+/// A problem of a partition of `t`.
+fn of_t(kind: ProblemKind, partition: u32) -> Problem {
+    Problem { log: Some(AffectedLog::Partition { topic: "t".into(), partition }), ..Problem::new(kind) }
+}
+
+fn blocked(kind: ProblemKind, partition: u32, node: u32) -> Problem {
+    Problem { node: Some(NodeId(node)), ..of_t(kind, partition) }
+}
+
+fn no_majority(partition: u32, without: u32) -> Problem {
+    Problem { nodes: vec![NodeId(without)], ..of_t(NoMajority, partition) }
+}
+
+/// Name, leader, offsets and lags of each.
+fn partitions(status: &ClusterStatus) -> Vec<String> {
+    let line = |it: &PartitionStatus| {
+        let (leader, tail) = (it.leader.as_ref().map(|leader| leader.node.0), it.tail.map(|tail| tail.0));
+        let lag: Vec<_> = it.lag.iter().map(|(node, entries)| (node.0, entries)).collect();
+        format!("{}/{} {leader:?} {}..{tail:?} {lag:?}", it.topic, it.partition, it.start)
+    };
+    status.partitions.iter().map(line).collect()
+}
+
+/// What a node says of one partition of `t`.
+fn word_of(node: u32, partition: u32, leader: (u32, u64), tail: Option<u64>, problems: &[&str]) -> ClusterStatus {
+    let lag = Vec::from_iter((leader.0 == node).then_some((NodeId(1), 4)));
+    let leader = Some(Leader { node: NodeId(leader.0), term: Term(leader.1), address: String::new() });
+    let (start, tail) = (Offset(node.into()), tail.map(Offset));
+    ClusterStatus {
+        cluster_id: String::new(),
+        nodes: Vec::new(),
+        partitions: vec![PartitionStatus {
+            topic: "t".into(),
+            partition,
+            leader,
+            replicas: Vec::new(),
+            start,
+            tail,
+            lag,
+        }],
+        revision: Default::default(),
+        problems: problems.iter().map(|problem| (*problem).into()).collect(),
+        answered_by: NodeId(node),
+    }
+}
+
+fn set_mark(node: &ServingNode, of: u32, mark: NodeMark) {
+    node.change(CatalogCommand::MarkNode { node: NodeId(of), incarnation: Incarnation([of as u8; 16]), mark });
+}
+
+#[tokio::test]
+async fn partitions_are_sorted_and_have_what_this_node_knows_of_them() {
+    let node = ServingNode::among(3).await;
+    let (t, a) = (node.topic("t", 3, 3), node.topic("a", 1, 3));
+    node.reach(&[2, 3]);
+    node.append(a[0], small(5));
+    node.trim(a[0], 2);
+    node.driver().group(t[1]).step_down(Some(replica(2, 1)));
+    node.give_away(t[2], 3);
+    node.driver().status.lags = [t[0], t[1]].map(|group| (group, vec![(NodeId(2), 9)])).into();
+    let here = status(&node, Scope::Here, &[]).await;
+    let expected = [
+        "a/0 Some(1) 2..Some(5) [(1, 0), (2, 0), (3, 0)]",
+        "t/0 Some(1) 0..Some(0) [(2, 9)]",
+        "t/1 Some(2) 0..Some(0) []",
+        "t/2 Some(3) 0..None []",
+    ];
+    assert_eq!(partitions(&here), expected);
+    let nodes: Vec<_> = here.nodes.iter().map(|it| (it.id.0, &*it.address, it.state, it.leads)).collect();
+    assert_eq!(
+        nodes,
+        [
+            (1, "127.0.0.1:1", NodeState::Up, 2),
+            (2, "127.0.0.2:1", NodeState::Up, 1),
+            (3, "127.0.0.3:1", NodeState::Up, 1)
+        ]
+    );
+    assert!(here.nodes[1..].iter().all(|other| other.usage.is_none()));
+    assert_eq!((here.problems, here.revision, here.answered_by), (vec![], node.catalog().revision(), NodeId(1)));
+
+    node.create_topic_elsewhere("new", 1);
+    assert_eq!(status(&node, Scope::Now, &[]).await.partitions.len(), 4);
+    assert_eq!(status(&node, Scope::Newest, &[]).await.partitions.len(), 5);
+}
+
+#[tokio::test]
+async fn the_longest_log_and_the_latest_leader_of_a_node_with_a_replica_count() {
+    let node = ServingNode::among(3).await;
+    let group = node.topic("t", 1, 3)[0];
+    node.reach(&[2, 3]);
+    node.give_away(group, 2);
+    for (second, third, expected) in [
+        (word_of(2, 1, (2, 7), Some(5), &[]), word_of(3, 0, (2, 7), None, &[]), "t/0 None 0..None []"),
+        (word_of(2, 0, (2, 7), Some(5), &[]), word_of(3, 0, (2, 7), Some(4), &[]), "t/0 Some(2) 2..Some(5) [(1, 4)]"),
+        (word_of(2, 0, (1, 7), Some(5), &[]), word_of(3, 0, (3, 8), Some(6), &[]), "t/0 Some(3) 3..Some(6) [(1, 4)]"),
+        (word_of(2, 0, (2, 8), Some(5), &[]), word_of(3, 0, (1, 7), Some(6), &[]), "t/0 Some(2) 3..Some(6) [(1, 4)]"),
+    ] {
+        let others = [second, third];
+        let merged = status(&node, Scope::Now, &others).await;
+        assert_eq!(partitions(&merged), [expected]);
+        let leading = merged.nodes.iter().find(|node| node.leads == 1).map(|node| node.id);
+        assert_eq!(leading, merged.partitions[0].leader.as_ref().map(|leader| leader.node));
+        assert_eq!(partitions(&status(&node, Scope::Here, &others).await), ["t/0 Some(2) 0..None []"]);
+    }
+}
+
+#[tokio::test]
+async fn nodes_that_are_down_or_full_are_named_with_what_follows_from_it() {
+    let node = ServingNode::among(3).await;
+    let groups = [node.topic("t", 3, 1), node.topic("u", 1, 3)].concat();
+    node.reach(&[2]);
+    node.driver().group(groups[3]).step_down(Some(replica(3, 1)));
+    node.driver().group(GroupId::CATALOG).step_down(None);
+    node.driver().drop_replica(groups[2]);
+    node.driver().status.full = vec![NodeId(2)];
+    let expected = [
+        Problem { peer: Some(NodeId(1)), ..Problem::of_node(NodeUnreachable, NodeId(3)) },
+        Problem::of_node(DiskFull, NodeId(2)),
+        Problem::new(MetadataLeaderless),
+        Problem::counted(PartitionsLeaderless, 2, 4).unwrap(),
+        Problem::counted(UnderReplicated, 2, 4).unwrap(),
+        no_majority(2, 3),
+    ];
+    assert_eq!(report(&node, Scope::Here, &[]).await.problems, expected);
+    let nodes_only = node.service.monitoring().status(Scope::Now, true, |_| ready(None)).await;
+    assert_eq!((&nodes_only.problems[..], nodes_only.status.partitions.len()), (&expected[..3], 0));
+}
+
+#[tokio::test]
+async fn half_of_the_voters_are_no_majority_and_three_partitions_are_named() {
+    let node = ServingNode::among(2).await;
+    node.topic("t", 4, 2);
+    assert_eq!(of_kind(&node, NoMajority).await, [0, 1, 2].map(|partition| no_majority(partition, 2)));
+}
+
+#[tokio::test]
+async fn a_move_that_waits_says_for_which_node_and_why() {
+    let node = ServingNode::among(3).await;
+    let group = node.topic("t", 1, 1)[0];
+    node.reach(&[2, 3]);
+    node.place(group, &[2]);
+    let moving = || Problem::counted(PartitionsMoving, 1, 1).unwrap();
+    assert_eq!(problems(&node).await, [moving()]);
+    node.driver().status.full = vec![NodeId(2)];
+    assert_eq!(problems(&node).await[1..], [moving(), blocked(MoveTargetFull, 0, 2)]);
+    node.router.peers().set_link(NodeId(2), None);
+    assert_eq!(problems(&node).await[3..], [blocked(MoveTargetUnreachable, 0, 2)]);
+    node.place(GroupId::CATALOG, &[1, 3]);
+    set_mark(&node, 2, NodeMark::Lost);
+    let expected = [Problem::new(MetadataMoving), blocked(MoveTargetLost, 0, 2)];
+    assert_eq!(problems(&node).await[3..], expected);
+}
+
+#[tokio::test]
+async fn a_partition_that_has_to_leave_and_finds_no_node_or_no_room_is_named() {
+    let node = ServingNode::among(2).await;
+    let group = node.topic("t", 1, 1)[0];
+    set_mark(&node, 1, NodeMark::Draining);
+    assert_eq!(problems(&node).await[1], of_t(NoNodeForReplica, 0));
+    node.reach(&[2]);
+    assert_eq!(problems(&node).await.len(), 0, "a node that has not told of its disk may have room");
+    let size = node.router.driver().stored_bytes(group).await.unwrap();
+    node.driver().status.free = [(NodeId(2), size)].into();
+    assert_eq!(problems(&node).await.len(), 0);
+    node.driver().status.disk.reserve_bytes = 1;
+    assert_eq!(problems(&node).await, [Problem { bytes: Some(size), ..of_t(NoSpaceForReplica, 0) }]);
+    set_mark(&node, 1, NodeMark::None);
+    assert_eq!(problems(&node).await.len(), 0);
+}
+
+#[tokio::test]
+async fn what_one_node_alone_knows_reaches_every_status_once_also_in_the_sentences_of_0_3() {
+    let node = ServingNode::among(3).await;
+    let group = node.topic("t", 1, 3)[0];
+    node.reach(&[2, 3]);
+    let differing = |kind, is_hosted| {
+        let verdict = DivergenceMarker { kind, index: LogIndex(8), digests: "digests".into() };
+        Differing { group, replica: replica(1, 1), verdict, is_hosted, is_to_go: false }
+    };
+    node.driver().status = DriverStatus {
+        lost: [group, GroupId::CATALOG]
+            .map(|group| LostRange { group, offsets: Offset(3)..Offset(5), reason: "rot".into() })
+            .into(),
+        differing: vec![
+            differing(DivergenceKind::Condemned, true),
+            differing(DivergenceKind::Disputed, true),
+            differing(DivergenceKind::Condemned, false),
+        ],
+        doubts: vec![(GroupId::CATALOG, NodeId(2))],
+        fed: [(NodeId(2), 6), (NodeId(4), 1)].into(),
+        ..DriverStatus::default()
+    };
+    let expected = [
+        "node 1 has lost records of t/0 between offsets 3 and 5: rot",
+        "node 1 has lost entries of the catalog's log: rot",
+        "node 1 has fenced its replica of t/0: its state differs from that of a majority at entry 8",
+        "t/0 serves nobody, says node 1: no majority has one state at entry 8 (digests)",
+        "node 1 keeps the evidence of a replica of t/0 whose state differed at entry 8: please report it, then empty the folder \
+         `evidence` in its data directory",
+        "the catalog has another state on node 1 than on node 2, and no third replica decides",
+        "node 2 is being fed what it lacks of 6 logs that node 1 leads",
+    ];
+    let own = problems(&node).await;
+    assert_eq!(Vec::from_iter(own.iter().map(Problem::to_legacy)), expected);
+
+    node.driver().status = DriverStatus::default();
+    let theirs = [&expected[..], &[GROUPS_FULL_IN_0_3, "node 3 can't be reached from node 2"]].concat();
+    let merged = report(&node, Scope::Now, &[2, 3].map(|other| word_of(other, 0, (1, 1), None, &theirs))).await;
+    assert_eq!(merged.problems, [own, vec![Problem::new(ConsumerGroupsNearlyFull)]].concat());
+}
+
+#[tokio::test]
+async fn a_partition_with_too_few_replicas_is_named_until_a_node_is_there_for_it() {
+    let node = ServingNode::among(2).await;
+    node.topic("t", 1, 1);
+    node.change(CatalogCommand::SetReplication { name: "t".into(), replication: 2 });
+    assert_eq!(problems(&node).await[1], of_t(NoNodeForReplica, 0));
+    assert_eq!(status(&node, Scope::Here, &[]).await.problems.len(), 1, "the node that gathers says it");
+    node.reach(&[2]);
+    assert_eq!(problems(&node).await.len(), 0);
+}
+
+#[tokio::test]
+async fn each_node_tells_its_own_usage() {
+    let node = ServingNode::among(3).await;
+    node.reach(&[2, 3]);
+    let mut nodes = status(&node, Scope::Here, &[]).await.nodes;
+    for (cpu_us, node) in (1..).zip(&mut nodes) {
+        node.usage = Some(Usage { cpu_us, resident_bytes: 0, written_bytes: 0 });
+    }
+    let merged = status(&node, Scope::Now, &[ClusterStatus { nodes, ..word_of(3, 0, (1, 1), None, &[]) }]).await;
+    assert_eq!([1, 2].map(|at| merged.nodes[at].usage.map(|usage| usage.cpu_us)), [None, Some(3)]);
+}
+
+#[tokio::test]
+async fn a_move_waits_also_for_a_node_that_stays_and_without_which_there_is_no_majority() {
+    let node = ServingNode::among(3).await;
+    node.place(node.topic("t", 1, 2)[0], &[2, 3]);
+    let waits =
+        async || Vec::from_iter(problems(&node).await.into_iter().filter(|it| it.log.is_some() && it.node.is_some()));
+    node.reach(&[3]);
+    assert_eq!(waits().await, [blocked(MoveTargetUnreachable, 0, 2)]);
+    node.reach(&[2]);
+    assert_eq!(waits().await, []);
+    set_mark(&node, 2, NodeMark::Lost);
+    assert_eq!(waits().await, [blocked(MoveTargetLost, 0, 2)]);
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_not_founded_says_so() {
+    let node = ServingNode::of(StubNode::unfounded().await);
+    let status = status(&node, Scope::Now, &[]).await;
+    assert_eq!(status.problems, ["not_bootstrapped"]);
+    assert_eq!((&*status.cluster_id, status.nodes.len()), ("", 0));
+}
+
+#[tokio::test]
+async fn a_status_of_the_nodes_alone_names_no_state_that_differs_and_nothing_that_moves() {
+    let node = ServingNode::among(2).await;
+    let group = node.topic("t", 2, 1)[0];
+    node.reach(&[2]);
+    node.place(group, &[2]);
+    node.change(CatalogCommand::SetReplication { name: "t".into(), replication: 2 });
+    let verdict = DivergenceMarker { kind: DivergenceKind::Condemned, index: LogIndex(8), digests: "".into() };
+    node.driver().status = DriverStatus {
+        differing: vec![Differing { group, replica: replica(1, 1), verdict, is_hosted: true, is_to_go: false }],
+        doubts: vec![(GroupId(99), NodeId(2))],
+        fed: [(NodeId(2), 1)].into(),
+        free: [(NodeId(2), 0)].into(),
+        ..DriverStatus::default()
+    };
+    let gone = "a partition that is gone has another state on node 1 than on node 2, and no third replica decides";
+    assert!(problems(&node).await.iter().any(|problem| problem.to_legacy() == gone));
+    assert_eq!(node.service.monitoring().status(Scope::Now, true, |_| ready(None)).await.problems, []);
+}
+
+#[tokio::test]
+async fn a_replica_that_is_no_member_any_more_says_nothing_of_its_partition() {
+    let node = ServingNode::among(2).await;
+    let groups = node.topic("t", 2, 1);
+    groups.iter().for_each(|group| node.append(*group, small(5)));
+    let tails: Vec<_> = status(&node, Scope::Here, &[]).await.partitions.iter().map(|it| it.tail).collect();
+    assert_eq!(tails, [Some(Offset(5)), None], "the second one lies on node 2");
+}
+
+#[tokio::test]
+async fn a_voter_whose_directory_is_gone_is_missing_though_its_node_is_up() {
+    let node = ServingNode::among(3).await;
+    node.topic("t", 1, 2);
+    node.reach(&[2, 3]);
+    node.change(CatalogCommand::GiveUpNode { node: NodeId(2), incarnation: Incarnation([2; 16]), forced: true });
+    let anew = NodeRegistration { incarnation: Incarnation([99; 16]), ..registration(2, Level::NEWEST) };
+    node.change(CatalogCommand::BeginAnew { node: anew, former: Incarnation::default() });
+    assert_eq!(of_kind(&node, NoMajority).await, [no_majority(0, 2)]);
+}
+
+#[tokio::test]
+async fn three_partitions_are_named_that_find_no_node_and_three_that_wait() {
+    let node = ServingNode::among(2).await;
+    let groups = node.topic("t", 4, 2);
+    set_mark(&node, 2, NodeMark::Leaving);
+    assert_eq!(of_kind(&node, NoNodeForReplica).await, [0, 1, 2].map(|partition| of_t(NoNodeForReplica, partition)));
+    groups.iter().for_each(|group| node.place(*group, &[1]));
+    assert_eq!(of_kind(&node, NoNodeForReplica).await, [], "they are on their way");
+    set_mark(&node, 2, NodeMark::None);
+    groups.iter().for_each(|group| node.place(*group, &[2]));
+    assert_eq!(of_kind(&node, MoveTargetUnreachable).await, [0, 1, 2].map(|it| blocked(MoveTargetUnreachable, it, 2)));
+}
+
+#[tokio::test]
+async fn a_node_with_the_committed_offsets_says_when_they_take_nine_tenths_of_their_room() {
+    let node = ServingNode::among(1).await;
+    let (offsets, mut groups) = (node.coordinate(), 0..);
+    let mut fill = |mebibytes: usize| {
+        for group in groups.by_ref().take(mebibytes) {
+            let members = vec![Member { id: "m".into(), assignment: vec![0; 1 << 20].into(), ..Member::default() }];
+            let (group, generation) = (group.to_string().into(), Generation { members, ..Generation::default() });
+            node.agree(offsets, &ConsumersCommand::SetGeneration { group, generation }.encode());
+        }
+    };
+    fill(14);
+    assert_eq!(problems(&node).await, []);
+    fill(1);
+    assert_eq!(problems(&node).await, [Problem::new(ConsumerGroupsNearlyFull)]);
+}
+
+#[tokio::test]
+async fn appends_have_a_turn_behind_each_128_partitions_of_a_status() {
+    let node = ServingNode::among(1).await;
+    node.leaderless_topic("t", 3 * 128 - 1, 1);
+    let (catalog, up) = (node.catalog(), BTreeMap::new());
+    assert_eq!(turns_given(node.service.monitoring().partition_statuses(&catalog, &up, BTreeMap::new())), 2);
+}
+
+#[tokio::test]
+async fn a_node_tells_the_clusters_id_all_versions_and_its_own_usage_and_asks_only_who_is_up() {
+    let node = ServingNode::among(2).await;
+    let told = status(&node, Scope::Now, &[word_of(2, 0, (2, 1), None, &[GROUPS_FULL_IN_0_3])]).await;
+    assert_eq!(told.cluster_id, ClusterId([7; 16]).to_string());
+    assert_eq!(told.problems, ["node_unreachable"]);
+    let (version, has_usage) = (registration(1, Level::NEWEST).version, Usage::of_this_process().is_some());
+    let nodes = Vec::from_iter(told.nodes.iter().map(|it| (it.state, &*it.version, it.usage.is_some())));
+    assert_eq!(nodes, [(NodeState::Up, &*version, has_usage), (NodeState::Down, &*version, false)]);
+}
+
+#[tokio::test]
+async fn a_node_to_which_no_link_was_tried_is_neither_down_nor_a_leader() {
+    let node = ServingNode::of(StubNode::among(2, Level::NEWEST).await);
+    node.give_away(node.topic("t", 1, 2)[0], 2);
+    let told = status(&node, Scope::Here, &[]).await;
+    assert_eq!(told.nodes[1].state, NodeState::Unknown);
+    assert_eq!(told.problems, ["partitions_leaderless"]);
+}
+
+#[tokio::test]
+async fn the_catalog_moves_also_without_topics_and_a_partition_waits_for_a_newcomer_that_is_down() {
+    let node = ServingNode::among(4).await;
+    node.reach(&[2, 3]);
+    node.place(GroupId::CATALOG, &[1, 2, 3]);
+    assert_eq!(problems(&node).await[1..], [Problem::new(MetadataMoving)]);
+    node.place(node.topic("t", 1, 3)[0], &[1, 2, 4]);
+    assert_eq!(problems(&node).await[3..], [blocked(MoveTargetUnreachable, 0, 4)]);
+}
+
+/// Their number follows from that of the nodes, and `balsa topic alter` does not change it.
+#[tokio::test]
+async fn the_keys_are_not_said_to_need_another_replica() {
+    let node = ServingNode::at(3, Level(2)).await;
+    node.create_keys(3);
+    node.place(KEYS, &[1]);
+    let members = Members { index: LogIndex(5), voters: vec![ReplicaId::founding(NodeId(1))], ..Members::default() };
+    node.change(CatalogCommand::ReportMembers { group: KEYS, members, as_of: None });
+    assert_eq!(node.catalog().moving().count(), 0);
+    assert_eq!(node.service.nodes().unplaceable(&node.catalog()).await, []);
+}

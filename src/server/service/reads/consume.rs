@@ -1,0 +1,367 @@
+//! Kafka-style fetches: reads whole stored batches from many partitions, with long polling.
+//!
+//! The leader serves a partition, and so does a follower for the readers that `followers` admits. A stale replica would
+//! stall its readers, so it confirms the end offset with a majority before its first response; see [`Position::is_known`].
+//!
+//! A confirmation takes a round trip to other nodes, and a read takes a turn of the event loop. A fetch therefore runs those
+//! of its partitions concurrently.
+
+use super::Reads;
+use crate::service::large::begins_large;
+use crate::service::memory::Reservation;
+use crate::service::target::hold_within;
+use crate::service::{Cause, ServiceError, Target};
+use crate::stable_reader::stable_of;
+use balsa_batch as batch;
+use balsa_common::access::Operation;
+use balsa_common::ids::{Offset, Term, TimestampMs};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, READ_RESPONSE_BYTES_MAX};
+use balsa_group::driver::{GroupView, ReadOutcome, TailPoint};
+use balsa_group::replica::Role;
+use balsa_state::partition::Abort;
+use balsa_state::MachineView;
+use balsa_storage::segments::ReadBatch;
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::{timeout, Instant};
+
+/// Bytes of batches in one answer, whatever was asked for.
+const ANSWER_BYTES_MAX: usize = 8 * READ_RESPONSE_BYTES_MAX;
+/// The number of partitions for which one request confirms its leadership at a time.
+pub const CONFIRMATIONS_AT_ONCE: usize = 512;
+
+/// Where a reader stands in a partition.
+pub struct Position {
+    pub target: Target,
+    /// The next record that it wants.
+    pub offset: Offset,
+    /// About so many bytes.
+    pub bytes_max: usize,
+    /// The reader was told before, in this term, where the log ends.
+    pub is_known: Option<Term>,
+    /// It stops at the last stable offset, and gets the aborts.
+    pub reads_committed: bool,
+    /// The term in which a follower may serve the reader.
+    pub follower_term: Option<Term>,
+}
+
+impl Position {
+    /// A follower without a leader or disk space does not advance. Its readers would wait forever, and see no lag.
+    fn is_served_by(&self, view: &GroupView<MachineView>) -> bool {
+        view.role == Role::Leader || (self.follower_term == Some(view.term) && view.leader.is_some() && !view.is_paused)
+    }
+}
+
+/// What there is at a position.
+pub struct Found {
+    pub batches: Vec<ReadBatch>,
+    /// Where the log starts and ends.
+    pub start: Offset,
+    pub tail: Offset,
+    /// The last stable offset.
+    pub stable: Offset,
+    /// The aborted transactions among the batches, for a reader of committed records.
+    pub aborts: Vec<Abort>,
+    /// The leader's, for the next time.
+    pub term: Term,
+    /// Of the node's memory, for as long as the batches are held.
+    pub room: Option<Reservation>,
+}
+
+type FetchResult = Result<Found, ServiceError>;
+
+/// One read of a partition's log.
+struct Stored {
+    outcome: ReadOutcome,
+    aborts: Vec<Abort>,
+    room: Reservation,
+}
+
+/// `None`: the read met a large batch, and must be repeated with memory for one.
+type Attempt = Result<Option<Stored>, Cause>;
+
+impl Reads<'_> {
+    /// Reads at all these positions. If there are fewer than `bytes_min` bytes it waits for more, for so long at most; an
+    /// error is answered at once.
+    pub async fn read_all(
+        self,
+        positions: &[Position],
+        bytes_min: usize,
+        bytes_max: usize,
+        wait: Duration,
+    ) -> Vec<FetchResult> {
+        let until = Instant::now() + wait;
+        let most = bytes_max.clamp(1, ANSWER_BYTES_MAX);
+        let bytes_min = bytes_min.min(most);
+        let mut confirmed = Vec::from_iter(positions.iter().map(|position| position.is_known));
+        loop {
+            let mut outcomes = self.offsets_at_all(positions, &confirmed).await;
+            let is_full = self.fill_all(positions, &mut outcomes, most).await;
+            let found: usize = outcomes.iter().flatten().map(Found::bytes).sum();
+            let is_enough =
+                is_full || found >= bytes_min.max(1) || bytes_min == 0 || outcomes.iter().any(Result::is_err);
+            if is_enough || Instant::now() >= until || !self.more_at(positions, &outcomes, until).await {
+                self.count_found(&outcomes);
+                return outcomes;
+            }
+            confirmed = outcomes.iter().map(|outcome| outcome.as_ref().ok().map(|found| found.term)).collect();
+        }
+    }
+
+    /// Each partition's offsets, without batches. `confirmed` has the terms that need no confirmation.
+    async fn offsets_at_all(self, positions: &[Position], confirmed: &[Option<Term>]) -> Vec<FetchResult> {
+        let mut outcomes = Vec::from_iter(positions.iter().map(|position| -> FetchResult {
+            self.service.access().permit_at(Operation::Read, &position.target)?;
+            self.local_offsets(position).map_err(|cause| self.service.error_at(&position.target, cause))
+        }));
+        let mut pending = Vec::new();
+        for ((position, confirmed), outcome) in positions.iter().zip(confirmed).zip(&mut outcomes) {
+            if outcome.as_ref().is_ok_and(|found| found.needs_confirmation(position, *confirmed)) {
+                pending.push(async move {
+                    let Ok(found) = &mut *outcome else { return };
+                    let agreed = self.confirm_offsets(&position.target, found).await;
+                    if let Err(cause) = agreed {
+                        *outcome = Err(self.service.error_at(&position.target, cause));
+                    }
+                });
+            }
+            if pending.len() == CONFIRMATIONS_AT_ONCE {
+                join_all(std::mem::take(&mut pending)).await;
+            }
+        }
+        join_all(pending).await;
+        for (Position { target, offset, .. }, outcome) in positions.iter().zip(&mut outcomes) {
+            let within = outcome.as_ref().map_or(Ok(()), |found| hold_within(target, *offset, found.start, found.tail));
+            if let Err(cause) = within {
+                *outcome = Err(self.service.error_at(target, cause));
+            }
+        }
+        outcomes
+    }
+
+    /// Adds about `most` bytes of batches, in the order of the positions. Returns whether more would not fit.
+    async fn fill_all(self, positions: &[Position], outcomes: &mut [FetchResult], most: usize) -> bool {
+        let mut unread = VecDeque::new();
+        for (position, outcome) in positions.iter().zip(outcomes) {
+            if outcome.as_ref().is_ok_and(|found| position.offset < found.end_for(position)) {
+                unread.push_back((position, outcome));
+            }
+        }
+        let (mut left, mut is_full) = (most, false);
+        while left > 0 && !unread.is_empty() {
+            let count = concurrent_reads(unread.iter().map(|(position, _)| *position), left);
+            let mut reads = Vec::with_capacity(count);
+            for (position, _) in unread.iter().take(count) {
+                reads.push(self.attempt_read(position, left, position.target.expects_large()));
+            }
+            let attempts = join_all(reads).await;
+            for attempt in attempts {
+                let Some((position, outcome)) = unread.pop_front().filter(|_| left > 0) else { break };
+                let Ok(found) = &mut *outcome else { continue };
+                let filled = self.fill_from(attempt, position, left, found).await;
+                if let Err(cause) = filled {
+                    *outcome = Err(self.service.error_at(&position.target, cause));
+                    continue;
+                }
+                let is_large = begins_large(&found.batches);
+                // Only the first batch of an answer may be larger than it should be.
+                if left < most && found.bytes() > left {
+                    (found.batches, found.room, is_full) = (Vec::new(), None, true);
+                    found.aborts.clear();
+                }
+                // Further large batches would be read only to be dropped, and would wait for memory that this one uses.
+                left = if is_large { 0 } else { left.saturating_sub(found.bytes()) };
+                is_full |= is_large;
+                is_full |= found.batches.last().is_some_and(|last| last.end() < found.end_for(position));
+            }
+        }
+        is_full
+    }
+
+    fn count_found(self, outcomes: &[FetchResult]) {
+        self.service.metrics().reads.requests.add(1);
+        for outcome in outcomes {
+            match outcome {
+                Ok(found) => self.count_answer(&found.batches),
+                Err(error) => self.count_failure(error),
+            }
+        }
+    }
+
+    pub(in crate::service) async fn found_at(self, position: &Position, left: usize) -> Result<Found, Cause> {
+        let mut found = self.local_offsets(position)?;
+        if found.needs_confirmation(position, position.is_known) {
+            self.confirm_offsets(&position.target, &mut found).await?;
+        }
+        hold_within(&position.target, position.offset, found.start, found.tail)?;
+        if position.offset < found.end_for(position) && left > 0 {
+            let attempt = self.attempt_read(position, left, position.target.expects_large()).await;
+            self.fill_from(attempt, position, left, &mut found).await?;
+        }
+        Ok(found)
+    }
+
+    /// The offsets of the local replica, if it may serve the reader.
+    fn local_offsets(self, position: &Position) -> Result<Found, Cause> {
+        let target = &position.target;
+        let here = self.router.driver().look(target.group(), |view| {
+            position.is_served_by(view).then_some((view.start, stable_of(view), view.tail, view.term))
+        });
+        let Some((start, stable, tail, term)) = here.flatten() else {
+            return Err(self.service.no_leader(target.to_string(), target.group()));
+        };
+        Ok(Found { batches: Vec::new(), aborts: Vec::new(), start, stable, tail, term, room: None })
+    }
+
+    async fn confirm_offsets(self, target: &Target, found: &mut Found) -> Result<(), Cause> {
+        let agreed = self.tail_of(target, false).await?;
+        (found.start, found.stable, found.tail) = (agreed.start, self.stable_at(target, agreed).await?, agreed.tail);
+        Ok(())
+    }
+
+    /// Keeps only the memory that its batches need, because concurrent reads may be waiting for the rest.
+    async fn attempt_read(self, position: &Position, left: usize, is_large: bool) -> Attempt {
+        let (group, bytes_max) = (position.target.group(), position.bytes_max.clamp(1, left));
+        let mut room = self.service.memory().room_to_read(bytes_max, is_large).await?;
+        let outcome = match position.reads_committed {
+            true => self.router.read_stable(group, position.offset, bytes_max).await,
+            false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
+        };
+        let (outcome, aborts) =
+            outcome.map_err(|source| Cause::Command { what: position.target.to_string(), source })?;
+        match &outcome {
+            ReadOutcome::Batches(batches) if !is_large && begins_large(batches) => return Ok(None),
+            ReadOutcome::Batches(batches) => room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum()),
+            _ => room.shrink_to(0),
+        }
+        Ok(Some(Stored { outcome, aborts, room }))
+    }
+
+    /// Completes a read, and puts its batches into `found`.
+    async fn fill_from(
+        self,
+        attempt: Attempt,
+        position: &Position,
+        left: usize,
+        found: &mut Found,
+    ) -> Result<(), Cause> {
+        let Stored { outcome, aborts, mut room } = match attempt? {
+            Some(stored) => stored,
+            None => self.attempt_read(position, left, true).await?.expect("it had memory for a large batch"),
+        };
+        let target = &position.target;
+        let what = || target.to_string();
+        match outcome {
+            ReadOutcome::Batches(mut batches) => {
+                // Later batches are stable too, but would contradict the offsets in the response.
+                batches.retain(|read| !position.reads_committed || read.base_offset < found.stable);
+                room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum());
+                let types = self.timestamp_types(target);
+                let timed = |read: ReadBatch| {
+                    if types.has_log_time(read.base_offset.max(position.offset)) {
+                        log_timed(read)
+                    } else {
+                        read
+                    }
+                };
+                found.batches = batches.into_iter().map(timed).collect();
+                (found.aborts, found.room) = (aborts, Some(room));
+                // The log may have grown since its offsets were looked up.
+                found.tail = found.batches.last().map_or(found.tail, |last| last.end().max(found.tail));
+                Ok(())
+            }
+            ReadOutcome::Gap { end } => {
+                let empty = ReadBatch::of(batch::empty_batch(position.offset..end), TimestampMs::ZERO, 0);
+                found.batches = Vec::from_iter(empty);
+                Ok(())
+            }
+            ReadOutcome::Trimmed { start } => Err(Cause::Trimmed { what: what(), wanted: position.offset, start }),
+            ReadOutcome::Failed(source) => Err(Cause::Storage { what: what(), source }),
+            // A file that moved is there at the next try.
+            ReadOutcome::Moved(_) | ReadOutcome::NotYet => Ok(()),
+        }
+    }
+
+    /// Waits until there is more at one of the positions than was found; false once the time is over, or the replica or its
+    /// node ends.
+    async fn more_at(self, positions: &[Position], outcomes: &[FetchResult], until: Instant) -> bool {
+        let driver = self.router.driver();
+        let seen = positions.iter().zip(outcomes).map(|(position, outcome)| match outcome {
+            Ok(found) if !found.batches.is_empty() => (position, found.end_for(position)),
+            _ => (position, position.offset),
+        });
+        let views = seen.filter_map(|(position, seen)| Some((driver.view(position.target.group())?, seen, position)));
+        let mut grown = FuturesUnordered::new();
+        for (mut view, seen, position) in views {
+            grown.push(async move {
+                // The last view of a driver that has ended stays as it is: waiting for it again would never yield.
+                view.wait_for(|view| {
+                    let end = if position.reads_committed { stable_of(view) } else { view.tail };
+                    end > seen || !position.is_served_by(view)
+                })
+                .await
+                .is_ok()
+            });
+        }
+        tokio::select! {
+            biased;
+            () = self.service.stopped() => false,
+            grown = timeout(until.saturating_duration_since(Instant::now()), grown.next()) => matches!(grown, Ok(Some(true))),
+        }
+    }
+
+    /// Where the log starts and ends, as a majority has it, if this node leads the partition.
+    ///
+    /// # Errors
+    /// If it does not, or no majority answers.
+    pub async fn agreed_tail(self, target: &Target) -> Result<TailPoint, ServiceError> {
+        if !self.router.leader(target.group()).is_here() {
+            return Err(self.service.error_at(target, self.service.no_leader(target.to_string(), target.group())));
+        }
+        self.tail(target, false).await
+    }
+}
+
+/// How many of the next positions to read concurrently: as many as fit into `left` bytes even if each reaches its limit, so
+/// that nothing is read only to be dropped. A topic with large batches is read alone.
+fn concurrent_reads<'a>(positions: impl Iterator<Item = &'a Position>, left: usize) -> usize {
+    let mut bytes = 0_usize;
+    let fitting = positions.take_while(|position| {
+        bytes = bytes.saturating_add(position.bytes_max.max(BATCH_BYTES_DEFAULT));
+        bytes <= left && !position.target.expects_large()
+    });
+    fitting.count().max(1)
+}
+
+impl Found {
+    fn needs_confirmation(&self, position: &Position, confirmed: Option<Term>) -> bool {
+        // A follower that is catching up may lack either end of the log.
+        let is_before = position.follower_term.is_some() && position.offset < self.start;
+        confirmed != Some(self.term) || position.offset > self.tail || is_before
+    }
+
+    /// Where the log ends for this reader.
+    fn end_for(&self, position: &Position) -> Offset {
+        if position.reads_committed {
+            self.stable
+        } else {
+            self.tail
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.batches.iter().map(|batch| batch.batch.len()).sum()
+    }
+}
+
+fn log_timed(read: ReadBatch) -> ReadBatch {
+    ReadBatch { batch: batch::log_timed(&read.batch, read.timestamp), ..read }
+}
+
+/// The same records in batches that anybody can read.
+pub(in crate::service) fn unpacked(read: &ReadBatch) -> impl Iterator<Item = ReadBatch> + '_ {
+    let plain = batch::unpack(&read.batch).expect("it was unpacked before it was stored");
+    plain.into_iter().map(|batch| read.with_batch(batch))
+}

@@ -1,0 +1,34 @@
+//! The end offset of each leader epoch in a partition. Kafka consumers use it to detect log truncation.
+
+use super::Reads;
+use crate::service::{Cause, ServiceError, Target};
+use balsa_common::ids::{LogIndex, Offset, Term};
+use balsa_storage::segments::Walk;
+
+impl Reads<'_> {
+    /// The last term up to `term` that the log has, and the offset at which the next one begins; the tail if none does.
+    ///
+    /// # Errors
+    /// If this node does not lead the partition, or what is stored can't be read.
+    pub async fn term_end(self, target: &Target, term: Term) -> Result<(Term, Offset), ServiceError> {
+        let (point, group) = (self.agreed_tail(target).await?, target.group());
+        let runs = self.router.driver().term_runs(group).await;
+        let runs = runs.map_err(|source| Cause::Command { what: target.to_string(), source })?;
+        let later = runs.partition_point(|(_, its)| *its <= term);
+        let Some((first, _)) = runs.get(later) else {
+            return Ok((term, point.tail));
+        };
+        let Some((_, found)) = later.checked_sub(1).map(|before| runs[before]) else {
+            // It ended before the oldest entry.
+            let compacted =
+                self.service.topics().compaction_of(target).map(|compaction| compaction.end_of_old_term(term));
+            return Ok((term, compacted.unwrap_or_default().max(point.start)));
+        };
+        let mut walk = Walk::new(group, LogIndex(first.0 - 1), *first, u64::MAX, None);
+        match self.service.verification().walked(group, &mut walk).await? {
+            (_, Some(damage)) => Err(Cause::Storage { what: target.to_string(), source: damage.error }.into()),
+            (_, None) if walk.is_done() => Ok((found, walk.sum().from)),
+            (_, None) => Err(Cause::Overloaded(format!("{target} was trimmed during the request")).into()),
+        }
+    }
+}

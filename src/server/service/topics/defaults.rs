@@ -1,0 +1,120 @@
+//! The cluster's topic defaults, and the nodes whose configuration files disagree with them.
+
+use super::Topics;
+use crate::service::monitoring::zones::single_replica_note;
+use crate::service::{Cause, ServiceError};
+use balsa_common::access::Operation;
+use balsa_common::ids::NodeId;
+use balsa_common::limits::TOPIC_PARTITIONS_MAX;
+use balsa_common::telemetry::listed;
+use balsa_state::catalog::{validate_zone, CatalogCommand, SetLeaderZones, TopicDefaults, LEVEL_OF_SECTIONS};
+
+/// What an operator knows the thing as.
+const WHAT: &str = "the topic defaults";
+
+impl Topics<'_> {
+    /// What holds in the cluster; open where each node still goes by its own file.
+    ///
+    /// # Errors
+    /// If no majority of the catalog's group answers.
+    pub async fn topic_defaults(self) -> Result<TopicDefaults, ServiceError> {
+        Ok(self.service.newest_catalog().await?.topic_defaults())
+    }
+
+    /// The same, as this node knows it.
+    #[must_use]
+    pub fn topic_defaults_known(self) -> TopicDefaults {
+        self.router.catalog().topic_defaults()
+    }
+
+    /// Changes what holds in the cluster; what is left open stays.
+    ///
+    /// # Errors
+    /// If a number is not allowed, or the cluster has not come to the level of this; `Unknown` if it may have happened.
+    pub async fn set_topic_defaults(self, said: TopicDefaults) -> Result<TopicDefaults, ServiceError> {
+        self.service.access().permit_cluster(Operation::AlterConfigs)?;
+        let partitions = said.partitions();
+        if !(1..=TOPIC_PARTITIONS_MAX as u32).contains(&partitions) {
+            let what = format!("topics cannot have {partitions} partitions; 1 to {TOPIC_PARTITIONS_MAX} are allowed");
+            return Err(Cause::Invalid(what).into());
+        }
+        let change = CatalogCommand::SetDefaults { node: NodeId::default(), said }.change();
+        self.service
+            .access()
+            .audited(format!("set {WHAT}: {}", defaults_text(said)), self.service.change_catalog(WHAT, change))
+            .await?;
+        Ok(self.topic_defaults_known())
+    }
+
+    /// The zones in which leaders are preferred, as this node knows them.
+    #[must_use]
+    pub fn leader_zones(self) -> Vec<String> {
+        self.router.catalog().zones().leader_zones().iter().map(ToString::to_string).collect()
+    }
+
+    /// Prepares a change of the leader zones. No names remove the preference.
+    ///
+    /// # Errors
+    /// `Denied`; `Invalid` for a zone without nodes, or below feature level 4; or if the catalog has no majority.
+    pub async fn check_leader_zones(self, names: &[String]) -> Result<SetLeaderZones, ServiceError> {
+        self.service.access().permit_cluster(Operation::AlterConfigs)?;
+        names.iter().try_for_each(|name| validate_zone(name)).map_err(Cause::Invalid)?;
+        let catalog = self.service.catalog_with_level().await?;
+        if catalog.level() < LEVEL_OF_SECTIONS {
+            let what = "leader zones cannot be set until all nodes run 0.4.0 or later (feature level 4)";
+            return Err(Cause::Invalid(what.into()).into());
+        }
+        let change = SetLeaderZones(names.iter().map(|name| name.as_str().into()).collect());
+        let known = catalog.zones().names();
+        if let Some(zone) = change.0.iter().find(|zone| !known.contains(zone)) {
+            return Err(Cause::Invalid(format!("no node is in zone {zone}; `balsa node list` shows the zones")).into());
+        }
+        Ok(change)
+    }
+
+    /// Commits a change from [`Topics::check_leader_zones`].
+    ///
+    /// # Errors
+    /// `Denied`; `Unknown` if it may have happened.
+    pub async fn set_leader_zones(self, zones: SetLeaderZones) -> Result<(), ServiceError> {
+        self.service.access().permit_cluster(Operation::AlterConfigs)?;
+        let action = format!("set the leader zones to [{}]", listed(&zones.0));
+        self.service.access().audited(action, self.service.change_catalog("the leader zones", zones.change())).await
+    }
+
+    /// What is worth knowing of the cluster, and no problem.
+    #[must_use]
+    pub fn notes(self) -> Vec<String> {
+        let catalog = self.router.catalog();
+        let overruled = catalog.overruled_defaults().map(|(node, says)| {
+            let (text, command) = (defaults_text(says), command_for(says));
+            format!(
+                "ignoring {text} in the configuration of node {node}, because the cluster's topic defaults differ: \
+                 remove it there, or apply it to the cluster with `{command}`"
+            )
+        });
+        self.service
+            .recovery()
+            .unread_note()
+            .into_iter()
+            .chain(overruled)
+            .chain(single_replica_note(&catalog))
+            .collect()
+    }
+}
+
+/// As in a node's file.
+#[must_use]
+pub fn defaults_text(said: TopicDefaults) -> String {
+    let create = said.create_topics.map(|create| format!("create_topics = {create}"));
+    let partitions = said.topic_partitions.map(|partitions| format!("topic_partitions = {partitions}"));
+    create.into_iter().chain(partitions).collect::<Vec<String>>().join(", ")
+}
+
+/// The command that makes it so in the cluster.
+#[must_use]
+pub fn command_for(said: TopicDefaults) -> String {
+    let create = said.create_topics.map(|create| format!(" --create-topics {create}")).unwrap_or_default();
+    let partitions = said.topic_partitions.map(|partitions| format!(" --topic-partitions {partitions}"));
+    format!("balsa topic defaults{create}{}", partitions.unwrap_or_default())
+}
