@@ -5,13 +5,15 @@
 
 use crate::hop::{forward_command, Hops};
 use crate::tls::Tls;
-use balsa_common::ids::{GroupId, NodeId, ReplicaId, Term};
+use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term};
 use balsa_common::level::Level;
+use balsa_common::results::CommandResult;
 use balsa_common::watch;
 use balsa_group::driver::{forwarded, CommandError, Committed, DriverHandle, GroupView, Leadership};
 use balsa_group::machine::Command;
 use balsa_peers::{ForwardError, Peers};
 use balsa_state::catalog::{Catalog, CatalogPartition};
+use balsa_state::stepped::SteppedState;
 use balsa_state::{Machine, MachineView};
 use bytes::Bytes;
 use futures::future::{Either, TryFutureExt};
@@ -85,6 +87,36 @@ impl RouteError {
             RouteError::NoLeader | RouteError::LevelTooLow { .. } => false,
             RouteError::Here(error) => error.is_not_leader(),
             RouteError::There(error) => forwarded::is_not_leader(error),
+        }
+    }
+}
+
+/// Where a command was committed. A replica's view may show the command only after its proposer has the result.
+#[derive(Clone, Copy, Debug)]
+pub struct CommitMark {
+    group: GroupId,
+    index: LogIndex,
+    result: CommandResult,
+}
+
+impl CommitMark {
+    #[must_use]
+    pub fn of(group: GroupId, committed: &Committed) -> CommitMark {
+        CommitMark { group, index: committed.index, result: committed.result }
+    }
+
+    /// [`Router::await_applied`], for a caller that has the view.
+    pub(crate) async fn await_in(self, mut view: View) -> bool {
+        view.wait_for(|view| self.is_shown_by(view)).await.is_ok()
+    }
+
+    /// Where a state machine counts its changes, the count decides: nobody waits for an entry that changed nothing.
+    fn is_shown_by(self, view: &GroupView<MachineView>) -> bool {
+        match (&view.machine, self.result) {
+            (MachineView::Catalog(catalog), CommandResult::Done { value, .. }) => catalog.revision().0 >= value,
+            (MachineView::Keys(keys), CommandResult::Stepped { tail, .. }) => keys.steps() >= tail.0,
+            (MachineView::Consumers(consumers), CommandResult::Stepped { tail, .. }) => consumers.steps() >= tail.0,
+            _ => view.applied >= self.index,
         }
     }
 }
@@ -270,6 +302,17 @@ impl Router {
     pub async fn propose_as(&self, leadership: Leadership, command: Bytes) -> Result<Committed, RouteError> {
         self.require_level(&command).await?;
         Ok(self.driver.propose(leadership.group, Some(leadership.term), command).await?)
+    }
+
+    /// Waits until this node's view of the Raft group shows a committed command. False if the local replica is gone.
+    ///
+    /// A node always has the catalog, so that wait ends after the router's timeout. Callers bound the others.
+    pub async fn await_applied(&self, mark: CommitMark) -> bool {
+        if mark.group == GroupId::CATALOG {
+            return tokio::time::timeout(self.timeout, mark.await_in(self.catalog_view())).await.unwrap_or(false);
+        }
+        let Some(view) = self.driver.view(mark.group) else { return false };
+        mark.await_in(view).await
     }
 
     /// Checks that the cluster's feature level allows the command. A replica on an older binary would stop at it.

@@ -206,6 +206,11 @@ const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
     (SERVING, &["TcpListener", "Server::builder"], "src/listener"),
     (&["src"], &["struct Backoff"], "src/common/backoff.rs"),
     (&["src/server"], &["Deref for Service"], "src/server/service/mod.rs, which hands out the capabilities"),
+    (
+        &["src"],
+        &["applied >= committed.index", "applied >= answer.index", "catalog_at(revision"],
+        "src/server/router.rs",
+    ),
 ];
 
 #[test]

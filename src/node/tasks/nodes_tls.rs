@@ -8,7 +8,7 @@ use crate::identity::{DataDir, IdentityError};
 use balsa_common::ids::{GroupId, Incarnation, NodeId};
 use balsa_common::results::CommandResult;
 use balsa_common::telemetry::{chain, listed};
-use balsa_server::router::Router;
+use balsa_server::router::{CommitMark, Router};
 use balsa_server::tls::{Tls, TlsMode};
 use balsa_state::catalog::{Catalog, CatalogCommand, LEVEL_OF_TLS};
 use slog::{info, warn, Logger};
@@ -96,8 +96,9 @@ impl NodesTls {
         let command =
             CatalogCommand::RegisterTls { node: self.router.node(), incarnation: self.incarnation, mode: wanted };
         let Ok(committed) = self.router.propose(GroupId::CATALOG, command.encode()).await else { return false };
-        let CommandResult::Done { value: revision, .. } = committed.result else { return false };
-        self.router.catalog_at(revision).await.is_ok() && (!ceases || self.enforce(false).await)
+        let CommandResult::Done { .. } = committed.result else { return false };
+        self.router.await_applied(CommitMark::of(GroupId::CATALOG, &committed)).await
+            && (!ceases || self.enforce(false).await)
     }
 
     async fn enforce(&self, is_enforced: bool) -> bool {

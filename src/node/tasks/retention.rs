@@ -19,7 +19,7 @@ use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::{Committed, Leadership};
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
-use balsa_server::router::Router;
+use balsa_server::router::{CommitMark, Router};
 use balsa_state::catalog::{Topic, TopicKind, TopicSettings};
 use balsa_state::partition::PartitionCommand;
 use slog::{debug, info, Logger};
@@ -92,7 +92,7 @@ impl Retention {
 
     async fn older_than(&self, leader: Leadership, age: u64, start: Offset) -> Option<Offset> {
         let (driver, group) = (self.router.driver(), leader.group);
-        let (now, mut view) = (self.clock.now(), driver.view(group)?);
+        let (now, view) = (self.clock.now(), driver.view(group)?);
         let known = view.borrow().machine.partition()?;
         let is_silent = known.tail > start && now.0.saturating_sub(known.timestamp.0) > age / ENTRIES_IN_RETENTION;
         let guess = self.router.offset_for_time(group, known.jumps.ago(now, age)).await.ok()?.ok()?;
@@ -103,7 +103,8 @@ impl Retention {
         let question = PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) };
         let answer = self.router.propose_as(leader, question.encode()).await.ok()?;
         // With the jump that this very entry may have brought.
-        let known = view.wait_for(|view| view.applied >= answer.index).await.ok()?.machine.partition()?;
+        self.router.await_applied(CommitMark::of(group, &answer)).await.then_some(())?;
+        let known = self.router.partition(group)?;
         self.router.offset_for_time(group, known.jumps.ago(answer.timestamp, age)).await.ok()?.ok()
     }
 

@@ -32,8 +32,8 @@ impl Service {
         let catalog = self.router().fresh_catalog().await.map_err(failed)?;
         let replication = kind.replication(catalog.level(), open_nodes(&catalog));
         let create = command(replication, catalog.level() >= LEVEL_OF_COUNTED);
-        let revision = self.replicate(what, GroupId::CATALOG, create).await?;
-        let _ = self.router().catalog_at(revision.0).await; // if it takes longer, it is not known yet
+        let created = self.replicate(what, GroupId::CATALOG, create).await?;
+        self.router().await_applied(created.mark).await; // if it takes longer, it is not known yet
         self.internal_partition(kind).ok_or_else(|| self.no_leader(what.into(), GroupId::CATALOG))
     }
 }

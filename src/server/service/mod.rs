@@ -70,6 +70,7 @@ pub use verify::{Verification, VerifyAnswer, VerifyDamage, VerifyRequest};
 
 use crate::router::Router;
 use access::{Caller, Guard};
+use agreement::Agreed;
 use balsa_common::clock::Clock;
 use balsa_common::metrics::Metrics;
 use balsa_common::watch as value;

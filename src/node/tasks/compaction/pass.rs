@@ -13,7 +13,7 @@ use balsa_common::ids::{Offset, ProducerId, TopicId};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, COMPACTED_PIECES_MAX, COMPACTED_PIECE_BYTES_MIN};
 use balsa_common::results::{CommandResult, Rejection};
 use balsa_group::driver::{CommandError, Committed, Leadership, ReadOutcome};
-use balsa_server::router::RouteError;
+use balsa_server::router::{CommitMark, RouteError};
 use balsa_server::stable_reader::is_committed;
 use balsa_state::partition::{CompactionCommand, Keep, PartitionCommand, Pass};
 use balsa_storage::segments::{ReadBatch, SegmentsError};
@@ -65,9 +65,8 @@ pub(super) async fn run(shared: Arc<Shared>, leader: Leadership, topic: TopicId)
 /// Returns once the local view shows the command's effect.
 async fn commit(shared: &Shared, leader: Leadership, command: PartitionCommand) -> Result<Committed, Stop> {
     let committed = shared.router.propose_as(leader, command.encode()).await?;
-    let mut view = shared.router.driver().view(leader.group).ok_or(Stop::Interrupted)?;
-    view.wait_for(|view| view.applied >= committed.index).await.map_err(|_| Stop::Interrupted)?;
-    Ok(committed)
+    let is_applied = shared.router.await_applied(CommitMark::of(leader.group, &committed)).await;
+    is_applied.then_some(committed).ok_or(Stop::Interrupted)
 }
 
 async fn propose(shared: &Shared, leader: Leadership, command: CompactionCommand) -> Result<(), Stop> {

@@ -151,7 +151,7 @@ impl Appends<'_> {
             return Ok(ProducerId(id));
         }
         let give = CatalogCommand::allocate_producer_ids(IDS_AT_ONCE);
-        let ProducerId(first) = self.service.replicate("producer ids", GroupId::CATALOG, give).await?;
+        let ProducerId(first) = self.service.replicate("producer ids", GroupId::CATALOG, give).await?.reply;
         // A concurrent call may have reserved another range. Its remaining ids are discarded.
         *self.state.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner) =
             first + 1..first + u64::from(IDS_AT_ONCE);

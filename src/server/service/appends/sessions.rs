@@ -36,10 +36,10 @@ impl Appends<'_> {
         }
         let (what, group) = (target.to_string(), target.group());
         let open = PartitionCommand::open_session(name.map(Into::into));
-        let opened = self.service.replicate(&what, group, open).await?;
+        let opened = self.service.replicate(&what, group, open).await?.reply;
         // Asked through the log as well: the replica that answers may lag behind the one that applied the opening.
         let (last_tail, records) =
-            self.service.replicate(&what, group, PartitionCommand::query_session(opened.producer)).await?;
+            self.service.replicate(&what, group, PartitionCommand::query_session(opened.producer)).await?.reply;
         let session = Session {
             producer_id: opened.producer.0,
             epoch: opened.epoch,
@@ -64,6 +64,6 @@ impl Appends<'_> {
                 .replicate(&target.to_string(), target.group(), PartitionCommand::close_session(producer, epoch))
                 .await
         };
-        close.await.map_err(|cause| self.service.error_at(target, cause))
+        close.await.map(drop).map_err(|cause| self.service.error_at(target, cause))
     }
 }

@@ -8,6 +8,7 @@ use super::rebalance::{Phase, Rebalance, Reply};
 use super::subscribers::LiveGroup;
 use super::{assigned, is_since, ConsumerGroups, GroupDescription, GroupError, CONSUMERS};
 use crate::coordinator::{Loaded, Shard};
+use crate::router::CommitMark;
 use crate::service::{Cause, ServiceError};
 use balsa_common::background;
 use balsa_common::ids::{GroupId, TopicId};
@@ -16,8 +17,7 @@ use balsa_common::results::Rejection;
 use balsa_group::driver::{CommandError, Leadership};
 use balsa_state::catalog::{Catalog, TopicKind};
 use balsa_state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
-use balsa_state::proposal::Proposal;
-use balsa_state::stepped::{SteppedSnapshot, SteppedState};
+use balsa_state::stepped::SteppedSnapshot;
 use balsa_state::MachineView;
 use futures::future::BoxFuture;
 use slog::{warn, Logger};
@@ -385,14 +385,13 @@ impl ConsumerGroups<'_> {
     }
 
     pub(super) async fn agree_on(self, leadership: Leadership, command: ConsumersCommand) -> Result<(), GroupError> {
-        self.propose_to_groups(leadership, command.change()).await
+        self.propose_to_groups(leadership, command).await.map(drop)
     }
 
     /// The same, and then waits until this node's applied state shows the command.
     pub(super) async fn agree_and_apply(self, here: &Here, command: ConsumersCommand) -> Result<(), GroupError> {
-        let proposal = Proposal { command: command.encode(), read: |_, step, _| Some(step) };
-        let step = self.propose_to_groups(here.leadership, proposal).await?;
-        self.await_consumers(here, |consumers| consumers.steps() >= step).await
+        let mark = self.propose_to_groups(here.leadership, command).await?;
+        self.router.await_applied(mark).await.then_some(()).ok_or(GroupError::NotHere)
     }
 
     pub(super) async fn await_consumers(
@@ -405,11 +404,17 @@ impl ConsumerGroups<'_> {
         reached.map(drop).map_err(|_| GroupError::NotHere)
     }
 
-    async fn propose_to_groups<R>(self, leadership: Leadership, proposal: Proposal<R>) -> Result<R, GroupError> {
+    async fn propose_to_groups(
+        self,
+        leadership: Leadership,
+        command: ConsumersCommand,
+    ) -> Result<CommitMark, GroupError> {
+        let proposal = command.change();
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge);
         }
-        self.service.replicate_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
+        let agreed = self.service.replicate_as(CONSUMERS, leadership, proposal).await;
+        agreed.map(|agreed| agreed.mark).map_err(|cause| match cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration,
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember,
             Cause::Rejected { rejection: Rejection::Exists, .. } => GroupError::NotFound,

@@ -15,9 +15,9 @@ pub use key_figures::KeysSize;
 pub use scans::{Reserved, ResponseSize};
 
 use super::memory::MemoryBudget;
-use super::{Cause, Service, ServiceError};
+use super::{Agreed, Cause, Service, ServiceError};
 use crate::hop::Hop;
-use crate::router::{RouteError, Router, View};
+use crate::router::{CommitMark, RouteError, Router, View};
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use balsa_common::limits::COMMAND_BYTES_MAX;
@@ -34,6 +34,7 @@ use balsa_state::proposal::Proposal;
 use balsa_state::stepped::SteppedState;
 use balsa_state::MachineView;
 use quota::EarlyWrites;
+use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,10 +197,20 @@ impl LocalKeys {
     /// Once this node's replica has come so far.
     async fn at_step(&self, step: u64) -> Result<Arc<Keys>, ServiceError> {
         let mut view = self.view.clone();
-        let reached = async { view.wait_for(|view| keys_in(view).steps() >= step).await.map(|view| keys_in(&view)) };
+        self.in_time(async {
+            view.wait_for(|view| keys_in(view).steps() >= step).await.ok().map(|view| keys_in(&view))
+        })
+        .await
+    }
+
+    async fn await_applied(&self, mark: CommitMark) -> Result<(), ServiceError> {
+        self.in_time(async { mark.await_in(self.view.clone()).await.then_some(()) }).await
+    }
+
+    /// Bounds a wait for the local replica, which ends with `None` if the replica is gone.
+    async fn in_time<T>(&self, reached: impl Future<Output = Option<T>>) -> Result<T, ServiceError> {
         match tokio::time::timeout(HERE_TIMEOUT, reached).await {
-            Ok(Ok(keys)) => Ok(keys),
-            Ok(Err(_)) => Err(Cause::ShuttingDown.into()),
+            Ok(reached) => reached.ok_or_else(|| Cause::ShuttingDown.into()),
             Err(_) => Err(self.service.no_leader(KEYS.into(), self.group).into()),
         }
     }
@@ -366,7 +377,7 @@ impl LocalKeys {
     pub async fn renew(&self, id: i64) -> Result<i64, ServiceError> {
         let work = async {
             self.permit_leases([id].into()).await?;
-            self.replicate(KeysCommand::renew_lease(id)).await
+            Ok(self.replicate(KeysCommand::renew_lease(id)).await?.reply)
         };
         self.service.keys().count_key_request(KeyOperation::Lease, work).await
     }
@@ -377,7 +388,7 @@ impl LocalKeys {
     /// If there is none, or as for a transaction.
     pub async fn left_of(&self, id: i64) -> Result<u64, ServiceError> {
         let work = self.replicate(KeysCommand::look_at_lease(id));
-        self.service.keys().count_key_request(KeyOperation::Lease, work).await
+        Ok(self.service.keys().count_key_request(KeyOperation::Lease, work).await?.reply)
     }
 
     /// Asks the leader, which must be here, to hand over to the replica on another node.
@@ -391,14 +402,14 @@ impl LocalKeys {
 
     /// Has a change agreed on, and waits until this node has applied it as well.
     async fn change<R>(&self, change: Proposal<(R, Offset)>) -> Result<R, ServiceError> {
-        let (reply, tail) = self.replicate(change).await?;
-        self.at_step(tail.0).await.map(|_| reply).map_err(|_| {
+        let Agreed { reply: (reply, _), mark } = self.replicate(change).await?;
+        self.await_applied(mark).await.map(|()| reply).map_err(|_| {
             let reason = "the change is committed, but this node has not applied it yet".into();
             Cause::Unknown { what: KEYS.into(), reason, missing: Vec::new() }.into()
         })
     }
 
-    async fn replicate<R>(&self, proposal: Proposal<R>) -> Result<R, ServiceError> {
+    async fn replicate<R>(&self, proposal: Proposal<R>) -> Result<Agreed<R>, ServiceError> {
         let (actual, limit) = (proposal.command.len() as u64, COMMAND_BYTES_MAX as u64);
         let _held = self.service.memory().room_now(proposal.command.len())?;
         if actual > limit && self.service.router().require_level(&proposal.command).await.is_err() {

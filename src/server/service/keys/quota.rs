@@ -6,6 +6,7 @@
 use super::{KeyStore, LocalKeys, ELECTION_TIMEOUT, KEYS};
 use crate::coordinator::leader_task::{self, LeaderTask, Next, Tick};
 use crate::coordinator::TICK;
+use crate::router::CommitMark;
 use crate::service::monitoring::NODE_TIMEOUT;
 use crate::service::{Cause, KeysSize, Service, ServiceError};
 use balsa_common::access::Operation;
@@ -57,12 +58,10 @@ impl KeyStore<'_> {
         self.service.is_at_level_4() && self.applied_keys().is_some_and(|keys| keys.quota().is_none())
     }
 
-    /// Returns the step from which the keys have a quota.
-    async fn propose_default_quota(self, group: GroupId) -> Result<u64, Cause> {
+    async fn propose_default_quota(self, group: GroupId) -> Result<CommitMark, Cause> {
         let bytes = default_for(self.smallest_memory().await.map(|(bytes, _)| bytes));
-        let (_, tail) =
-            self.service.replicate(KEYS, group, KeysCommand::SetQuota { bytes, is_default: true }.change()).await?;
-        Ok(tail.0)
+        let change = KeysCommand::SetQuota { bytes, is_default: true }.change();
+        Ok(self.service.replicate(KEYS, group, change).await?.mark)
     }
 
     /// Among the nodes that respond. All of them count, because replicas move.
@@ -121,8 +120,8 @@ impl LocalKeys {
     async fn ensure_quota(&self) -> Result<(), ServiceError> {
         let _turn = self.service.keys().state.early_key_writes.proposing.lock().await;
         if self.service.keys().lacks_keys_quota() {
-            let step = self.service.keys().propose_default_quota(self.group).await?;
-            self.at_step(step).await?;
+            let mark = self.service.keys().propose_default_quota(self.group).await?;
+            self.await_applied(mark).await?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ mod space;
 
 use super::error::at_most;
 use super::monitoring::zones;
-use super::{Cause, Service, ServiceError, Target};
+use super::{Agreed, Cause, Service, ServiceError, Target};
 use crate::router::{RouteError, Router};
 use balsa_client::{self as client, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
 use balsa_common::access::Operation;
@@ -116,7 +116,9 @@ impl Nodes<'_> {
             false => CatalogCommand::Join { node: registration, former },
         };
         let rejection = match self.service.replicate("the join request", GroupId::CATALOG, command.join()).await {
-            Ok((revision, replica)) => return Ok(JoinAnswer { level, replica, revision, peer_address: mine }),
+            Ok(Agreed { reply: (revision, replica), .. }) => {
+                return Ok(JoinAnswer { level, replica, revision, peer_address: mine })
+            }
             Err(Cause::Rejected { rejection, .. }) => rejection,
             Err(cause) => return Err(cause.into()),
         };
@@ -287,7 +289,7 @@ impl Nodes<'_> {
                             GroupId::CATALOG,
                             RecoveryCommand::EmptyLost { node, mark }.change(),
                         );
-                        let _ = self.router.catalog_at(agreed.await?.0 .0).await;
+                        self.router.await_applied(agreed.await?.mark).await;
                         return Ok(());
                     }
                     NodeMark::Lost if self.router.catalog().as_of().is_some() => {
@@ -458,8 +460,8 @@ impl Nodes<'_> {
 
     /// Has the catalog agree on a change, and waits until this node knows it.
     async fn change(self, what: &str, command: CatalogCommand) -> Result<(), ServiceError> {
-        let revision = self.service.replicate(what, GroupId::CATALOG, command.change()).await?;
-        let _ = self.router.catalog_at(revision.0).await; // it is agreed on, whether this node knows it or not
+        let agreed = self.service.replicate(what, GroupId::CATALOG, command.change()).await?;
+        self.router.await_applied(agreed.mark).await; // it is agreed on, whether this node knows it or not
         Ok(())
     }
 

@@ -29,7 +29,7 @@ use super::consumers::check_name;
 use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};
 use crate::once_a_minute::OnceAMinute;
-use crate::router::{RouteError, Router};
+use crate::router::{CommitMark, RouteError, Router};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_common::results::{CommandResult, Rejection};
@@ -190,10 +190,8 @@ impl WorkQueues<'_> {
             let outcome = outcome.await.unwrap_or(Err(CommandError::ShuttingDown { handed_over: true }));
             let committed = service.queues().queue_outcome(&target, outcome.map_err(RouteError::from))?;
             // The proposer's next step must find the change in the view.
-            if let Some(mut view) = service.router().driver().view(raft_group) {
-                let shown = view.wait_for(|view| view.applied >= committed.index);
-                let _ = tokio::time::timeout(upkeep::RETRY, shown).await;
-            }
+            let shown = service.router().await_applied(CommitMark::of(raft_group, &committed));
+            let _ = tokio::time::timeout(upkeep::RETRY, shown).await;
             Ok(committed)
         }))
     }

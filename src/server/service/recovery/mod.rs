@@ -135,8 +135,8 @@ impl Recovery<'_> {
                 account: account.as_str().into(),
             };
             let agreed = self.service.replicate(&name, GroupId::CATALOG, replace.change());
-            let (revision, _) = self.service.access().audited(format!("recover {name}"), agreed).await?;
-            let _ = self.router.catalog_at(revision.0).await; // it is committed, even if this node lags
+            let agreed = self.service.access().audited(format!("recover {name}"), agreed).await?;
+            self.router.await_applied(agreed.mark).await; // it is committed, even if this node lags
         }
         Ok(RecoveryPlan { group, survivor, account })
     }
@@ -279,12 +279,12 @@ impl Recovery<'_> {
             self.service.access().permit_cluster(Operation::Alter)?;
             let read = RecoveryCommand::Read { through: read_through }.change();
             let agreed = self.service.replicate("the data-loss reports", GroupId::CATALOG, read);
-            let (revision, _) = self
+            let agreed = self
                 .service
                 .access()
                 .audited(format!("mark data-loss reports as read, through {read_through}"), agreed)
                 .await?;
-            let _ = self.router.catalog_at(revision.0).await;
+            self.router.await_applied(agreed.mark).await;
         }
         let catalog = self.service.newest_catalog().await.unwrap_or_else(|_| self.router.catalog());
         Ok(catalog.accounts().cloned().collect())

@@ -77,13 +77,9 @@ impl Topics<'_> {
             let what = format!("topic {name:?} is not compacted; enable that with: balsa topic alter {name} --compact");
             return Err(Cause::Invalid(what).into());
         }
-        self.service
-            .access()
-            .audited(
-                format!("compact {target}"),
-                self.service.replicate(&target.to_string(), target.group(), request()),
-            )
-            .await
+        let what = target.to_string();
+        let agreed = self.service.replicate(&what, target.group(), request());
+        Ok(self.service.access().audited(format!("compact {target}"), agreed).await?.reply)
     }
 
     /// The compaction state of the local replica.

@@ -6,6 +6,8 @@
 use crate::service::Service;
 use balsa_common::ids::GroupId;
 use balsa_state::catalog::TopicKind;
+use balsa_state::stepped::SteppedState;
+use balsa_state::MachineView;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -31,7 +33,7 @@ impl ConnectionOrder {
     pub fn responding(&self, service: &Service) {
         self.first_response.get_or_init(|| {
             let group = service.router().catalog().internal_group(TopicKind::Consumers)?;
-            service.router().driver().look(group, |view| (group, super::steps_of(&view.machine)))
+            service.router().driver().look(group, |view| (group, steps_of(&view.machine)))
         });
     }
 
@@ -63,4 +65,9 @@ impl ConnectionOrder {
             accepted.retain(|_, step| Some(*step) > oldest);
         }
     }
+}
+
+/// The steps that the coordinator has applied. A view's `tail` counts only records.
+fn steps_of(machine: &MachineView) -> u64 {
+    machine.consumers().map_or(0, |consumers| consumers.steps())
 }

@@ -30,8 +30,6 @@ use balsa_group::driver::Leadership;
 use balsa_state::consumers::{CoordinatorCommand, Holder};
 use balsa_state::partition::TransactionCommand;
 use balsa_state::proposal::Proposal;
-use balsa_state::stepped::SteppedState;
-use balsa_state::MachineView;
 use bytes::Bytes;
 use finish::Unfinished;
 use futures::future::try_join_all;
@@ -101,11 +99,6 @@ struct Accepted {
     value: u64,
     step: u64,
     answer: Bytes,
-}
-
-/// The steps that the coordinator has applied. A view's `tail` counts only records.
-fn steps_of(machine: &MachineView) -> u64 {
-    machine.consumers().map_or(0, |consumers| consumers.steps())
 }
 
 /// Begins, extends and ends transactions.
@@ -337,14 +330,12 @@ impl Transactions<'_> {
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge.into());
         }
-        let accepted = self.service.replicate_as(COORDINATOR, leader, proposal).await.map_err(|cause| match cause {
+        let agreed = self.service.replicate_as(COORDINATOR, leader, proposal).await.map_err(|cause| match cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration.into(),
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember.into(),
             cause => TransactionError::from(cause),
         })?;
-        if let Some(mut view) = self.router.driver().view(leader.group) {
-            let _ = view.wait_for(|view| steps_of(&view.machine) >= accepted.step).await.is_ok();
-        }
-        Ok(accepted)
+        self.router.await_applied(agreed.mark).await;
+        Ok(agreed.reply)
     }
 }
