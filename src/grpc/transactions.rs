@@ -11,6 +11,7 @@ use balsa_server::service::consumers::{check_name, Committed, PartitionOffset};
 use balsa_server::service::transactions::{Sender, TransactionDescription, TransactionError};
 use balsa_server::service::{Acknowledgement, Cause, ServiceError};
 use balsa_state::consumers::Phase;
+use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use tonic::transport::Channel;
 use tonic::{Request, Response};
 
@@ -122,7 +123,7 @@ impl wire::transactions_server::Transactions for GrpcService {
         &self,
         request: Request<wire::ListTransactionsRequest>,
     ) -> Reply<wire::ListTransactionsResponse> {
-        if !self.service.is_at_level_4() {
+        if !self.service.supports(LEVEL_OF_TRANSACTIONS) {
             return Ok(Response::new(wire::ListTransactionsResponse::default()));
         }
         if let Some(hop) = self.coordinator(&request).await? {

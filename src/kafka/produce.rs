@@ -9,6 +9,7 @@ use balsa_batch::{is_transactional, peek, BatchProducer};
 use balsa_common::access::Operation;
 use balsa_common::results::TransactionRejection;
 use balsa_server::service::{Acknowledgement, Service, ServiceError};
+use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
 use std::future::{ready, Future};
@@ -54,7 +55,7 @@ impl Handlers {
         mut request: ProduceRequest,
     ) -> impl Future<Output = ProduceResponse> + Send + use<> {
         let refused = match request.acks {
-            -1..=1 if request.transactional_id.is_none() || self.service.is_at_level_4() => None,
+            -1..=1 if request.transactional_id.is_none() || self.service.supports(LEVEL_OF_TRANSACTIONS) => None,
             -1..=1 => Some((errors::INVALID_REQUEST, "transactions need feature level 4: upgrade all nodes")),
             _ => Some((
                 errors::INVALID_REQUIRED_ACKS,
@@ -101,7 +102,7 @@ impl Handlers {
 
     fn lacks_id(&self, transactional_id: Option<&str>, batch: &[u8]) -> Option<(i16, &'static str)> {
         let text = "the batch is transactional, but the request has no transactional id";
-        (transactional_id.is_none() && is_transactional(batch) && self.service.is_at_level_4())
+        (transactional_id.is_none() && is_transactional(batch) && self.service.supports(LEVEL_OF_TRANSACTIONS))
             .then_some((errors::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, text))
     }
 

@@ -15,6 +15,7 @@ use balsa_common::results::{Rejection, TransactionRejection};
 use balsa_server::service::consumers::{Committed, GroupError, PartitionOffset};
 use balsa_server::service::transactions::{Sender, TransactionError};
 use balsa_server::service::{Cause, ServiceError, Target};
+use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 
 /// Why a request failed as a whole.
 enum Failure {
@@ -157,7 +158,7 @@ impl Handlers {
     /// Checks the feature level and the permission on the id, before anything else in a request.
     async fn admit_producer(&self, id: &str) -> Result<(), TransactionError> {
         self.service.access().permit(Operation::Write, Kind::TransactionalId, id)?;
-        if !self.service.is_at_level_4() {
+        if !self.service.supports(LEVEL_OF_TRANSACTIONS) {
             // This waits briefly, since the local catalog may lag.
             self.service.transactions().coordinator(id).await?;
         }

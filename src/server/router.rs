@@ -331,10 +331,10 @@ impl Router {
     /// # Errors
     /// `LevelTooLow` if the cluster has not reached it.
     pub async fn await_level(&self, wanted: Level) -> Result<(), RouteError> {
-        if wanted == Level::FIRST || self.catalog().level() >= wanted {
+        if wanted == Level::FIRST || self.catalog().supports(wanted) {
             return Ok(());
         }
-        let risen = Box::pin(self.catalog_when(LEVEL_TIMEOUT, |catalog| catalog.level() >= wanted)).await;
+        let risen = Box::pin(self.catalog_when(LEVEL_TIMEOUT, |catalog| catalog.supports(wanted))).await;
         risen.map(drop).ok_or_else(|| RouteError::LevelTooLow { wanted, level: self.catalog().level() })
     }
 

@@ -211,6 +211,7 @@ const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
         &["applied >= committed.index", "applied >= answer.index", "catalog_at(revision"],
         "src/server/router.rs",
     ),
+    (&["src"], &[".level() >= ", ".level() < ", "fn is_at_level"], "src/state/catalog/view.rs"),
 ];
 
 #[test]

@@ -7,6 +7,7 @@ use balsa_client::ReadFrom;
 use balsa_client::TailOffsets;
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
+use balsa_common::level::Level;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_common::wire::{self, log_client::LogClient, records_client::RecordsClient};
 use balsa_server::hop::Hop;
@@ -16,6 +17,9 @@ use balsa_storage::segments::ReadBatch;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
+
+/// Since when all nodes understand an event id that has hashes.
+const LEVEL_OF_EVENT_HASHES: Level = Level(4);
 
 /// About so much is read of one partition before the next has its turn.
 const FETCH_BYTES: u32 = 128 << 10;
@@ -64,7 +68,7 @@ impl Partitions {
 
     /// Whether all nodes understand an event id that has hashes.
     pub fn ids_have_hashes(&self) -> bool {
-        self.service.is_at_level_4()
+        self.service.supports(LEVEL_OF_EVENT_HASHES)
     }
 
     /// The hash chain at the record before an offset; `None` if there is no such record.

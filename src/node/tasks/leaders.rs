@@ -83,7 +83,7 @@ impl Leaders {
 
 /// Groups that are led here and should be led by another of their nodes.
 fn misplaced(tick: &Tick, me: NodeId) -> impl Iterator<Item = (Leadership, NodeId)> + '_ {
-    let partitions = tick.catalog.partitions().filter(|_| tick.catalog.level() >= LEVEL_OF_PLANS);
+    let partitions = tick.catalog.partitions().filter(|_| tick.catalog.supports(LEVEL_OF_PLANS));
     partitions.filter_map(move |partition| {
         let to = partition.preferred().filter(|to| *to != me && partition.members.nodes().contains(to))?;
         let leader = tick.leadership(partition.group)?;

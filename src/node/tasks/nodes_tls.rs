@@ -90,7 +90,7 @@ impl NodesTls {
         }
         // The catalog here may be old, so only its group's answer lets this node cease.
         let ceases = wanted < tls.nodes();
-        if catalog.level() < LEVEL_OF_TLS || (catalog.tls_of(self.router.node()) == wanted && !ceases) {
+        if !catalog.supports(LEVEL_OF_TLS) || (catalog.tls_of(self.router.node()) == wanted && !ceases) {
             return true;
         }
         let command =

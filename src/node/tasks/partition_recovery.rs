@@ -239,7 +239,7 @@ impl PartitionRecoverer {
         let Some(consumers) = catalog.internal_group(TopicKind::Consumers) else { return true };
         let cut = ConsumersCommand::CutOffsets { topic: partition.topic, partition: partition.number, end: base.tail };
         let abort = CoordinatorCommand::AbortAt { partition: (partition.topic, partition.number) };
-        let abort = (catalog.level() >= LEVEL_OF_TRANSACTIONS).then(|| abort.encode());
+        let abort = catalog.supports(LEVEL_OF_TRANSACTIONS).then(|| abort.encode());
         for command in abort.into_iter().chain([cut.encode()]) {
             let committed = self.router.propose(consumers, command).await;
             if matches!(committed.map(|committed| committed.result), Err(_) | Ok(CommandResult::Rejected(_))) {

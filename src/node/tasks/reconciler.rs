@@ -315,7 +315,7 @@ impl Reconciler {
     async fn register_zone(&self, catalog: &Catalog) -> bool {
         let (node, incarnation) = (self.me.id, self.me.incarnation);
         let is_admitted = catalog.node(node).is_some_and(|known| known.incarnation == incarnation);
-        if catalog.zones().of(node) == self.zone.as_ref() || !is_admitted || catalog.level() < LEVEL_OF_SECTIONS {
+        if catalog.zones().of(node) == self.zone.as_ref() || !is_admitted || !catalog.supports(LEVEL_OF_SECTIONS) {
             return true;
         }
         let command = SetZone { node, incarnation, zone: self.zone.clone() }.change().command;

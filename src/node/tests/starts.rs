@@ -324,7 +324,7 @@ async fn a_node_tells_its_cluster_of_the_level_that_its_file_or_its_program_allo
         let config = NodeConfig { level_max: Level(level_max), ..local(1) };
         let world = World { level: Level(level), loops, ..world() };
         let node = start(config, world, silent_logger(), pin!(pending())).await.unwrap().unwrap();
-        let catalog = node.replacement.router.catalog_when(DEADLINE, |it| it.level() >= Level(2)).await.unwrap();
+        let catalog = node.replacement.router.catalog_when(DEADLINE, |it| it.supports(Level(2))).await.unwrap();
         assert_eq!(*catalog.node(NodeId(2)).unwrap().version, format!("{VERSION} level 2/2"));
     }
 }

@@ -255,7 +255,7 @@ impl Command for CatalogCommand {
             #[cfg(planted)]
             &super::rehearsal::KIND => Some(super::rehearsal::LEVEL),
             &super::kept::KIND => Some(super::kept::LEVEL_OF_KEPT),
-            &super::kept::KIND_CREATE => Some(Level(4)),
+            &super::kept::KIND_CREATE => Some(super::kept::LEVEL_OF_CONFIGURED_CREATION),
             &(super::group_settings::KIND | super::quotas::KIND) => Some(super::LEVEL_OF_SECTIONS),
             &(super::zones::KIND | super::zones::KIND_LEADERS) => Some(super::LEVEL_OF_SECTIONS),
             &access::KIND => Some(access::AccessCommand::level(command)),

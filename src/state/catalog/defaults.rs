@@ -124,7 +124,7 @@ impl Catalog {
     /// Whether a node has to tell what its file says: the catalog does not know it, or has only now what it waited for.
     #[must_use]
     pub fn asks_for_defaults(&self, node: NodeId, file: TopicDefaults) -> bool {
-        let is_there = self.level() >= LEVEL_OF_DEFAULTS && self.node(node).is_some();
+        let is_there = self.supports(LEVEL_OF_DEFAULTS) && self.node(node).is_some();
         let is_known = self.defaults.files.get(&node) == Some(&file) && !self.is_first_start_pending(node);
         is_there && (!is_known || self.defaults_to_begin_with().is_some())
     }

@@ -214,7 +214,7 @@ fn check_forward(before: &Catalog, after: &Catalog, at: &str) {
             assert!(old.members == new.members || old.members.index < new.members.index, "{at}: {group}");
             assert!(old.plan.generation <= new.plan.generation, "{at}: {group}");
             assert!(old.plan.since <= new.plan.since && new.plan.since <= after.revision(), "{at}: {group}");
-            if after.level() >= LEVEL_OF_REVISIONS {
+            if after.supports(LEVEL_OF_REVISIONS) {
                 check_who_has_left(old, new, at);
             }
             assert_eq!((old.topic, old.number, &old.founding), (new.topic, new.number, &new.founding), "{at}");

@@ -30,7 +30,7 @@ impl Catalog {
 
     pub(super) fn set_first_start_pending(&mut self, node: NodeId, is_first_start_pending: bool) {
         if self.is_first_start_pending(node) == is_first_start_pending
-            || (is_first_start_pending && self.level() < LEVEL_OF_COMING)
+            || (is_first_start_pending && !self.supports(LEVEL_OF_COMING))
         {
             return;
         }

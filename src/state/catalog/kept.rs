@@ -27,6 +27,8 @@ use std::sync::Arc;
 
 /// Since when a topic can be configured so.
 pub const LEVEL_OF_KEPT: Level = Level(3);
+/// Since when a topic can be created with its settings in one command.
+pub const LEVEL_OF_CONFIGURED_CREATION: Level = Level(4);
 /// The command's kind, and the first byte of a snapshot that has some.
 pub(super) const KIND: u8 = 96;
 pub(super) const KIND_CREATE: u8 = 109;

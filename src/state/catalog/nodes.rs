@@ -280,7 +280,7 @@ impl Catalog {
 
     /// The revision that the next change makes, by which plans remember it; zero below `LEVEL_OF_REVISIONS`.
     pub(super) fn planned_at(&self) -> Revision {
-        if self.level() < LEVEL_OF_REVISIONS {
+        if !self.supports(LEVEL_OF_REVISIONS) {
             return Revision::ZERO;
         }
         self.revision.next()

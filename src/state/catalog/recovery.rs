@@ -300,7 +300,7 @@ impl Catalog {
         if lost.kind() == TopicKind::Schemas {
             self.skip_schema_ids();
         }
-        if self.level() >= LEVEL_OF_SECTIONS {
+        if self.supports(LEVEL_OF_SECTIONS) {
             let recovered = &mut self.sections_mut().recovered;
             recovered.push_back(group);
             if recovered.len() > SUCCESSIONS_MAX {

@@ -354,10 +354,16 @@ impl Catalog {
         self.nodes().map(|node| node.written).min().unwrap_or(Level::FIRST)
     }
 
+    /// Whether the cluster may use what came with a feature level. Callers name the feature by its `LEVEL_OF_` constant.
+    #[must_use]
+    pub fn supports(&self, level: Level) -> bool {
+        self.level() >= level
+    }
+
     /// What a command that is made from this catalog names as its revision; `None` below `LEVEL_OF_REVISIONS`.
     #[must_use]
     pub fn as_of(&self) -> Option<Revision> {
-        (self.level() >= LEVEL_OF_REVISIONS).then_some(self.revision)
+        self.supports(LEVEL_OF_REVISIONS).then_some(self.revision)
     }
 
     /// The highest level that every node's program knows.

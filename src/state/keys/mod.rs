@@ -39,7 +39,7 @@ mod tests;
 pub use balsa_common::wire::etcd::etcdserverpb::{
     request_op::Request as TxnOperation, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-pub use command::KeysCommand;
+pub use command::{KeysCommand, LEVEL_OF_QUOTA};
 pub use leases::{Lease, LeaseStanding};
 pub use machine::KeysMachine;
 pub use range::KeyRange;

@@ -114,7 +114,7 @@ impl Appends<'_> {
         } else {
             None
         };
-        let command = match self.router.catalog().level() >= LEVEL_OF_PRODUCE_ON {
+        let command = match self.service.supports(LEVEL_OF_PRODUCE_ON) {
             _ if batch::is_transactional(&batch) => {
                 PartitionCommand::Transaction(TransactionCommand::Produce { batch })
             }

@@ -57,11 +57,8 @@ impl ConsumerGroups<'_> {
     ) -> Result<(), ServiceError> {
         self.permit_group_settings(Operation::AlterConfigs, group)?;
         let configure = parse(group, values).map_err(Cause::Invalid)?;
-        let catalog = self.service.catalog_with_level().await?;
-        if catalog.level() < LEVEL_OF_SECTIONS {
-            let what = "group settings cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
-            return Err(Cause::Invalid(what.into()).into());
-        }
+        let refusal = "group settings cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
+        let catalog = self.service.catalog_supporting(LEVEL_OF_SECTIONS, refusal).await?;
         let what = format!("the settings of group {group:?}");
         let after = catalog.group_settings_after(&configure);
         let after = after.map_err(|rejection| Cause::Rejected { what: what.clone(), rejection })?;

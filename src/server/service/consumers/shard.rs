@@ -244,7 +244,7 @@ impl ConsumerGroups<'_> {
         if here.state.transactions.active().next().is_some() {
             self.service.transactions().tick().await;
         }
-        if here.state.needs_higher_limit() && catalog.level() >= LEVEL_OF_RAISED_LIMIT {
+        if here.state.needs_higher_limit() && catalog.supports(LEVEL_OF_RAISED_LIMIT) {
             // The next tick retries.
             let _ = self.agree_on(here.leadership, ConsumersCommand::RaiseLimit).await;
         }
@@ -257,7 +257,7 @@ impl ConsumerGroups<'_> {
 
     /// Forgets groups that hold nothing: each program that reads once under a name of its own leaves one.
     async fn forget_unused_groups(self, here: &Here) {
-        if self.router.catalog().level() < LEVEL_OF_BROUGHT {
+        if !self.service.supports(LEVEL_OF_BROUGHT) {
             return;
         }
         let now = self.service.clock().now();
@@ -378,7 +378,7 @@ impl ConsumerGroups<'_> {
         }
         let topics_below = generation.topics_below;
         let mut command = ConsumersCommand::SetGeneration { group, generation };
-        if self.router.catalog().level() < LEVEL_OF_BROUGHT || command.encode().len() > COMMAND_BYTES_MAX {
+        if !self.service.supports(LEVEL_OF_BROUGHT) || command.encode().len() > COMMAND_BYTES_MAX {
             command.leave_out_brought();
         }
         self.agree_on(leadership, command).await.map(|()| topics_below)

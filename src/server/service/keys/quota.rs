@@ -14,7 +14,7 @@ use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
 use balsa_common::memory_limit;
 use balsa_state::catalog::TopicKind;
-use balsa_state::keys::KeysCommand;
+use balsa_state::keys::{KeysCommand, LEVEL_OF_QUOTA};
 use futures::future::join_all;
 use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,7 +55,7 @@ impl KeyStore<'_> {
     }
 
     fn lacks_keys_quota(self) -> bool {
-        self.service.is_at_level_4() && self.applied_keys().is_some_and(|keys| keys.quota().is_none())
+        self.service.supports(LEVEL_OF_QUOTA) && self.applied_keys().is_some_and(|keys| keys.quota().is_none())
     }
 
     async fn propose_default_quota(self, group: GroupId) -> Result<CommitMark, Cause> {

@@ -77,7 +77,7 @@ impl Nodes<'_> {
         let catalog = self.service.newest_catalog().await?;
         hold_tls(&catalog, tls_nodes)?;
         let level = catalog.level();
-        if level < LEVEL_OF_PLANS {
+        if !catalog.supports(LEVEL_OF_PLANS) {
             let what = format!(
                 "joining needs feature level {LEVEL_OF_PLANS}, but the cluster is at feature level {level}: upgrade \
                  all its nodes first"
@@ -269,7 +269,7 @@ impl Nodes<'_> {
         planned.warnings.extend(zones::last_node_warning(&catalog, &marked));
         if !dry_run && known.mark != mark {
             if mark == NodeMark::Lost {
-                if catalog.level() < LEVEL_OF_PLANS {
+                if !catalog.supports(LEVEL_OF_PLANS) {
                     self.rise_without(known).await?;
                 }
                 self.shut_out(node).await?;
@@ -282,7 +282,7 @@ impl Nodes<'_> {
             let change = async {
                 let command = match mark {
                     NodeMark::Draining | NodeMark::Leaving
-                        if catalog.is_lost(node) && catalog.level() >= LEVEL_OF_SECTIONS =>
+                        if catalog.is_lost(node) && catalog.supports(LEVEL_OF_SECTIONS) =>
                     {
                         let agreed = self.service.replicate(
                             &what,
@@ -322,8 +322,7 @@ impl Nodes<'_> {
         let registration = NodeRegistration { version: program.to_string().into(), ..NodeRegistration::from(lost) };
         self.change(&format!("node {}", lost.id), CatalogCommand::RegisterNode(registration)).await?;
         let mut catalog = self.router.catalog_view();
-        let risen =
-            async { while self.router.catalog().level() < LEVEL_OF_PLANS && catalog.changed().await.is_ok() {} };
+        let risen = async { while !self.service.supports(LEVEL_OF_PLANS) && catalog.changed().await.is_ok() {} };
         match timeout(RISES_WITHIN, risen).await {
             Ok(()) => Ok(()),
             Err(_) => too_low("the other nodes have not reached it; is level_max set in their configurations?".into()),
@@ -491,7 +490,7 @@ impl Nodes<'_> {
         let group = target.group();
         let partition = catalog.partition(group).unwrap_or(&target.partition);
         let mut voters = partition.nodes();
-        if catalog.level() >= LEVEL_OF_PLANS && partition.preferred() != Some(to) && voters.contains(&to) {
+        if catalog.supports(LEVEL_OF_PLANS) && partition.preferred() != Some(to) && voters.contains(&to) {
             voters.sort_by_key(|node| *node != to);
             let as_of = catalog.as_of();
             let command = CatalogCommand::PlaceReplicas { group, voters, learners: Vec::new(), as_of };

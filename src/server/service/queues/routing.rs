@@ -24,7 +24,7 @@ impl WorkQueues<'_> {
     pub async fn admit_worker(self, group: &str) -> Result<(), ServiceError> {
         self.service.access().permit(Operation::Read, Kind::Group, group)?;
         check_name(group)?;
-        if !self.service.is_at_level_4() {
+        if !self.service.supports(LEVEL_OF_QUEUES) {
             // A node that is only catching up must not refuse the worker for good.
             Box::pin(self.service.newest_catalog()).await?;
         }

@@ -151,7 +151,7 @@ impl WorkQueues<'_> {
         let (until, mut reports) = (Instant::now() + REPORT_TIMEOUT, QueueReports::default());
         loop {
             let catalog = self.service.newest_catalog().await?;
-            if catalog.level() < LEVEL_OF_QUEUES {
+            if !catalog.supports(LEVEL_OF_QUEUES) {
                 return Ok(Vec::new());
             }
             self.collect_queue_reports(Some(group), &mut reports).await;

@@ -70,11 +70,8 @@ impl Quotas<'_> {
     ) -> Result<(), ServiceError> {
         self.service.access().permit_cluster(Operation::AlterConfigs)?;
         let set = validated(entity, changes).map_err(Cause::Invalid)?;
-        let catalog = self.service.catalog_with_level().await?;
-        if catalog.level() < LEVEL_OF_SECTIONS {
-            let what = "client quotas cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
-            return Err(Cause::Invalid(what.into()).into());
-        }
+        let refusal = "client quotas cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
+        let catalog = self.service.catalog_supporting(LEVEL_OF_SECTIONS, refusal).await?;
         let what = format!("the quotas of {}", set.entity);
         catalog.quotas_after(&set).map_err(|rejection| Cause::Rejected { what: what.clone(), rejection })?;
         if validate_only || changes.is_empty() {

@@ -6,7 +6,7 @@ use balsa_batch::OpenBatch;
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, LogIndex, Offset};
 use balsa_state::catalog::{Cleanup, ConfigureTopic, KeptSettings};
-use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand};
+use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand, LEVEL_OF_COMPACTION};
 use balsa_state::proposal::Proposal;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl Topics<'_> {
         if cleanup.compacts && cleanup.lag_ms_max.is_some_and(|lag| lag < cleanup.lag_ms_min) {
             return Err(Cause::Invalid("max.compaction.lag.ms cannot be below min.compaction.lag.ms".into()).into());
         }
-        if (cleanup.compacts || !cleanup.deletes) && self.router.require_level(&request().command).await.is_err() {
+        if (cleanup.compacts || !cleanup.deletes) && self.router.await_level(LEVEL_OF_COMPACTION).await.is_err() {
             let what = "cleanup.policy can only be delete until all nodes run 0.4.0 or later (feature level 4)";
             return Err(Cause::Invalid(what.into()).into());
         }

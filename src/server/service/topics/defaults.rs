@@ -59,11 +59,8 @@ impl Topics<'_> {
     pub async fn check_leader_zones(self, names: &[String]) -> Result<SetLeaderZones, ServiceError> {
         self.service.access().permit_cluster(Operation::AlterConfigs)?;
         names.iter().try_for_each(|name| validate_zone(name)).map_err(Cause::Invalid)?;
-        let catalog = self.service.catalog_with_level().await?;
-        if catalog.level() < LEVEL_OF_SECTIONS {
-            let what = "leader zones cannot be set until all nodes run 0.4.0 or later (feature level 4)";
-            return Err(Cause::Invalid(what.into()).into());
-        }
+        let refusal = "leader zones cannot be set until all nodes run 0.4.0 or later (feature level 4)";
+        let catalog = self.service.catalog_supporting(LEVEL_OF_SECTIONS, refusal).await?;
         let change = SetLeaderZones(names.iter().map(|name| name.as_str().into()).collect());
         let known = catalog.zones().names();
         if let Some(zone) = change.0.iter().find(|zone| !known.contains(zone)) {

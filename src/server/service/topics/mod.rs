@@ -25,9 +25,9 @@ use balsa_common::results::{CommandResult, Rejection};
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, ConfigureTopic, KeptSettings, SettingsChange,
-    TopicKind, TopicNameError, TopicSettings, LEVEL_OF_KEPT,
+    TopicKind, TopicNameError, TopicSettings, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT,
 };
-use balsa_state::partition::{PartitionCommand, LEVEL_OF_TIMESTAMP_TYPES};
+use balsa_state::partition::{PartitionCommand, LEVEL_OF_COMPACTION, LEVEL_OF_TIMESTAMP_TYPES};
 use balsa_state::proposal::Proposal;
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -108,7 +108,7 @@ impl Topics<'_> {
         self.await_level_for(&configure).await?;
         let (creation, afterwards) = match configure.kept.is_empty() {
             true => (command.change(), None),
-            false if self.service.is_at_level_4() => (configure.with_creation(&command), None),
+            false if self.service.supports(LEVEL_OF_CONFIGURED_CREATION) => (configure.with_creation(&command), None),
             false => (command.change(), Some(configure)),
         };
         self.change_topic(format!("create topic {name}"), name, creation).await.map_err(|cause| {
@@ -264,7 +264,7 @@ impl Topics<'_> {
         let action = alteration(name, values);
         // The partitions learn the old type first, so that no reader applies the new one to stored records.
         let was_log_time = before.is_some_and(|before| before.has_log_time);
-        let switches = change.has_log_time == Some(!was_log_time) && newest.level() >= LEVEL_OF_TIMESTAMP_TYPES;
+        let switches = change.has_log_time == Some(!was_log_time) && newest.supports(LEVEL_OF_TIMESTAMP_TYPES);
         let set_type = |as_of, has_log_time| PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time };
         if switches {
             if let Some(first) =
@@ -278,7 +278,8 @@ impl Topics<'_> {
         let has_retention = change.retention_ms.is_some() || change.retention_bytes.is_some();
         let keeps_less = before.zip(settings(&catalog)).is_some_and(|(before, now)| now.keeps_less_than(&before));
         // Also if the value is unchanged: the caller may be repeating a change that some partitions missed.
-        let protects = PROTECTING.iter().any(|setting| kept.contains_key(*setting)) && self.service.is_at_level_4();
+        let protects =
+            PROTECTING.iter().any(|setting| kept.contains_key(*setting)) && self.service.supports(LEVEL_OF_COMPACTION);
         if (has_retention && !keeps_less) || protects {
             self.hold_settings(&catalog, name).await?;
         }
@@ -350,7 +351,7 @@ impl Topics<'_> {
         self.check_batch_limit(configure.batch_bytes_max).await?;
         self.check_cleanup(&self.kept_settings(&name), &configure).await?;
         self.await_level_for(&configure).await?;
-        if self.router.catalog().level() >= LEVEL_OF_KEPT {
+        if self.service.supports(LEVEL_OF_KEPT) {
             return self.change_settings(&name, configure.change, &configure.kept, configure.change()).await;
         }
         if configure.change != SettingsChange::default() {
@@ -364,7 +365,7 @@ impl Topics<'_> {
 
     /// Kafka's settings are dropped at a low feature level, so a stale or preliminary level must not decide.
     async fn await_level_for(self, configure: &ConfigureTopic) -> Result<(), Cause> {
-        if !configure.kept.is_empty() && !self.service.is_at_level_4() {
+        if !configure.kept.is_empty() && !self.service.supports(LEVEL_OF_CONFIGURED_CREATION) {
             Box::pin(self.service.catalog_with_level()).await?;
         }
         Ok(())

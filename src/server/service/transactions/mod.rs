@@ -28,7 +28,7 @@ use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, TRANSACTI
 use balsa_common::results::{CommandResult, Rejection, TransactionRejection};
 use balsa_group::driver::Leadership;
 use balsa_state::consumers::{CoordinatorCommand, Holder};
-use balsa_state::partition::TransactionCommand;
+use balsa_state::partition::{TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use balsa_state::proposal::Proposal;
 use bytes::Bytes;
 use finish::Unfinished;
@@ -146,8 +146,7 @@ impl Transactions<'_> {
     /// `Invalid` below feature level 4; otherwise as [`ConsumerGroups::coordinator`].
     pub async fn coordinator(self, id: &str) -> Result<Leader, ServiceError> {
         self.service.access().permit(Operation::Describe, Kind::TransactionalId, id)?;
-        let any = CoordinatorCommand::Query { producer: ProducerId(0), number: 0 }.encode();
-        let allowed = self.router.require_level(&any).await;
+        let allowed = self.router.await_level(LEVEL_OF_TRANSACTIONS).await;
         allowed.map_err(|error| self.service.route_failed(COORDINATOR.into(), GroupId::CATALOG, error))?;
         self.service.consumer_groups().coordinator().await
     }
