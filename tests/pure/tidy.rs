@@ -212,6 +212,7 @@ const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
         "src/server/router.rs",
     ),
     (&["src"], &[".level() >= ", ".level() < ", "fn is_at_level"], "src/state/catalog/view.rs"),
+    (&["src/server"], &["decode_all(&submitted", "accepted.answer"], "src/state/proposal.rs"),
 ];
 
 #[test]

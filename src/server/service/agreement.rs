@@ -11,6 +11,7 @@ use balsa_group::driver::{Committed, Leadership};
 use balsa_state::catalog::Catalog;
 use balsa_state::proposal::Proposal;
 use bytes::Bytes;
+use std::fmt::Display;
 use std::sync::Arc;
 
 /// A command that was committed and accepted.
@@ -31,7 +32,7 @@ impl Service {
         proposal: Proposal<R>,
     ) -> Result<Agreed<R>, Cause> {
         let committed = self.router().propose(group, proposal.command).await;
-        self.reply(what, group, proposal.read, committed)
+        self.reply(&what, group, proposal.read, committed)
     }
 
     /// The same for what this node decided as a leader.
@@ -42,7 +43,7 @@ impl Service {
         proposal: Proposal<R>,
     ) -> Result<Agreed<R>, Cause> {
         let committed = self.router().propose_as(leader, proposal.command).await;
-        self.reply(what, leader.group, proposal.read, committed)
+        self.reply(&what, leader.group, proposal.read, committed)
     }
 
     /// Changes the catalog, and waits until the change is applied here, so that this node's next answer knows it.
@@ -55,23 +56,28 @@ impl Service {
         })
     }
 
-    fn reply<R>(
+    /// Decodes the outcome of a proposal with its `read`.
+    ///
+    /// # Errors
+    /// As for [`Service::replicate`]. A result that cannot be decoded is `Unknown`, since the command has taken effect.
+    pub(super) fn reply<R>(
         &self,
-        what: &str,
+        what: &dyn Display,
         group: GroupId,
         read: fn(u64, u64, Bytes) -> Option<R>,
         committed: Result<Committed, RouteError>,
     ) -> Result<Agreed<R>, Cause> {
-        let committed = committed.map_err(|error| self.route_failed(what.into(), group, error))?;
+        let committed = committed.map_err(|error| self.route_failed(what.to_string(), group, error))?;
         let mark = CommitMark::of(group, &committed);
         let reply = match committed.result {
-            CommandResult::Rejected(rejection) => return Err(Cause::Rejected { what: what.into(), rejection }),
+            CommandResult::Rejected(rejection) => return Err(Cause::Rejected { what: what.to_string(), rejection }),
             CommandResult::Done { value, extra } => read(value, extra, committed.answer),
             CommandResult::Stepped { value, tail } => read(value, tail.0, committed.answer),
             CommandResult::Appended { .. } | CommandResult::Repeated { .. } => None,
         };
         let reason = || "the change is committed, but its result cannot be decoded".into();
-        let reply = reply.ok_or_else(|| Cause::Unknown { what: what.into(), reason: reason(), missing: Vec::new() })?;
+        let reply =
+            reply.ok_or_else(|| Cause::Unknown { what: what.to_string(), reason: reason(), missing: Vec::new() })?;
         Ok(Agreed { reply, mark })
     }
 
@@ -85,5 +91,38 @@ impl Service {
             RouteError::Here(CommandError::ShuttingDown { .. }) => Cause::ShuttingDown,
             error => self.route_failed("the cluster metadata".into(), GroupId::CATALOG, error),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stub::serving::ServingNode;
+    use balsa_common::ids::{Offset, ProducerId};
+    use balsa_state::consumers::CoordinatorCommand;
+    use balsa_state::partition::{QueueChange, QueueCommand};
+
+    /// Commits a proposal, and checks that its answer is decoded, but not once it is cut short.
+    fn reply_unless_damaged<R>(node: &ServingNode, group: GroupId, proposal: Proposal<R>) -> R {
+        let committed = node.driver().group(group).agree(&proposal.command);
+        let damaged = Committed { answer: committed.answer.slice(1..), ..committed.clone() };
+        let refused = node.service.reply(&"it", group, proposal.read, Ok(damaged)).err();
+        assert!(matches!(refused, Some(Cause::Unknown { .. })), "{refused:?}");
+        node.service.reply(&"it", group, proposal.read, Ok(committed)).unwrap().reply
+    }
+
+    #[tokio::test]
+    async fn a_damaged_epoch_is_an_unknown_outcome_and_not_a_concurrent_transaction() {
+        let node = ServingNode::among(1).await;
+        let init = CoordinatorCommand::Init { id: "a".into(), timeout_ms: 1_000, current: None, unused: ProducerId(7) };
+        let accepted = reply_unless_damaged(&node, node.coordinate(), init.proposal());
+        assert_eq!((accepted.value, accepted.epoch), (7, Some(0)));
+    }
+
+    #[tokio::test]
+    async fn damaged_deliveries_are_an_unknown_outcome_and_not_an_empty_queue() {
+        let node = ServingNode::among(1).await;
+        let open = QueueCommand { group: "g".into(), change: QueueChange::Open { start: Offset::ZERO } };
+        assert!(reply_unless_damaged(&node, node.topic("t", 1, 1)[0], open.proposal()).is_empty());
     }
 }

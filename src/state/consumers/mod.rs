@@ -29,4 +29,4 @@ pub use command::{
 pub use machine::{CommittedOffset, ConsumerGroup, Consumers, ConsumersMachine};
 pub use recovery::SetBack;
 pub use subscribers::{Ownership, Subscriber, SubscriberChange, Subscribers, TopicSelection, LEVEL_OF_SUBSCRIBERS};
-pub use transactions::{CoordinatorCommand, Holder, Phase, TopicPartition, Transactional, TransactionalIds};
+pub use transactions::{Accepted, CoordinatorCommand, Holder, Phase, TopicPartition, Transactional, TransactionalIds};

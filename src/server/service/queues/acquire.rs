@@ -304,7 +304,7 @@ impl<'a> WorkQueues<'a> {
         turn.proposed.push(Arc::downgrade(&acquire));
         let in_flight = (acquire, active.clone());
         Ok(Some(Box::pin(async move {
-            let deliveries = Delivery::decode_all(&submitted.await?.answer).unwrap_or_default();
+            let deliveries = submitted.await?;
             drop(in_flight);
             Ok(if deliveries.is_empty() {
                 Acquired::default()

@@ -27,14 +27,15 @@ pub use upkeep::QueueUpkeep;
 
 use super::consumers::check_name;
 use super::error::at_most;
-use super::{Cause, Service, ServiceError, Target};
+use super::{Agreed, Cause, Service, ServiceError, Target};
 use crate::once_a_minute::OnceAMinute;
-use crate::router::{CommitMark, RouteError, Router};
+use crate::router::{RouteError, Router};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Offset;
-use balsa_common::results::{CommandResult, Rejection};
-use balsa_group::driver::{Append, CommandError, Committed, Leadership, Waiter};
-use balsa_state::partition::{Ack, AckType, Holder, QueueChange, QueueCommand, Span, RANGES_MAX};
+use balsa_common::results::Rejection;
+use balsa_group::driver::{Append, CommandError, Leadership, Waiter};
+use balsa_state::partition::{Ack, AckType, Delivery, Holder, QueueChange, QueueCommand, Span, RANGES_MAX};
+use balsa_state::proposal::Proposal;
 use futures::future::{BoxFuture, FutureExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -165,9 +166,11 @@ impl WorkQueues<'_> {
         group: &Arc<str>,
         target: &Target,
         change: QueueChange,
-    ) -> Result<Committed, ServiceError> {
-        let command = QueueCommand { group: group.clone(), change }.encode();
-        self.queue_outcome(target, self.router.propose(target.group(), command).await)
+    ) -> Result<Vec<Delivery>, ServiceError> {
+        let Proposal { command, read } = QueueCommand { group: group.clone(), change }.proposal();
+        let committed = self.router.propose(target.group(), command).await;
+        let agreed = self.service.reply(target, target.group(), read, committed);
+        Ok(agreed.map_err(|cause| self.service.error_at(target, cause))?.reply)
     }
 
     /// Returns once the change has its place among this node's proposals.
@@ -177,8 +180,8 @@ impl WorkQueues<'_> {
         group: &Arc<str>,
         target: &Target,
         change: QueueChange,
-    ) -> Result<Submitted<Committed>, ServiceError> {
-        let command = QueueCommand { group: group.clone(), change }.encode();
+    ) -> Result<Submitted<Vec<Delivery>>, ServiceError> {
+        let Proposal { command, read } = QueueCommand { group: group.clone(), change }.proposal();
         let allowed = self.router.require_level(&command).await;
         allowed.map_err(|error| self.service.route_failed(target.to_string(), raft_group, error))?;
         let (reply, outcome) = oneshot::channel();
@@ -188,23 +191,12 @@ impl WorkQueues<'_> {
         let (service, target) = (self.service.clone(), target.clone());
         Ok(Box::pin(async move {
             let outcome = outcome.await.unwrap_or(Err(CommandError::ShuttingDown { handed_over: true }));
-            let committed = service.queues().queue_outcome(&target, outcome.map_err(RouteError::from))?;
+            let agreed = service.reply(&target, raft_group, read, outcome.map_err(RouteError::from));
+            let Agreed { reply, mark } = agreed.map_err(|cause| service.error_at(&target, cause))?;
             // The proposer's next step must find the change in the view.
-            let shown = service.router().await_applied(CommitMark::of(raft_group, &committed));
-            let _ = tokio::time::timeout(upkeep::RETRY, shown).await;
-            Ok(committed)
+            let _ = tokio::time::timeout(upkeep::RETRY, service.router().await_applied(mark)).await;
+            Ok(reply)
         }))
-    }
-
-    fn queue_outcome(self, target: &Target, outcome: Result<Committed, RouteError>) -> Result<Committed, ServiceError> {
-        let cause = match outcome {
-            Ok(Committed { result: CommandResult::Rejected(rejection), .. }) => {
-                Cause::Rejected { what: target.to_string(), rejection }
-            }
-            Ok(committed) => return Ok(committed),
-            Err(error) => self.service.route_failed(target.to_string(), target.group(), error),
-        };
-        Err(self.service.error_at(target, cause))
     }
 }
 

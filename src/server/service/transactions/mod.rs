@@ -27,9 +27,8 @@ use balsa_common::ids::{GroupId, ProducerId};
 use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use balsa_common::results::{CommandResult, Rejection, TransactionRejection};
 use balsa_group::driver::Leadership;
-use balsa_state::consumers::{CoordinatorCommand, Holder};
+use balsa_state::consumers::{Accepted, CoordinatorCommand, Holder};
 use balsa_state::partition::{TransactionCommand, LEVEL_OF_TRANSACTIONS};
-use balsa_state::proposal::Proposal;
 use bytes::Bytes;
 use finish::Unfinished;
 use futures::future::try_join_all;
@@ -93,12 +92,6 @@ pub struct Sender<'a> {
     pub epoch: u16,
     /// `None` for Balsa's clients. Each of their epochs has one transaction, so a late request cannot reach the next.
     pub connection: Option<&'a ConnectionOrder>,
-}
-
-struct Accepted {
-    value: u64,
-    step: u64,
-    answer: Bytes,
 }
 
 /// Begins, extends and ends transactions.
@@ -172,11 +165,11 @@ impl Transactions<'_> {
             unused: self.service.appends().unused_producer().await?,
         };
         let mut accepted = self.propose_when_idle(leader, id, &init).await?;
-        if accepted.answer.is_empty() {
+        if accepted.epoch.is_none() {
             accepted = self.propose_when_idle(leader, id, &init).await?;
         }
-        let epoch = accepted.answer[..].try_into().map_err(|_| TransactionRejection::Concurrent)?;
-        Ok((ProducerId(accepted.value), u16::from_le_bytes(epoch)))
+        // Without an epoch, the repeated command had to abort yet another transaction.
+        Ok((ProducerId(accepted.value), accepted.epoch.ok_or(TransactionRejection::Concurrent)?))
     }
 
     /// Adds partitions or a consumer group to the transaction, which opens if necessary. The partitions then accept its batches.
@@ -324,8 +317,7 @@ impl Transactions<'_> {
 
     /// Returns once the local view shows the command's effect.
     async fn propose(self, leader: Leadership, command: &CoordinatorCommand) -> Result<Accepted, TransactionError> {
-        let proposal =
-            Proposal { command: command.encode(), read: |value, step, answer| Some(Accepted { value, step, answer }) };
+        let proposal = command.proposal();
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge.into());
         }

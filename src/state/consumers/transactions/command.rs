@@ -16,6 +16,7 @@
 use super::TopicPartition;
 use crate::codec::{ensure, put_numbers, put_option, put_text, DecodeError, Reader};
 use crate::consumers::OffsetCommit;
+use crate::proposal::Proposal;
 use balsa_common::ids::{ProducerId, TopicId};
 use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -95,6 +96,27 @@ pub enum CoordinatorCommand {
     },
 }
 
+/// The result of a [`CoordinatorCommand`] that was not rejected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Accepted {
+    pub value: u64,
+    /// The coordinator's step after the command.
+    pub step: u64,
+    /// The new epoch. Only `Init` has one, unless it must be repeated.
+    pub epoch: Option<u16>,
+}
+
+impl Accepted {
+    fn read(value: u64, step: u64, answer: Bytes) -> Option<Accepted> {
+        let epoch = match answer[..] {
+            [] => None,
+            [low, high] => Some(u16::from_le_bytes([low, high])),
+            _ => return None,
+        };
+        Some(Accepted { value, step, epoch })
+    }
+}
+
 impl Holder {
     fn encode(&self, kind: u8, into: &mut BytesMut) {
         into.put_u8(kind);
@@ -113,6 +135,11 @@ impl CoordinatorCommand {
     /// Whether it ends a transaction. A full disk must not hold readers back.
     pub(crate) fn is_vital(kind: u8) -> bool {
         matches!(kind, KIND_END | KIND_COMPLETE | KIND_ABORT | KIND_ABORT_AT)
+    }
+
+    #[must_use]
+    pub fn proposal(&self) -> Proposal<Accepted> {
+        Proposal { command: self.encode(), read: Accepted::read }
     }
 
     /// Encodes the command for a log entry.

@@ -17,7 +17,7 @@ mod snapshot;
 mod tests;
 
 pub(super) use command::KINDS;
-pub use command::{CoordinatorCommand, Holder};
+pub use command::{Accepted, CoordinatorCommand, Holder};
 
 use super::{Consumers, OffsetCommit};
 use crate::partition::{Decision, Marker};

@@ -14,6 +14,7 @@
 
 use super::queue::Holder;
 use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
+use crate::proposal::Proposal;
 use balsa_common::ids::Offset;
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -116,6 +117,12 @@ impl Delivery {
 }
 
 impl QueueCommand {
+    /// The reply lists the records that an [`Acquire`] has locked, and is empty for other changes.
+    #[must_use]
+    pub fn proposal(&self) -> Proposal<Vec<Delivery>> {
+        Proposal { command: self.encode(), read: |_, _, answer| Delivery::decode_all(&answer) }
+    }
+
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::from(&[KIND][..]);
