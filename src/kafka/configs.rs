@@ -1,18 +1,16 @@
 //! Topic, group and node configuration under Kafka's names.
 //!
-//! A topic accepts every Kafka topic setting. Some have the same effect as in Kafka. Others ask for behavior that Balsa
-//! already meets or exceeds; they are stored and reported, but have no effect. Values that Balsa cannot honor are
-//! refused.
+//! The tables of settings are `TOPIC_SETTINGS` and `GROUP_SETTINGS`. This module maps their types to Kafka's codes.
 
 use super::connection::Header;
 use super::errors::{self, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use balsa_common::access::Operation;
-use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, TRANSACTION_TIMEOUT_MS_MAX};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
-    list_items, ConfigureTopic, KeptSettings, SettingType, SettingsChange, TopicSettings, GROUP_SETTINGS,
+    list_items, ConfigureTopic, KeptSettings, KeptType, SettingType, TopicSettingType, GROUP_SETTINGS, TOPIC_SETTINGS,
 };
 
 const OF_TOPIC: i8 = 2;
@@ -38,111 +36,15 @@ const OP_DELETE: i8 = 1;
 const OP_APPEND: i8 = 2;
 const OP_SUBTRACT: i8 = 3;
 
-/// The largest batch as Kafka has it by default: it adds what once stood before a message.
-const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_DEFAULT as i64 + 12;
-
-/// What is kept, with Kafka's default. Only `max.decompressed.message.bytes` and the settings of `Cleanup` have an effect.
-const KEPT: [(&str, &str, i8); 33] = [
-    ("compression.gzip.level", "-1", INT),
-    ("compression.lz4.level", "9", INT),
-    ("compression.type", "producer", TEXT),
-    ("compression.zstd.level", "3", INT),
-    ("delete.retention.ms", "86400000", LONG),
-    ("errors.deadletterqueue.group.enable", "false", BOOL),
-    ("file.delete.delay.ms", "60000", LONG),
-    ("flush.messages", "9223372036854775807", LONG),
-    ("flush.ms", "9223372036854775807", LONG),
-    ("follower.replication.throttled.replicas", "", LIST),
-    ("index.interval.bytes", "4096", INT),
-    ("leader.replication.throttled.replicas", "", LIST),
-    ("local.retention.bytes", "-2", LONG),
-    ("local.retention.ms", "-2", LONG),
-    ("max.compaction.lag.ms", "9223372036854775807", LONG),
-    ("max.decompressed.message.bytes", "2147483639", INT),
-    ("message.timestamp.after.max.ms", "3600000", LONG),
-    ("message.timestamp.before.max.ms", "9223372036854775807", LONG),
-    ("min.cleanable.dirty.ratio", "0.5", DOUBLE),
-    ("min.compaction.lag.ms", "0", LONG),
-    ("min.insync.replicas", "2", INT),
-    ("preallocate", "false", BOOL),
-    ("remote.copy.lag.bytes", "-1", LONG),
-    ("remote.copy.lag.ms", "0", LONG),
-    ("remote.log.copy.disable", "false", BOOL),
-    ("remote.log.delete.on.disable", "false", BOOL),
-    ("remote.storage.enable", "false", BOOL),
-    ("segment.bytes", "1073741824", INT),
-    ("segment.index.bytes", "10485760", INT),
-    ("segment.jitter.ms", "0", LONG),
-    ("segment.ms", "604800000", LONG),
-    ("unclean.leader.election.enable", "false", BOOL),
-    ("cleanup.policy", "delete", LIST),
-];
-
-/// Everything goes back to its default.
-fn to_defaults() -> ConfigureTopic {
-    ConfigureTopic {
-        batch_bytes_max: Some(BATCH_BYTES_DEFAULT as u32),
-        change: SettingsChange { retention_ms: Some(None), retention_bytes: Some(None), has_log_time: Some(false) },
-        kept: KEPT.iter().map(|(name, ..)| ((*name).into(), None)).collect(),
-        ..ConfigureTopic::default()
-    }
-}
-
 /// Adds a setting to a change; without a value it goes back to its default.
 pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic) -> Result<(), Refusal> {
-    let value = value.map(str::trim);
-    let invalid = |why: String| (errors::INVALID_CONFIG, why);
-    let number = |value: &str| {
-        let number: Result<i64, _> = value.parse();
-        number
-            .ok()
-            .filter(|number| *number >= -1)
-            .ok_or_else(|| invalid(format!("{name} cannot be {value:?}: use a number, or -1 for no limit")))
-    };
-    let limit = |value: Option<&str>| match value.map(number).transpose()? {
-        None | Some(-1) => Ok(None),
-        Some(number) => Ok(Some(number as u64)),
-    };
-    match name {
-        "retention.ms" => configure.change.retention_ms = Some(limit(value)?),
-        "retention.bytes" => configure.change.retention_bytes = Some(limit(value)?),
-        "max.message.bytes" => {
-            let bytes = value.map(number).transpose()?.unwrap_or(KAFKAS_BATCH_BYTES);
-            if !(1..=BATCH_BYTES_MAX as i64).contains(&bytes) {
-                return Err(invalid(format!("max.message.bytes is {bytes}; 1 to {BATCH_BYTES_MAX} are allowed")));
-            }
-            let is_default = (BATCH_BYTES_DEFAULT as i64..=KAFKAS_BATCH_BYTES).contains(&bytes);
-            configure.batch_bytes_max = Some(if is_default { BATCH_BYTES_DEFAULT as u32 } else { bytes as u32 });
-        }
-        "message.timestamp.type" => {
-            configure.change.has_log_time = Some(match value {
-                None | Some("CreateTime") => false,
-                Some("LogAppendTime") => true,
-                Some(other) => {
-                    return Err(invalid(format!("{name} must be CreateTime or LogAppendTime, not {other:?}")))
-                }
-            });
-        }
-        _ => {
-            let known = KEPT.iter().find(|(known, ..)| *known == name);
-            let lower = value.filter(|_| matches!(known, Some((.., BOOL)))).map(str::to_lowercase);
-            let value = lower.as_deref().or(value);
-            match (known, value) {
-                (Some((.., kind)), Some(value)) => check_kept(name, value, *kind).map_err(invalid)?,
-                // What is not there can be deleted.
-                (None, None) => return Ok(()),
-                (Some(_), None) => {}
-                (None, Some(_)) => return Err(invalid(format!("there is no setting {name:?}"))),
-            }
-            configure.kept.insert(name.into(), value.map(Into::into));
-        }
-    }
-    Ok(())
+    configure.set(name, value).map_err(|why| (errors::INVALID_CONFIG, why))
 }
 
 /// The value of a list after items are appended or subtracted.
 fn edited_list(present: &KeptSettings, name: &str, operation: i8, items: &str) -> Result<String, Refusal> {
-    let (Some((_, default, LIST)), OP_APPEND | OP_SUBTRACT) = (KEPT.iter().find(|known| known.0 == name), operation)
+    let (Some(TopicSettingType::Kept(KeptType::List { default })), OP_APPEND | OP_SUBTRACT) =
+        (TopicSettingType::of(name), operation)
     else {
         return Err((errors::INVALID_CONFIG, format!("cannot append to or subtract from {name}: it is not a list")));
     };
@@ -157,32 +59,15 @@ fn edited_list(present: &KeptSettings, name: &str, operation: i8, items: &str) -
     Ok(list.join(","))
 }
 
-/// Refuses what is no value of its kind, and what would promise something that Balsa does not do.
-fn check_kept(name: &str, value: &str, kind: i8) -> Result<(), String> {
-    let is_of_kind = match kind {
-        BOOL => value.parse::<bool>().is_ok(),
-        INT => value.parse::<i32>().is_ok(),
-        LONG => value.parse::<i64>().is_ok(),
-        DOUBLE => value.parse::<f64>().is_ok(),
-        _ => true,
-    };
-    if !is_of_kind {
-        return Err(format!("{name} cannot be {value:?}"));
-    }
-    match (name, value) {
-        ("max.decompressed.message.bytes", _)
-            if value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_DEFAULT) =>
-        {
-            Ok(())
-        }
-        ("max.decompressed.message.bytes", _) => Err(format!(
-            "{name} cannot be below {BATCH_BYTES_DEFAULT}: Balsa accepts compressed records of that size in all topics"
-        )),
-        ("remote.storage.enable", "false") => Ok(()),
-        ("remote.storage.enable", _) => Err("Balsa does not support remote storage".into()),
-        ("min.insync.replicas", "1" | "2") => Ok(()),
-        ("min.insync.replicas", _) => Err("Balsa waits for a majority: min.insync.replicas can be 1 or 2".into()),
-        _ => Ok(()),
+fn type_code(kind: TopicSettingType) -> i8 {
+    use TopicSettingType::{BatchBytes, Kept, RetentionBytes, RetentionMs, TimestampType};
+    match kind {
+        Kept(KeptType::Flag { .. }) => BOOL,
+        BatchBytes | Kept(KeptType::Int { .. }) => INT,
+        RetentionMs | RetentionBytes | Kept(KeptType::Long { .. }) => LONG,
+        Kept(KeptType::Double { .. }) => DOUBLE,
+        TimestampType | Kept(KeptType::Text { .. }) => TEXT,
+        Kept(KeptType::List { .. }) => LIST,
     }
 }
 
@@ -213,22 +98,12 @@ impl Handlers {
     async fn configs_of(&self, topic: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
         let known = self.service.topics().topic_for(Operation::DescribeConfigs, topic).await?;
         let settings = self.service.topics().settings_of(topic).unwrap_or_default();
-        let limit = |limit: Option<u64>| limit.map_or("-1".into(), |limit| limit.to_string());
-        let time = if settings.has_log_time { "LogAppendTime" } else { "CreateTime" };
-        let usual = TopicSettings::default();
-        let bytes_max = known.batch_bytes_max;
-        let mut configs = vec![
-            set("retention.ms", limit(settings.retention_ms), LONG, settings.retention_ms != usual.retention_ms),
-            set("retention.bytes", limit(settings.retention_bytes), LONG, settings.retention_bytes.is_some()),
-            set("max.message.bytes", bytes_max.to_string(), INT, bytes_max as usize != BATCH_BYTES_DEFAULT),
-            set("message.timestamp.type", time.into(), TEXT, settings.has_log_time),
-        ];
         let kept = self.service.topics().kept_settings(topic);
-        configs.extend(KEPT.iter().map(|(name, default, kind)| {
-            let value = kept.get(*name);
-            set(name, value.map_or(*default, |value| &**value).into(), *kind, value.is_some())
-        }));
-        Ok(configs)
+        let configs = TOPIC_SETTINGS.iter().map(|&(name, kind)| {
+            let (value, is_set) = kind.value(name, settings, known.batch_bytes_max, &kept);
+            set(name, value, type_code(kind), is_set)
+        });
+        Ok(configs.collect())
     }
 
     async fn configs_of_group(&self, group: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
@@ -275,7 +150,7 @@ impl Handlers {
                 responses.push(to_response(altered, resource_type, resource_name));
                 continue;
             }
-            let mut change = to_defaults();
+            let mut change = ConfigureTopic::restoring_defaults();
             let read = configs.iter().try_for_each(|one| change_of(&one.name, one.value.as_deref(), &mut change));
             let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
             responses.push(to_response(altered.await, resource_type, resource_name));

@@ -213,6 +213,11 @@ const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
     ),
     (&["src"], &[".level() >= ", ".level() < ", "fn is_at_level"], "src/state/catalog/view.rs"),
     (&["src/server"], &["decode_all(&submitted", "accepted.answer"], "src/state/proposal.rs"),
+    (
+        &["src/kafka", "src/server"],
+        &["\"cleanup.policy\"", "\"delete.retention.ms\"", "\"segment.ms\""],
+        "src/state/catalog/topic_settings.rs",
+    ),
 ];
 
 #[test]

@@ -26,20 +26,31 @@ pub struct Cleanup {
 
 impl Default for Cleanup {
     fn default() -> Cleanup {
-        Cleanup {
-            compacts: false,
-            deletes: true,
-            delete_retention_ms: DAY_MS,
-            lag_ms_min: 0,
-            lag_ms_max: None,
-            dirty_ratio_min: 0.5,
-            segment_bytes: 1 << 30,
-            segment_ms: 7 * DAY_MS,
-        }
+        Cleanup::DEFAULT
     }
 }
 
 impl Cleanup {
+    pub const POLICY: &str = "cleanup.policy";
+    pub const DELETE_RETENTION: &str = "delete.retention.ms";
+    pub const LAG_MIN: &str = "min.compaction.lag.ms";
+    pub const LAG_MAX: &str = "max.compaction.lag.ms";
+    pub const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
+    pub const SEGMENT_BYTES: &str = "segment.bytes";
+    pub const SEGMENT_MS: &str = "segment.ms";
+
+    /// `TOPIC_SETTINGS` takes these defaults from here.
+    pub(super) const DEFAULT: Cleanup = Cleanup {
+        compacts: false,
+        deletes: true,
+        delete_retention_ms: DAY_MS,
+        lag_ms_min: 0,
+        lag_ms_max: None,
+        dirty_ratio_min: 0.5,
+        segment_bytes: 1 << 30,
+        segment_ms: 7 * DAY_MS,
+    };
+
     /// An invalid value, which release 0.3.0 may have stored, counts as the default.
     #[must_use]
     pub fn of(kept: &KeptSettings) -> Cleanup {
@@ -59,21 +70,21 @@ impl Cleanup {
             _ => Err(invalid(&format!("a number of {least} or more"))),
         };
         match name {
-            "cleanup.policy" => {
+            Cleanup::POLICY => {
                 if !list_items(value).all(|item| matches!(item, "compact" | "delete")) {
                     return Err(invalid("compact, delete, or both with a comma"));
                 }
                 [self.compacts, self.deletes] = ["compact", "delete"].map(|one| list_items(value).any(|it| it == one));
             }
-            "delete.retention.ms" => self.delete_retention_ms = at_least(0)?,
-            "min.compaction.lag.ms" => self.lag_ms_min = at_least(0)?,
-            "max.compaction.lag.ms" => self.lag_ms_max = Some(at_least(1)?).filter(|lag| *lag != i64::MAX as u64),
-            "min.cleanable.dirty.ratio" => {
+            Cleanup::DELETE_RETENTION => self.delete_retention_ms = at_least(0)?,
+            Cleanup::LAG_MIN => self.lag_ms_min = at_least(0)?,
+            Cleanup::LAG_MAX => self.lag_ms_max = Some(at_least(1)?).filter(|lag| *lag != i64::MAX as u64),
+            Cleanup::DIRTY_RATIO => {
                 let ratio = value.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
                 self.dirty_ratio_min = ratio.ok_or_else(|| invalid("a number from 0 to 1"))?;
             }
-            "segment.bytes" => self.segment_bytes = at_least(1)?,
-            "segment.ms" => self.segment_ms = at_least(1)?,
+            Cleanup::SEGMENT_BYTES => self.segment_bytes = at_least(1)?,
+            Cleanup::SEGMENT_MS => self.segment_ms = at_least(1)?,
             _ => {}
         }
         Ok(())

@@ -58,6 +58,7 @@ mod settings;
 pub(crate) mod snapshot;
 pub mod state;
 mod tls;
+mod topic_settings;
 pub mod view;
 mod zones;
 
@@ -83,6 +84,7 @@ pub use sections::LEVEL_OF_SECTIONS;
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tls::LEVEL_OF_TLS;
+pub use topic_settings::{KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, TOPIC_SETTINGS};
 pub use view::{
     Catalog, CatalogEvent, CatalogGroup, CatalogPartition, Change, Cluster, Compacted, GroupStanding, Leader, Members,
     Node, NodeMark, Topic,

@@ -17,7 +17,7 @@ use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_common::limits::{RAFT_UNCOMMITTED_BYTES_MAX, SMALL_BYTES_MAX};
 use balsa_group::driver::{Append, CommandError, Waiter};
 use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
-use balsa_state::catalog::CatalogCommand;
+use balsa_state::catalog::{CatalogCommand, DECOMPRESSED_BYTES_MAX};
 use balsa_state::partition::{PartitionCommand, TransactionCommand, LEVEL_OF_PRODUCE_ON};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -167,7 +167,7 @@ impl Appends<'_> {
             admitted => return admitted,
         }
         let (settings, target) = (self.service.topics().kept_settings(&target.topic.name), target.clone());
-        if let Some(Ok(bytes)) = settings.get("max.decompressed.message.bytes").map(|value| value.parse::<usize>()) {
+        if let Some(Ok(bytes)) = settings.get(DECOMPRESSED_BYTES_MAX).map(|value| value.parse::<usize>()) {
             limits.record_bytes = limits.record_bytes.min(bytes);
         }
         aside(move || target.admit_packed(batch, limits)).await?

@@ -8,7 +8,7 @@ use crate::service::{Cause, ServiceError, Target};
 use balsa_client::{CompactionSettings, NewTopic, Retention, Topic};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset};
-use balsa_state::catalog::{self, Catalog, ConfigureTopic, SettingsChange, TopicSettings};
+use balsa_state::catalog::{self, Catalog, Cleanup, ConfigureTopic, SettingsChange, TopicSettings};
 use balsa_state::partition::Compaction;
 use balsa_state::MachineView;
 use std::sync::Arc;
@@ -67,11 +67,11 @@ impl CleanupChange {
             (false, _) => "delete",
         };
         let settings = [
-            ("cleanup.policy", sets_policy.then(|| policy.to_owned())),
-            ("delete.retention.ms", compaction.tombstone_retention_ms.map(|ms| ms.to_string())),
-            ("min.compaction.lag.ms", compaction.lag_ms_min.map(|ms| ms.to_string())),
-            ("max.compaction.lag.ms", compaction.lag_ms_max.map(|ms| ms.to_string())),
-            ("min.cleanable.dirty.ratio", compaction.dirty_ratio_min.map(|ratio| ratio.to_string())),
+            (Cleanup::POLICY, sets_policy.then(|| policy.to_owned())),
+            (Cleanup::DELETE_RETENTION, compaction.tombstone_retention_ms.map(|ms| ms.to_string())),
+            (Cleanup::LAG_MIN, compaction.lag_ms_min.map(|ms| ms.to_string())),
+            (Cleanup::LAG_MAX, compaction.lag_ms_max.map(|ms| ms.to_string())),
+            (Cleanup::DIRTY_RATIO, compaction.dirty_ratio_min.map(|ratio| ratio.to_string())),
         ];
         ConfigureTopic {
             name: name.into(),

@@ -24,8 +24,8 @@ use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use balsa_common::results::{CommandResult, Rejection};
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
-    self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, ConfigureTopic, KeptSettings, SettingsChange,
-    TopicKind, TopicNameError, TopicSettings, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT,
+    self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, Cleanup, ConfigureTopic, KeptSettings,
+    SettingsChange, TopicKind, TopicNameError, TopicSettings, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT,
 };
 use balsa_state::partition::{PartitionCommand, LEVEL_OF_COMPACTION, LEVEL_OF_TIMESTAMP_TYPES};
 use balsa_state::proposal::Proposal;
@@ -39,7 +39,7 @@ const LEADERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions that are told of new settings at a time.
 const TOLD_AT_ONCE: usize = 64;
 /// Kafka settings that can protect records from a trim or a compaction pass that is already under way.
-const PROTECTING: [&str; 3] = ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
+const PROTECTING: [&str; 3] = [Cleanup::POLICY, Cleanup::DELETE_RETENTION, Cleanup::LAG_MIN];
 
 /// Creates, describes, configures and deletes topics.
 #[derive(Clone, Copy)]

@@ -1,0 +1,223 @@
+//! The table of topic settings: their names in Kafka, their types and defaults, and where each is stored.
+//!
+//! A topic accepts every Kafka topic setting. Some have the same effect as in Kafka. Others ask for behavior that Balsa
+//! already meets or exceeds; they are stored and reported, but have no effect. Values that Balsa cannot honor are
+//! refused. The state machine stores any name and value (`kept`), so a new setting needs no new format.
+
+use super::cleanup::Cleanup;
+use super::kept::{ConfigureTopic, KeptSettings};
+use super::settings::{SettingsChange, TopicSettings};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
+use KeptType::{Double, Flag, Int, List, Long, Text};
+use TopicSettingType::{BatchBytes, Kept, RetentionBytes, RetentionMs, TimestampType};
+
+/// The setting that limits the size of a record in a compressed batch.
+pub const DECOMPRESSED_BYTES_MAX: &str = "max.decompressed.message.bytes";
+const IN_SYNC_MIN: &str = "min.insync.replicas";
+const REMOTE_STORAGE: &str = "remote.storage.enable";
+
+/// Kafka's default for the largest batch, which includes the header that once preceded a message.
+const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_DEFAULT as i64 + 12;
+
+/// Where a setting is stored. All but `Kept` are fields of the topic, and have the defaults of those fields.
+#[derive(Clone, Copy, Debug)]
+pub enum TopicSettingType {
+    RetentionMs,
+    RetentionBytes,
+    BatchBytes,
+    TimestampType,
+    /// As text, in [`KeptSettings`].
+    Kept(KeptType),
+}
+
+/// The values that a kept setting accepts.
+#[derive(Clone, Copy, Debug)]
+pub enum KeptType {
+    Flag { default: bool },
+    Int { default: i32 },
+    Long { default: i64 },
+    Double { default: f64 },
+    Text { default: &'static str },
+    List { default: &'static str },
+}
+
+/// The supported settings, with Kafka's names and defaults. Of the kept ones, only [`DECOMPRESSED_BYTES_MAX`] and those of
+/// [`Cleanup`] have an effect.
+pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
+    ("retention.ms", RetentionMs),
+    ("retention.bytes", RetentionBytes),
+    ("max.message.bytes", BatchBytes),
+    ("message.timestamp.type", TimestampType),
+    ("compression.gzip.level", Kept(Int { default: -1 })),
+    ("compression.lz4.level", Kept(Int { default: 9 })),
+    ("compression.type", Kept(Text { default: "producer" })),
+    ("compression.zstd.level", Kept(Int { default: 3 })),
+    (Cleanup::DELETE_RETENTION, Kept(Long { default: Cleanup::DEFAULT.delete_retention_ms as i64 })),
+    ("errors.deadletterqueue.group.enable", Kept(Flag { default: false })),
+    ("file.delete.delay.ms", Kept(Long { default: 60_000 })),
+    ("flush.messages", Kept(Long { default: i64::MAX })),
+    ("flush.ms", Kept(Long { default: i64::MAX })),
+    ("follower.replication.throttled.replicas", Kept(List { default: "" })),
+    ("index.interval.bytes", Kept(Int { default: 4_096 })),
+    ("leader.replication.throttled.replicas", Kept(List { default: "" })),
+    ("local.retention.bytes", Kept(Long { default: -2 })),
+    ("local.retention.ms", Kept(Long { default: -2 })),
+    (Cleanup::LAG_MAX, Kept(Long { default: i64::MAX })),
+    (DECOMPRESSED_BYTES_MAX, Kept(Int { default: 2_147_483_639 })),
+    ("message.timestamp.after.max.ms", Kept(Long { default: 3_600_000 })),
+    ("message.timestamp.before.max.ms", Kept(Long { default: i64::MAX })),
+    (Cleanup::DIRTY_RATIO, Kept(Double { default: Cleanup::DEFAULT.dirty_ratio_min })),
+    (Cleanup::LAG_MIN, Kept(Long { default: Cleanup::DEFAULT.lag_ms_min as i64 })),
+    (IN_SYNC_MIN, Kept(Int { default: 2 })),
+    ("preallocate", Kept(Flag { default: false })),
+    ("remote.copy.lag.bytes", Kept(Long { default: -1 })),
+    ("remote.copy.lag.ms", Kept(Long { default: 0 })),
+    ("remote.log.copy.disable", Kept(Flag { default: false })),
+    ("remote.log.delete.on.disable", Kept(Flag { default: false })),
+    (REMOTE_STORAGE, Kept(Flag { default: false })),
+    (Cleanup::SEGMENT_BYTES, Kept(Int { default: Cleanup::DEFAULT.segment_bytes as i32 })),
+    ("segment.index.bytes", Kept(Int { default: 10_485_760 })),
+    ("segment.jitter.ms", Kept(Long { default: 0 })),
+    (Cleanup::SEGMENT_MS, Kept(Long { default: Cleanup::DEFAULT.segment_ms as i64 })),
+    ("unclean.leader.election.enable", Kept(Flag { default: false })),
+    (Cleanup::POLICY, Kept(List { default: "delete" })),
+];
+
+impl TopicSettingType {
+    /// `None` if there is no such setting.
+    #[must_use]
+    pub fn of(name: &str) -> Option<TopicSettingType> {
+        TOPIC_SETTINGS.iter().find(|known| known.0 == name).map(|known| known.1)
+    }
+
+    /// The value in effect for a topic, and whether it is set rather than the default.
+    #[must_use]
+    pub fn value(
+        self,
+        name: &str,
+        settings: TopicSettings,
+        batch_bytes_max: u32,
+        kept: &KeptSettings,
+    ) -> (String, bool) {
+        let limit = |limit: Option<u64>| (limit.map_or("-1".into(), |limit| limit.to_string()), limit.is_some());
+        match self {
+            RetentionMs => limit(settings.retention_ms),
+            RetentionBytes => limit(settings.retention_bytes),
+            BatchBytes => (batch_bytes_max.to_string(), batch_bytes_max as usize != BATCH_BYTES_DEFAULT),
+            TimestampType if settings.has_log_time => ("LogAppendTime".into(), true),
+            TimestampType => ("CreateTime".into(), false),
+            Kept(kind) => {
+                kept.get(name).map_or_else(|| (kind.default_text(), false), |value| (value.to_string(), true))
+            }
+        }
+    }
+}
+
+impl KeptType {
+    fn default_text(self) -> String {
+        match self {
+            Flag { default } => default.to_string(),
+            Int { default } => default.to_string(),
+            Long { default } => default.to_string(),
+            Double { default } => default.to_string(),
+            Text { default } | List { default } => default.into(),
+        }
+    }
+
+    /// The value as it is stored. Refuses one of another type, and one that promises what Balsa does not do.
+    fn normalize(self, name: &str, value: &str) -> Result<String, String> {
+        let value = if matches!(self, Flag { .. }) { value.to_lowercase() } else { value.to_owned() };
+        let is_of_type = match self {
+            Flag { .. } => value.parse::<bool>().is_ok(),
+            Int { .. } => value.parse::<i32>().is_ok(),
+            Long { .. } => value.parse::<i64>().is_ok(),
+            Double { .. } => value.parse::<f64>().is_ok(),
+            Text { .. } | List { .. } => true,
+        };
+        match name {
+            _ if !is_of_type => Err(format!("{name} cannot be {value:?}")),
+            DECOMPRESSED_BYTES_MAX if !value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_DEFAULT) => Err(format!(
+                "{name} cannot be below {BATCH_BYTES_DEFAULT}: Balsa accepts compressed records of that size in all topics"
+            )),
+            REMOTE_STORAGE if value != "false" => Err("Balsa does not support remote storage".into()),
+            IN_SYNC_MIN if !matches!(&*value, "1" | "2") => {
+                Err("Balsa waits for a majority: min.insync.replicas can be 1 or 2".into())
+            }
+            _ => Ok(value),
+        }
+    }
+}
+
+impl ConfigureTopic {
+    /// A change that restores every default.
+    #[must_use]
+    pub fn restoring_defaults() -> ConfigureTopic {
+        let kept = TOPIC_SETTINGS.iter().filter(|(_, kind)| matches!(kind, Kept(_)));
+        ConfigureTopic {
+            batch_bytes_max: Some(BATCH_BYTES_DEFAULT as u32),
+            change: SettingsChange { retention_ms: Some(None), retention_bytes: Some(None), has_log_time: Some(false) },
+            kept: kept.map(|(name, _)| ((*name).into(), None)).collect(),
+            ..ConfigureTopic::default()
+        }
+    }
+
+    /// Adds a setting to the change. `None` restores its default, and is allowed for any name.
+    ///
+    /// # Errors
+    /// If there is no such setting, or the value is invalid.
+    pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), String> {
+        let value = value.map(str::trim);
+        let number = |value: &str| {
+            let number = value.parse::<i64>().ok().filter(|number| *number >= -1);
+            number.ok_or_else(|| format!("{name} cannot be {value:?}: use a number, or -1 for no limit"))
+        };
+        let limit = || value.map(number).transpose().map(|number| u64::try_from(number?).ok());
+        match TopicSettingType::of(name) {
+            Some(RetentionMs) => self.change.retention_ms = Some(limit()?),
+            Some(RetentionBytes) => self.change.retention_bytes = Some(limit()?),
+            Some(BatchBytes) => {
+                let bytes = value.map(number).transpose()?.unwrap_or(KAFKAS_BATCH_BYTES);
+                if !(1..=BATCH_BYTES_MAX as i64).contains(&bytes) {
+                    return Err(format!("{name} is {bytes}; 1 to {BATCH_BYTES_MAX} are allowed"));
+                }
+                let is_default = (BATCH_BYTES_DEFAULT as i64..=KAFKAS_BATCH_BYTES).contains(&bytes);
+                self.batch_bytes_max = Some(if is_default { BATCH_BYTES_DEFAULT as u32 } else { bytes as u32 });
+            }
+            Some(TimestampType) => {
+                self.change.has_log_time = Some(match value {
+                    None | Some("CreateTime") => false,
+                    Some("LogAppendTime") => true,
+                    Some(other) => return Err(format!("{name} must be CreateTime or LogAppendTime, not {other:?}")),
+                });
+            }
+            Some(Kept(kind)) => {
+                let value = value.map(|value| kind.normalize(name, value)).transpose()?;
+                self.kept.insert(name.into(), value.map(Into::into));
+            }
+            None if value.is_none() => {}
+            None => return Err(format!("there is no setting {name:?}")),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_reported_default_is_accepted_and_changes_nothing() {
+        let (mut configure, mut cleanup) = (ConfigureTopic::default(), Cleanup::default());
+        for (name, kind) in TOPIC_SETTINGS {
+            let (value, is_set) =
+                kind.value(name, TopicSettings::default(), BATCH_BYTES_DEFAULT as u32, &KeptSettings::new());
+            assert!(!is_set, "{name}");
+            configure.set(name, Some(&value)).unwrap();
+            cleanup.set(name, &value).unwrap();
+        }
+        assert_eq!(cleanup, Cleanup::default());
+        assert_eq!(TopicSettings::default().with(configure.change), TopicSettings::default());
+        configure.kept.values_mut().for_each(|value| *value = None);
+        assert_eq!(configure, ConfigureTopic::restoring_defaults());
+    }
+}
