@@ -1,6 +1,6 @@
 //! Code shared by all of Balsa: ids, limits, results, time, wire messages and small data structures.
 //!
-//! It knows nothing of Raft groups, storage or protocols, and imports no other module.
+//! It knows nothing of Raft groups, storage or protocols.
 
 pub mod access;
 pub mod background;

@@ -1,4 +1,7 @@
-//! Serves client requests: routing, the operations, and the protocols that expose them.
+//! The operations that clients can request, and how a request reaches its leader.
+//!
+//! [`service`] authorizes and executes operations, [`router`] finds leaders, and [`hop`] forwards requests to other nodes.
+//! The protocols are the crates above this one; [`rpc`] has what they share. This crate opens no port and no data directory.
 
 pub mod arrival;
 pub mod coordinator;

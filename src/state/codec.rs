@@ -81,7 +81,7 @@ pub(crate) fn chunks_of<'a, T>(
 }
 
 /// Reads fields one after another.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     bytes: &'a Bytes,
     position: usize,
 }
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next byte, which stays.
-    pub fn peek(&self) -> Option<u8> {
+    pub(crate) fn peek(&self) -> Option<u8> {
         self.bytes.get(self.position).copied()
     }
 
@@ -106,34 +106,34 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    pub fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
+    pub(crate) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(field, N)?);
         Ok(array)
     }
 
-    pub fn u8(&mut self, field: &'static str) -> Result<u8, DecodeError> {
+    pub(crate) fn u8(&mut self, field: &'static str) -> Result<u8, DecodeError> {
         Ok(u8::from_le_bytes(self.array(field)?))
     }
 
-    pub fn u16(&mut self, field: &'static str) -> Result<u16, DecodeError> {
+    pub(crate) fn u16(&mut self, field: &'static str) -> Result<u16, DecodeError> {
         Ok(u16::from_le_bytes(self.array(field)?))
     }
 
-    pub fn u32(&mut self, field: &'static str) -> Result<u32, DecodeError> {
+    pub(crate) fn u32(&mut self, field: &'static str) -> Result<u32, DecodeError> {
         Ok(u32::from_le_bytes(self.array(field)?))
     }
 
-    pub fn u64(&mut self, field: &'static str) -> Result<u64, DecodeError> {
+    pub(crate) fn u64(&mut self, field: &'static str) -> Result<u64, DecodeError> {
         Ok(u64::from_le_bytes(self.array(field)?))
     }
 
-    pub fn i64(&mut self, field: &'static str) -> Result<i64, DecodeError> {
+    pub(crate) fn i64(&mut self, field: &'static str) -> Result<i64, DecodeError> {
         Ok(i64::from_le_bytes(self.array(field)?))
     }
 
     /// A byte that is 0 or 1.
-    pub fn flag(&mut self, field: &'static str) -> Result<bool, DecodeError> {
+    pub(crate) fn flag(&mut self, field: &'static str) -> Result<bool, DecodeError> {
         match self.u8(field)? {
             0 => Ok(false),
             1 => Ok(true),
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A flag, followed by a value if it is set.
-    pub fn option<T>(
+    pub(crate) fn option<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, DecodeError> {
@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
 
     /// A `u32` that says how many elements follow, each of at least `bytes_each` bytes. It is held against `limit` and
     /// against the bytes that are left, so that a false count takes no memory.
-    pub fn count(&mut self, field: &'static str, limit: usize, bytes_each: usize) -> Result<usize, DecodeError> {
+    pub(crate) fn count(&mut self, field: &'static str, limit: usize, bytes_each: usize) -> Result<usize, DecodeError> {
         let count = self.u32(field)?;
         if count as usize > limit {
             return Err(DecodeError::TooLarge { field, value: count.into(), limit: limit as u64 });
@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
 
     /// So many bytes after their length as a `u32`, of which there are at most `limit`. A copy: a slice would keep all
     /// that was read.
-    pub fn bytes(&mut self, field: &'static str, limit: usize) -> Result<Bytes, DecodeError> {
+    pub(crate) fn bytes(&mut self, field: &'static str, limit: usize) -> Result<Bytes, DecodeError> {
         let len = self.u32(field)? as usize;
         if len > limit {
             return Err(DecodeError::TooLarge { field, value: len as u64, limit: limit as u64 });
@@ -174,13 +174,13 @@ impl<'a> Reader<'a> {
     }
 
     /// The same as a slice, which shares the memory.
-    pub fn slice(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
+    pub(crate) fn slice(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
         let len = self.u32(field)? as usize;
         Ok(self.bytes.slice_ref(self.take(field, len)?))
     }
 
     /// A text of at most `limit` bytes after its length as a `u16`.
-    pub fn text(&mut self, field: &'static str, limit: usize) -> Result<Arc<str>, DecodeError> {
+    pub(crate) fn text(&mut self, field: &'static str, limit: usize) -> Result<Arc<str>, DecodeError> {
         let len = self.u16(field)? as usize;
         if len > limit {
             return Err(DecodeError::TooLarge { field, value: len as u64, limit: limit as u64 });
@@ -191,14 +191,14 @@ impl<'a> Reader<'a> {
     }
 
     /// All that is left, sharing the memory.
-    pub fn rest(&mut self) -> Bytes {
+    pub(crate) fn rest(&mut self) -> Bytes {
         let rest = self.bytes.slice(self.position..);
         self.position = self.bytes.len();
         rest
     }
 
     /// Fails unless everything was read.
-    pub fn finish(self) -> Result<(), DecodeError> {
+    pub(crate) fn finish(self) -> Result<(), DecodeError> {
         match self.bytes.len() - self.position {
             0 => Ok(()),
             left => Err(DecodeError::Trailing { position: self.position, left }),

@@ -1,66 +1,78 @@
-//! The messages and gRPC services that are generated from `proto/`. It imports no other crate of Balsa.
+//! The messages and gRPC services that are generated from `proto/`. After a change there, run
+//! `cargo generate-proto`. This crate imports no other crate of Balsa.
 //!
 //! The types of `balsa.v1` grow with the protocol, and a new field breaks programs that construct them. Library users
 //! therefore get the frozen types of the first release, [`released`]. All code in this repository uses the current ones.
 #![allow(missing_docs, clippy::all)]
 
 mod permissions;
+#[cfg(not(madsim))]
+mod shared;
 
-tonic::include_proto!("balsa.v1");
+macro_rules! generated {
+    ($package:literal) => {
+        #[cfg(not(madsim))]
+        include!(concat!("../../proto/generated/", $package, ".rs"));
+        #[cfg(madsim)]
+        include!(concat!("../../proto/generated/sim/", $package, ".rs"));
+    };
+}
+
+generated!("balsa.v1");
 
 /// The descriptors of all services, for reflection.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/balsa.v1.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/balsa.v1.bin");
 
 /// The paths of all calls that clients can make, etcd's too.
-pub const CALLS: &[&str] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));
+pub const CALLS: &[&str] = include!("../../proto/generated/calls.rs");
 
 /// The command line's own calls, from `proto/balsa/internal/`.
 #[cfg(not(madsim))]
 pub mod internal {
-    tonic::include_proto!("balsa.internal");
+    generated!("balsa.internal");
 
     /// Their descriptors, which reflection does not serve.
-    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/balsa.internal.bin"));
+    pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/balsa.internal.bin");
 }
 
 /// etcd's API, from `proto/etcd/`.
 pub mod etcd {
     /// Keys and their changes.
     pub mod mvccpb {
-        tonic::include_proto!("mvccpb");
+        generated!("mvccpb");
     }
     /// Users and roles, as far as requests name them.
     pub mod authpb {
-        tonic::include_proto!("authpb");
+        generated!("authpb");
     }
     /// Most of it.
     pub mod etcdserverpb {
-        tonic::include_proto!("etcdserverpb");
+        generated!("etcdserverpb");
     }
     /// Locks.
     pub mod v3lockpb {
-        tonic::include_proto!("v3lockpb");
+        generated!("v3lockpb");
     }
     /// Elections.
     pub mod v3electionpb {
-        tonic::include_proto!("v3electionpb");
+        generated!("v3electionpb");
     }
 
     /// The descriptors of all of it.
-    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.bin"));
+    pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/etcd.bin");
 }
 
 /// Messages between nodes, from `proto/balsa/peers/`.
 #[cfg(feature = "peers")]
 pub mod peers {
-    tonic::include_proto!("balsa.peers");
+    generated!("balsa.peers");
 }
 
 /// `balsa.v1` as the first release had it, from `proto/released/`.
 #[cfg(not(madsim))]
 pub mod released {
-    tonic::include_proto!("released/balsa.v1");
+    generated!("released/balsa.v1");
 
     /// The descriptors of these services, for reflection.
-    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/released/balsa_descriptor.bin"));
+    pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/released/balsa_descriptor.bin");
 }

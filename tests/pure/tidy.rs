@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 #[path = "../../simulation/probes/patch.rs"]
 mod patch;
+#[path = "../../proto/generator/sources.rs"]
+mod proto_sources;
 mod words;
 mod workspace;
 
@@ -249,6 +251,16 @@ fn the_architecture_page_names_files_and_functions_that_exist() {
     };
     missing.extend(names(walks).into_iter().filter(|name| !is_defined(name)));
     assert!(missing.is_empty(), "docs/architecture.md names what is not there: {missing:?}");
+}
+
+#[test]
+fn the_generated_code_is_current() {
+    let recorded = fs::read_to_string(root().join(proto_sources::RECORDED)).expect("the checksums are readable");
+    assert_eq!(
+        recorded,
+        proto_sources::checksums(&root()).expect("sources are readable"),
+        "run `cargo generate-proto`"
+    );
 }
 
 #[test]

@@ -16,7 +16,7 @@ pub use crate::confstate::conf_state_eq;
 /// They are plain prost messages, so another package's messages may hold them: map the proto package
 /// with `extern_path(".eraftpb", "::raft::eraftpb")`.
 pub mod eraftpb {
-    include!(concat!(env!("OUT_DIR"), "/eraftpb.rs"));
+    include!("../../generated/eraftpb.rs");
 }
 
 /// The message types under one `use`; `raft::prelude` passes them on.

@@ -111,7 +111,7 @@ impl Access {
     }
 
     /// Writes nothing until there is something: programs of earlier levels can read the snapshot then.
-    pub fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         if self.is_in_use() {
             self.to_command().encode(self.kind(), into);
             into.put_u64_le(self.revision.0);
@@ -135,7 +135,7 @@ impl Access {
         bytes.len()
     }
 
-    pub fn decode(reader: &mut Reader<'_>) -> Result<Access, DecodeError> {
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Access, DecodeError> {
         let Some(kind @ (KIND | KIND_WITH_ORDER)) = reader.peek() else { return Ok(Access::default()) };
         let command = AccessCommand::read(reader)?;
         let revision = Revision(reader.u64("revision of access")?);

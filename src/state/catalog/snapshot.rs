@@ -117,7 +117,7 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 const COUNTER_MAX: u64 = 1 << 62;
 
 impl Catalog {
-    pub fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
         self.encode_sections(into);
@@ -350,7 +350,7 @@ impl Catalog {
         }
     }
 
-    pub fn decode(snapshot: &Bytes) -> Result<Catalog, DecodeError> {
+    pub(crate) fn decode(snapshot: &Bytes) -> Result<Catalog, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let mut catalog = Catalog::default();
         #[cfg(planted)]

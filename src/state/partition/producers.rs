@@ -39,7 +39,7 @@ pub(crate) struct Recent {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Producer {
+pub(crate) struct Producer {
     pub(crate) epoch: u16,
     /// Nothing more is taken under this epoch.
     pub(crate) is_over: bool,
@@ -57,7 +57,7 @@ pub struct Producer {
 
 /// All of a partition. There may be very many: their maps share what they can with the copy that is written down.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Producers {
+pub(crate) struct Producers {
     all: SharedMap<ProducerId, Producer>,
     /// Those whose recent batches are remembered, by their last use. Invariant: each producer is here or in `resting`.
     remembered: BTreeSet<(TimestampMs, ProducerId)>,
@@ -72,12 +72,12 @@ impl Producers {
     }
 
     /// All, ascending by id, and whether their recent batches are remembered.
-    pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer, bool)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer, bool)> {
         self.all.iter().map(|(id, producer)| (*id, producer, self.remembered.contains(&(producer.used, *id))))
     }
 
     /// Puts back one that a snapshot holds.
-    pub fn restore(&mut self, id: ProducerId, producer: Producer, is_remembered: bool) {
+    pub(crate) fn restore(&mut self, id: ProducerId, producer: Producer, is_remembered: bool) {
         match is_remembered {
             true => _ = self.remembered.insert((producer.used, id)),
             false => _ = self.resting.insert((producer.used, id), ()),
@@ -100,7 +100,7 @@ impl Producers {
         self.forgot = Some(self.forgot.unwrap_or(!self.all.is_empty()));
     }
 
-    pub fn last(&self) -> Option<ProducerId> {
+    pub(crate) fn last(&self) -> Option<ProducerId> {
         self.all.last().map(|(id, _)| *id)
     }
 
@@ -181,7 +181,7 @@ impl Producers {
     }
 
     /// A batch that was judged `Next` is appended.
-    pub fn appended(&mut self, batch: BatchProducer, offset: Offset, count: u32, now: TimestampMs) {
+    pub(crate) fn appended(&mut self, batch: BatchProducer, offset: Offset, count: u32, now: TimestampMs) {
         let before = self.take(batch.id, now);
         let same_epoch = before.filter(|producer| producer.epoch == batch.epoch);
         let mut producer = same_epoch.unwrap_or_else(|| Producer::new(batch.epoch, now));
@@ -202,7 +202,7 @@ impl Producers {
     }
 
     /// Somebody unknown is asked to send everything again. It begins with the lowest number that it came with.
-    pub fn wait_for(&mut self, batch: BatchProducer, now: TimestampMs) {
+    pub(crate) fn wait_for(&mut self, batch: BatchProducer, now: TimestampMs) {
         let sequence = u64::from(batch.base_sequence);
         let before = self.take(batch.id, now).filter(|producer| producer.is_awaited && producer.epoch == batch.epoch);
         let is_lower = |known: &u64| (sequence + SEQUENCE_MODULUS - known) % SEQUENCE_MODULUS < SEQUENCE_MODULUS / 2;

@@ -42,7 +42,7 @@ pub(crate) struct Remembered {
 
 /// An open producer session.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Session {
+pub(crate) struct Session {
     pub(crate) name: Option<Arc<str>>,
     /// At most [`EPOCH_MAX`].
     pub(crate) epoch: u16,
@@ -73,7 +73,7 @@ impl Session {
     }
 
     /// Sequence of the next record.
-    pub fn next_sequence(&self) -> u32 {
+    pub(crate) fn next_sequence(&self) -> u32 {
         wrapped(self.records)
     }
 

@@ -88,7 +88,7 @@ const LEN_MAX: usize = HEADER_LEN
 const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 
 impl PartitionMachine {
-    pub fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
             _ if self.queues.is_some() => VERSION_WITH_QUEUES,
             _ if self.transactions.is_some() => VERSION_WITH_TRANSACTIONS,
@@ -238,7 +238,7 @@ impl PartitionMachine {
         ensure(remembered <= PRODUCERS_REMEMBERED_MAX, || format!("{remembered} producers are remembered"))
     }
 
-    pub fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
+    pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
         ensure((VERSION..=VERSION_WITH_QUEUES).contains(&version), || {

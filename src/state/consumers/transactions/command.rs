@@ -187,7 +187,7 @@ impl CoordinatorCommand {
         into.split().freeze()
     }
 
-    pub fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<CoordinatorCommand, DecodeError> {
+    pub(crate) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<CoordinatorCommand, DecodeError> {
         let producer = |reader: &mut Reader<'_>| reader.u64("producer id").map(ProducerId);
         Ok(match kind {
             KIND_INIT => CoordinatorCommand::Init {

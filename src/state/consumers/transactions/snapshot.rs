@@ -31,7 +31,7 @@ impl Transactional {
         text_len(id.len()) + ID_LEN + self.partitions.len() * PARTITION_LEN + pending + reserved
     }
 
-    pub fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         put_identity(into, (self.producer, self.epoch));
         into.put_u32_le(self.timeout_ms);
         put_numbers(into, [self.number, self.began.0, self.used.0, self.last_step, self.last_offsets_step]);

@@ -56,11 +56,11 @@ pub enum TransactionCommand {
 }
 
 impl Decision {
-    pub fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         put_numbers(into, [self.term.0, self.index.0]);
     }
 
-    pub fn decode(reader: &mut Reader<'_>) -> Result<Decision, DecodeError> {
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Decision, DecodeError> {
         Ok(Decision {
             term: Term(reader.u64("term of a decision")?),
             index: LogIndex(reader.u64("index of a decision")?),
@@ -81,7 +81,7 @@ impl TransactionCommand {
         PartitionCommand::Transaction(self).encode()
     }
 
-    pub fn adds_data(kind: u8) -> bool {
+    pub(crate) fn adds_data(kind: u8) -> bool {
         kind == KIND_PRODUCE
     }
 
@@ -91,7 +91,7 @@ impl TransactionCommand {
     }
 
     /// Where its batch starts in the encoded command.
-    pub fn batch_at(&self) -> Option<u32> {
+    pub(crate) fn batch_at(&self) -> Option<u32> {
         match self {
             TransactionCommand::Produce { .. } => Some(PRODUCED_AT as u32),
             TransactionCommand::Marker(_) => Some(MARKER_AT as u32),
@@ -99,7 +99,7 @@ impl TransactionCommand {
         }
     }
 
-    pub fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         match self {
             TransactionCommand::Begin { producer, epoch, number } => {
                 into.put_u8(KIND_BEGIN);
@@ -125,7 +125,7 @@ impl TransactionCommand {
         }
     }
 
-    pub fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<TransactionCommand, DecodeError> {
+    pub(crate) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<TransactionCommand, DecodeError> {
         match kind {
             KIND_BEGIN => {
                 read_name(reader).map(|(producer, number, epoch)| TransactionCommand::Begin { producer, epoch, number })

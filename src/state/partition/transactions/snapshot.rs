@@ -27,12 +27,12 @@ const fn len(open: usize, ended: usize, pages: usize, aborts: usize) -> usize {
 }
 
 impl Transactions {
-    pub fn snapshot_bytes(&self) -> usize {
+    pub(crate) fn snapshot_bytes(&self) -> usize {
         len(self.open.len(), self.ended.len(), self.pages.len(), self.aborts.len())
             + self.interrupted.len() * INTERRUPTED_LEN
     }
 
-    pub fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         into.put_u32_le(self.open.len() as u32);
         for (producer, open) in self.open.iter() {
             put_name(into, *producer, open.number, open.epoch);
@@ -50,7 +50,7 @@ impl Transactions {
         self.interrupted.iter().for_each(|(stable, tail)| put_numbers(into, [stable.0, tail.0]));
     }
 
-    pub fn decode(reader: &mut Reader<'_>, tail: Offset) -> Result<Transactions, DecodeError> {
+    pub(crate) fn decode(reader: &mut Reader<'_>, tail: Offset) -> Result<Transactions, DecodeError> {
         let mut state = Transactions::default();
         let in_log = |first: Offset, last: Offset| {
             ensure(first <= last && last < tail, || {
