@@ -43,7 +43,8 @@ pub enum ErrorKind {
 }
 
 impl MachineError {
-    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> MachineError {
+    #[doc(hidden)]
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> MachineError {
         MachineError { kind, outcome: Outcome::DidNotHappen, message: message.into() }
     }
 

@@ -155,7 +155,8 @@ impl<M: StateMachine> Drop for Life<M> {
 
 impl<M: StateMachine> Machine<M> {
     /// A copy, and the future that is its life.
-    pub(crate) fn start(
+    #[doc(hidden)]
+    pub fn start(
         world: Box<dyn Surroundings>,
         options: MachineOptions,
     ) -> (Machine<M>, impl Future<Output = ()> + Send) {

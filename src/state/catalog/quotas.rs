@@ -175,7 +175,7 @@ impl Catalog {
         let (quotas, none) = (&self.sections.quotas, QuotaRates::default());
         let before = quotas.get(entity.parts());
         let after = QuotaRates([0, 1].map(|kind: usize| rates[kind].unwrap_or(before.0[kind])));
-        if before == none && after != none && quotas.bytes() + entity_bytes(&entity) > CLIENT_QUOTAS_BYTES_MAX {
+        if before == none && after != none && quotas.bytes() + entity_bytes(entity) > CLIENT_QUOTAS_BYTES_MAX {
             return Err(Rejection::LimitReached { which: BOUND_OF_QUOTAS, limit: CLIENT_QUOTAS_BYTES_MAX as u64 });
         }
         Ok(after)

@@ -333,7 +333,7 @@ impl AppendCommand {
     }
 
     /// Appends the encoded command to a buffer.
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    pub fn encode(&self, into: &mut BytesMut) {
         into.reserve(self.batch_at() + self.batch.len());
         into.put_u8(KIND_APPEND);
         let expected = if self.expected_offset.is_some() { FLAG_EXPECTED_OFFSET } else { 0 };

@@ -42,7 +42,7 @@ impl ConsumerGroups<'_> {
         let create = ConsumersCommand::Share { group: name.clone(), change: None }.change();
         match self.service.replicate(CONSUMERS, raft_group, create).await {
             Err(Cause::Rejected { rejection: Rejection::Exists, .. }) => Err(taken().into()),
-            outcome => Ok(outcome?.reply),
+            outcome => Ok(outcome.map(drop)?),
         }
     }
 
