@@ -35,11 +35,12 @@ use balsa_common::watch;
 use balsa_etcd::Etcd;
 use balsa_http::{Http, Origins};
 use balsa_kafka::{Kafka, KafkaOptions};
-use balsa_peers::{BindError, PeerServer};
+use balsa_peers::{BindError, LinksService, PeerServer};
 use balsa_server::hop::Hops;
 use balsa_server::rpc::Entrance;
 use balsa_server::service::Service;
 use balsa_server::tls::Tls;
+use futures::future::BoxFuture;
 use slog::Logger;
 use std::io;
 use std::net::SocketAddr;
@@ -120,7 +121,7 @@ impl Listener {
         let stopping = async move {
             let _ = stopped.wait_for(|stop| *stop).await;
         };
-        let serving = serving::serve(socket, protocols.clone(), None, stopping);
+        let serving = serve(socket, protocols.clone(), None, Box::pin(stopping));
         tokio::spawn(async move {
             let _ = told.send(serving.await.err());
         });
@@ -138,7 +139,7 @@ impl Listener {
     /// If the address is in use or not ours. In the simulation it is logged instead.
     pub async fn for_nodes(&self, address: SocketAddr) -> Result<PeerServer, BindError> {
         let (address, socket) = serving::bind(address).await.map_err(|source| BindError { address, source })?;
-        let serve = |links, stopping| serving::serve(socket, self.protocols.clone(), Some(links), stopping);
+        let serve = |links, stopping| serve(socket, self.protocols.clone(), Some(links), Box::pin(stopping));
         Ok(PeerServer::start(address, self.protocols.tls.to_nodes_port(), self.protocols.log.clone(), serve))
     }
 
@@ -166,6 +167,17 @@ impl Listener {
         let answered = futures::future::join(self.ended, self.protocols.entrance.drain());
         let _ = tokio::time::timeout(STOP_TIMEOUT, answered).await;
     }
+}
+
+/// A plain function, so that connections and Kafka's handlers are compiled in this optimised crate and not in its caller.
+#[inline(never)]
+fn serve(
+    socket: serving::Socket,
+    protocols: Protocols,
+    links: Option<LinksService>,
+    stopping: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
+    Box::pin(serving::serve(socket, protocols, links, stopping))
 }
 
 #[cfg(all(test, not(madsim)))]

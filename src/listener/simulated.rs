@@ -10,6 +10,8 @@ use std::io;
 use std::net::SocketAddr;
 use tonic::transport::Server;
 
+pub(super) type Socket = SocketAddr;
+
 /// The simulation binds an address when it serves it.
 pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, SocketAddr)> {
     Ok((address, address))
