@@ -2,20 +2,25 @@
 
 use super::{alone, append, done, files_below, found, found_and_start, run};
 use crate::support::large_keys::{check, put, wait_for_snapshots, KEYS};
-use crate::support::{admit_heavy, expect, json_lines, printed, wait_for, Cluster};
+use crate::support::{admit_heavy, expect, json_lines, printed, said, wait_for, Cluster};
 use balsa::client::GroupPosition;
 use balsa::common::wire::{cluster_client::ClusterClient, CopyLogRequest};
 use balsa::ids::Offset;
 use futures::future::try_join_all;
 use serde_json::Value;
-use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 fn flip(path: &Path) {
-    let mut content = fs::read(path).expect("it is read");
-    let middle = content.len() / 2;
-    content[middle] ^= 1;
-    fs::write(path, content).expect("it is written");
+    try_flip(path).expect("the file is changed");
+}
+
+fn try_flip(path: &Path) -> io::Result<()> {
+    let file = fs::File::options().read(true).write(true).open(path)?;
+    let (middle, mut byte) = (file.metadata()?.len() / 2, [0]);
+    file.read_exact_at(&mut byte, middle)?;
+    file.write_all_at(&[byte[0] ^ 1], middle)
 }
 
 fn snapshots_in(folder: &Path) -> Vec<PathBuf> {
@@ -82,8 +87,12 @@ async fn backups_share_a_snapshot_restore_all_keys_and_name_a_damaged_or_missing
     assert_eq!(done(&new, "kv get colour").trim(), "green");
 
     assert!(done(&new, "verify").contains(":keys/0: intact"));
-    wait_for_snapshots(&new.nodes[0]).iter().for_each(|file| flip(file));
-    expect(&run(&new, "verify :keys"), 7, &[".snap is damaged"]);
+    // The background scrub may find the damage first, and replace the file.
+    let verified = wait_for("verify to meet the damaged file", || {
+        wait_for_snapshots(&new.nodes[0]).iter().try_for_each(|file| try_flip(file)).ok()?;
+        Some(run(&new, "verify :keys")).filter(|verified| said(verified).contains(".snap is damaged"))
+    });
+    expect(&verified, 7, &[]);
     new.nobody_panicked();
 }
 
