@@ -1,7 +1,7 @@
 //! Opens a node's replicas and starts their event loops.
 //!
-//! Generic and async code is compiled in the crate that uses it. These plain functions keep consensus in an optimised
-//! crate, although the node's startup code, which calls them, is optimised for size.
+//! Generic and async code is compiled in the crate that uses it. These plain functions keep consensus in this
+//! crate, so that its speed does not depend on how the node's startup code is optimised.
 
 use balsa_group::driver::{self, Connections, DriverError, DriverHandle, Ended, Opened};
 use balsa_group::host::HostOptions;
