@@ -1,7 +1,7 @@
 //! `balsa backup`: takes, lists and verifies backups.
 
 use super::backup_location::{backup_folder, StoreArgs};
-use super::copying::{shown, with_bar};
+use super::copying::{copy_failed, shown, with_bar};
 use super::exit::Failure;
 use super::output::{bytes_text, cell, counted, Table};
 use super::signals::unless_stopped;
@@ -216,7 +216,7 @@ fn advised(error: RecoveryError) -> Failure {
         error if error.is_no_room() => "no backup was taken; free some disk space, or shorten --keep",
         _ => "no backup was taken; the next run reuses the data copied so far",
     };
-    Failure::from(error).advised(advice)
+    copy_failed(error).advised(advice)
 }
 
 /// Removes the backups that `keep` does not need, by the cluster's time, and the files of runs that failed. Returns
@@ -231,10 +231,11 @@ async fn thin_out(
     let logged = newest.and_then(|list| list.logs.iter().map(|log| TimestampMs(log.ends.time_ms)).max());
     let logged = logged.unwrap_or_default();
     let served = client.time_served().await?.unwrap_or(logged..logged);
-    let backups = backup::backups_in(&*copier.disk, folder).await?;
+    let backups = backup::backups_in(&*copier.disk, folder).await.map_err(copy_failed)?;
     let times = Vec::from_iter(backups.iter().filter(|it| it.cluster == cluster).map(|it| it.time));
     let from = backup::window_start(&times, served, keep.as_millis() as u64);
-    let backup::Thinned { backups, files } = backup::thin_out(&*copier.disk, folder, cluster, from).await?;
+    let backup::Thinned { backups, files } =
+        backup::thin_out(&*copier.disk, folder, cluster, from).await.map_err(copy_failed)?;
     if backups > 0 {
         eprintln!("removed {} and {}", counted(backups as u64, "older backup"), counted(files as u64, "file"));
     }
@@ -245,11 +246,11 @@ async fn list(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fail
     let (disk, mut lines) = (copier.disk, Vec::new());
     let (mut table, mut damage) =
         (Table::new(&["TAKEN", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "RECORDS FROM", "NAME"]), None);
-    let backups = backup::backups_in(&*disk, folder).await?;
+    let backups = backup::backups_in(&*disk, folder).await.map_err(copy_failed)?;
     for backup in &backups {
         let list = match backup.list(&*disk).await {
             Ok(list) => list,
-            Err(error) if disk.failure().is_some() => return Err(error.into()),
+            Err(error) if disk.failure().is_some() => return Err(copy_failed(error)),
             Err(error) => {
                 damage.get_or_insert(error);
                 continue;
@@ -264,12 +265,12 @@ async fn list(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fail
         true => eprintln!("{}", backup::holds_none(folder)),
         false => common.print_list(lines, &table)?,
     }
-    damage.map_or(Ok(()), |error| Err(error.into()))
+    damage.map_or(Ok(()), |error| Err(copy_failed(error)))
 }
 
 async fn verify(common: &Common, copier: Copier, folder: &Path) -> Result<(), Failure> {
     let mut out = common.out();
-    let checked = shown(&copier, "read", backup::check(&copier, folder)).await?;
+    let checked = shown(&copier, "read", backup::check(&copier, folder)).await.map_err(copy_failed)?;
     for one in &checked {
         let (Backup { time, cluster, .. }, name) = (&one.backup, format!("the backup of {}", one.backup.taken()));
         let damage: Vec<String> = one.damage.iter().map(|what| format!("! {name}: {what}")).collect();

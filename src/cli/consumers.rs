@@ -2,9 +2,9 @@
 
 use super::exit::Failure;
 use super::output::{cell, counted, Format, Table};
-use super::place;
+use super::place::{self, offset_at};
 use super::Common;
-use balsa_client::{Client, ConsumerGroup, GroupPosition, ReadFrom, Tail};
+use balsa_client::{Client, ConsumerGroup, GroupPosition, Tail};
 use balsa_common::ids::Offset;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -105,15 +105,6 @@ async fn existing(client: &Client, name: &str) -> Result<ConsumerGroup, Failure>
     let missing =
         || Failure::not_found(format!("there is no group {name}; `balsa consumers list` lists the consumer groups"));
     client.consumer_group(name).await?.ok_or_else(missing)
-}
-
-/// The offset that a place means in a partition; one that is given as a number must lie within it.
-pub(super) async fn offset_at(client: &Client, topic: &str, partition: u32, at: ReadFrom) -> Result<Offset, Failure> {
-    let (offset, Tail { start, tail, .. }) = place::find(client, topic, partition, at).await?;
-    if matches!(at, ReadFrom::Offset(_)) && !(start..=tail).contains(&offset) {
-        return Err(Failure::usage(format!("{topic}/{partition} has offsets from {start} to {tail}, not {offset}")));
-    }
-    Ok(offset)
 }
 
 /// A partition that a group reads, or has a position in.

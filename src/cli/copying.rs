@@ -48,22 +48,19 @@ pub(super) async fn with_bar<T>(
     }
 }
 
-impl From<RecoveryError> for Failure {
-    fn from(error: RecoveryError) -> Failure {
-        let text = chain(&error);
-        match error {
-            RecoveryError::Damaged { .. } | RecoveryError::OtherHistory { .. } => Failure::corruption(text),
-            RecoveryError::Journal(error) if error.is_corruption() => Failure::corruption(text),
-            RecoveryError::Identity(IdentityError::Damaged { path, what }) => {
-                Failure::corruption(format!("{} is damaged: {what}", path.display()))
-            }
-            RecoveryError::NotFound(_) => Failure::not_found(text),
-            RecoveryError::Refused(_) => Failure::precondition(text),
-            RecoveryError::Cluster { what, source } => Failure::from(source).about(&what),
-            RecoveryError::Disk { .. } | RecoveryError::Journal(_) | RecoveryError::Identity(_) => {
-                Failure::failed(text)
-            }
+/// The exit code and message for an error of a backup, restore or recovery.
+pub(super) fn copy_failed(error: RecoveryError) -> Failure {
+    let text = chain(&error);
+    match error {
+        RecoveryError::Damaged { .. } | RecoveryError::OtherHistory { .. } => Failure::corruption(text),
+        RecoveryError::Journal(error) if error.is_corruption() => Failure::corruption(text),
+        RecoveryError::Identity(IdentityError::Damaged { path, what }) => {
+            Failure::corruption(format!("{} is damaged: {what}", path.display()))
         }
+        RecoveryError::NotFound(_) => Failure::not_found(text),
+        RecoveryError::Refused(_) => Failure::precondition(text),
+        RecoveryError::Cluster { what, source } => Failure::from(source).about(&what),
+        RecoveryError::Disk { .. } | RecoveryError::Journal(_) | RecoveryError::Identity(_) => Failure::failed(text),
     }
 }
 
@@ -88,7 +85,7 @@ mod tests {
             (RecoveryError::Disk { path: path(), action: "read", source: std::io::ErrorKind::NotFound.into() }, 1),
         ] {
             let shown = format!("{error:?}");
-            assert_eq!(Failure::from(error).without_words().report(), ExitCode::from(code), "{shown}");
+            assert_eq!(copy_failed(error).without_words().report(), ExitCode::from(code), "{shown}");
         }
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! One file per command. Data goes to standard output, everything else to standard error. Progress is shown on a
 //! terminal only. A broken pipe is not an error. Errors say what to do next.
+//!
+//! A release build does not optimise this crate. Code that handles every record belongs in `balsa-pipe`.
 
 mod access;
-mod append;
 mod backup;
 mod backup_location;
-mod bar;
 mod bench;
 mod certificate;
 mod child;
@@ -15,13 +15,9 @@ mod compaction;
 mod completions;
 mod consumers;
 mod copying;
-mod credentials;
 mod defaults;
-mod exit;
-mod fence;
 mod habits;
 mod help;
-mod input;
 mod inspect;
 mod kv;
 mod leaders;
@@ -30,44 +26,34 @@ mod lock;
 mod machine;
 mod moves;
 mod new_cluster;
-mod newest;
 mod node;
+mod node_tls;
 mod outage;
-mod output;
 mod partition;
-mod place;
-mod progress;
 mod quota;
-mod read;
 mod recover;
 mod restore;
 mod schema;
-mod servers;
-mod signals;
 mod similar_topic;
 mod start;
 mod status;
-mod threads;
-mod tls;
 mod topic;
 mod transaction;
 mod trim;
 mod up;
-mod values;
 mod verify;
-mod view;
 mod work;
 
-use balsa_client::{json_record, Client, ClientOptions};
+use balsa_client::json_record;
 use balsa_common::moment;
+use balsa_pipe::{
+    append, bar, credentials, exit, fence, output, place, read, servers, signals, threads, tls, values, view, Common,
+};
 use balsa_storage::disk::real::RealDisk;
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use exit::Failure;
-use output::{Format, Out, Table};
 use std::ffi::OsString;
-use std::future::Future;
 use std::process::ExitCode;
-use std::time::Duration;
 use threads::Threads;
 
 /// Balsa is a replicated log and key-value store. It serves Kafka and etcd clients.
@@ -82,31 +68,6 @@ struct Cli {
     /// The subcommand's topic argument, for suggestions.
     #[arg(skip)]
     topic: Option<String>,
-}
-
-/// The global options.
-#[derive(Clone, Debug, Default, Args)]
-struct Common {
-    /// Comma-separated servers, as host:port [default: 127.0.0.1:7400, then the other nodes of `balsa up`]
-    #[arg(
-        long,
-        global = true,
-        visible_aliases = servers::ALIASES,
-        env = servers::ENV,
-        value_name = "LIST",
-        hide_env_values = true
-    )]
-    servers: Vec<String>,
-    /// Output format: text for people, or one JSON object per line
-    #[arg(short, long, global = true, value_enum, default_value = "table", value_name = "FORMAT")]
-    output: Format,
-    /// Time limit for each operation: 500ms, 30s, 2m
-    #[arg(long, global = true, default_value = "30s", value_name = "TIME", value_parser = values::duration)]
-    timeout: Duration,
-    #[command(flatten)]
-    tls: tls::TlsArgs,
-    #[command(flatten)]
-    login: credentials::CredentialsArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -151,51 +112,6 @@ enum CliCommand {
     Completions(completions::CompletionsArgs),
 }
 
-impl Common {
-    fn out(&self) -> Out {
-        Out::new(self.output)
-    }
-
-    /// Prints a command's one result, in the format that was asked for.
-    fn print(&self, json: serde_json::Value, text: &str) -> Result<(), Failure> {
-        let mut out = self.out();
-        out.print(json, text)?;
-        Ok(out.flush()?)
-    }
-
-    /// Prints a list: a line of JSON for each of its things, or their table.
-    fn print_list(&self, lines: Vec<serde_json::Value>, table: &Table) -> Result<(), Failure> {
-        let mut out = self.out();
-        match self.output {
-            Format::Json => lines.iter().try_for_each(|line| out.json(line))?,
-            Format::Table => out.line(&table.text())?,
-        }
-        Ok(out.flush()?)
-    }
-
-    fn client(&self) -> Result<Client, Failure> {
-        self.client_with(ClientOptions { timeout: self.timeout, ..ClientOptions::default() })
-    }
-
-    fn client_with(&self, options: ClientOptions) -> Result<Client, Failure> {
-        let mut file = self.login.file()?;
-        if self.tls.names_certificate() {
-            (file.user, file.token) = (None, None); // they would go before it
-        }
-        let tls = self.login.add_to(self.tls.tls(&file)?, &file)?;
-        let servers =
-            servers::addresses(if self.servers.is_empty() { &file.servers } else { &self.servers }, tls.is_some())?;
-        let client = match tls {
-            Some(tls) => Client::connect_by_tls(servers, options, &tls)?,
-            None => Client::connect(servers, options)?,
-        };
-        Ok(match std::env::var_os("BALSA_CLIENT_ID").filter(|id| !id.is_empty()) {
-            Some(id) => client.with_client_id(&id.to_string_lossy())?,
-            None => client,
-        })
-    }
-}
-
 /// The command line's definition, also used for manual pages.
 #[must_use]
 pub fn command() -> clap::Command {
@@ -226,23 +142,12 @@ pub fn main() -> ExitCode {
     let result = match &cli.command {
         // A node's configuration sets the size of its runtime.
         CliCommand::Start(args) => start::run(&cli.common, args),
-        _ => block_on(Threads::default(), run(cli)),
+        _ => Threads::default().block_on(Box::pin(run(cli))),
     };
     match result {
         Ok(()) => ExitCode::from(exit::DONE),
         Err(failure) => failure.report(),
     }
-}
-
-/// Runs a command on a new runtime. The process must exit afterwards.
-fn block_on(threads: Threads, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime =
-        threads.runtime().map_err(|error| Failure::failed(format!("cannot start the event loop: {error}")))?;
-    let result = runtime.block_on(command);
-    // The exit ends the remaining tasks. Dropping them would wait for a pending read of standard input, and would reset a
-    // node's open calls as `CANCELLED`, after which etcd's Go client resends a write that may have been applied.
-    std::mem::forget(runtime);
-    result
 }
 
 fn disk() -> Result<RealDisk, Failure> {

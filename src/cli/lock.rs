@@ -5,17 +5,15 @@
 
 use super::child::{self, Running};
 use super::exit::Failure;
+use super::fence::{OUTER_TOKEN_ENV, TOKEN_ENV};
 use super::{signals, values, Common};
 use balsa_client::{Campaign, ClientError, LockOptions, Outcome};
 use clap::Args;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-/// Where the command finds its token, and the lock's name.
-pub(super) const TOKEN_ENV: &str = "BALSA_LOCK_TOKEN";
+/// Where the command finds the lock's name.
 const NAME_ENV: &str = "BALSA_LOCK_NAME";
-/// Where it finds the token of the lock that `balsa lock` itself runs under.
-pub(super) const OUTER_TOKEN_ENV: &str = "BALSA_LOCK_OUTER_TOKEN";
 /// How long a command may take to end once it is asked to and the lock is lost.
 const GRACE: Duration = Duration::from_secs(5);
 

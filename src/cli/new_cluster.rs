@@ -2,7 +2,7 @@
 //!
 //! The configurations are written last, so no node can start from an incomplete directory.
 
-use super::copying::with_bar;
+use super::copying::{copy_failed, with_bar};
 use super::exit::Failure;
 use super::local::{config_file, folder, make_certificates, node_dir, PORT_DEFAULT};
 use super::output::{counted, Out};
@@ -102,7 +102,7 @@ impl NewClusterArgs {
             let bytes: Option<u64> = files.map(|(path, _)| Some(fs::metadata(path).ok()?.len())).sum();
             bytes.filter(|_| surviving_data.large_states.is_empty()) // their new size is not known yet
         };
-        let founded = with_bar(copier, "copied", total_bytes, founding).await?;
+        let founded = with_bar(copier, "copied", total_bytes, founding).await.map_err(copy_failed)?;
         for Planned { node, settings } in planned {
             let file = config_file(&self.dir, node.id.0);
             let written =

@@ -3,7 +3,7 @@
 use super::exit::Failure;
 use super::moves::{self, Standing};
 use super::output::{counted, Table};
-use super::{start, tls, Common};
+use super::{node_tls, start, Common};
 use balsa_client::{Client, ClientError, Layout, NodeEntry, NodeMark, NodeState};
 use balsa_common::ids::NodeId;
 use balsa_common::telemetry::listed_up_to;
@@ -117,7 +117,7 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
             let servers = client.layout().await?.nodes.into_iter().map(|node| node.address).collect();
             let data_dir = data_dir.unwrap_or_else(|| format!("/var/lib/balsa/node-{}", at.port()).into());
             let data_dir = data_dir.display().to_string();
-            let tls = tls::like_others(&client, at.ip()).await?;
+            let tls = node_tls::like_others(&client, at.ip()).await?;
             let text = ConfigFile { data_dir, zone, ..ConfigFile::joining(servers, at, peer) }.with_tls(tls).to_toml();
             let mut out = common.out();
             out.bytes(text.map_err(|error| Failure::failed(error.to_string()))?.as_bytes())?;

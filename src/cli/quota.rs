@@ -2,7 +2,7 @@
 
 use super::exit::Failure;
 use super::output::{cell, Format, Table};
-use super::topic::{self, Limit};
+use super::values::{self, Limit};
 use super::Common;
 use balsa_client::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
 use clap::{Args, Subcommand};
@@ -96,7 +96,7 @@ impl EntityArgs {
 }
 
 fn rate(text: &str) -> Result<Limit, String> {
-    let limit = topic::bytes(text.strip_suffix("/s").unwrap_or(text)).ok().filter(|limit| limit.0 != Some(0));
+    let limit = values::bytes(text.strip_suffix("/s").unwrap_or(text)).ok().filter(|limit| limit.0 != Some(0));
     limit.ok_or_else(|| "expected none, or a whole number above zero and its unit, as in 500kB or 10MiB".to_owned())
 }
 

@@ -1,7 +1,7 @@
 //! `balsa recover`: unsafe recovery of a cluster from its surviving nodes, and the data-loss reports. `partition
 //! recover` recovers single partitions.
 
-use super::copying::copier;
+use super::copying::{copier, copy_failed};
 use super::exit::Failure;
 use super::local::folder;
 use super::new_cluster::{tell_endings, NewClusterArgs};
@@ -94,7 +94,7 @@ pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failur
 }
 
 async fn read(copier: &Copier, dirs: &[PathBuf]) -> Result<Survivors, Failure> {
-    Survivors::read(&*copier.disk, dirs).await.map_err(|error| advised(error.into()))
+    Survivors::read(&*copier.disk, dirs).await.map_err(|error| advised(copy_failed(error)))
 }
 
 fn advised(failure: Failure) -> Failure {

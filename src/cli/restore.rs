@@ -4,7 +4,7 @@ mod schemas;
 mod topic;
 
 use super::backup_location::{backup_folder, StoreArgs};
-use super::copying::shown;
+use super::copying::{copy_failed, shown};
 use super::exit::Failure;
 use super::new_cluster::NewClusterArgs;
 use super::{moment, Common};
@@ -92,7 +92,7 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     let new = args.new.ok_or_else(|| Failure::usage("specify --dir or --topic"))?;
     new.check_dir()?;
     let surviving_data = shown(&copier, "read", remnant_of(&copier, &args.folder, &choice)).await;
-    let surviving_data = surviving_data.map_err(|error| advised(&choice, error.into()))?;
+    let surviving_data = surviving_data.map_err(|error| advised(&choice, copy_failed(error)))?;
     let copier = Copier::new(copier.disk, copier.sizes); // the next bar starts at zero
     let founded = new.found(&copier, &surviving_data).await.map_err(|failure| advised(&choice, failure))?;
     new.tell(common, &surviving_data.head, &founded)

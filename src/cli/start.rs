@@ -124,7 +124,7 @@ fn read_zone(file: &Path) -> Result<String, Failure> {
 pub(super) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     let config = config_of(args, &common.tls)?;
     let threads = config.threads.map(Threads).unwrap_or_default();
-    super::block_on(threads, serve(config, threads))
+    threads.block_on(Box::pin(serve(config, threads)))
 }
 
 async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {

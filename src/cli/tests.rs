@@ -143,3 +143,43 @@ fn an_option_that_another_would_make_void_is_refused() {
         options.iter().for_each(|option| assert!(parse(&format!("{line} {option}")).is_err(), "{line} {option}"));
     }
 }
+
+#[test]
+fn a_batch_size_may_have_a_unit() {
+    for line in ["topic create t --batch-bytes-max", "topic alter t --batch-bytes-max", "append t --batch-bytes"] {
+        assert_eq!(meaning(&format!("{line}=16MiB")), meaning(&format!("{line}=16777216")));
+        for size in ["17MB", "4GiB", "0B", "none", "-1", "MiB"] {
+            assert!(parse(&format!("{line}={size}")).is_err(), "{line}={size}");
+        }
+    }
+}
+
+#[test]
+fn every_duration_option_accepts_the_same_spellings_and_only_linger_needs_no_unit() {
+    for line in [
+        "status --timeout=?",
+        "append t --linger=?",
+        "backup b --keep=?",
+        "bench append --linger=?",
+        "bench append --duration=? --warmup=?",
+        "bench failover --pause=?",
+        "bench idle --duration=?",
+        "bench read --duration=?",
+        "certificate authority --valid=?",
+        "lock l --wait=? --lease=? -- true",
+        "topic create t --retention=?",
+        "up --faults kill --fault-every=? --fault-for=?",
+        "user token --for=?",
+    ] {
+        let with = |value| line.replace('?', value);
+        for spelling in ["1.5s", "1s500ms", "1500msec"] {
+            assert_eq!(meaning(&with(spelling)), meaning(&with("1500ms")));
+        }
+        for (bare, spelled) in [("1500", "1500ms"), ("0", "0s")] {
+            match line.contains("--linger") {
+                true => assert_eq!(meaning(&with(bare)), meaning(&with(spelled))),
+                false => assert!(parse(&with(bare)).is_err(), "{line}"),
+            }
+        }
+    }
+}

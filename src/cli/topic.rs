@@ -5,6 +5,7 @@ use super::exit::Failure;
 use super::moment::duration_text;
 use super::moves::Standing;
 use super::output::{bytes_text, cell, counted, Format, Out, Table};
+use super::values::{age, bytes, Limit};
 use super::{defaults, fence, moves, trim, values, Common};
 use balsa_client::{Client, ClientError, CompactionSettings, NewTopic, Partition, Reason, Retention, Topic};
 use balsa_common::wire::TopicSize;
@@ -122,49 +123,6 @@ struct Kept {
     /// Delete a partition's oldest records beyond this size: 10GB, 500MiB, none or -1 [default: none]
     #[arg(long, value_name = "BYTES", value_parser = bytes, allow_negative_numbers = true)]
     retention_bytes: Option<Limit>,
-}
-
-/// A number, or no limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Limit(pub Option<u64>);
-
-fn age(text: &str) -> Result<Limit, String> {
-    match text {
-        "none" | "-1" => Ok(Limit(None)),
-        text => values::duration(text).map(|age| Limit(Some(age.as_millis() as u64))),
-    }
-}
-
-/// A smaller number without a unit is hardly meant as bytes.
-const BYTES_WITHOUT_UNIT_MIN: u64 = 1_000_000;
-
-pub(super) fn bytes(text: &str) -> Result<Limit, String> {
-    if matches!(text, "none" | "-1") {
-        return Ok(Limit(None));
-    }
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let scale: u64 = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kb" => 1_000,
-        "kib" => 1 << 10,
-        "m" | "mb" => 1_000_000,
-        "mib" => 1 << 20,
-        "g" | "gb" => 1_000_000_000,
-        "gib" => 1 << 30,
-        "t" | "tb" => 1_000_000_000_000,
-        "tib" => 1 << 40,
-        _ => return Err("write a whole number and its unit, as in 500MB, 10GB or 1TiB".to_string()),
-    };
-    let number: Option<u64> = number.parse().ok();
-    let Some(bytes) = number.and_then(|number| number.checked_mul(scale)) else {
-        return Err("write a whole number before the unit, as in 10GB".to_string());
-    };
-    // It would take nearly all records away, for good.
-    if unit.is_empty() && bytes < BYTES_WITHOUT_UNIT_MIN {
-        return Err(format!("{bytes} bytes, or {bytes}GB? Write {bytes}B or {bytes}GB"));
-    }
-    Ok(Limit(Some(bytes)))
 }
 
 impl Kept {
@@ -417,30 +375,4 @@ fn partition_json(partition: &Partition) -> Value {
         "term": partition.leader.as_ref().map(|leader| leader.term.0),
         "replicas": moves::numbers(&partition.replicas),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_are_read_as_people_write_them() {
-        for (text, expected) in [
-            ("10GB", 10_000_000_000),
-            ("500MiB", 500 << 20),
-            ("7B", 7),
-            ("1 k", 1_000),
-            ("2tib", 2 << 40),
-            ("1000000", 1_000_000),
-        ] {
-            assert_eq!(bytes(text), Ok(Limit(Some(expected))), "{text}");
-        }
-        assert_eq!((bytes("none"), age("none")), (Ok(Limit(None)), Ok(Limit(None))));
-        assert_eq!(age("7d"), Ok(Limit(Some(7 * 86_400_000))));
-        for text in ["", "GB", "10 elephants", "-2", "99999999999TB"] {
-            assert!(bytes(text).is_err(), "{text}");
-        }
-        let refused = bytes("10").expect_err("ten bytes are hardly meant");
-        assert!(refused.contains("10 bytes, or 10GB?"), "{refused}");
-    }
 }

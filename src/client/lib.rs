@@ -8,7 +8,8 @@
 //! streams. A [`Subscription`] reads and follows a topic across reconnects, and returns each record once.
 //! A [`LogTransaction`] appends to several partitions, all or nothing. A [`Worker`] takes jobs from a queue.
 //!
-//! The client decodes as little as possible: readers get batches as slices of the network buffer.
+//! The client decodes as little as possible: readers get batches as slices of the network buffer. It imports no
+//! server code.
 
 #![warn(missing_docs)]
 

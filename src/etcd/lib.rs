@@ -2,7 +2,7 @@
 //!
 //! Handlers decode, call the [`Service`], and encode. Validation, error codes and error texts match etcd's, because
 //! clients compare them. A node without a replica of the keys forwards requests unchanged (`entrance`). `gateway`
-//! serves the same API as JSON over HTTP.
+//! serves the same API as JSON over HTTP. This crate imports no other protocol.
 
 mod auth;
 mod backup;

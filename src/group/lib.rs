@@ -28,6 +28,7 @@
 //! | [`machine`] | what a state machine owes the group |
 //! | [`observe`] | the simulator's view of all this |
 //!
+//! This crate knows no particular state machine and no client protocol. Only `driver` and its jobs perform I/O.
 //! `tests/scenarios/*.txt` describe the protocol's behaviour.
 
 mod cap;

@@ -2,7 +2,7 @@
 //!
 //! Handlers decode, call the [`Service`], and encode. Only gRPC-specific decisions are made here (`entrance`). A
 //! request for another node is forwarded unchanged, and so is its response; going through the service would decode and
-//! re-encode both.
+//! re-encode both. This crate imports no other protocol.
 
 mod access;
 mod cluster;

@@ -1,7 +1,7 @@
 //! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), the web page
 //! (`files`, `overview`), and the schema registry (`schemas`). `origins` rejects cross-origin requests.
 //!
-//! This module only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
+//! This crate only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
 
 #[cfg(not(madsim))]
 mod answers;

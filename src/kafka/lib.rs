@@ -1,7 +1,7 @@
 //! The Kafka protocol, served on the same port as gRPC. Kafka clients can produce, consume, join consumer groups, use
 //! transactions and administer topics. `docs/kafka.md` lists what works and what differs.
 //!
-//! This module only translates; the [`Service`] executes requests. `connection` reads requests and responds in order,
+//! This crate only translates; the [`Service`] executes requests. `connection` reads requests and responds in order,
 //! and the other files have one handler per request type. The simulation also runs Kafka clients.
 
 mod acls;

@@ -28,9 +28,6 @@ use tokio::time::Instant;
 
 /// How long one introduction may take.
 const INTRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The initial and the maximum pause between two rounds of asking all initial members.
-const FIRST_PAUSE: Duration = Duration::from_millis(25);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// How often to log who is missing.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
@@ -205,7 +202,7 @@ impl Bootstrapper {
     /// Logs the missing members at the interval `every`.
     async fn agree(&self, tls: Option<&Connector>, log: &Logger, every: Duration) -> Result<Genesis, BootstrapError> {
         let mut random = Random::new(self.me.node.0.into());
-        let mut backoff = Backoff::between(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::REQUEST;
         let mut next_progress = Instant::now() + every;
         loop {
             let asking = self.others.iter().map(|(node, address)| async move {
@@ -374,7 +371,8 @@ mod tests {
         let ask = async || introduce(&at_one, None, NodeId(1), &unfounded(2, 2), DEADLINE).await.unwrap();
         // The second founder refuses to answer, then knows nothing of itself, and then tells.
         for said in [Introduction { node: NodeId(2), ..unfounded(1, 2) }, unfounded(2, 2)] {
-            let early = timeout(4 * FIRST_PAUSE, found(&one.peer_server, &mut dir, &options, &one.node.log)).await;
+            let early =
+                timeout(Duration::from_millis(100), found(&one.peer_server, &mut dir, &options, &one.node.log)).await;
             assert!(early.is_err() && ask().await == unfounded(1, 2), "{early:?}");
             two.peer_server.introduce_as(said);
         }

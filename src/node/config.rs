@@ -271,6 +271,13 @@ impl NodeConfig {
     pub fn election_timeout_ms(&self) -> u64 {
         self.tick_ms * self.election_ticks as u64 * 2
     }
+
+    /// How many times the default election timeout fits into this node's; at least 1.
+    #[must_use]
+    pub fn timeout_factor(&self) -> u32 {
+        let default_ms = NodeConfig::TICK_MS * u64::from(NodeConfig::ELECTION_TICKS);
+        (self.tick_ms * self.election_ticks as u64 / default_ms).max(1) as u32
+    }
 }
 
 impl From<RawNode> for NodeAddresses {

@@ -9,6 +9,7 @@
 use super::bootstrap::genesis_of;
 use super::identity::{DataDir, Genesis, IdentityError, Joined};
 use balsa_client::{Client, ClientError, ClientOptions, JoinAnswer, JoinRequest};
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{Incarnation, NodeId, ReplicaId};
 use balsa_common::level::{Level, Program};
 use balsa_common::telemetry::chain;
@@ -20,7 +21,6 @@ use std::time::Duration;
 
 /// How long one request may take before it is logged that the cluster does not answer.
 const ASKED_FOR: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(200);
 const INTRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings that a node needs to join.
@@ -77,6 +77,7 @@ pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger)
     }
     let client = options.client(options.servers.clone(), ASKED_FOR).map_err(JoinError::Servers)?;
     let mut told = None;
+    let mut backoff = Backoff::REQUEST;
     loop {
         let asked = match ask(dir, options, &client).await {
             Err(JoinError::Refused(error)) if dir.claims() => return Err(JoinError::Claimed(dir.node(), error)),
@@ -100,7 +101,7 @@ pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger)
             info!(log, "waiting to join the cluster"; "servers" => options.servers.join(", "), "waits" => &waits_for);
             told = Some(waits_for);
         }
-        tokio::time::sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }
 

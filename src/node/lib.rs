@@ -1,4 +1,4 @@
-//! A node. This is the only module that constructs all components and shuts them down, each in a fixed order.
+//! A node. This is the only crate that constructs all components and shuts them down, each in a fixed order.
 //!
 //! Startup order: data directory, listeners, genesis, journal, peer links, driver, reconciler, service. Clients are
 //! refused until startup is complete. Shutdown order: transfer leadership, close client streams, close the listeners,
@@ -19,22 +19,21 @@ mod tasks;
 mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
+mod world;
 
 pub use error::NodeError;
+pub use world::{Sizes, World};
 
 use balsa_common::access::Kind;
-use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::Level;
 use balsa_common::limits::{
-    BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, JOURNAL_FILE_BYTES, JOURNAL_UNSYNCED_BYTES_MAX, NODES_MAX, SCRUB_ROUND_MS,
-    SCRUB_SECOND_BYTES, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES,
+    BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, JOURNAL_FILE_BYTES, NODES_MAX, SCRUB_ROUND_MS, SCRUB_SECOND_BYTES,
 };
 use balsa_common::metrics::Metrics;
 use balsa_common::{telemetry, watch};
 use balsa_group::driver::{self, Connections, DriverHandle, Ended, Leadership, LoopConnections};
 use balsa_group::host::HostOptions;
-use balsa_group::observe::Observer;
 use balsa_group::replica::ReplicaOptions;
 use balsa_kafka::KafkaOptions;
 use balsa_listener::{Listener, ListenerOptions};
@@ -46,10 +45,11 @@ use balsa_server::tls::{Advertised, Tls, TlsMode, TlsOptions};
 use balsa_state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
-use balsa_storage::journal::{self, Journal, JournalHandle, JournalIdentity, JournalOptions, Recovered};
+use balsa_storage::journal::{self, Journal, JournalHandle, JournalIdentity, Recovered};
 use balsa_storage::segments::SegmentsOptions;
 use bootstrap::{found, introduction, BootstrapError, BootstrapOptions};
 use config::NodeConfig;
+use futures::future::BoxFuture;
 use identity::{DataDir, Genesis};
 use joining::{join, JoinError, JoinOptions};
 use rand::rngs::StdRng;
@@ -87,55 +87,35 @@ const JOURNAL_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// registers the initial members without levels.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A node's environment: the parts that the simulator replaces.
-pub struct World {
-    pub disk: Arc<dyn Disk>,
-    pub clock: Clock,
-    /// The seed of all of the node's randomness.
-    pub seed: [u8; 32],
-    pub observer: Option<Observer>,
-    pub sizes: Sizes,
-    /// The highest feature level that this version supports.
-    pub level: Level,
-    /// The number of event loops among which the groups are divided; at least one. More help only if there are cores
-    /// for them.
-    pub loops: usize,
-}
-
-/// File and cache sizes that are not configurable. The simulator uses small values, so that a short run rolls journals,
-/// seals segments and misses the caches.
-#[derive(Clone, Copy, Debug)]
-pub struct Sizes {
-    pub journal: JournalOptions,
-    /// The limit on entry bytes that wait for the disk; above it, entries from peers are dropped. A quarter of it is
-    /// written and reported at a time.
-    pub unsynced_bytes_max: u64,
-    /// Bytes of a segment between two entries of its sparse index.
-    pub index_stride_bytes: u64,
-    /// Bytes of a group's newest frames kept in memory for readers, and of its newest entries for followers.
-    pub tail_cache_bytes: usize,
-}
-
-impl Default for Sizes {
-    fn default() -> Sizes {
-        Sizes {
-            journal: JournalOptions::default(),
-            unsynced_bytes_max: JOURNAL_UNSYNCED_BYTES_MAX,
-            index_stride_bytes: SEGMENT_INDEX_STRIDE_BYTES,
-            tail_cache_bytes: TAIL_CACHE_BYTES,
-        }
-    }
-}
-
-/// Runs a node until `shutdown` completes or a fatal error occurs.
+/// Runs a node until `shutdown` completes or a fatal error occurs. The future is boxed, so that the node is compiled and
+/// optimised in this crate.
 ///
 /// # Errors
 /// [`NodeError`], whose message includes the remedy.
-pub async fn run(
+pub fn run<'a>(
     config: NodeConfig,
     world: World,
     log: Logger,
-    shutdown: impl Future<Output = ()>,
+    shutdown: impl Future<Output = ()> + Send + 'a,
+) -> BoxFuture<'a, Result<(), NodeError>> {
+    run_boxed(config, world, log, Box::pin(shutdown))
+}
+
+#[inline(never)] // or it would be compiled in the caller's crate
+fn run_boxed(
+    config: NodeConfig,
+    world: World,
+    log: Logger,
+    shutdown: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, Result<(), NodeError>> {
+    Box::pin(run_until(config, world, log, shutdown))
+}
+
+async fn run_until(
+    config: NodeConfig,
+    world: World,
+    log: Logger,
+    shutdown: BoxFuture<'_, ()>,
 ) -> Result<(), NodeError> {
     tokio::pin!(shutdown);
     if let Some(reason) = retired::reason(&*world.disk, &config.data_dir).await {
@@ -414,7 +394,15 @@ impl Starting<'_> {
         let synced = journal.synced_sequence();
         let sequences = SequencesFile::open(world.disk.clone(), &dir.journal_path(), me.boot, synced).await;
         let (seed, own) = (random.next_u64(), sequences.sequences.clone());
-        let known = PeersOptions { me, address, peers, seed, sequences: own, log: log.clone() };
+        let known = PeersOptions {
+            me,
+            address,
+            peers,
+            seed,
+            timeout_factor: config.timeout_factor(),
+            sequences: own,
+            log: log.clone(),
+        };
         let peers = Peers::start(peer_server, known, events);
         // Check before any replica runs: a retired, replaced or rolled-back directory must not vote.
         if let Some(dismissal) = peers.first_contact().await {

@@ -6,6 +6,7 @@ mod starts;
 pub(super) mod stored;
 
 use super::*;
+use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, LogIndex};
 use balsa_group::driver::DriverError;
 use balsa_group::effects::UnknownCommand;
@@ -13,6 +14,7 @@ use balsa_group::host::HostError;
 use balsa_group::replica::ReplicaError;
 use balsa_storage::disk::sim::SimDisk;
 use balsa_storage::journal::JournalError;
+use balsa_storage::journal::JournalOptions;
 use identity::IdentityError;
 use std::path::Path;
 use stored::genesis;

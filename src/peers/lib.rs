@@ -1,4 +1,4 @@
-//! The transport between nodes. One link per peer carries the Raft messages of all groups in order. The module also
+//! The transport between nodes. One link per peer carries the Raft messages of all groups in order. The crate also
 //! forwards commands to leaders and carries the bootstrap handshake.
 //!
 //! It knows nothing about groups. Incoming data leaves through a channel of [`PeerEvent`]s that the node connects to
@@ -102,6 +102,8 @@ pub struct PeersOptions {
     pub peers: BTreeMap<NodeId, PeerAddress>,
     /// Seed of the jitter between attempts to reconnect.
     pub seed: u64,
+    /// Multiplies the timeouts that detect a lost peer. It is 1 with the default election timeout, and grows with it.
+    pub timeout_factor: u32,
     pub sequences: Arc<Sequences>,
     pub log: Logger,
 }
@@ -147,6 +149,7 @@ struct Shared {
     /// Where each node is, as the configuration says.
     configured: BTreeMap<NodeId, String>,
     seed: u64,
+    timeout_factor: u32,
     log: Logger,
     directory: Directory,
     events: Events,
@@ -181,7 +184,7 @@ impl Peers {
     /// Must be called inside the runtime.
     #[must_use]
     pub fn start(peer_server: PeerServer, options: PeersOptions, events: impl Into<Events>) -> Peers {
-        let PeersOptions { me, address, peers, seed, sequences, log } = options;
+        let PeersOptions { me, address, peers, seed, timeout_factor, sequences, log } = options;
         let (stage_sender, stage) = watch::channel(Stage::Running);
         let (events, (directory, report, rejections, links)) = (events.into(), Default::default());
         let configured = peers.iter().map(|(node, peer)| (*node, peer.address.clone())).collect();
@@ -192,6 +195,7 @@ impl Peers {
             tls,
             configured,
             seed,
+            timeout_factor,
             log,
             directory,
             events,
@@ -208,6 +212,12 @@ impl Peers {
         started.set_peers(peers, Revision::ZERO);
         started.life.peer_server.open(shared);
         started
+    }
+
+    /// See [`PeersOptions::timeout_factor`].
+    #[must_use]
+    pub fn timeout_factor(&self) -> u32 {
+        self.shared.timeout_factor
     }
 
     /// Queues messages for `to`, to go out in this order. Never blocks: when too much waits already, or the node is

@@ -45,9 +45,6 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 const SILENCE_LOST: Duration = Duration::from_secs(1);
 /// How long batches may stay unacknowledged before the stream is closed.
 const SILENCE_BROKEN: Duration = Duration::from_secs(2);
-/// Between two attempts to connect, at first and at last.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// How long a connection that carried nothing must have stood to count as a good one.
 const PROVEN_AFTER: Duration = Duration::from_millis(500);
 
@@ -145,7 +142,7 @@ impl Link {
             good: None,
             stage: shared.stage.clone(),
             outbox: Outbox::default(),
-            backoff: Backoff::between(FIRST_PAUSE, LONGEST_PAUSE),
+            backoff: Backoff::BACKGROUND,
             random: Random::new(shared.seed ^ u64::from(peer.node.0) << 32),
             reported: Reported::Nothing,
             proven: false,
@@ -187,7 +184,7 @@ impl Link {
                         matches!(error, ConnectError::Refused { .. } | ConnectError::Handshake { .. })
                     };
                     let pause = match errors.iter().all(needs_a_human) {
-                        true => Backoff::between(LONGEST_PAUSE, LONGEST_PAUSE).next(self.random.draw()),
+                        true => Backoff::BACKGROUND.longest().next(self.random.draw()),
                         false => self.backoff.next(self.random.draw()),
                     };
                     if self.pause(pause).await.is_none() {
@@ -225,7 +222,7 @@ impl Link {
         let mut errors = Vec::new();
         for address in addresses {
             let was_up = matches!(self.reported, Reported::Up { .. });
-            let limit = if was_up { RECONNECT_TIMEOUT } else { GREETING_TIMEOUT };
+            let limit = if was_up { RECONNECT_TIMEOUT } else { GREETING_TIMEOUT } * self.shared.timeout_factor;
             let greeted = tokio::time::timeout(limit, self.greet(address, incarnation, limit)).await;
             match greeted.unwrap_or(Err(ConnectError::TimedOut { address: address.to_owned(), limit })) {
                 Ok(connection) => {
@@ -289,7 +286,8 @@ impl Link {
         self.proven = false;
         self.connected(boot, &address).await;
         let mut window = Window::default();
-        let mut timeout = pin!(tokio::time::sleep(SILENCE_LOST));
+        let [lost_after, broken_after] = [SILENCE_LOST, SILENCE_BROKEN].map(|limit| limit * self.shared.timeout_factor);
+        let mut timeout = pin!(tokio::time::sleep(lost_after));
         loop {
             let may_send = self.may_send(&window);
             tokio::select! {
@@ -335,13 +333,13 @@ impl Link {
                 }
                 () = &mut timeout, if !window.is_empty() => {
                     let silence = window.silence(Instant::now());
-                    if silence >= SILENCE_BROKEN {
+                    if silence >= broken_after {
                         return End::Broken(format!("the peer accepted no messages for {} ms", silence.as_millis()));
                     }
-                    if silence >= SILENCE_LOST {
+                    if silence >= lost_after {
                         self.lost("the peer accepts no messages").await;
                     }
-                    let until = if silence >= SILENCE_LOST { SILENCE_BROKEN } else { SILENCE_LOST };
+                    let until = if silence >= lost_after { broken_after } else { lost_after };
                     timeout.as_mut().reset(Instant::now() + (until - silence));
                 }
             }

@@ -46,7 +46,15 @@ impl Peers {
         let (address, peers) = Default::default();
         let peers = Peers::start(
             server,
-            PeersOptions { me, address, peers, seed: 0, sequences: Default::default(), log: silent_logger() },
+            PeersOptions {
+                me,
+                address,
+                peers,
+                seed: 0,
+                timeout_factor: 1,
+                sequences: Default::default(),
+                log: silent_logger(),
+            },
             events,
         );
         peers.shutdown().await;

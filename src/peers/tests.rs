@@ -362,7 +362,15 @@ async fn the_first_level_is_one_and_a_catalog_of_the_same_revision_still_counts(
 async fn the_nodes_of_the_configuration_are_peers_from_the_start_and_stay_known_at_those_addresses() {
     let (me, log) = (PeerIdentity::founder(1), balsa_common::telemetry::silent_logger());
     let peers = [1, 2].map(|node| (NodeId(node), at(node as u8, by_hand::NO_URL))).into();
-    let options = PeersOptions { me, address: "here".into(), peers, seed: 0, sequences: Default::default(), log };
+    let options = PeersOptions {
+        me,
+        address: "here".into(),
+        peers,
+        seed: 0,
+        timeout_factor: 1,
+        sequences: Default::default(),
+        log,
+    };
     let peers = Peers::start(PeerServer::in_memory(), options, mpsc::channel::<PeerEvent>(1).0);
     assert_eq!((known(&peers), peers.cluster_level(), peers.left().now_or_never()), (vec![2], None, None));
     peers.set_peers([(TWO, at(2, "no other url"))].into(), Revision(1));

@@ -63,7 +63,7 @@ impl Bucket {
         F: Future<Output = object_store::Result<T>>,
     {
         let began = Instant::now();
-        let mut backoff = Backoff::between(Duration::from_millis(100), Duration::from_secs(5));
+        let mut backoff = Backoff::STORAGE;
         loop {
             self.check()?;
             let mut attempt = Box::pin(request());

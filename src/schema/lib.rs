@@ -1,6 +1,6 @@
 //! Avro, Protobuf and JSON Schema: parsing, compatibility, and conversion between records and JSON.
 //!
-//! This module is pure. A schema can refer only to the texts that are passed with it, never to a file or a URL.
+//! This crate is pure. A schema can refer only to the texts that are passed with it, never to a file or a URL.
 
 mod avro;
 mod json;

@@ -1,5 +1,5 @@
 //! A node's files: the journal that all groups share, each group's committed log in segments, and tools that read both
-//! offline.
+//! offline. All file access goes through `Disk`. This crate does not interpret commands, and opens no socket.
 
 pub mod disk;
 /// Real files alone: the simulation has none.

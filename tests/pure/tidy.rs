@@ -105,6 +105,7 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
 /// Runs in no simulation: the command line, and what real processes start from.
 const OUTSIDE: &[&str] = &[
     "src/cli",
+    "src/pipe",
     "src/client/views",
     "src/client/machine/cluster.rs",
     "src/client/machine/folder.rs",

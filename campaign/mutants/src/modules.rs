@@ -83,7 +83,8 @@ pub const MODULES: [Module; 28] = [
     outer("peers", &["src/peers/"], "peers::"),
     Module { name: "client", paths: &["src/client/"], unit_tests: "client::", suites: OF_CLIENTS },
     Module { name: "common", paths: &["src/common/"], unit_tests: "", suites: OF_CLIENTS },
-    settings("cli/start", &["src/cli/start.rs", "src/cli/up.rs", "src/cli/local/", "src/cli/servers.rs"], "cli::"),
+    settings("cli/start", &["src/cli/start.rs", "src/cli/up.rs", "src/cli/local/"], "cli::"),
+    Module { name: "pipe", paths: &["src/pipe/"], unit_tests: "pipe::", suites: &[Unit, Transcripts] },
     Module { name: "cli", paths: &["src/cli/"], unit_tests: "cli::", suites: &[Unit, Transcripts] },
 ];
 

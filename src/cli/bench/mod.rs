@@ -1,18 +1,10 @@
-//! `balsa bench`: generates load and measures it in the same process.
-//!
-//! By default the load is closed-loop: a fixed number of appends is in flight. With `--rate` it is open-loop: each
-//! append has a scheduled start, from which its latency is measured. This avoids coordinated omission, which makes a
-//! stalled server look fast. Latency always ends at the acknowledgement.
+//! `balsa bench`. The loads are generated in `balsa-pipe`.
 
-mod append;
 mod failover;
-mod idle;
-mod measured;
-mod read;
 
 use super::exit::Failure;
-use super::output::{bytes_text, grouped};
 use super::{signals, Common};
+use balsa_pipe::bench::{self, append, idle, read};
 use clap::{Args, Subcommand};
 
 /// Measure throughput, latency, failover time and idle load
@@ -64,10 +56,10 @@ Examples:
 
 pub(super) async fn run(common: &Common, args: BenchArgs) -> Result<(), Failure> {
     match args.what {
-        What::Append { flow, load } => measure(append::run(common, "append", load.with(flow))).await,
-        What::Latency(load) => measure(append::run(common, "latency", load)).await,
-        What::Read(load) => measure(read::run(common, load)).await,
-        What::Idle(args) => measure(idle::run(common, args)).await,
+        What::Append { flow, load } => measure(bench::append(common, "append", load.with(flow))).await,
+        What::Latency(load) => measure(bench::append(common, "latency", load)).await,
+        What::Read(load) => measure(bench::read(common, load)).await,
+        What::Idle(args) => measure(bench::idle(common, args)).await,
         What::Failover(args) => failover::run(common, args).await, // it stops its nodes when it is interrupted
     }
 }
@@ -76,8 +68,4 @@ async fn measure<T>(measuring: impl std::future::Future<Output = Result<T, Failu
     signals::unless_stopped(measuring)
         .await
         .ok_or_else(|| Failure::failed("interrupted before the measurement was over"))?
-}
-
-fn worker_failed(error: tokio::task::JoinError) -> Failure {
-    Failure::failed(format!("a worker failed: {error}"))
 }

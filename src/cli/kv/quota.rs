@@ -1,7 +1,7 @@
 //! `balsa kv quota`: shows or sets how much the keys may use.
 
 use crate::exit::Failure;
-use crate::{topic, Common};
+use crate::{values, Common};
 use balsa_client::{Keys, KeysQuota};
 use balsa_common::wire::KeysUsage;
 use clap::Args;
@@ -26,7 +26,7 @@ pub(super) struct QuotaArgs {
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    let bytes = topic::bytes(text).ok().and_then(|limit| limit.0);
+    let bytes = values::bytes(text).ok().and_then(|limit| limit.0);
     bytes.ok_or_else(|| "write a whole number and its unit, as in 500MiB or 4GiB".to_owned())
 }
 

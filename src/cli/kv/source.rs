@@ -2,6 +2,7 @@
 
 use crate::credentials::read_secret;
 use crate::exit::Failure;
+use balsa_common::backoff::Backoff;
 use balsa_common::dial;
 use balsa_common::telemetry::chain;
 use balsa_common::tls::{certificates, Connector, Identity, Unfit};
@@ -20,7 +21,6 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const WINDOW_BYTES: u32 = 16 << 20;
 
 #[derive(Debug, Args)]
@@ -106,6 +106,7 @@ impl Source {
         F: Future<Output = Result<Response<R>, Status>>,
     {
         let (started, first) = (Instant::now(), self.current.get());
+        let mut backoff = Backoff::BACKGROUND;
         loop {
             let mut reasons = Vec::new();
             for turn in (0..self.endpoints.len()).map(|step| (first.unwrap_or(0) + step) % self.endpoints.len()) {
@@ -128,7 +129,7 @@ impl Source {
                 let failure = Failure::failed(format!("cannot read from etcd ({})", reasons.join("; ")));
                 return Err(failure.advised("check --from; TLS needs --from-ca, and often --from-certificate"));
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            backoff.wait().await;
         }
     }
 

@@ -14,6 +14,7 @@ pub(super) use secure::{make_certificates, ADMINISTRATOR};
 
 use super::exit::Failure;
 use super::output::counted;
+pub(super) use super::servers::PORT_DEFAULT;
 use super::start::read_config;
 use balsa_common::directories;
 use balsa_common::limits::NODES_MAX;
@@ -29,9 +30,6 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-
-/// The first node's port for clients, unless somebody says otherwise.
-pub(super) const PORT_DEFAULT: u16 = 7400;
 
 /// Reads the name of a folder that may have to be made.
 pub(crate) fn folder() -> impl TypedValueParser<Value = PathBuf> {

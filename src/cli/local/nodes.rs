@@ -2,8 +2,8 @@
 
 use super::ClusterDir;
 use crate::exit::Failure;
+use crate::node_tls;
 use crate::start::{PARENT_ENV, ZONE_ENV};
-use crate::tls;
 use balsa_client::{Client, ClientOptions};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::{NodeState, StatusRequest};
@@ -193,7 +193,8 @@ impl<'a> Nodes<'a> {
             attempt_timeout: PROBE_TIMEOUT,
             ..ClientOptions::default()
         };
-        let client = |id| tls::client_of(self.cluster.tls(id), vec![self.cluster.client_address(id)], options.clone());
+        let client =
+            |id| node_tls::client_of(self.cluster.tls(id), vec![self.cluster.client_address(id)], options.clone());
         self.cluster.ids().map(client).collect()
     }
 

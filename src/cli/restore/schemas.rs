@@ -2,7 +2,7 @@
 //!
 //! Otherwise consumers would decode the records with the wrong schema, often without an error.
 
-use crate::copying::shown;
+use crate::copying::{copy_failed, shown};
 use crate::exit::Failure;
 use crate::schema::RegistryClient;
 use balsa_client::{Client, RegistryVerb};
@@ -115,9 +115,9 @@ async fn backed_up_registry(
     source: &BackedUpTopic,
     choice: &Choice,
 ) -> Result<Option<Registry>, Failure> {
-    let Some(log) = source.open_schemas(copier, folder, choice.at).await? else { return Ok(None) };
+    let Some(log) = source.open_schemas(copier, folder, choice.at).await.map_err(copy_failed)? else { return Ok(None) };
     let (mut reader, mut registry) = (PartitionReader::new(copier, &log, false), Registry::default());
-    while let Some(record) = reader.next_record().await? {
+    while let Some(record) = reader.next_record().await.map_err(copy_failed)? {
         let change: Change = serde_json::from_slice(&record.value.unwrap_or_default())
             .map_err(|_| Failure::failed("this version of Balsa cannot read the backup's registry"))?;
         registry.apply(change);
@@ -129,7 +129,7 @@ async fn used_ids(copier: &Copier, source: &BackedUpTopic, registry: &Registry) 
     let (mut used, is_known) = (UsedIds::default(), |id: &u32| registry.fingerprint(*id).is_some());
     for partition in &source.partitions {
         let mut reader = PartitionReader::new(copier, partition, false);
-        while let Some(record) = reader.next_record().await? {
+        while let Some(record) = reader.next_record().await.map_err(copy_failed)? {
             let [key, value] = [&record.key, &record.value].map(|part| Some(split_record(part.as_deref()?)?.0));
             used.known.extend(key.into_iter().chain(value).filter(is_known));
             used.unknown = used.unknown.or(value.filter(|id| (1..=NUMBER_MAX).contains(id) && !is_known(id)));

@@ -6,7 +6,7 @@
 //!
 //! Invariant: the marker exists from before the first append until all records and settings are restored.
 
-use crate::copying::{shown, with_bar};
+use crate::copying::{copy_failed, shown, with_bar};
 use crate::exit::Failure;
 use crate::new_cluster::ending_json;
 use crate::output::counted;
@@ -39,13 +39,8 @@ const TRIES: usize = 5;
 /// Long enough for the largest batch.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The Kafka settings that [`CompactionSettings`] covers.
-const COMPACTION_SETTINGS: [&str; 5] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
-    "min.cleanable.dirty.ratio",
-];
+const COMPACTION_SETTINGS: [&str; 5] =
+    [Cleanup::POLICY, Cleanup::DELETE_RETENTION, Cleanup::LAG_MIN, Cleanup::LAG_MAX, Cleanup::DIRTY_RATIO];
 
 struct Restore<'a> {
     client: Client,
@@ -88,7 +83,7 @@ pub(super) async fn run(
         return Err(Failure::precondition(format!("{obstacle} choose another name with --as")));
     }
     let source = shown(copier, "verified", BackedUpTopic::open(copier, folder, name, choice)).await;
-    let source = source.map_err(|error| super::advised(choice, error.into()))?;
+    let source = source.map_err(|error| super::advised(choice, copy_failed(error)))?;
     if let Some(marker) = source.topic_names.iter().find(|it| it.starts_with(&marker_prefix(name))) {
         let cause = format!("{name} was only partly restored when this backup was taken, as topic {marker} shows");
         if !choice.force {
@@ -229,7 +224,7 @@ impl Restore<'_> {
         let partition = &self.source.partitions[number as usize];
         let mut reader = PartitionReader::new(&self.copier, partition, self.source.topic.settings.has_log_time);
         let (mut copied, mut batch, mut appended) = (Copied::default(), BatchBuilder::new(), session.records);
-        while let Some(record) = reader.next_record().await? {
+        while let Some(record) = reader.next_record().await.map_err(copy_failed)? {
             let first = if copied.records == 0 { record.offset.0 } else { copied.old_offsets.start };
             (copied.old_offsets, copied.records) = (first..record.offset.0 + 1, copied.records + 1);
             let stored = Vec::from_iter(record.headers);

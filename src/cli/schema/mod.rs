@@ -1,12 +1,8 @@
-//! `balsa schema`: manages the schema registry. Other commands use its schemas through `decode` and `encode`.
+//! `balsa schema`: manages the schema registry.
 
-mod decode;
-mod encode;
-mod registry;
 mod source;
 
-pub(super) use decode::Decoder;
-pub(super) use encode::{Encoder, EncodingArgs, Writer};
+use balsa_pipe::schema::registry;
 pub(super) use registry::RegistryClient;
 
 use super::exit::Failure;

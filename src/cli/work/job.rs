@@ -3,10 +3,11 @@
 //! A lock is renewed after a third of its duration. Without a renewal, the command gets SIGTERM when a fifth is left, and
 //! SIGKILL when a tenth is left, so it has exited before another worker can get the record.
 
-use super::{report, Control, WorkArgs, GRACE, PAUSE, QUIET_OUTAGE};
+use super::{report, Control, WorkArgs, GRACE, QUIET_OUTAGE};
 use crate::child::Supervised;
 use crate::exit::Failure;
 use balsa_client::{Acknowledged, Job};
+use balsa_common::backoff::Backoff;
 use balsa_common::wire::acknowledge_request::Action;
 use std::io;
 use std::process::{Command, ExitStatus};
@@ -133,12 +134,13 @@ async fn keep_locked(job: &mut Job) -> String {
         let limit = job.lock_remaining().saturating_sub(job.lock_duration / 5);
         let renewal = async {
             sleep(job.lock_remaining().saturating_sub(job.lock_duration * 2 / 3)).await;
+            let mut backoff = Backoff::REQUEST;
             loop {
                 match job.renew().await {
                     Ok(result) => return result,
                     Err(error) => reason = format!("its lock was not renewed: {error}"),
                 }
-                sleep(PAUSE).await;
+                backoff.wait().await;
             }
         };
         let result = timeout(limit, renewal).await;

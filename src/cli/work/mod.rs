@@ -7,6 +7,7 @@ mod job;
 use super::exit::Failure;
 use super::{signals, values, Common};
 use balsa_client::{Client, NewTopic, Reason, Topic, Worker};
+use balsa_common::backoff::Backoff;
 use balsa_common::limits::BATCH_BYTES_MAX;
 use clap::Args;
 use std::ffi::OsString;
@@ -20,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// The pause after a failed request, and between checks for an empty queue.
+/// The pause between checks for an empty queue.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a command may take to exit after SIGTERM, and a request to complete after the second signal.
 const GRACE: Duration = Duration::from_secs(5);
@@ -164,6 +165,7 @@ async fn start_jobs(
     let slots = Arc::new(Semaphore::new(args.jobs as usize));
     let (mut failing_since, mut is_reported) = (None, false);
     let mut idle_since = Some(Instant::now());
+    let mut backoff = Backoff::REQUEST;
     loop {
         drop(slots.acquire().await);
         if control.draining.is_cancelled() {
@@ -180,12 +182,13 @@ async fn start_jobs(
                         report(&format!("cannot acquire records; retrying: {error}"));
                         is_reported = true;
                     }
-                    sleep(PAUSE).await;
+                    backoff.wait().await;
                     continue;
                 }
                 Some(Err(error)) => return control.fail(error.into()),
             };
         failing_since = None;
+        backoff.reset();
         if std::mem::take(&mut is_reported) {
             report("acquiring records again");
         }

@@ -9,16 +9,14 @@ use super::sessions::{Answer, Sessions};
 use super::snapshot::null_hint;
 use super::StateMachine;
 use crate::Outcome;
+use balsa_common::backoff::Backoff;
 use bytes::Bytes;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::Mutex;
-use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Between two attempts to append.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A caller who numbers its own calls may ask again for so many of the last ones.
 const NUMBERED_WINDOW: u64 = 64;
 
@@ -114,6 +112,7 @@ impl<M: StateMachine> Shared<M> {
         let (sender, mut answer) = oneshot::channel();
         let (call, _place) = self.take_place(session, chosen, version, sender);
         let appended = async {
+            let mut backoff = Backoff::REQUEST;
             loop {
                 let was_in_doubt = in_doubt.swap(true, Relaxed);
                 let Err(error) = self.writer.append(Unsent::command(call, json.clone())).await else { return Ok(()) };
@@ -123,7 +122,7 @@ impl<M: StateMachine> Shared<M> {
                 if !error.is_passing() || !in_doubt.load(Relaxed) {
                     return Err(error);
                 }
-                self.world.sleep(RETRY_PAUSE).await;
+                self.world.sleep(backoff.next_fixed()).await;
             }
         };
         let answer = tokio::select! {
@@ -170,13 +169,14 @@ impl<M: StateMachine> Shared<M> {
 
     /// Appends a note at least once, and returns one of its offsets.
     pub(super) async fn note(&self, note: &Note) -> Result<u64, MachineError> {
+        let mut backoff = Backoff::REQUEST;
         loop {
             match self.writer.append(Unsent::note(note)).await {
                 Ok(offset) => return Ok(offset.0),
                 Err(error) if error.outcome() == Outcome::MayHaveHappened && error.is_passing() => {}
                 Err(error) => return Err(error.into()),
             }
-            self.world.sleep(RETRY_PAUSE).await;
+            self.world.sleep(backoff.next_fixed()).await;
         }
     }
 

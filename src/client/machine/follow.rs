@@ -2,7 +2,6 @@
 //! copies.
 
 use super::applier::{Applier, Step};
-use super::calls::RETRY_PAUSE;
 use super::checkpoints::{Checkpoints, RECENT_MAX};
 use super::error::{ErrorKind, MachineError};
 use super::handle::{lock, Shared};
@@ -12,6 +11,7 @@ use super::snapshot_topic;
 use super::surroundings::{Surroundings, Topic};
 use super::StateMachine;
 use crate::{Chunk, ClientError, Reason};
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::Offset;
 use futures::TryStreamExt;
 use std::collections::VecDeque;
@@ -73,6 +73,7 @@ impl<M: StateMachine> Shared<M> {
     /// Ends only with what stops the copy.
     pub(super) async fn follow(&self) -> MachineError {
         let mut needs_beginning = true;
+        let mut backoff = Backoff::REQUEST;
         loop {
             let Err(broken) = self.read(&mut needs_beginning).await;
             match broken {
@@ -82,7 +83,7 @@ impl<M: StateMachine> Shared<M> {
                 Broken::Cluster(error) if error.is_passing() => {}
                 Broken::Cluster(error) => return error.into(),
             }
-            self.world.sleep(RETRY_PAUSE).await;
+            self.world.sleep(backoff.next_fixed()).await;
         }
     }
 

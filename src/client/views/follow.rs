@@ -6,20 +6,18 @@ use super::table::Table;
 use super::{newest, tails, Change, Fold, View, ViewError};
 use crate::subscription::{Mode, Received};
 use crate::{Bookmark, Client, ClientError, Reason, Subscription, SubscriptionOptions, Topic};
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::Offset;
 use balsa_common::watch;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 /// Answers of each partition read ahead: a topic may have many.
 const ANSWERS_AHEAD: usize = 1;
-/// Between two attempts to read a partition.
-const TRY_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Chunks that wait for the thread before readers wait.
 const CHUNKS_AHEAD: usize = 4;
 /// Writes that a slow reader of changes may be behind.
@@ -176,7 +174,9 @@ async fn blocking<T: Send + 'static>(
 /// Reads one partition for as long as somebody listens, whatever breaks meanwhile.
 async fn read(client: Client, topic: String, partition: u32, from: Bookmark, to: mpsc::Sender<Read>) {
     let mut next = from;
+    let mut backoff = Backoff::BACKGROUND;
     loop {
+        let before = next.offset;
         let error = match read_on(&client, &topic, partition, &mut next, &to).await {
             Ok(()) => return,
             Err(error) => error,
@@ -191,7 +191,10 @@ async fn read(client: Client, topic: String, partition: u32, from: Bookmark, to:
             let _ = to.send(Err(failure)).await; // if nobody listens, the view is gone
             return;
         }
-        tokio::time::sleep(TRY_AGAIN_AFTER).await;
+        if next.offset != before {
+            backoff.reset();
+        }
+        backoff.wait().await;
     }
 }
 

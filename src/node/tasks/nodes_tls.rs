@@ -5,6 +5,7 @@
 //! only after the catalog has accepted that change, which the catalog refuses while access control is on.
 
 use crate::identity::{DataDir, IdentityError};
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, Incarnation, NodeId};
 use balsa_common::results::CommandResult;
 use balsa_common::telemetry::{chain, listed};
@@ -13,11 +14,7 @@ use balsa_server::tls::{Tls, TlsMode};
 use balsa_state::catalog::{Catalog, CatalogCommand, LEVEL_OF_TLS};
 use slog::{info, warn, Logger};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Mutex;
-
-/// How long to wait before something that failed is tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Enforces TLS before the node listens, if it did when it stopped. A new directory does so as well if it is to: it
 /// can't know whether rights are on.
@@ -40,6 +37,7 @@ impl NodesTls {
     /// Runs until the node stops.
     pub async fn run(self) {
         let (mut view, mut logged) = (self.router.catalog_view(), None);
+        let mut backoff = Backoff::BACKGROUND;
         loop {
             let catalog = self.router.catalog();
             if catalog.node(self.router.node()).is_some_and(|me| me.incarnation == self.incarnation) {
@@ -49,10 +47,11 @@ impl NodesTls {
                 }
                 logged = reason;
                 if !self.come_to(wanted, &catalog).await {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    backoff.wait().await;
                     continue;
                 }
             }
+            backoff.reset();
             if view.changed().await.is_err() {
                 return;
             }

@@ -12,6 +12,7 @@ use crate::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
 use crate::recovery::state::for_new_history;
 use crate::recovery::{Copier, StoredLog, StoredState};
 use balsa_common::background;
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_common::results::CommandResult;
 use balsa_common::telemetry::chain;
@@ -32,12 +33,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{oneshot, Semaphore};
 
 const RECOVERED_AT_ONCE: usize = 4;
 const PIECE_BYTES: usize = 4 << 20;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -106,7 +105,7 @@ impl PartitionRecoveries {
 impl PartitionRecoverer {
     async fn run(&self, partition: &CatalogPartition, succession: Succession) {
         let name = format!("{}/{}", partition.topic_name, partition.number);
-        let mut logged = String::new();
+        let (mut logged, mut backoff) = (String::new(), Backoff::STORAGE);
         while let Err(failure) = self.found(partition, succession).await {
             let reason = chain(&*failure);
             if reason != logged {
@@ -114,7 +113,7 @@ impl PartitionRecoverer {
                     "advice" => "the node keeps retrying; see docs/backup.md#a-partition-without-a-majority");
                 logged = reason;
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            backoff.wait().await;
         }
         info!(self.log, "unsafe recovery finished; the partition resumes from its surviving data"; "partition" => name);
     }
@@ -141,12 +140,13 @@ impl PartitionRecoverer {
             }
         };
         let mut is_logged = false;
+        let mut backoff = Backoff::BACKGROUND;
         while partition.kind() == TopicKind::Records && !self.set_back(partition, &base).await {
             if !std::mem::replace(&mut is_logged, true) {
                 warn!(self.log, "the unsafe recovery of a partition is waiting until committed offsets can be rewound"; "group" => %group,
                     "advice" => "run `balsa status` to check that the cluster metadata and :consumers have leaders");
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            backoff.wait().await;
         }
         let options = SegmentsOptions { group, ..self.segments };
         let segments = match large {

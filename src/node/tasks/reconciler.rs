@@ -8,6 +8,7 @@
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use super::partition_recovery::PartitionRecoveries;
 use crate::identity::DataDir;
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{
     Digest, GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Revision, Term, TimestampMs,
 };
@@ -35,10 +36,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, Mutex};
 use tokio::time::Instant;
 
-/// How long to wait before something that failed is proposed again.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How often a replica that goes is asked to leave its files in order, before it goes with them.
-const SET_ASIDE_TRIES: u32 = 50;
+const SET_ASIDE_TRIES: u32 = 70;
 /// Leaders reported at a time.
 const REPORTS_AT_A_TIME: usize = 64;
 
@@ -87,11 +86,19 @@ struct Progress {
     looked: Instant,
     /// The catalog by which the log names groups.
     named_by: Arc<Catalog>,
+    backoff: Backoff,
 }
 
 impl Progress {
     fn new(named_by: Arc<Catalog>) -> Progress {
-        Progress { seen: None, opening: BTreeSet::new(), to_report: BTreeMap::new(), looked: Instant::now(), named_by }
+        Progress {
+            seen: None,
+            opening: BTreeSet::new(),
+            to_report: BTreeMap::new(),
+            looked: Instant::now(),
+            named_by,
+            backoff: Backoff::REQUEST,
+        }
     }
 }
 
@@ -147,7 +154,7 @@ impl Reconciler {
 
     /// One round. Returns how soon the next one is due if nothing happens.
     async fn reconcile(&mut self, progress: &mut Progress) -> Option<Duration> {
-        let Progress { seen, opening, to_report, looked, named_by } = progress;
+        let Progress { seen, opening, to_report, looked, named_by, backoff } = progress;
         let catalog = self.router.catalog();
         let mut busy = false;
         if seen.replace(catalog.revision()).is_none_or(|seen| catalog.changed_but_for_leaders(seen)) {
@@ -164,10 +171,11 @@ impl Reconciler {
             self.look_at_left(&catalog, disk).await;
             *looked = Instant::now();
         }
-        match busy {
-            true => Some(RETRY_PAUSE),
-            false => (!self.left.is_empty()).then_some(LOOK_EVERY),
+        if busy {
+            return Some(backoff.next_fixed());
         }
+        backoff.reset();
+        (!self.left.is_empty()).then_some(LOOK_EVERY)
     }
 
     /// The newest catalog comes first. The one before it still names the partitions of a topic that was just deleted.

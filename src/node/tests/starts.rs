@@ -248,7 +248,15 @@ async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_direct
         config.nodes[0].peer = peer_server.local_address().to_string();
         let (me, (address, peers)) =
             (PeerIdentity { cluster_id: genesis(2).cluster_id, ..PeerIdentity::founder(1) }, Default::default());
-        let options = PeersOptions { me, address, peers, seed: 0, sequences: Default::default(), log: silent_logger() };
+        let options = PeersOptions {
+            me,
+            address,
+            peers,
+            seed: 0,
+            timeout_factor: 1,
+            sequences: Default::default(),
+            log: silent_logger(),
+        };
         let other = Peers::start(peer_server, options, mpsc::channel::<balsa_peers::PeerEvent>(1).0);
         other.set_given_up(Vec::from_iter(is_given_up.then_some([2; 16])));
 

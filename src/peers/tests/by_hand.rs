@@ -91,6 +91,7 @@ impl Node {
             address,
             peers,
             seed: 0,
+            timeout_factor: 1,
             sequences: Default::default(),
             log: lines.log(),
         };

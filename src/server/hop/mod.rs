@@ -85,6 +85,7 @@ pub struct Hop {
     tls: Option<Connector>,
     channels: Channels,
     lost: Shared<BoxFuture<'static, ()>>,
+    timeout_factor: u32,
     is_for_read: bool,
     /// Who has no links yet can't know where a request belongs: the server that it finds may pass it on again.
     #[cfg_attr(madsim, allow(dead_code))] // simulated requests are not passed on whole
@@ -129,7 +130,19 @@ impl Hops {
             None => (Some(client_address.into()), Port::Clients, self.tls.clone()),
         };
         let (channels, is_last) = (self.channels.clone(), self.links.is_some());
-        Hop { node, address, port, caller: None, tls, channels, lost: lost.shared(), is_for_read: false, is_last }
+        let timeout_factor = self.links.as_ref().map_or(1, Peers::timeout_factor);
+        Hop {
+            node,
+            address,
+            port,
+            caller: None,
+            tls,
+            channels,
+            lost: lost.shared(),
+            timeout_factor,
+            is_for_read: false,
+            is_last,
+        }
     }
 }
 
@@ -210,7 +223,7 @@ impl Hop {
     /// If nobody takes it.
     pub async fn connect(&self) -> io::Result<Stream> {
         let address = self.address.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-        dial::stream(address, CONNECT_TIMEOUT, self.tls.as_ref()).await
+        dial::stream(address, CONNECT_TIMEOUT * self.timeout_factor, self.tls.as_ref()).await
     }
 
     /// Waits for something that the other node does, for as long as it can be reached.
@@ -235,9 +248,9 @@ impl Hop {
             let endpoint = Endpoint::from_shared(format!("http://{address}"));
             let endpoint = for_much(endpoint.map_err(|error| self.lost(&error.to_string(), false))?)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                .connect_timeout(CONNECT_TIMEOUT)
+                .connect_timeout(CONNECT_TIMEOUT * self.timeout_factor)
                 .http2_keep_alive_interval(SILENCE_MAX)
-                .keep_alive_timeout(SILENCE_MAX);
+                .keep_alive_timeout(SILENCE_MAX * self.timeout_factor);
             Ok(dial::channel(&endpoint, self.tls.as_ref()))
         })
     }

@@ -79,6 +79,7 @@ impl ServingNode {
             address: String::new(),
             peers,
             seed: 0,
+            timeout_factor: 1,
             sequences: Default::default(),
             log: silent_logger(),
         };

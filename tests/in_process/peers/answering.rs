@@ -50,6 +50,7 @@ async fn each_loop_gets_the_commands_of_its_groups_in_their_order() {
         address: at.to_string(),
         peers,
         seed: 1,
+        timeout_factor: 1,
         sequences: Default::default(),
         log: silent_logger(),
     };

@@ -60,6 +60,7 @@ fn start(node: u32, boot: u64, peer_server: PeerServer, peers: &[(u32, SocketAdd
         address: address.to_string(),
         peers: addresses(peers),
         seed: node.into(),
+        timeout_factor: 1,
         sequences: Default::default(),
         log: silent_logger(),
     };

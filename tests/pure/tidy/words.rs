@@ -53,7 +53,10 @@ fn messages_help_and_module_comments_use_standard_terms() {
     for (name, source) in sources().into_iter().filter(|(name, _)| !name.contains("/tests") && !name.contains("/stub"))
     {
         // The command line's help is made from its comments.
-        let texts = texts(code(&source), if name.starts_with("src/cli") { "//" } else { "//!" });
+        let texts = texts(
+            code(&source),
+            if name.starts_with("src/cli") || name.starts_with("src/pipe") { "//" } else { "//!" },
+        );
         for text in texts.iter().filter(|text| !FIXED.iter().any(|fixed| text.starts_with(fixed))) {
             wrong.extend(avoided_in(text).into_iter().map(|found| format!("{name}: {found}")));
         }

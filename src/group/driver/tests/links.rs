@@ -29,7 +29,7 @@ async fn linked() -> [Node; 2] {
             let (address, peers) = (address.to_string(), peers.clone());
             Peers::start(
                 server,
-                PeersOptions { me, address, peers, seed: 0, sequences: Default::default(), log },
+                PeersOptions { me, address, peers, seed: 0, timeout_factor: 1, sequences: Default::default(), log },
                 events,
             )
         };

@@ -8,6 +8,7 @@ use crate::backup::list::{group_dir, ListedLog, LogPosition};
 use crate::recovery::copy::{backup_file, is_same_place};
 use crate::recovery::RecoveryError;
 use balsa_client::LogPiece;
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, LogIndex};
 use balsa_state::catalog::CatalogPartition;
 use balsa_storage::disk::{Lane, OpenMode};
@@ -17,12 +18,9 @@ use balsa_storage::segments::{
 };
 use futures::future::try_join;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// A copy with more files starts again, so that frequent backups keep small manifests.
 const FILES_MAX: usize = 256;
-/// A replica may be replacing its snapshot file.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The files copied so far, and the base after them.
 type Copied = (Files, Base);
@@ -51,7 +49,7 @@ impl Taking<'_> {
             copied = self.start(&mut source).await?;
             if copied.is_none() {
                 source.at = voters.next();
-                tokio::time::sleep(RETRY_PAUSE).await;
+                Backoff::BACKGROUND.longest().wait().await; // a replica may be replacing its snapshot file
             }
         }
         Err(RecoveryError::Refused(format!(

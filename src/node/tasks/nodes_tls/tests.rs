@@ -9,6 +9,7 @@ use balsa_server::stub::{at_once, registration, settle, StubNode, ME};
 use balsa_server::tls::stub::{CertificateFile, LASTING};
 use balsa_state::access::AccessCommand;
 use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use std::time::Duration;
 use TlsMode::{Also, Off, Only};
 
 struct Story {

@@ -133,7 +133,7 @@ async fn the_catalogs_leader_founds_the_cluster_and_brings_it_to_the_newest_leve
     assert_eq!(story.round().await, None, "another node founds");
     story.node.driver().group(CATALOG).elect(Some(replica(1, 1)));
     story.node.set_majority(CATALOG, false);
-    assert_eq!(story.round().await, Some(RETRY_PAUSE));
+    assert!(story.round().await.is_some(), "it tries again");
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
     assert_eq!(story.registered(), format!("1.0.0 level {0}/{0}", Level::NEWEST));
@@ -158,7 +158,7 @@ async fn a_level_is_registered_only_once_it_is_on_the_disk() {
     let _founds_and_registers = (story.round().await, story.round().await);
     let effect = FaultEffect::Fail(std::io::ErrorKind::StorageFull);
     story.disk.inject(Fault { kind: OperationKind::Write, path_contains: String::new(), skip: 0, effect });
-    assert_eq!((story.round().await, &*story.registered()), (Some(RETRY_PAUSE), "1.0.0 level 1/2"));
+    assert_eq!((story.round().await.is_some(), &*story.registered()), (true, "1.0.0 level 1/2"));
     assert_eq!((story.round().await, &*story.registered()), (None, "1.0.0 level 2/2"));
 }
 
@@ -170,7 +170,7 @@ async fn a_node_that_has_moved_says_so_until_the_catalog_knows() {
     assert_eq!(story.round().await, None, "the next election wakes it");
     story.node.driver().group(CATALOG).elect(Some(replica(1, 1)));
     story.node.set_majority(CATALOG, false);
-    assert_eq!(story.round().await, Some(RETRY_PAUSE));
+    assert!(story.round().await.is_some(), "it tries again");
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
     assert_eq!(&*story.node.catalog().node(ME).unwrap().client_address, "127.0.0.9:1");
@@ -182,7 +182,7 @@ async fn the_log_says_once_what_of_a_nodes_file_does_not_count() {
     assert_eq!(story.node.logged("ignoring the topic defaults"), NOTHING);
     story.reconciler.topic_defaults.topic_partitions = Some(4);
     story.node.set_majority(CATALOG, false);
-    assert_eq!(story.round().await, Some(RETRY_PAUSE));
+    assert!(story.round().await.is_some(), "it tries again");
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
     assert_eq!(story.node.logged("ignoring the topic defaults").len(), 1);
@@ -198,7 +198,7 @@ async fn an_election_is_reported_until_the_catalog_has_it_or_a_later_one_or_the_
     let (mut story, group) = Story::hosting().await;
     story.progress.to_report.insert(group, Term(5));
     story.node.set_majority(CATALOG, false);
-    assert_eq!(story.round().await, Some(RETRY_PAUSE));
+    assert!(story.round().await.is_some(), "it tries again");
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
     assert_eq!(story.node.catalog().leader(group).map(|leader| (leader.node, leader.term)), Some((ME, Term(5))));
@@ -319,7 +319,7 @@ async fn a_replica_that_comes_back_at_once_is_hosted_when_the_old_one_has_gone()
     let catalog = story.node.catalog();
     let members = Members::clone(&catalog.partition(group).unwrap().members);
     story.node.change(CatalogCommand::ReportMembers { group, members, as_of: catalog.as_of() });
-    assert_eq!(story.round().await, Some(RETRY_PAUSE));
+    assert!(story.round().await.is_some(), "it tries again");
     assert_eq!(story.node.orders().await, ["set aside 1"]);
     assert_eq!(story.orders().await, ["host 1 as 1.3"], "though the catalog has not changed");
 }

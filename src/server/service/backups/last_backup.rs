@@ -7,6 +7,7 @@
 use super::Backups;
 use crate::service::ServiceError;
 use balsa_common::access::Operation;
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::TimestampMs;
 use balsa_common::watch;
 use balsa_storage::disk::{self, Disk};
@@ -14,7 +15,7 @@ use futures::future::BoxFuture;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// One line: milliseconds since the Unix epoch.
 const FILE: &str = "LAST_BACKUP";
@@ -23,7 +24,6 @@ const FILE_BYTES_MAX: u64 = 32;
 const FUTURE_MS_MAX: u64 = 60_000;
 /// How long a report waits for the file to be written.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
-const SAVE_RETRY: Duration = Duration::from_secs(10);
 
 /// Zero means that there has been no backup.
 pub(super) struct LastBackup {
@@ -51,12 +51,13 @@ impl Backups<'_> {
             // Kept even if it seems to be in the future: the clock may not be set yet after a reboot.
             let reported = backups.state.last_backup.known.send_replace(saved);
             backups.learn_of_backup(reported);
+            let mut backoff = Backoff::STORAGE;
             loop {
                 backups.state.last_backup.saved.send_replace(Some(saved));
                 let Ok(time) = known.wait_for(|time| *time != saved).await.map(|time| *time) else { return };
                 match disk::replace_file(&*disk, &path, format!("{}\n", time.0).into()).await {
-                    Ok(()) => saved = time,
-                    Err(_) => sleep(SAVE_RETRY).await, // the node must keep serving on a full disk
+                    Ok(()) => (saved, backoff) = (time, Backoff::STORAGE),
+                    Err(_) => backoff.wait().await, // the node must keep serving on a full disk
                 }
             }
         })

@@ -19,6 +19,7 @@ use super::{Agreed, Cause, Service, ServiceError};
 use crate::hop::Hop;
 use crate::router::{CommitMark, RouteError, Router, View};
 use balsa_common::access::Operation;
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use balsa_common::limits::COMMAND_BYTES_MAX;
 use balsa_common::limits::KEYS_HELD_BYTES_MAX;
@@ -47,7 +48,6 @@ const HERE_TIMEOUT: Duration = Duration::from_secs(5);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a replica that came up waits for a majority before it is content with what it has stored.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 
 /// Where keys are served.
 #[allow(clippy::large_enum_variant)] // made for each request, and taken apart at once
@@ -180,8 +180,9 @@ impl LocalKeys {
             return self.local();
         }
         let newest = async {
+            let mut backoff = Backoff::REQUEST;
             while self.newest().await.is_err() {
-                tokio::time::sleep(CATCH_UP_PAUSE).await;
+                backoff.wait().await;
             }
         };
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, newest).await;

@@ -6,6 +6,7 @@
 
 use super::Monitoring;
 use balsa_common::access::{Kind, Operation};
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId, TimestampMs};
 use balsa_state::catalog::Catalog;
 use futures::future::BoxFuture;
@@ -15,9 +16,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// How long a starting node waits for a current catalog, and the pause between its attempts.
+/// How long a starting node waits for a current catalog.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 /// The oldest events are dropped beyond this many events, or this many topics and partitions in all of them.
 const EVENTS_MAX: usize = 100;
 const SUBJECTS_MAX: usize = 40_000;
@@ -191,8 +191,9 @@ impl<'a> Monitoring<'a> {
             let monitoring = service.monitoring();
             // Otherwise the changes that this node replays after a restart would look new.
             let caught_up = async {
+                let mut backoff = Backoff::REQUEST;
                 while monitoring.router.fresh_catalog().await.is_err() {
-                    sleep(CATCH_UP_PAUSE).await;
+                    backoff.wait().await;
                 }
             };
             let _ = timeout(CATCH_UP_TIMEOUT, caught_up).await;

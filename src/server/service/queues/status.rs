@@ -9,6 +9,7 @@ use crate::hop::{Holdings, QueueProgress, ReplicaQueues};
 use crate::service::consumers::check_name;
 use crate::service::ServiceError;
 use balsa_common::access::{Kind, Operation};
+use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId, Offset, TopicId};
 use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};
 use balsa_state::partition::{QueueCounts, LEVEL_OF_QUEUES};
@@ -16,11 +17,10 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout, Instant};
+use tokio::time::{timeout, Instant};
 
 /// How long a node may take to respond, and how long a missing report is requested again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-const REPORT_PAUSE: Duration = Duration::from_millis(200);
 
 /// By share group. Each list is sorted by topic and partition.
 type Statuses = BTreeMap<Arc<str>, Vec<QueueStatus>>;
@@ -149,6 +149,7 @@ impl WorkQueues<'_> {
     /// Asks again while a report is missing, as it is during an election or just after a topic's creation.
     async fn await_queue_statuses(self, group: &str, needs_leaders: bool) -> Result<Vec<QueueStatus>, ServiceError> {
         let (until, mut reports) = (Instant::now() + REPORT_TIMEOUT, QueueReports::default());
+        let mut backoff = Backoff::BACKGROUND;
         loop {
             let catalog = self.service.newest_catalog().await?;
             if !catalog.supports(LEVEL_OF_QUEUES) {
@@ -164,7 +165,7 @@ impl WorkQueues<'_> {
                 let what = format!("a partition that may have a queue of group {group}");
                 return Err(self.service.no_leader(what, missing.group).into());
             }
-            sleep(REPORT_PAUSE).await;
+            backoff.wait().await;
         }
     }
 

@@ -28,7 +28,7 @@ const SESSIONS_OPENED_AT_ONCE: usize = 64;
 
 /// How many appends are under way, and when they begin.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Flow {
+pub struct Flow {
     /// Clients, with separate connections
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = values::between::<u32>(1, 1024))]
     clients: u32,
@@ -48,7 +48,7 @@ impl Flow {
 
 /// What is appended, and for how long.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Load {
+pub struct Load {
     #[arg(skip = Flow::ONE_AT_A_TIME)]
     flow: Flow,
     /// The topic
@@ -83,7 +83,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn with(self, flow: Flow) -> Load {
+    pub fn with(self, flow: Flow) -> Load {
         Load { flow, ..self }
     }
 
@@ -219,7 +219,7 @@ impl Unary {
     }
 }
 
-pub(super) fn batch(records: u32, value: &[u8], clock: &Clock) -> Result<Bytes, Failure> {
+pub fn batch(records: u32, value: &[u8], clock: &Clock) -> Result<Bytes, Failure> {
     let mut builder = BatchBuilder::new();
     let timestamp = clock.now();
     for _ in 0..records {

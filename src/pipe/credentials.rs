@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// The variable that names the file where no option does.
-pub(super) const ENV: &str = "BALSA_CREDENTIALS";
+pub const ENV: &str = "BALSA_CREDENTIALS";
 /// No file of credentials is longer.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// What every command takes.
 #[derive(Clone, Debug, Default, Args)]
-pub(super) struct CredentialsArgs {
+pub struct CredentialsArgs {
     /// Read servers, certificates, user and password from this file [env: BALSA_CREDENTIALS]
     #[arg(long, global = true, value_name = "FILE")]
     credentials: Option<PathBuf>,
@@ -39,7 +39,7 @@ pub(super) struct CredentialsArgs {
 /// The file, in TOML. Paths in it are relative to it.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Credentials {
+pub struct Credentials {
     pub servers: Vec<String>,
     pub tls_ca: Option<PathBuf>,
     pub tls_certificate: Option<PathBuf>,
@@ -54,7 +54,7 @@ fn variable(name: &str) -> Option<String> {
 }
 
 impl Credentials {
-    pub(super) fn read(file: &Path) -> Result<Credentials, Failure> {
+    pub fn read(file: &Path) -> Result<Credentials, Failure> {
         // The error's own text would quote the line, which may be the password's.
         let unreadable = |error: toml::de::Error| Failure::usage(format!("{}: {}", file.display(), error.message()));
         let mut read: Credentials = toml::from_str(&read_text(file)?).map_err(unreadable)?;
@@ -71,7 +71,7 @@ impl CredentialsArgs {
         self.path().map_or_else(|| Ok(Credentials::default()), |file| Credentials::read(&file))
     }
 
-    pub(super) fn path(&self) -> Option<PathBuf> {
+    pub fn path(&self) -> Option<PathBuf> {
         self.credentials.clone().or_else(|| variable(ENV).map(PathBuf::from))
     }
 
@@ -137,7 +137,7 @@ impl Read for FirstLine {
 }
 
 /// The one line of a file, or of standard input for `-`.
-pub(super) fn read_secret(file: &Path, what: &str) -> Result<String, Failure> {
+pub fn read_secret(file: &Path, what: &str) -> Result<String, Failure> {
     secret_in(file, what, || read_text(file))
 }
 

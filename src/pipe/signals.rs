@@ -6,7 +6,7 @@ use std::future::Future;
 
 /// Waits until the user or the system asks this process to stop.
 #[cfg(all(unix, not(madsim)))]
-pub(super) async fn stop_asked() {
+pub async fn stop_asked() {
     use tokio::signal::unix::{signal, SignalKind};
     // Without a handler the signal ends the process at once, which is all that could be done then.
     let (Ok(mut interrupt), Ok(mut terminate)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
@@ -28,7 +28,7 @@ pub(super) async fn stop_asked() {
 }
 
 /// What `work` comes to, or `None` if the program is asked to stop first.
-pub(super) async fn unless_stopped<T>(work: impl Future<Output = T>) -> Option<T> {
+pub async fn unless_stopped<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         () = stop_asked() => None,
@@ -37,7 +37,7 @@ pub(super) async fn unless_stopped<T>(work: impl Future<Output = T>) -> Option<T
 }
 
 /// Prints until that is done, the program is asked to stop, or nobody reads standard output. None of these is a failure.
-pub(super) async fn while_wanted(printing: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub async fn while_wanted(printing: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     tokio::select! {
         biased;
         () = stop_asked() => Ok(()),

@@ -11,7 +11,7 @@ use serde_json::{json, Value};
 use std::time::Duration;
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct IdleArgs {
+pub struct IdleArgs {
     /// How long to measure
     #[arg(long, default_value = "10s", value_name = "TIME", value_parser = values::duration)]
     duration: Duration,

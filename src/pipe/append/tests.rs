@@ -1,14 +1,22 @@
 //! What a record is given beside its bytes, and how an append ends. `tests/nodes/cli/transcripts` has what it sends.
 
 use super::*;
-use crate::tests::{parse, TempDir};
-use crate::CliCommand;
 use balsa_client::Outcome;
 use balsa_common::ids::TimestampMs;
+use clap::FromArgMatches;
+use std::process::ExitCode;
 
 fn args(options: &str) -> AppendArgs {
-    let CliCommand::Append(args) = parse(&format!("append t {options}")).unwrap().command else { panic!("it appends") };
-    args
+    let command = AppendArgs::augment_args(clap::Command::new("append"));
+    let matches = command.get_matches_from(["append", "t"].into_iter().chain(options.split_whitespace()));
+    AppendArgs::from_arg_matches(&matches).unwrap()
+}
+
+/// The exit code and the message of a failure.
+fn refusal(result: Result<(), Failure>) -> String {
+    let Err(failure) = result else { return "none".into() };
+    let (message, exit) = (failure.message().to_owned(), failure.without_words().report());
+    format!("{}: {message}", (0..=9).find(|code| exit == ExitCode::from(*code)).unwrap())
 }
 
 #[tokio::test]
@@ -28,7 +36,7 @@ async fn a_record_keeps_its_headers_and_its_own_time_and_else_has_the_present_on
 
 #[test]
 fn an_append_with_a_record_whose_outcome_is_open_ends_as_unknown() {
-    let (args, dir) = (args("--session s"), TempDir::new("append-ends"));
+    let args = args("--session s");
     let mut feed = Feed::new(&args, 1).unwrap();
     feed.line = 4;
     let bad = || End::BadInput(Failure::usage("wrong"));
@@ -44,7 +52,7 @@ fn an_append_with_a_record_whose_outcome_is_open_ends_as_unknown() {
         let mut tally = Tally::default();
         tally.unknown = unknown;
         let expected = expected.replace("AGAIN", "run the same command again to resume: nothing is appended twice");
-        assert_eq!(dir.refusal(conclude(&args, &feed, tally, end, Duration::ZERO)), expected);
+        assert_eq!(refusal(conclude(&args, &feed, tally, end, Duration::ZERO)), expected);
     }
 }
 

@@ -66,7 +66,7 @@ Examples:
   balsa append users --json '{\"key\":\"anna\",\"value\":null}'
                        a tombstone
   balsa append jobs 'one record' --partition 0 --expected-offset 17")]
-pub(super) struct AppendArgs {
+pub struct AppendArgs {
     /// The topic
     topic: String,
     /// One record [default: one record per line of standard input]
@@ -149,7 +149,11 @@ pub(super) struct AppendArgs {
     verbose: bool,
 }
 
-pub(super) async fn run(common: &Common, mut args: AppendArgs) -> Result<(), Failure> {
+pub fn run(common: &Common, args: AppendArgs) -> crate::Running<'_> {
+    Box::pin(execute(common, args))
+}
+
+async fn execute(common: &Common, mut args: AppendArgs) -> Result<(), Failure> {
     if args.session.is_some() && args.encoding.keys_may_change() {
         return Err(Failure::usage("--session with --key-schema needs --key-schema-version")
             .advised("with a newer version, a resumed run would route the keys to other partitions"));

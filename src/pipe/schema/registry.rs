@@ -17,7 +17,7 @@ const NOT_PERMITTED_IN_MODE: u32 = 42205;
 const STILL_REFERENCED: u32 = 42206;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Definition {
+pub struct Definition {
     #[serde(rename = "schemaType", default)]
     pub format: Format,
     pub schema: String,
@@ -26,14 +26,14 @@ pub(super) struct Definition {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Reference {
+pub struct Reference {
     pub name: String,
     pub subject: String,
     pub version: u32,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct SubjectVersion {
+pub struct SubjectVersion {
     pub version: u32,
     pub id: u32,
     #[serde(flatten)]
@@ -60,11 +60,11 @@ struct Refusal {
     message: String,
 }
 
-pub(super) fn escaped(subject: &str) -> String {
+pub fn escaped(subject: &str) -> String {
     utf8_percent_encode(subject, ESCAPED).to_string()
 }
 
-pub(crate) struct RegistryClient(pub Client);
+pub struct RegistryClient(pub Client);
 
 impl RegistryClient {
     pub async fn call<T: DeserializeOwned>(
@@ -95,17 +95,12 @@ impl RegistryClient {
         self.call(RegistryVerb::Get, path, None).await
     }
 
-    pub(super) async fn by_id(&self, id: u32) -> Result<Definition, Failure> {
+    pub async fn by_id(&self, id: u32) -> Result<Definition, Failure> {
         self.get(&format!("/schemas/ids/{id}")).await
     }
 
     /// The latest version, unless `number` names one. With `deleted`, soft-deleted versions count too.
-    pub(super) async fn version(
-        &self,
-        subject: &str,
-        number: Option<u32>,
-        deleted: bool,
-    ) -> Result<SubjectVersion, Failure> {
+    pub async fn version(&self, subject: &str, number: Option<u32>, deleted: bool) -> Result<SubjectVersion, Failure> {
         let number = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
         self.get(&format!("/subjects/{}/versions/{number}?deleted={deleted}", escaped(subject))).await
     }

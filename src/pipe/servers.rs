@@ -4,11 +4,12 @@
 //! correct form. The client validates the rest.
 
 use super::exit::Failure;
-use super::local::PORT_DEFAULT;
 use std::ffi::{OsStr, OsString};
 
+/// The first node's default client port.
+pub const PORT_DEFAULT: u16 = 7400;
 /// The variable that names the servers where no option does.
-pub(super) const ENV: &str = "BALSA_SERVERS";
+pub const ENV: &str = "BALSA_SERVERS";
 
 /// The names of `--servers` in Kafka's tools and etcdctl.
 pub(super) const ALIASES: [&str; 2] = ["bootstrap-server", "endpoints"];
@@ -18,7 +19,7 @@ const DEFAULT: [&str; 3] = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"
 
 /// The arguments of a command line, with lists put together again that a shell took apart at their spaces: `--servers
 /// a:1, b:2`.
-pub(super) fn joined(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+pub fn joined(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut joined: Vec<OsString> = Vec::new();
     let mut is_list = false;
     for argument in arguments {
@@ -39,7 +40,7 @@ pub(super) fn joined(arguments: impl Iterator<Item = OsString>) -> Vec<OsString>
 }
 
 /// Whether an argument is `--servers` or one of its aliases.
-pub(super) fn is_option(argument: &str) -> bool {
+pub fn is_option(argument: &str) -> bool {
     argument.strip_prefix("--").is_some_and(|name| name == "servers" || ALIASES.contains(&name))
 }
 
@@ -52,7 +53,7 @@ fn ends_with_comma(list: &OsStr) -> bool {
 ///
 /// # Errors
 /// A usage error that shows the form to write.
-pub(super) fn addresses(lists: &[String], by_tls: bool) -> Result<Vec<String>, Failure> {
+pub fn addresses(lists: &[String], by_tls: bool) -> Result<Vec<String>, Failure> {
     let named: Vec<&str> =
         lists.iter().flat_map(|list| list.split([',', ' '])).filter(|name| !name.is_empty()).collect();
     if named.is_empty() {

@@ -1,8 +1,8 @@
 //! Commits offsets for `balsa read --as`, periodically and on exit. Only printed records are committed, so delivery is
 //! at least once: after a crash the next run may repeat records, but never skips one.
 
-use super::consumers::offset_at;
 use super::exit::Failure;
+use super::place::offset_at;
 use balsa_client::{Chunk, Client, ClientError, GroupPosition, ReadFrom};
 use balsa_common::ids::Offset;
 use std::collections::BTreeMap;

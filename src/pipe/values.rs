@@ -1,4 +1,4 @@
-//! Parsers for option values that many commands share: durations and bounded integers.
+//! Parsers for option values that many commands share: durations, sizes and bounded integers.
 
 use balsa_common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use clap::builder::TypedValueParser;
@@ -9,7 +9,7 @@ use std::time::Duration;
 const DURATION_MS_MAX: u64 = 36_600 * 86_400_000;
 
 /// Parses a duration greater than zero. It needs a unit.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     match parse_ms(text)? {
         0 => Err("the duration must be at least 1ms".to_owned()),
         ms => Ok(Duration::from_millis(ms)),
@@ -25,7 +25,7 @@ pub(super) fn linger_ms(ms_max: u64) -> impl TypedValueParser<Value = u64> {
 }
 
 /// Uses the same grammar as relative times such as `--from 1h30m`.
-pub(super) fn parse_ms(text: &str) -> Result<u64, String> {
+pub fn parse_ms(text: &str) -> Result<u64, String> {
     // 1:30:00 looks like a time of day.
     let span = text.parse::<Span>().ok().filter(|span| !text.contains(':') && !span.is_negative());
     let span = span.ok_or("expected a number and a unit, as in 500ms, 30s, 2m, 1h30m or 7d")?;
@@ -38,7 +38,7 @@ pub(super) fn parse_ms(text: &str) -> Result<u64, String> {
 }
 
 /// Parses an integer from `min` to `max`, inclusive.
-pub(super) fn between<T>(min: i64, max: i64) -> impl TypedValueParser<Value = T>
+pub fn between<T>(min: i64, max: i64) -> impl TypedValueParser<Value = T>
 where
     T: TryFrom<i64> + Clone + Send + Sync + 'static,
 {
@@ -51,17 +51,60 @@ where
     }
 }
 
-pub(super) fn partition_count() -> impl TypedValueParser<Value = u32> {
+pub fn partition_count() -> impl TypedValueParser<Value = u32> {
     between(1, TOPIC_PARTITIONS_MAX as i64)
 }
 
-pub(super) fn replication() -> impl TypedValueParser<Value = u32> {
+pub fn replication() -> impl TypedValueParser<Value = u32> {
     between(1, REPLICAS_MAX as i64)
 }
 
+/// A number, or no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limit(pub Option<u64>);
+
+pub fn age(text: &str) -> Result<Limit, String> {
+    match text {
+        "none" | "-1" => Ok(Limit(None)),
+        text => duration(text).map(|age| Limit(Some(age.as_millis() as u64))),
+    }
+}
+
+/// A smaller number without a unit is hardly meant as bytes.
+const BYTES_WITHOUT_UNIT_MIN: u64 = 1_000_000;
+
+pub fn bytes(text: &str) -> Result<Limit, String> {
+    if matches!(text, "none" | "-1") {
+        return Ok(Limit(None));
+    }
+    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(split);
+    let scale: u64 = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" | "kb" => 1_000,
+        "kib" => 1 << 10,
+        "m" | "mb" => 1_000_000,
+        "mib" => 1 << 20,
+        "g" | "gb" => 1_000_000_000,
+        "gib" => 1 << 30,
+        "t" | "tb" => 1_000_000_000_000,
+        "tib" => 1 << 40,
+        _ => return Err("write a whole number and its unit, as in 500MB, 10GB or 1TiB".to_string()),
+    };
+    let number: Option<u64> = number.parse().ok();
+    let Some(bytes) = number.and_then(|number| number.checked_mul(scale)) else {
+        return Err("write a whole number before the unit, as in 10GB".to_string());
+    };
+    // It would take nearly all records away, for good.
+    if unit.is_empty() && bytes < BYTES_WITHOUT_UNIT_MIN {
+        return Err(format!("{bytes} bytes, or {bytes}GB? Write {bytes}B or {bytes}GB"));
+    }
+    Ok(Limit(Some(bytes)))
+}
+
 /// Parses a batch size, with or without a unit.
-pub(super) fn batch_bytes() -> impl TypedValueParser<Value = u32> {
-    |text: &str| match text.parse::<u64>().ok().or_else(|| super::topic::bytes(text).ok()?.0) {
+pub fn batch_bytes() -> impl TypedValueParser<Value = u32> {
+    |text: &str| match text.parse::<u64>().ok().or_else(|| bytes(text).ok()?.0) {
         Some(bytes) if (1..=BATCH_BYTES_MAX as u64).contains(&bytes) => Ok(bytes as u32),
         _ => Err(format!("expected a size from 1 to {BATCH_BYTES_MAX} bytes, as in 500kB or 16MiB")),
     }
@@ -70,7 +113,6 @@ pub(super) fn batch_bytes() -> impl TypedValueParser<Value = u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{meaning, parse};
     use balsa_common::moment::duration_text;
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
@@ -101,13 +143,24 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_size_may_have_a_unit() {
-        for line in ["topic create t --batch-bytes-max", "topic alter t --batch-bytes-max", "append t --batch-bytes"] {
-            assert_eq!(meaning(&format!("{line}=16MiB")), meaning(&format!("{line}=16777216")));
-            for size in ["17MB", "4GiB", "0B", "none", "-1", "MiB"] {
-                assert!(parse(&format!("{line}={size}")).is_err(), "{line}={size}");
-            }
+    fn sizes_are_read_as_people_write_them() {
+        for (text, expected) in [
+            ("10GB", 10_000_000_000),
+            ("500MiB", 500 << 20),
+            ("7B", 7),
+            ("1 k", 1_000),
+            ("2tib", 2 << 40),
+            ("1000000", 1_000_000),
+        ] {
+            assert_eq!(bytes(text), Ok(Limit(Some(expected))), "{text}");
         }
+        assert_eq!((bytes("none"), age("none")), (Ok(Limit(None)), Ok(Limit(None))));
+        assert_eq!(age("7d"), Ok(Limit(Some(7 * 86_400_000))));
+        for text in ["", "GB", "10 elephants", "-2", "99999999999TB"] {
+            assert!(bytes(text).is_err(), "{text}");
+        }
+        let refused = bytes("10").expect_err("ten bytes are hardly meant");
+        assert!(refused.contains("10 bytes, or 10GB?"), "{refused}");
     }
 
     #[test]
@@ -116,35 +169,5 @@ mod tests {
             assert!(duration(text).is_err(), "{text}");
         }
         assert!(duration("36600d").is_ok());
-    }
-
-    #[test]
-    fn every_duration_option_accepts_the_same_spellings_and_only_linger_needs_no_unit() {
-        for line in [
-            "status --timeout=?",
-            "append t --linger=?",
-            "backup b --keep=?",
-            "bench append --linger=?",
-            "bench append --duration=? --warmup=?",
-            "bench failover --pause=?",
-            "bench idle --duration=?",
-            "bench read --duration=?",
-            "certificate authority --valid=?",
-            "lock l --wait=? --lease=? -- true",
-            "topic create t --retention=?",
-            "up --faults kill --fault-every=? --fault-for=?",
-            "user token --for=?",
-        ] {
-            let with = |value| line.replace('?', value);
-            for spelling in ["1.5s", "1s500ms", "1500msec"] {
-                assert_eq!(meaning(&with(spelling)), meaning(&with("1500ms")));
-            }
-            for (bare, spelled) in [("1500", "1500ms"), ("0", "0s")] {
-                match line.contains("--linger") {
-                    true => assert_eq!(meaning(&with(bare)), meaning(&with(spelled))),
-                    false => assert!(parse(&with(bare)).is_err(), "{line}"),
-                }
-            }
-        }
     }
 }

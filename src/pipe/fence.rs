@@ -1,10 +1,14 @@
 //! Fencing: a log rejects appends from a client that has lost its lock.
 
 use super::exit::Failure;
-use super::lock::{OUTER_TOKEN_ENV, TOKEN_ENV};
 use super::output::counted;
 use balsa_client::Client;
 use clap::Args;
+
+/// Where a command under `balsa lock` finds its token.
+pub const TOKEN_ENV: &str = "BALSA_LOCK_TOKEN";
+/// Where it finds the token of the lock that `balsa lock` itself runs under.
+pub const OUTER_TOKEN_ENV: &str = "BALSA_LOCK_OUTER_TOKEN";
 
 /// A fence's name with a token.
 pub(super) type Fence = (String, u64);
@@ -37,7 +41,7 @@ Partitions that are added later must be fenced too.
 
 Example, inside of `balsa lock nightly -- ...`:
   balsa topic fence jobs nightly")]
-pub(super) struct FenceArgs {
+pub struct FenceArgs {
     /// The topic
     topic: String,
     /// The fence's name, and optionally the fencing token
@@ -45,7 +49,7 @@ pub(super) struct FenceArgs {
     fence: Fence,
 }
 
-pub(super) async fn raise(client: &Client, args: &FenceArgs) -> Result<(), Failure> {
+pub async fn raise(client: &Client, args: &FenceArgs) -> Result<(), Failure> {
     let partitions = client.describe_topic(&args.topic).await?.partitions;
     let (name, token) = &args.fence;
     for partition in &partitions {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct ReadLoad {
+pub struct ReadLoad {
     /// The topic
     #[arg(long, default_value = "bench", value_name = "TOPIC")]
     topic: String,

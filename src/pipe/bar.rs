@@ -4,14 +4,14 @@ use super::output::{bytes_text, clear, grouped, show};
 use std::time::{Duration, Instant};
 
 /// Commands that finish sooner show no bar.
-pub(super) const DELAY: Duration = Duration::from_millis(500);
+pub const DELAY: Duration = Duration::from_millis(500);
 const CELLS_MIN: usize = 5;
 const CELLS_MAX: usize = 24;
 /// Columns reserved for the numbers, so that the bar keeps its length as they change.
 const NUMBERS_COLUMNS: usize = 62;
 
 /// Erases itself when dropped.
-pub(super) struct Bar {
+pub struct Bar {
     verb: &'static str,
     amount: fn(u64) -> String,
     started: Instant,
@@ -19,17 +19,17 @@ pub(super) struct Bar {
 }
 
 impl Bar {
-    pub(super) fn new(verb: &'static str) -> Bar {
+    pub fn new(verb: &'static str) -> Bar {
         Bar { verb, amount: bytes_text, started: Instant::now(), shown: None }
     }
 
     /// A bar that counts something other than bytes.
-    pub(super) fn counting(things: &'static str) -> Bar {
+    pub fn counting(things: &'static str) -> Bar {
         Bar { verb: things, amount: grouped, started: Instant::now(), shown: None }
     }
 
     /// Redraws the bar, at most twice a second. Without a total it shows only the amount that is done.
-    pub(super) fn update(&mut self, done: u64, total: Option<u64>) {
+    pub fn update(&mut self, done: u64, total: Option<u64>) {
         let elapsed = self.started.elapsed();
         if elapsed >= DELAY {
             show(&mut self.shown, || line(self.verb, self.amount, done, total, elapsed, columns()));

@@ -8,14 +8,14 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Format {
+pub enum Format {
     #[default]
     Table,
     Json,
 }
 
 /// Buffered standard output. What is buffered when it is dropped is lost: call `flush`.
-pub(super) struct Out {
+pub struct Out {
     writer: BufWriter<io::Stdout>,
     format: Format,
 }
@@ -25,12 +25,12 @@ impl Out {
         Out { writer: BufWriter::with_capacity(64 << 10, io::stdout()), format }
     }
 
-    pub(super) fn is_json(&self) -> bool {
+    pub fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
     /// Prints one of the two, by the format that was asked for.
-    pub(super) fn print(&mut self, json: impl Serialize, text: &str) -> io::Result<()> {
+    pub fn print(&mut self, json: impl Serialize, text: &str) -> io::Result<()> {
         match self.format {
             Format::Json => self.json(&json),
             Format::Table => self.line(text),
@@ -38,26 +38,26 @@ impl Out {
     }
 
     /// One JSON object on a line of its own.
-    pub(super) fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
+    pub fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
         serde_json::to_writer(&mut self.writer, value)?;
         self.writer.write_all(b"\n")
     }
 
-    pub(super) fn line(&mut self, text: &str) -> io::Result<()> {
+    pub fn line(&mut self, text: &str) -> io::Result<()> {
         writeln!(self.writer, "{text}")
     }
 
     /// A line of any bytes, with tabs between its cells.
-    pub(super) fn cells(&mut self, cells: &[&[u8]]) -> io::Result<()> {
+    pub fn cells(&mut self, cells: &[&[u8]]) -> io::Result<()> {
         self.bytes(&cells.join(&b'\t'))?;
         self.bytes(b"\n")
     }
 
-    pub(super) fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.writer.write_all(bytes)
     }
 
-    pub(super) fn flush(&mut self) -> io::Result<()> {
+    pub fn flush(&mut self) -> io::Result<()> {
         self.writer.flush()
     }
 }
@@ -85,19 +85,19 @@ pub(super) async fn reader_gone() {
 }
 
 /// Whether people watch standard output.
-pub(super) fn stdout_is_terminal() -> bool {
+pub fn stdout_is_terminal() -> bool {
     io::stdout().is_terminal()
 }
 
 /// Whether people watch standard error, so that progress makes sense.
-pub(super) fn stderr_is_terminal() -> bool {
+pub fn stderr_is_terminal() -> bool {
     io::stderr().is_terminal()
 }
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
 /// Tells people how far it is, now and then.
-pub(super) fn show(shown: &mut Option<Instant>, text: impl FnOnce() -> String) {
+pub fn show(shown: &mut Option<Instant>, text: impl FnOnce() -> String) {
     if stderr_is_terminal() && shown.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY) {
         *shown = Some(Instant::now());
         eprint!("\r\x1b[K{}", text());
@@ -105,30 +105,30 @@ pub(super) fn show(shown: &mut Option<Instant>, text: impl FnOnce() -> String) {
     }
 }
 
-pub(super) fn clear(shown: &mut Option<Instant>) {
+pub fn clear(shown: &mut Option<Instant>) {
     if shown.take().is_some() {
         eprint!("\r\x1b[K");
     }
 }
 
 /// A table with aligned columns. Numbers go to the right.
-pub(super) struct Table {
+pub struct Table {
     heads: Vec<&'static str>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    pub(super) fn new(heads: &[&'static str]) -> Table {
+    pub fn new(heads: &[&'static str]) -> Table {
         Table { heads: heads.to_vec(), rows: Vec::new() }
     }
 
-    pub(super) fn row(&mut self, cells: &[&dyn Display]) {
+    pub fn row(&mut self, cells: &[&dyn Display]) {
         assert_eq!(cells.len(), self.heads.len());
         self.rows.push(cells.iter().map(ToString::to_string).collect());
     }
 
     /// Inserts a column into the finished rows, unless none of them has a value for it.
-    pub(super) fn optional_column(&mut self, at: usize, head: &'static str, values: Vec<Option<String>>) {
+    pub fn optional_column(&mut self, at: usize, head: &'static str, values: Vec<Option<String>>) {
         if values.iter().any(Option::is_some) {
             self.heads.insert(at, head);
             self.rows.iter_mut().zip(values).for_each(|(row, value)| row.insert(at, cell(value, "-")));
@@ -136,7 +136,7 @@ impl Table {
     }
 
     /// The table as lines: its heads, then one line per row.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         let column = |at: usize| self.rows.iter().map(move |row| row[at].as_str());
         let shapes: Vec<(usize, bool)> = (self.heads.iter().enumerate())
             .map(|(at, head)| {
@@ -150,13 +150,13 @@ impl Table {
         std::iter::once(&heads).chain(&self.rows).map(|cells| draw(cells, &shapes)).collect()
     }
 
-    pub(super) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         self.lines().join("\n")
     }
 }
 
 /// A value for a table, or the sign for its absence.
-pub(super) fn cell(value: Option<impl Display>, absent: &str) -> String {
+pub fn cell(value: Option<impl Display>, absent: &str) -> String {
     value.map_or_else(|| absent.to_owned(), |value| value.to_string())
 }
 
@@ -173,7 +173,7 @@ fn draw(cells: &[String], shapes: &[(usize, bool)]) -> String {
 }
 
 /// 1234567 as 1,234,567.
-pub(super) fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
     for (at, digit) in digits.chars().enumerate() {
@@ -186,7 +186,7 @@ pub(super) fn grouped(number: u64) -> String {
 }
 
 /// Bytes in a unit that fits.
-pub(super) fn bytes_text(bytes: u64) -> String {
+pub fn bytes_text(bytes: u64) -> String {
     match bytes {
         0..1_000 => format!("{bytes} B"),
         1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
@@ -196,7 +196,7 @@ pub(super) fn bytes_text(bytes: u64) -> String {
 }
 
 /// "1 record", "2 records".
-pub(super) fn counted(count: u64, noun: &str) -> String {
+pub fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 

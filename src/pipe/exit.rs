@@ -5,11 +5,11 @@ use std::io;
 use std::process::ExitCode;
 
 /// Everything asked for was done.
-pub(super) const DONE: u8 = 0;
+pub const DONE: u8 = 0;
 /// It failed, for a reason without a code of its own.
 pub(super) const FAILED: u8 = 1;
 /// The command line or an argument is wrong.
-pub(super) const USAGE: u8 = 2;
+pub const USAGE: u8 = 2;
 /// The topic, partition or offset is not there.
 pub(super) const NOT_FOUND: u8 = 3;
 /// Something that had to hold did not.
@@ -26,7 +26,7 @@ pub(super) const NOT_WELL: u8 = 8;
 pub(super) const DENIED: u8 = 9;
 
 /// Shown below the help of `balsa`.
-pub(super) const HELP: &str = "\
+pub const HELP: &str = "\
 Examples:
   balsa up                                   # three local nodes
   balsa topic create access --partitions 4   # in another terminal
@@ -50,7 +50,7 @@ const NO_SERVER: &str = "start a cluster with `balsa up`, or name its servers wi
 
 /// Why a command ends without having done everything.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub struct Failure {
     code: u8,
     message: String,
     /// The cluster did not serve the command, and a server may know why.
@@ -62,19 +62,19 @@ impl Failure {
         Failure { code, message: message.into(), is_outage: false }
     }
 
-    pub(super) fn failed(message: impl Into<String>) -> Failure {
+    pub fn failed(message: impl Into<String>) -> Failure {
         Failure::new(FAILED, message)
     }
 
-    pub(super) fn usage(message: impl Into<String>) -> Failure {
+    pub fn usage(message: impl Into<String>) -> Failure {
         Failure::new(USAGE, message)
     }
 
-    pub(super) fn not_found(message: impl Into<String>) -> Failure {
+    pub fn not_found(message: impl Into<String>) -> Failure {
         Failure::new(NOT_FOUND, message)
     }
 
-    pub(super) fn precondition(message: impl Into<String>) -> Failure {
+    pub fn precondition(message: impl Into<String>) -> Failure {
         Failure::new(PRECONDITION, message)
     }
 
@@ -82,15 +82,15 @@ impl Failure {
         Failure::new(UNKNOWN, message)
     }
 
-    pub(super) fn unavailable(message: impl Into<String>) -> Failure {
+    pub fn unavailable(message: impl Into<String>) -> Failure {
         Failure::new(UNAVAILABLE, message)
     }
 
-    pub(super) fn corruption(message: impl Into<String>) -> Failure {
+    pub fn corruption(message: impl Into<String>) -> Failure {
         Failure::new(CORRUPTION, message)
     }
 
-    pub(super) fn not_well(message: impl Into<String>) -> Failure {
+    pub fn not_well(message: impl Into<String>) -> Failure {
         Failure::new(NOT_WELL, message)
     }
 
@@ -100,16 +100,16 @@ impl Failure {
     }
 
     /// A command that was run for the user ended with this code, or by a signal. It has said why by itself.
-    pub(super) fn of_command(code: Option<u8>) -> Failure {
+    pub fn of_command(code: Option<u8>) -> Failure {
         Failure::new(code.unwrap_or(FAILED), "")
     }
 
     /// Says first what it is about.
-    pub(super) fn about(self, what: &str) -> Failure {
+    pub fn about(self, what: &str) -> Failure {
         Failure { message: format!("{what}: {}", self.message), ..self }
     }
 
-    pub(super) fn advised_if_corruption(self, advice: &str) -> Failure {
+    pub fn advised_if_corruption(self, advice: &str) -> Failure {
         match self.code {
             CORRUPTION => self.advised(advice),
             _ => self,
@@ -117,44 +117,44 @@ impl Failure {
     }
 
     /// The same failure, with what to do on a line of its own.
-    pub(super) fn advised(self, advice: &str) -> Failure {
+    pub fn advised(self, advice: &str) -> Failure {
         Failure { message: format!("{}\n  {advice}", self.message), ..self }
     }
 
     /// The same failure, as something that may have been done all the same.
-    pub(super) fn turned_unknown(self) -> Failure {
+    pub fn turned_unknown(self) -> Failure {
         Failure { code: UNKNOWN, ..self }
     }
 
     /// The same failure, once it was told in another way.
-    pub(super) fn without_words(self) -> Failure {
+    pub fn without_words(self) -> Failure {
         Failure::new(self.code, "")
     }
 
     /// If no server was reached: the same failure, for when one answers after all.
-    pub(super) fn with_server_found(&self) -> Option<Failure> {
+    pub fn with_server_found(&self) -> Option<Failure> {
         let what = self.message.strip_suffix(NO_SERVER)?;
         Some(Failure::new(self.code, format!("{what}a server is reachable but responds slowly: raise --timeout")))
     }
 
-    pub(super) fn is_not_found(&self) -> bool {
+    pub fn is_not_found(&self) -> bool {
         self.code == NOT_FOUND
     }
 
-    pub(super) fn is_precondition(&self) -> bool {
+    pub fn is_precondition(&self) -> bool {
         self.code == PRECONDITION
     }
 
-    pub(super) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         self.is_outage
     }
 
-    pub(super) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         &self.message
     }
 
     /// Prints the message, and returns the code.
-    pub(super) fn report(&self) -> ExitCode {
+    pub fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
             eprintln!("balsa: {}", self.message);
         }

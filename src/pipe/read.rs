@@ -42,7 +42,7 @@ Examples:
   balsa read access --as billing --follow
   balsa read orders --decode
   balsa read access --from 15m")]
-pub(super) struct ReadArgs {
+pub struct ReadArgs {
     /// The topic
     topic: String,
     /// Only this partition
@@ -93,7 +93,11 @@ pub(super) struct ReadArgs {
 /// Records as they come, of all partitions that are read.
 type Records = BoxStream<'static, Result<Chunk, ClientError>>;
 
-pub(super) async fn run(common: &Common, args: ReadArgs) -> Result<(), Failure> {
+pub fn run(common: &Common, args: ReadArgs) -> crate::Running<'_> {
+    Box::pin(execute(common, args))
+}
+
+async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
     let from = OffsetArgument::parse("--from", if args.from_beginning { "earliest" } else { &args.from })?;
     let client = common.client()?;
     let partitions = from.partitions(&client, &args.topic, args.partition).await?;

@@ -32,7 +32,7 @@ Examples:
   balsa append users --key-separator , < users.csv
   balsa view users get user7
   balsa view users list --prefix user --follow -o json")]
-pub(super) struct ViewArgs {
+pub struct ViewArgs {
     /// The topic
     topic: String,
     /// Cache directory for views; safe to delete
@@ -77,7 +77,11 @@ enum Action {
     Rebuild,
 }
 
-pub(super) async fn run(common: &Common, args: ViewArgs) -> Result<(), Failure> {
+pub fn run(common: &Common, args: ViewArgs) -> crate::Running<'_> {
+    Box::pin(execute(common, args))
+}
+
+async fn execute(common: &Common, args: ViewArgs) -> Result<(), Failure> {
     be_silent_about_damage();
     let mut options = ViewOptions::new(&args.dir);
     options.anew = matches!(args.action, Action::Rebuild);

@@ -1,5 +1,7 @@
 //! The size of the async runtime, and the number of Raft event loops that a node runs on it (decision 0018).
 
+use super::exit::Failure;
+use super::Running;
 use tokio::runtime::{Builder, Runtime};
 
 const DEFAULT_MAX: usize = 8;
@@ -7,7 +9,7 @@ const LOOPS_MAX: usize = 4;
 
 /// The number of threads that run async tasks; at least one. The disk and long computations have their own threads.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Threads(pub usize);
+pub struct Threads(pub usize);
 
 impl Default for Threads {
     fn default() -> Threads {
@@ -24,6 +26,17 @@ impl Threads {
     /// Half of the threads are left for connections and requests.
     pub fn loops(self) -> usize {
         (self.0 / 2).clamp(1, LOOPS_MAX)
+    }
+
+    /// Runs a command on a new runtime. The process must exit afterwards.
+    pub fn block_on(self, command: Running<'_>) -> Result<(), Failure> {
+        let runtime =
+            self.runtime().map_err(|error| Failure::failed(format!("cannot start the event loop: {error}")))?;
+        let result = runtime.block_on(command);
+        // The exit ends the remaining tasks. Dropping them would wait for a pending read of standard input, and would reset a
+        // node's open calls as `CANCELLED`, after which etcd's Go client resends a write that may have been applied.
+        std::mem::forget(runtime);
+        result
     }
 
     pub fn runtime(self) -> std::io::Result<Runtime> {

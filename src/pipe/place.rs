@@ -9,9 +9,9 @@ use balsa_common::ids::{Offset, TimestampMs};
 
 /// A place, and how it was asked for.
 #[derive(Clone, Debug)]
-pub(super) struct OffsetArgument {
+pub struct OffsetArgument {
     option: &'static str,
-    pub(super) at: ReadFrom,
+    pub at: ReadFrom,
 }
 
 impl OffsetArgument {
@@ -19,7 +19,7 @@ impl OffsetArgument {
     ///
     /// # Errors
     /// If it is no place: a usage error that shows what is one.
-    pub(super) fn parse(option: &'static str, text: &str) -> Result<OffsetArgument, Failure> {
+    pub fn parse(option: &'static str, text: &str) -> Result<OffsetArgument, Failure> {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let at = match text {
             "earliest" | "beginning" | "start" => ReadFrom::Earliest,
@@ -40,12 +40,7 @@ impl OffsetArgument {
     ///
     /// # Errors
     /// If it is an offset and the topic has several partitions, or there is no such topic.
-    pub(super) async fn partitions(
-        &self,
-        client: &Client,
-        topic: &str,
-        partition: Option<u32>,
-    ) -> Result<Vec<u32>, Failure> {
+    pub async fn partitions(&self, client: &Client, topic: &str, partition: Option<u32>) -> Result<Vec<u32>, Failure> {
         if let Some(partition) = partition {
             return Ok(vec![partition]);
         }
@@ -62,7 +57,7 @@ impl OffsetArgument {
     }
 
     /// A failure to find the place, with what was most likely meant if the offset is a time.
-    pub(super) fn explain(&self, failure: Failure) -> Failure {
+    pub fn explain(&self, failure: Failure) -> Failure {
         let ReadFrom::Offset(offset) = self.at else { return failure };
         let Some((time, unit)) = as_time(offset) else { return failure };
         let option = self.option;
@@ -71,12 +66,7 @@ impl OffsetArgument {
 }
 
 /// The offset that a place means in a partition, and where that partition starts and ends.
-pub(super) async fn find(
-    client: &Client,
-    topic: &str,
-    partition: u32,
-    at: ReadFrom,
-) -> Result<(Offset, Tail), Failure> {
+pub async fn find(client: &Client, topic: &str, partition: u32, at: ReadFrom) -> Result<(Offset, Tail), Failure> {
     let ends = client.ask_tail((topic, partition), false, None).await?;
     let offset = match at {
         ReadFrom::Earliest => Offset(ends.start),
@@ -96,6 +86,15 @@ fn as_time(offset: Offset) -> Option<(String, &'static str)> {
         let time = moment_text(TimestampMs(ms))?;
         (1_000_000_000_000..4_070_908_800_000).contains(&ms).then_some((time, unit))
     })
+}
+
+/// The offset that a place means in a partition; one that is given as a number must lie within it.
+pub async fn offset_at(client: &Client, topic: &str, partition: u32, at: ReadFrom) -> Result<Offset, Failure> {
+    let (offset, Tail { start, tail, .. }) = find(client, topic, partition, at).await?;
+    if matches!(at, ReadFrom::Offset(_)) && !(start..=tail).contains(&offset) {
+        return Err(Failure::usage(format!("{topic}/{partition} has offsets from {start} to {tail}, not {offset}")));
+    }
+    Ok(offset)
 }
 
 #[cfg(test)]
