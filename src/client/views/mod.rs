@@ -50,7 +50,7 @@ pub trait Fold: Send + 'static {
     fn value(&self, before: Option<&[u8]>, record: &Record) -> Option<Bytes>;
 
     /// Whether of two records about one entry the one with the higher log time counts, in whichever order they come.
-    /// They come in another order only from different partitions.
+    /// They come in another order only from different partitions. At equal times, the higher partition counts.
     fn newest_wins(&self) -> bool {
         false
     }

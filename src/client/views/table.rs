@@ -83,7 +83,8 @@ impl<F: Fold> Table<F> {
             }
         }
         let before = self.touched.get(&key).map(|touched| &touched.now);
-        if self.fold.newest_wins() && before.is_some_and(|before| before.entry.timestamp > timestamp) {
+        let is_newer = |other: &Stored| (other.entry.timestamp, other.entry.partition) > (timestamp, partition);
+        if self.fold.newest_wins() && before.is_some_and(is_newer) {
             return Ok(());
         }
         let value = before.filter(|before| !before.deleted).map(|before| &*before.entry.value);

@@ -105,6 +105,16 @@ fn an_older_record_of_another_partition_neither_replaces_a_value_nor_brings_a_de
 }
 
 #[test]
+fn within_a_millisecond_the_higher_partition_wins_in_whichever_order_they_are_read() {
+    for order in [[0, 1], [1, 0]] {
+        let dir = ViewsDir::new("tie");
+        let mut table = Table::new(Store::open(&dir.0).unwrap(), Newest);
+        let chunks = order.map(|partition| chunk(partition, 0, 5, &format!("a={partition}")));
+        assert_eq!(write(&mut table, &chunks).1, "a=1");
+    }
+}
+
+#[test]
 fn a_fold_gets_every_record_with_the_value_before_it_and_none_behind_a_deletion() {
     let dir = ViewsDir::new("fold");
     let mut table = Table::new(Store::open(&dir.0).unwrap(), Joined);
