@@ -1170,10 +1170,17 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "pass-outlives-its-settings",
-        what: "an open pass continues after its topic's settings have changed",
+        what: "an open pass continues unchecked after its topic's settings have changed",
         incident: "a hazard in the design of compaction: records would go under the policy `delete`",
         worlds: WHOLE,
         found_by: rule::COMPACTED_EARLY,
+    },
+    Plant {
+        name: "each-request-copies-the-table",
+        what: "a requested pass runs although it cannot free the old pieces",
+        incident: "Balsa 0.4.0: repeated requests filled the disks during an open transaction",
+        worlds: WHOLE,
+        found_by: rule::TABLE_BOUNDED,
     },
     Plant {
         name: "replaced-values-left-in-segments",

@@ -279,6 +279,9 @@ rules! {
         PASS_COMPLETE = "pass-complete" =>
             "a finished pass leaves at most one record per key, and a requested pass finishes once all faults are \
              healed; whole world only",
+        TABLE_BOUNDED = "table-bounded" =>
+            "whatever an operator repeats, a log needs at most three copies of its table, and after a last pass each \
+             replica stores about one; whole world only",
         VALUES_ERASED = "values-erased" =>
             "after a requested pass, replaced values leave the segments of every replica in bounded time; whole world \
              only",

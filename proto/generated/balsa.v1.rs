@@ -222,6 +222,9 @@ pub struct CompactionStatus {
     /// as in Partition; requests are numbered within it
     #[prost(uint64, tag = "11")]
     pub group: u64,
+    /// added by the passes of this leader, which compressed less well than the producer. Since 0.5.0
+    #[prost(uint64, tag = "12")]
+    pub grown_bytes: u64,
 }
 /// Nested message and enum types in `CompactionStatus`.
 pub mod compaction_status {
@@ -1189,6 +1192,9 @@ pub struct Session {
     /// appended in the session's whole life
     #[prost(uint64, tag = "7")]
     pub records: u64,
+    /// the log's time when it was opened; later records are no older. Since 0.5.0
+    #[prost(uint64, tag = "8")]
+    pub log_time_ms: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

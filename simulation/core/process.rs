@@ -569,6 +569,7 @@ fn host_options(node: u32, life: u64, shared: &mut Shared, journal: &Journal) ->
         replica,
         segments: drawn.segments,
         groups_dir: PathBuf::from(GROUPS_DIR),
+        keeps_previous_logs: false,
         base_move_bytes: drawn.base_move_bytes,
         states: journal.state_writer(),
         reserve_bytes: RESERVE_BYTES,

@@ -41,7 +41,7 @@ pub use packed::{admit_packed, unpack_within};
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
 pub use records::{records, Headers, Record, RecordHeader, Records};
 #[doc(hidden)]
-pub use sparse::{empty_batch, has_gaps, offsets_of, OpenBatch, StoredRecord};
+pub use sparse::{empty_batch, has_gaps, offsets_of, without_transaction, OpenBatch, StoredRecord};
 #[doc(hidden)]
 pub use transactional::{in_transaction, is_marker, is_transactional, marker};
 pub use validate::{validate, validate_stamped, BatchError};

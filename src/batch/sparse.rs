@@ -7,6 +7,7 @@
 use super::header::{BatchHeader, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN, LENGTH_COUNTS_FROM, MAGIC};
 use super::packed::{log_timed, unpacked, PackedError, CODECS, HAS_LOG_TIME};
 use super::records::read_record;
+use super::transactional::TRANSACTIONAL;
 use super::validate::BatchError;
 use super::varint;
 use balsa_common::ids::Offset;
@@ -152,6 +153,14 @@ pub fn has_gaps(batch: &[u8]) -> bool {
     BatchHeader::decode(batch).is_some_and(|header| header.records_count <= header.last_offset_delta)
 }
 
+/// A committed transactional batch as a plain one. Its records stay compressed as they are.
+pub fn without_transaction(batch: &[u8]) -> Option<Bytes> {
+    let header = BatchHeader::decode(batch)?;
+    let attributes = header.attributes & !TRANSACTIONAL;
+    let plain = BatchHeader { attributes, producer_id: -1, producer_epoch: -1, base_sequence: -1, ..header };
+    Some(sealed(plain, &batch[HEADER_LEN..]))
+}
+
 /// A batch without records, which moves a Kafka consumer past these offsets, or as many as a batch can span.
 pub fn empty_batch(offsets: Range<Offset>) -> Bytes {
     sealed(header_of(offsets), &[])
@@ -261,6 +270,16 @@ mod tests {
             assert_eq!(Vec::from_iter(runs.iter().flat_map(batch::records)), expected, "seed {seed}");
         }
         assert_eq!(codecs_used.len(), 5);
+    }
+
+    #[test]
+    fn a_transactional_batch_becomes_plain_without_being_compressed_again() {
+        let plain = random_batch(&mut StdRng::seed_from_u64(2));
+        for codec in 1..=4 {
+            let packed = compressed(&plain, codec).unwrap();
+            let transactional = batch::in_transaction(&packed, (balsa_common::ids::ProducerId(5), 1), 3);
+            assert_eq!(without_transaction(&transactional), Some(packed));
+        }
     }
 
     #[test]

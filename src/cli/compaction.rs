@@ -143,11 +143,16 @@ pub(super) async fn compact(out: &mut Out, client: &Client, topic: &str) -> Resu
         }
     }
     let saved: u64 = passes.iter().map(|pass| pass.now.saved_bytes.saturating_sub(pass.before.saved_bytes)).sum();
-    eprintln!("compacted topic {topic}: {}, {} saved", counted(passes.len() as u64, "partition"), bytes_text(saved));
+    let grown: u64 = passes.iter().map(|pass| pass.now.grown_bytes.saturating_sub(pass.before.grown_bytes)).sum();
+    let change = match saved.checked_sub(grown) {
+        Some(saved) => format!("{} saved", bytes_text(saved)),
+        None => format!("grew by {}, because Balsa compresses less well than the producer", bytes_text(grown - saved)),
+    };
+    eprintln!("compacted topic {topic}: {}, {change}", counted(passes.len() as u64, "partition"));
     let skipped: u64 = passes.iter().map(WatchedPass::skipped).sum();
     if skipped > 0 {
         eprintln!(
-            "skipped {} younger than the topic's --compaction-lag-min or than an open transaction",
+            "skipped {} because of --compaction-lag-min or an open transaction; another pass follows by itself",
             counted(skipped, "record")
         );
     }

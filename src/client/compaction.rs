@@ -73,6 +73,8 @@ pub struct CompactionStatus {
     pub last_pass: Option<CompactionPass>,
     /// Bytes that all passes have removed from one replica.
     pub saved_bytes: u64,
+    /// Bytes that the passes of the current leader have added, because they compressed less well than the producer.
+    pub grown_bytes: u64,
     /// The newest request, as [`Client::request_compaction`] numbers it.
     pub requested: u64,
     /// The requests up to this one have been served.
@@ -108,6 +110,7 @@ impl From<wire::CompactionStatus> for CompactionStatus {
                 took_ms: pass.took_ms,
             }),
             saved_bytes: status.saved_bytes,
+            grown_bytes: status.grown_bytes,
             requested: status.requested,
             served: status.served,
             stuck: Some(status.stuck).filter(|reason| !reason.is_empty()),

@@ -221,6 +221,8 @@ pub const NAME_BYTES_MAX: usize = 128;
 pub const COMPACTED_PIECES_MAX: usize = 32_768;
 /// The size of such an entry. In a large partition it grows to `BATCH_BYTES_DEFAULT`.
 pub const COMPACTED_PIECE_BYTES_MIN: usize = bound(128 << 10, 256);
+/// A partition may be compacted on request although that frees nothing yet, as long as it stays below this size.
+pub const COMPACTION_SMALL_BYTES: u64 = bound(16 << 20, 4 << 10) as u64;
 /// Keys that a compaction pass indexes at a time, at about 50 bytes each.
 pub const COMPACTION_KEYS_MAX: usize = bound(1_300_000, 8);
 /// Bytes that compaction writes in a second on one node while clients append, in addition to twice what they append.

@@ -15,6 +15,8 @@ pub struct CompactionCounts {
     pub passes: Counter,
     pub read_bytes: Counter,
     pub written_bytes: Counter,
+    /// By passes that wrote more than they replaced.
+    pub grown_bytes: Counter,
 }
 
 /// The transactions that a node has coordinated.

@@ -5,6 +5,7 @@ use super::digests::Round;
 use super::effects::Fetch;
 use super::host::Restored;
 use super::machine::StateMachine;
+use super::previous_log::Saving;
 use super::quarantine::{DivergenceKind, DivergenceMarker, DivergenceMarkers, Quarantine};
 use super::repair::RepairOutcome;
 use super::replay::Replay;
@@ -133,8 +134,14 @@ pub(super) fn flush(owner: Owner, job: FlushJob) -> Job {
     Box::pin(async move { JobDone::Flushed { owner, done: job.run().await } })
 }
 
-pub(super) fn reset(owner: Owner, job: ResetJob) -> Job {
-    Box::pin(async move { JobDone::Reset { owner, done: job.run().await } })
+pub(super) fn reset(owner: Owner, saving: Option<Box<Saving>>, job: ResetJob) -> Job {
+    let run = async move {
+        if let Some(saving) = saving {
+            saving.run().await?;
+        }
+        job.run().await
+    };
+    Box::pin(async move { JobDone::Reset { owner, done: run.await } })
 }
 
 pub(super) fn drop_files(owner: Owner, job: DropJob) -> Job {

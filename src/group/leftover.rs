@@ -63,6 +63,7 @@ impl LeftoverLog {
             let replica = dir.file_name().and_then(|name| replica_of_dir(name.to_str()?));
             if replica.is_some_and(|replica| replica.0 == group && !verdicts.contains_key(&replica)) {
                 let mut found = LeftoverLog::read::<S>(disk, &dir, group).await?;
+                found = found.filter(|log| Segments::has_files(&log.ends));
                 let stored = stored.filter(|stored| dir.ends_with(dir_name(group, stored.generation)));
                 if let Some((log, stored)) = found.as_mut().zip(stored) {
                     log.extend::<S>(stored);
@@ -73,7 +74,7 @@ impl LeftoverLog {
         Ok(best)
     }
 
-    async fn read<S: StateMachine>(
+    pub(super) async fn read<S: StateMachine>(
         disk: &dyn Disk,
         dir: &Path,
         group: GroupId,
@@ -105,7 +106,7 @@ impl LeftoverLog {
                 break;
             }
         }
-        Ok(found.filter(|log| has_snapshot && Segments::has_files(&log.ends)))
+        Ok(found.filter(|_| has_snapshot))
     }
 
     async fn begins_with_snapshot(&self, disk: &dyn Disk) -> Result<bool, SegmentsError> {
@@ -168,10 +169,16 @@ impl LeftoverLog {
         if (log.at().index, log.at().chain) != (self.ends.index, self.ends.chain) {
             return None;
         }
-        let mut agreed = self.agreed;
+        self.append::<S>(rest, stored.hard_state.commit)
+    }
+
+    /// Adds those of a replica's entries that follow this log, unless one is missing.
+    pub(super) fn append<S: StateMachine>(&mut self, entries: &[Entry], commit: u64) -> Option<()> {
+        let rest = &entries[entries.partition_point(|it| it.index <= self.ends.index.0)..];
+        let (mut log, mut agreed) = (Rebuilding::<S>::begin(&self.ends).ok()?, self.agreed);
         for entry in rest {
             log.commit(entry).ok()?;
-            if entry.index <= stored.hard_state.commit {
+            if entry.index <= commit {
                 agreed = log.at().tail;
             }
         }
@@ -193,7 +200,7 @@ impl LeftoverLog {
     }
 
     /// As `node` reports it to a recovery.
-    fn into_end<S: StateMachine>(self, node: NodeId) -> LogEnd {
+    pub(super) fn into_end<S: StateMachine>(self, node: NodeId) -> LogEnd {
         let base = Base { conf_state: Default::default(), ..self.ends };
         let end = LogEnd { replica: ReplicaId::new(node, 0), agreed: self.agreed, base };
         if !self.has_readers {

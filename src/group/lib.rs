@@ -14,6 +14,7 @@
 //! | `elections` | when to campaign, from a seed |
 //! | [`quiescence`] | a group that nobody uses costs nothing |
 //! | `leftover` | reads the segments that a replica left, for a recovery |
+//! | [`previous_log`] | a replica keeps its old log until it has caught up from a snapshot |
 //! | `log_time` | the log's own time never goes back and never outruns ticks |
 //! | [`membership`] | learners first, one change at a time, leaders move before they leave |
 //! | [`moving`] | the steps from a group's current members to its target members |
@@ -52,6 +53,7 @@ pub mod moving;
 pub mod observe;
 pub mod options;
 pub mod order;
+pub mod previous_log;
 mod proposals;
 pub mod quarantine;
 pub mod quiescence;

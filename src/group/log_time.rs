@@ -39,7 +39,8 @@ pub enum JumpNotices {
     Unclear,
     /// There are older programs.
     No,
-    Yes,
+    /// If the notice needs no higher feature level than this.
+    Yes(Level),
 }
 
 /// The log's time has jumped if it is further ahead of the ticks than this and an eighth of them: clocks that are 5 s apart
@@ -100,9 +101,14 @@ impl LogTime {
         self.jumps = jumps;
     }
 
+    /// Whether all nodes can apply a notice of this feature level.
+    pub(super) fn may_notify(&self, needed: Level) -> bool {
+        matches!(self.jumps, JumpNotices::Yes(level) if level >= needed)
+    }
+
     /// What the last stamp would be by ticks alone, if the state is to be told that it jumped.
     pub(super) fn jumped_from(&self) -> Option<TimestampMs> {
-        let is_told = self.jumps == JumpNotices::Yes && self.jumped_ms > 0;
+        let is_told = self.may_notify(LEVEL_OF_JUMPS) && self.jumped_ms > 0;
         is_told.then(|| TimestampMs(self.last.0.saturating_sub(self.jumped_ms)))
     }
 
@@ -138,7 +144,7 @@ impl LogTime {
         let most = if is_first { u64::MAX } else { ran.saturating_add(ticked / 8 + JUMP_MS_MIN) };
         let stamp = match self.jumps {
             JumpNotices::Unclear => wanted.min(bound).min(TimestampMs(most)),
-            JumpNotices::No | JumpNotices::Yes => wanted.min(bound),
+            JumpNotices::No | JumpNotices::Yes(_) => wanted.min(bound),
         };
         let is_jump = stamp.0 > most;
         let jumped_ms = self.jumped_ms + if is_jump { stamp.0 - ran } else { 0 };
@@ -215,7 +221,7 @@ mod tests {
         time.set_jumps(JumpNotices::Unclear);
         time.tick(1, TimestampMs(90_000), Trusted);
         assert_eq!(time.stamp(), TimestampMs(1_000 + 50 + 6 + JUMP_MS_MIN), "nobody could be told yet");
-        time.set_jumps(JumpNotices::Yes);
+        time.set_jumps(JumpNotices::Yes(LEVEL_OF_JUMPS));
         time.tick(2, TimestampMs(90_000), Steady);
         let last = 1_000 + 50 + 6 + JUMP_MS_MIN;
         assert_eq!((time.jumped_from(), time.stamp()), (None, TimestampMs(90_000)));
@@ -232,7 +238,7 @@ mod tests {
         time.saw(TimestampMs(900_100));
         assert_eq!(time.jumped_from(), None, "another leader has told of it");
         let mut new = LogTime::new(50, 500, TimestampMs::ZERO);
-        new.set_jumps(JumpNotices::Yes);
+        new.set_jumps(JumpNotices::Yes(LEVEL_OF_JUMPS));
         new.tick(1, TimestampMs(90_000), Trusted);
         assert_eq!((new.stamp(), new.jumped_from()), (TimestampMs(90_000), None), "there was nothing before");
     }
@@ -241,7 +247,7 @@ mod tests {
     fn a_jump_is_more_than_ten_seconds_and_an_eighth_beyond_the_ticks() {
         for (now, jumped_from) in [(15_500, None), (15_501, Some(TimestampMs(5_000)))] {
             let mut time = log_time();
-            time.set_jumps(JumpNotices::Yes);
+            time.set_jumps(JumpNotices::Yes(LEVEL_OF_JUMPS));
             time.tick(80, TimestampMs(now), Steady);
             assert_eq!((time.stamp(), time.jumped_from()), (TimestampMs(now), jumped_from));
         }

@@ -157,7 +157,9 @@ impl<S: StateMachine> Replica<S> {
     /// jump expires nothing before the next entry's commands are applied.
     fn stamp(&mut self) -> Result<TimestampMs, ProposeError> {
         let stamp = self.time.stamp();
-        if let Some(command) = self.time.jumped_from().and_then(|from| self.machine.jumped(from)) {
+        let notice = self.time.jumped_from().and_then(|from| self.machine.jumped(from));
+        let is_supported = |command: &Bytes| S::Command::level_of(command).is_some_and(|it| self.time.may_notify(it));
+        if let Some(command) = notice.filter(is_supported) {
             self.propose_entry(EntryType::EntryNormal, entry::encode(stamp, &[command.into()]))?;
         }
         self.time.jump_told();

@@ -12,7 +12,7 @@ impl wire::producers_server::Producers for GrpcService {
     async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> Reply<wire::Session> {
         let wire::OpenSessionRequest { topic, partition, name } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
-        let OpenedSession { session, last_tail } = self.service.appends().open_session(&target, name).await?;
+        let OpenedSession { session, last_tail, log_time } = self.service.appends().open_session(&target, name).await?;
         Ok(Response::new(wire::Session {
             producer_id: session.producer_id,
             epoch: u32::from(session.epoch),
@@ -21,6 +21,7 @@ impl wire::producers_server::Producers for GrpcService {
             expires_after_ms: session.expires_after_ms,
             last_tail: last_tail.0,
             records: session.records,
+            log_time_ms: log_time.0,
         }))
     }
 

@@ -27,13 +27,17 @@ fn compaction_status(raft_group: GroupId, report: CompactionReport) -> wire::Com
         group: raft_group.0,
         start: report.start.0,
         tail: report.tail.0,
+        grown_bytes: report.grown_bytes,
         stuck: report.stuck.unwrap_or_default(),
         ..Default::default()
     };
     let Some(state) = report.state else { return status };
     wire::CompactionStatus {
         cleaned_up_to: state.clean.0,
-        pass: state.pass.as_ref().map(|pass| Pass { cursor: pass.cursor.0, through: pass.through.0 }),
+        pass: state
+            .pass
+            .filter(|pass| !pass.is_paused())
+            .map(|pass| Pass { cursor: pass.cursor.0, through: pass.through.0 }),
         last_pass: state.last.as_ref().map(|pass| FinishedPass {
             through: pass.through.0,
             time_ms: pass.time.0,

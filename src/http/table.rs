@@ -171,6 +171,8 @@ impl Table {
         self.counter("balsa_compaction_read_bytes", "Bytes that compaction passes read", work.read_bytes.get());
         let help = "Bytes that compaction passes appended again, before replication";
         self.counter("balsa_compaction_written_bytes", help, work.written_bytes.get());
+        let help = "Bytes that compaction passes added, by compressing less well than the producer";
+        self.counter("balsa_compaction_grown_bytes", help, work.grown_bytes.get());
     }
 
     fn transactions(&mut self, metrics: &Metrics) {

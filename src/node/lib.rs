@@ -520,6 +520,7 @@ impl Starting<'_> {
             replica,
             segments,
             groups_dir: dir.path().join("groups"),
+            keeps_previous_logs: true,
             base_move_bytes: BASE_MOVE_BYTES,
             states: journal.state_writer(),
             reserve_bytes: config.reserve_bytes,

@@ -33,11 +33,14 @@ pub enum Piece {
     Size,
     /// What all entries amount to there, committed or not: a `LogEnd`.
     End,
+    /// The same of the log that a snapshot has replaced there. From feature level 5 on.
+    PreviousEnd,
 }
 
 /// An index that no log reaches, so a version that does not support this request finds nothing there.
 const PAST_ALL: LogIndex = LogIndex(u64::MAX);
 const PAST_ALL_BUT_ONE: LogIndex = LogIndex(u64::MAX - 1);
+const PAST_ALL_BUT_TWO: LogIndex = LogIndex(u64::MAX - 2);
 
 /// Another node asks for a piece of a group's log.
 #[derive(Debug)]
@@ -97,6 +100,7 @@ async fn ask(shared: &Shared, node: NodeId, group: GroupId, piece: Piece) -> Res
         Piece::Base { index } | Piece::Snapshot { index, .. } => (index.next(), index.next()),
         Piece::Size => (PAST_ALL, PAST_ALL),
         Piece::End => (PAST_ALL_BUT_ONE, PAST_ALL_BUT_ONE),
+        Piece::PreviousEnd => (PAST_ALL_BUT_TWO, PAST_ALL_BUT_TWO),
     };
     let snapshot_position = if let Piece::Snapshot { position, .. } = piece { Some(position) } else { None };
     let hello = Some(shared.hello(node));
@@ -120,6 +124,7 @@ pub(super) async fn answer(
     let piece = match from == end {
         true if end == PAST_ALL => Piece::Size,
         true if end == PAST_ALL_BUT_ONE => Piece::End,
+        true if end == PAST_ALL_BUT_TWO => Piece::PreviousEnd,
         true => request.snapshot_position.map_or(Piece::Base { index }, |position| Piece::Snapshot { index, position }),
         false => Piece::Frames { from, end },
     };

@@ -260,10 +260,11 @@ impl StateMachine for Machine {
         }
     }
 
-    /// Time ends nothing else: leases and consumers are watched by who leads them, and go for want of room alone.
+    /// Leases need no notice, because their leader counts ticks.
     fn jumped(&self, from: TimestampMs) -> Option<Bytes> {
         match self {
             Machine::Partition(partition) => partition.jumped(from),
+            Machine::Consumers(_) => Some(ConsumersCommand::Jump { from }.encode()),
             _ => None,
         }
     }

@@ -57,14 +57,15 @@ fn all_of<const N: usize>(ranges: [RangeInclusive<u8>; N]) -> Vec<u8> {
 
 #[test]
 fn a_full_disk_knows_every_kind_of_command() {
-    // Appends of each protocol and sessions; compacted records; new topics and partitions; puts and leases.
-    let adding = [1, 2, 7, 10, 16, 19, 67, 68, 77, 78, 86, 109, 129, 132, 137];
+    // Appends of each protocol and sessions; new topics and partitions; puts and leases.
+    let adding = [1, 2, 7, 10, 19, 67, 68, 77, 78, 86, 109, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
     // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases; ends of transactions.
     let vital = [
         6..=6,
         8..=9,
         20..=20,
+        23..=23,
         65..=66,
         69..=76,
         79..=85,
@@ -241,7 +242,7 @@ fn an_ending_tells_its_time_in_the_words_of_its_kind_and_names_five_consumer_gro
 }
 
 #[test]
-fn only_a_partition_has_readers_and_notes_jumps_and_each_view_is_of_its_own_kind() {
+fn only_a_partition_has_readers_and_consumers_note_jumps_too_and_each_view_is_of_its_own_kind() {
     let of = |kind| Machine::initial_partition(GroupId(1), kind, 0);
     let snapshots = [of(TopicKind::Records), Machine::initial_catalog(), of(TopicKind::Keys), of(TopicKind::Consumers)];
     for (number, snapshot) in snapshots.iter().enumerate() {
@@ -251,6 +252,7 @@ fn only_a_partition_has_readers_and_notes_jumps_and_each_view_is_of_its_own_kind
             [view.partition().is_some(), view.catalog().is_some(), view.keys().is_some(), view.consumers().is_some()];
         assert_eq!(is, [0, 1, 2, 3].map(|kind| kind == number));
         let jump = (number == 0).then(|| PartitionCommand::Jump { from }.encode());
+        let jump = jump.or((number == 3).then(|| crate::consumers::ConsumersCommand::Jump { from }.encode()));
         assert_eq!(
             (machine.has_readers(), machine.jumped(from), machine.must_not_go_back()),
             (number == 0, jump, false)
@@ -320,8 +322,8 @@ fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
         (TopicKind::Keys, 3, "snapshot of keys: version 3 is not supported; the newest supported version is 2"),
         (
             TopicKind::Consumers,
-            7,
-            "snapshot of consumers: version 7 is not supported; the newest supported version is 6",
+            8,
+            "snapshot of consumers: version 8 is not supported; the newest supported version is 7",
         ),
     ] {
         let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();

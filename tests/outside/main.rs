@@ -3,6 +3,7 @@
 #![cfg(not(madsim))]
 
 mod avro_verdicts;
+mod compaction;
 mod etcd;
 mod full_disks;
 mod honest_sync;

@@ -1,5 +1,5 @@
 //! Once all faults have ended, a pass must reach the tail. Every replica then serves the table, and erases the replaced
-//! values from its segments.
+//! values from its segments. In half of the runs, one node's disk is full during that pass.
 
 use super::super::clients::{Client, Log};
 use super::super::machine::DATA_DIR;
@@ -13,13 +13,16 @@ use balsa::group::host::dir_name;
 use balsa::ids::{GroupId, ReplicaId};
 use balsa::storage::disk::sim::SimDisk;
 use madsim::time::sleep;
+use rand::Rng;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// For all steps together.
 const BOUND: Duration = Duration::from_secs(60);
 const READ_PATIENCE: Duration = Duration::from_secs(5);
+/// For headers and entries without records. Simulated pieces are so small that their frames double their size, too.
+const OVERHEAD_BYTES: usize = 8 << 10;
 const POLL: Duration = Duration::from_millis(300);
 
 pub async fn check(mut client: Client, log: Log, machines: Machines) -> Result<(), (Rule, String)> {
@@ -28,6 +31,11 @@ pub async fn check(mut client: Client, log: Log, machines: Machines) -> Result<(
         retry(begun, rule::LIVENESS, "its settings cannot be changed".to_owned()).await?;
     }
     let tail = stage.lock().ledger.of(group).len();
+    let small_disk =
+        (client.shared.options.minority() > 0 && client.rng.gen()).then(|| machines[client.node() as usize - 1].disk());
+    if let Some(disk) = &small_disk {
+        disk.set_capacity(Some(disk.bytes_used() + client.shared.options.reserve_bytes() / 8 * 7));
+    }
     let requested = loop {
         match operator::request_pass(client.node()).await {
             Ok(index) => break index,
@@ -37,6 +45,7 @@ pub async fn check(mut client: Client, log: Log, machines: Machines) -> Result<(
     while let Some(what) = unserved(&stage, group, requested) {
         retry(begun, rule::PASS_COMPLETE, what).await?;
     }
+    small_disk.iter().for_each(|disk| disk.set_capacity(None));
     let voters = stage.lock().rules.agreed(group).map(|agreed| agreed.configuration().voters.clone());
     for replica in voters.into_iter().flatten().map(ReplicaId) {
         let node = replica.node().0;
@@ -56,6 +65,9 @@ pub async fn check(mut client: Client, log: Log, machines: Machines) -> Result<(
         while let Some(what) = unerased(&stage, &machines[node as usize - 1].disk(), group, replica) {
             retry(begun, rule::VALUES_ERASED, format!("on node {node}, {what}")).await?;
         }
+        while let Some(what) = oversized(&stage, &machines[node as usize - 1].disk(), group, replica) {
+            retry(begun, rule::TABLE_BOUNDED, format!("node {node} {what}")).await?;
+        }
     }
     stage.hit("compacted.erased");
     Ok(())
@@ -73,6 +85,21 @@ fn unserved(stage: &Stage, group: GroupId, requested: u64) -> Option<String> {
     let compaction = stage.lock().rules.agreed(group)?.view()?.partition()?.compaction;
     let is_served = compaction.as_ref().is_some_and(|compaction| compaction.served.0 >= requested);
     (!is_served).then(|| format!("the pass that entry {requested} requests does not finish: {compaction:?}"))
+}
+
+/// Says so if a node stores much more than the table, in its segments and previous logs together.
+fn oversized(stage: &Stage, disk: &SimDisk, group: GroupId, replica: ReplicaId) -> Option<String> {
+    let table = stage.lock().rules.agreed(group)?.view()?.partition()?.compaction?.bytes() as usize;
+    let dirs = [
+        Path::new(DATA_DIR).join("groups").join(dir_name(group, replica.generation())),
+        Path::new(DATA_DIR).join("previous"),
+    ];
+    let is_segment = |path: &PathBuf| path.extension().is_some_and(|it| it == "seg");
+    let files =
+        disk.files().into_iter().filter(|path| is_segment(path) && dirs.iter().any(|dir| path.starts_with(dir)));
+    // Zeros follow what is written.
+    let stored: usize = files.filter_map(|path| disk.content(&path)?.iter().rposition(|byte| *byte != 0)).sum();
+    (stored > 3 * table + OVERHEAD_BYTES).then(|| format!("stores {stored} bytes for a table of {table}"))
 }
 
 /// Names a segment that contains a removed value.

@@ -6,6 +6,8 @@
 use super::super::recovery::Record;
 use super::table::{newest_offsets, Reading};
 use crate::rule::{self, Rule};
+use balsa::common::limits::COMPACTION_SMALL_BYTES;
+use balsa::ids::{LogIndex, Offset};
 use balsa::state::catalog::Cleanup;
 use balsa::state::partition::{Compaction, PartitionView};
 use balsa::storage::segments::Frame;
@@ -49,11 +51,15 @@ pub struct Model {
     entries: BTreeMap<u64, Bytes>,
     /// When compaction removed a record, by offset.
     pub removed_ms: BTreeMap<u64, u64>,
+    /// The end offset and size of each piece that cannot be deleted yet, by index.
+    stored: BTreeMap<LogIndex, (Offset, u64)>,
+    table_bytes_max: u64,
 }
 
 impl Model {
     pub fn new(permitted: Permitted, retention_ms: Option<u64>) -> Model {
-        Model { permitted, retention_ms, index: 0, start: 0, entries: BTreeMap::new(), removed_ms: BTreeMap::new() }
+        let (entries, removed_ms, stored) = Default::default();
+        Model { permitted, retention_ms, index: 0, start: 0, entries, removed_ms, stored, table_bytes_max: 0 }
     }
 
     /// A replica has applied these frames. `view` is the committed state, and clients have asked for trims up to `trimmed`.
@@ -72,7 +78,9 @@ impl Model {
         self.entries.extend(commands.map(|frame| (frame.index.0, frame.data.clone())));
         let now_ms = last.timestamp.0;
         let checked = self.check_start(view.start.0, raw, trimmed, now_ms).and_then(|()| match &view.compaction {
-            Some(compaction) if self.entries.len() > known => self.check_pieces(compaction, raw, now_ms),
+            Some(compaction) if self.entries.len() > known => {
+                self.check_pieces(compaction, raw, now_ms).and_then(|()| self.check_copies(compaction, view))
+            }
             _ => Ok(()),
         });
         checked.map_err(|(rule, what)| (rule, format!("at entry {}, group {} {what}", last.index, view.group)))
@@ -113,6 +121,22 @@ impl Model {
         }
         let through = compaction.last.as_ref().map_or(0, |last| last.through.0 as usize);
         kept.check_compacted(&raw[..through], self.start).map_err(|what| (rule::PASS_COMPLETE, what))
+    }
+
+    fn check_copies(&mut self, compaction: &Compaction, view: &PartitionView) -> Result<(), (Rule, String)> {
+        for piece in compaction.pieces() {
+            self.stored.entry(piece.index).or_insert((compaction.written_at, piece.bytes.into()));
+        }
+        self.stored.retain(|index, (tail, _)| !view.needed().is_after(*index, *tail));
+        self.table_bytes_max = self.table_bytes_max.max(compaction.bytes());
+        let (stored, table) = (self.stored.values().map(|(_, bytes)| bytes).sum::<u64>(), self.table_bytes_max);
+        if stored > 3 * table + COMPACTION_SMALL_BYTES {
+            return Err((
+                rule::TABLE_BOUNDED,
+                format!("needs {stored} bytes of pieces for a table of at most {table}"),
+            ));
+        }
+        Ok(())
     }
 
     fn check_removal(&self, record: &Record, horizon: u64, now_ms: u64) -> Result<(), (Rule, String)> {

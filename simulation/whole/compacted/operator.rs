@@ -135,7 +135,7 @@ pub async fn run(mut client: Client, log: Log) {
         client.think().await;
         client.think().await;
         // A change or a trim that follows a request meets its pass.
-        if client.rng.gen_bool(0.5) {
+        for _ in 0..[0, 0, 0, 1, 1, 10][client.rng.gen_range(0..6)] {
             client.began("operation.request-pass", &[]);
             let requested = request_pass(client.node()).await;
             client.told(&[requested.is_ok().into()], || format!("{TOPIC}: requests a pass: {requested:?}"));

@@ -34,6 +34,8 @@ impl Strikes {
         let share = match self.rng.gen_range(0..8) {
             0 => 0.0,
             1 => self.rng.gen_range(0.0..0.1),
+            // Space for a part of a compaction pass: above the reserve, or above what a pass may borrow.
+            2 | 3 => [1.0, 0.625][self.rng.gen_range(0..2)] + self.rng.gen_range(0.0..0.004),
             _ => self.rng.gen_range(0.3..1.1),
         };
         if share == 0.0 {

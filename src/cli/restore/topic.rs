@@ -12,14 +12,15 @@ use crate::new_cluster::ending_json;
 use crate::output::counted;
 use crate::signals::unless_stopped;
 use crate::Common;
-use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_batch::{BatchBuilder, Record, RecordRef};
 use balsa_client::{AppendConditions, Client, ClientError, ClientOptions, CompactionSettings, NewTopic};
 use balsa_client::{Reason, Session, Topic};
+use balsa_common::backoff::Backoff;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::ProducerId;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_common::moment::duration_text;
-use balsa_node::backup::{BackedUpTopic, Choice, PartitionReader};
+use balsa_node::backup::{round_starts, BackedUpTopic, Choice, PartitionReader, Rank};
 use balsa_node::recovery::Copier;
 use balsa_state::catalog::{validate_topic_name, Cleanup, TopicKind};
 use futures::{stream, StreamExt, TryStreamExt};
@@ -31,6 +32,11 @@ use std::path::Path;
 use std::time::Duration;
 
 const SESSION: &str = "balsa-restore";
+const CLOCK_SESSION: &str = "balsa-restore-clock";
+/// How far the clocks of synchronized nodes may be apart.
+const CLOCK_SKEW: Duration = Duration::from_millis(50);
+/// A partition whose log time lags by more than this is not waited for.
+const CLOCK_WAIT_MS_MAX: u64 = 10_000;
 const MARKER: &str = ".incomplete-";
 const MARKER_DIGITS: usize = 12;
 const PARTITIONS_AT_ONCE: usize = 4;
@@ -47,6 +53,19 @@ struct Restore<'a> {
     copier: Copier,
     source: &'a BackedUpTopic,
     target: Topic,
+    /// See [`round_starts`].
+    round_starts: Vec<Rank>,
+}
+
+/// How far the copy of one partition has come.
+struct PartitionCopy<'a> {
+    number: u32,
+    session: &'a Session,
+    /// `None` after the last record.
+    reader: Option<PartitionReader<'a>>,
+    /// The first record of a later round.
+    next: Option<Record>,
+    copied: Copied,
 }
 
 /// The records of one partition, including those of earlier runs.
@@ -99,6 +118,7 @@ pub(super) async fn run(
         )));
     }
     let warnings = Box::pin(super::schemas::check(&client, (copier, folder), &source, choice)).await?;
+    let round_starts = shown(copier, "read", round_starts(copier, &source)).await.map_err(copy_failed)?;
     let at = choice.at.map(|at| format!(" --at @{}", at.0)).unwrap_or_default();
     let point = format!("--backup {}{at}", source.backup.time.0);
     let verb = if existing.is_some() { "resuming the restore of" } else { "restoring" };
@@ -121,7 +141,13 @@ pub(super) async fn run(
         })?,
     };
     let marker = marker_of(&target, &source);
-    let restore = Restore { client, copier: Copier::new(copier.disk.clone(), copier.sizes), source: &source, target };
+    let restore = Restore {
+        client,
+        copier: Copier::new(copier.disk.clone(), copier.sizes),
+        source: &source,
+        target,
+        round_starts,
+    };
     let total_bytes = async { Some(source.partitions.iter().map(|partition| partition.bytes).sum::<u64>()) };
     let copied = with_bar(&restore.copier, "copied", total_bytes, interruptible(restore.fill(&marker))).await;
     let copied = copied.map_err(|failure| {
@@ -195,8 +221,7 @@ impl Restore<'_> {
         let sessions: Vec<Session> = stream::iter(opened).buffered(PARTITIONS_AT_ONCE).try_collect().await?;
         // From here on, a topic that is created again rejects these sessions.
         client.check_topic_is(name, id).await?;
-        let copies = (0..).zip(&sessions).map(|(number, session)| self.copy(number, session));
-        let copied: BTreeMap<_, _> = stream::iter(copies).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
+        let copied = self.copy(&sessions).await?;
 
         for (number, copied) in &copied {
             self.check_unchanged(*number, copied.records).await?;
@@ -219,12 +244,48 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn copy(&self, number: u32, session: &Session) -> Result<(u32, Copied), Failure> {
-        self.check_unchanged(number, session.records).await?;
-        let partition = &self.source.partitions[number as usize];
-        let mut reader = PartitionReader::new(&self.copier, partition, self.source.topic.settings.has_log_time);
-        let (mut copied, mut batch, mut appended) = (Copied::default(), BatchBuilder::new(), session.records);
-        while let Some(record) = reader.next_record().await.map_err(copy_failed)? {
+    /// Copies all partitions, a round at a time.
+    async fn copy(&self, sessions: &[Session]) -> Result<BTreeMap<u32, Copied>, Failure> {
+        let has_log_time = self.source.topic.settings.has_log_time;
+        let mut copies = Vec::from_iter((0..).zip(sessions).map(|(number, session)| PartitionCopy {
+            number,
+            session,
+            reader: Some(PartitionReader::new(&self.copier, &self.source.partitions[number as usize], has_log_time)),
+            next: None,
+            copied: Copied::default(),
+        }));
+        let mut last_time = None;
+        for end in self.round_starts.iter().copied().map(Some).chain([None]) {
+            let round = copies.iter_mut().map(|copy| self.copy_round(copy, last_time, end));
+            let times: Vec<_> = stream::iter(round).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
+            last_time = times.into_iter().fold(last_time, Ord::max);
+        }
+        Ok(copies.into_iter().map(|copy| (copy.number, copy.copied)).collect())
+    }
+
+    /// Copies the records whose rank is below `end`, and gives them a log time after `after`. Unless this is the last
+    /// round, returns a log time that none of them exceeds.
+    async fn copy_round(
+        &self,
+        copy: &mut PartitionCopy<'_>,
+        mut after: Option<u64>,
+        end: Option<Rank>,
+    ) -> Result<Option<u64>, Failure> {
+        let PartitionCopy { number, session, reader: open, next, copied } = copy;
+        let Some(reader) = open else { return Ok(None) };
+        if copied.records == 0 && next.is_none() {
+            self.check_unchanged(*number, session.records).await?;
+        }
+        let (mut batch, before) = (BatchBuilder::new(), copied.records);
+        let mut appended = before.max(session.records);
+        loop {
+            if next.is_none() {
+                *next = reader.next_record().await.map_err(copy_failed)?;
+            }
+            let Some(record) = next.take_if(|_| end.is_none_or(|end| Rank::of(reader.log_time(), *number) < end))
+            else {
+                break;
+            };
             let first = if copied.records == 0 { record.offset.0 } else { copied.old_offsets.start };
             (copied.old_offsets, copied.records) = (first..record.offset.0 + 1, copied.records + 1);
             let stored = Vec::from_iter(record.headers);
@@ -232,17 +293,49 @@ impl Restore<'_> {
             if copied.records <= session.records {
                 continue;
             }
+            if let Some(time) = after.take() {
+                self.await_log_time(*number, time).await?;
+            }
             let names = Vec::from_iter(stored.iter().map(|header| header.key_escaped()));
             let headers = Vec::from_iter(names.iter().zip(&stored).map(|(name, it)| (&**name, it.value.as_deref())));
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
-            let next = RecordRef { key, value, headers: &headers, timestamp: record.timestamp };
-            if batch.len() == BATCH_RECORDS_MAX || batch.bytes_with(&next) > BATCH_BYTES_DEFAULT {
-                appended = self.append(number, session, appended, std::mem::take(&mut batch)).await?;
+            let record = RecordRef { key, value, headers: &headers, timestamp: record.timestamp };
+            if batch.len() == BATCH_RECORDS_MAX || batch.bytes_with(&record) > BATCH_BYTES_DEFAULT {
+                appended = self.append(*number, session, appended, std::mem::take(&mut batch)).await?;
             }
-            batch.push(next).map_err(ClientError::Record)?;
+            batch.push(record).map_err(ClientError::Record)?;
         }
-        self.append(number, session, appended, batch).await?;
-        Ok((number, copied))
+        self.append(*number, session, appended, batch).await?;
+        if next.is_none() {
+            *open = None; // frees its buffers
+        }
+        match end.is_some() && copied.records > before {
+            true => Ok(Some(self.client.log_time(&self.target.name, *number, CLOCK_SESSION).await?.unwrap_or(0))),
+            false => Ok(None),
+        }
+    }
+
+    /// Waits until a partition's log time has passed `time`. Its leader's clock may be behind those of the others.
+    async fn await_log_time(&self, number: u32, time: u64) -> Result<(), Failure> {
+        let mut backoff = Backoff::REQUEST;
+        loop {
+            match self.client.log_time(&self.target.name, number, CLOCK_SESSION).await? {
+                Some(now) if now > time => return Ok(()),
+                Some(now) if time - now > CLOCK_WAIT_MS_MAX => {
+                    return Err(Failure::failed(format!(
+                        "a clock was set back during the restore: other partitions have records from {} ahead of {}/{number}, \
+                         whose newer values would count as older until then",
+                        duration_text((time - now).next_multiple_of(1_000)),
+                        self.target.name
+                    )));
+                }
+                Some(_) => backoff.wait().await,
+                // An older server does not report it.
+                None => break,
+            }
+        }
+        tokio::time::sleep(CLOCK_SKEW).await;
+        Ok(())
     }
 
     /// Appends a batch at `offset`, which is also its sequence number. Returns the offset after it.

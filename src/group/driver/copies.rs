@@ -139,6 +139,13 @@ impl<S: StateMachine> DriverHandle<S> {
         answer.await.map_err(|_| CommandError::ShuttingDown { handed_over: false })
     }
 
+    /// The same of the replica's previous log, if it has one.
+    pub async fn previous_end(&self, group: GroupId) -> Result<Result<Option<LogEnd>, SegmentsError>, CommandError> {
+        let (reply, answer) = oneshot::channel();
+        self.request(group, DriverRequest::Previous { group, reply }).await?;
+        answer.await.map_err(|_| CommandError::ShuttingDown { handed_over: false })
+    }
+
     /// The replica's state and its unapplied entries. The state shares its memory with the replica's.
     pub async fn remains(&self, group: GroupId) -> Result<Remains<S>, CommandError> {
         let remains = self.copy(group, CopyRequest::Remains).await?.downcast::<Remains<S>>();

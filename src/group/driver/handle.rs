@@ -211,7 +211,9 @@ pub enum DriverRequest {
         reply: oneshot::Sender<Result<Result<Vec<Bytes>, ReadOutcome>, CommandError>>,
     },
     /// See [`DriverHandle::hold_files`].
-    HoldFiles { group: GroupId },
+    HoldFiles {
+        group: GroupId,
+    },
     /// The place in a log that corresponds to a timestamp.
     OffsetForTime {
         /// The group.
@@ -224,9 +226,15 @@ pub enum DriverRequest {
         reply: oneshot::Sender<Result<Result<Offset, SegmentsError>, CommandError>>,
     },
     /// A look at a group's segments, which gets none if the group isn't hosted here.
-    Segments { group: GroupId, look: Look },
+    Segments {
+        group: GroupId,
+        look: Look,
+    },
     /// A piece of a group's log.
-    Copy { group: GroupId, wanted: CopyRequest },
+    Copy {
+        group: GroupId,
+        wanted: CopyRequest,
+    },
     /// Start hosting a group, by the catalog's word. One that is hosted already is fine.
     Host {
         /// The group.
@@ -248,9 +256,19 @@ pub enum DriverRequest {
         keeps_all: bool,
     },
     /// Where the segments end that an earlier replica left on this node.
-    Leftover { group: GroupId, reply: oneshot::Sender<Result<Option<LogEnd>, SegmentsError>> },
+    Leftover {
+        group: GroupId,
+        reply: oneshot::Sender<Result<Option<LogEnd>, SegmentsError>>,
+    },
+    Previous {
+        group: GroupId,
+        reply: oneshot::Sender<Result<Option<LogEnd>, SegmentsError>>,
+    },
     /// See [`DriverHandle::set_omitted`].
-    SetOmitted { group: GroupId, is_omitted: bool },
+    SetOmitted {
+        group: GroupId,
+        is_omitted: bool,
+    },
     /// Hand leadership to another replica.
     Transfer {
         /// The group.
@@ -263,7 +281,10 @@ pub enum DriverRequest {
         reply: oneshot::Sender<Result<(), CommandError>>,
     },
     /// How well a group's followers keep up.
-    Followers { group: GroupId, reply: oneshot::Sender<super::Followers> },
+    Followers {
+        group: GroupId,
+        reply: oneshot::Sender<super::Followers>,
+    },
     /// The members of a group, if it is led here.
     Membership {
         /// The group.
@@ -288,7 +309,9 @@ pub enum DriverRequest {
         reply: oneshot::Sender<DriverStatus>,
     },
     /// Each replica in numbers.
-    Figures { reply: oneshot::Sender<Vec<ReplicaMetrics>> },
+    Figures {
+        reply: oneshot::Sender<Vec<ReplicaMetrics>>,
+    },
     /// Hand over all leadership, then stop. Answered when no group is led here any more, or the time is up.
     HandOver {
         /// Who waits.
@@ -533,7 +556,11 @@ impl<S: StateMachine> DriverHandle<S> {
         self.look_at_segments(group, move |segments| segments.verify(at, bytes_max)).await
     }
 
-    async fn look_at_segments<T: Send + 'static>(
+    /// Reads something from the state of a group's segments.
+    ///
+    /// # Errors
+    /// If the group isn't hosted here.
+    pub async fn look_at_segments<T: Send + 'static>(
         &self,
         group: GroupId,
         look: impl FnOnce(&Segments) -> T + Send + 'static,

@@ -455,10 +455,13 @@ impl<S: StateMachine> Driver<S> {
         if self.siblings.is_first() {
             self.peers.set_local_report(now, self.host.free_bytes(), self.host.reserve_reached());
         }
-        let jumps =
-            self.peers
-                .cluster_level()
-                .map(|level| if level >= LEVEL_OF_JUMPS { JumpNotices::Yes } else { JumpNotices::No });
+        let jumps = self.peers.cluster_level().map(|level| {
+            if level >= LEVEL_OF_JUMPS {
+                JumpNotices::Yes(level)
+            } else {
+                JumpNotices::No
+            }
+        });
         self.host.set_jumps(jumps.unwrap_or(JumpNotices::Unclear));
         self.host.tick_groups(present, full);
         if self.siblings.is_first() {
@@ -546,6 +549,10 @@ impl<S: StateMachine> Driver<S> {
             }
             DriverRequest::Leftover { group, reply } => {
                 let end = self.host.leftover_end(group);
+                balsa_common::background::spawn(async move { drop(reply.send(end.await)) });
+            }
+            DriverRequest::Previous { group, reply } => {
+                let end = self.host.previous_end(group);
                 balsa_common::background::spawn(async move { drop(reply.send(end.await)) });
             }
             DriverRequest::SetOmitted { group, is_omitted } => {

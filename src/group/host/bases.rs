@@ -9,6 +9,7 @@ use super::{Common, HostError, Hosted, Shell};
 use crate::jobs;
 use crate::machine::StateMachine;
 use crate::observe::Observed;
+use crate::previous_log::Saving;
 use balsa_common::ids::LogIndex;
 use balsa_common::limits::LARGE_SNAPSHOT_BYTES;
 use balsa_common::telemetry;
@@ -215,6 +216,25 @@ impl<S: StateMachine> Hosted<S> {
         trimmed > 0 && trimmed >= self.segments.unsynced_bytes()
     }
 
+    /// Whether the log has all its records, and there is space for it beside a new one.
+    pub(super) fn is_worth_keeping(&self, node: &Common) -> bool {
+        let (machine, (index, tail)) = (self.replica.machine(), self.segments.begins_after());
+        let has_space = node.free_bytes / 2 >= node.options.reserve_bytes;
+        node.options.keeps_previous_logs
+            && has_space
+            && machine.has_readers()
+            && machine.lacking(index, tail).is_empty()
+    }
+
+    /// The snapshot at this index is about to replace the segments.
+    pub(super) fn keep_previous_log(&mut self, index: LogIndex, node: &Common) {
+        let Some(log) = self.unapplied.take().and_then(|rest| Some((self.segments.replaced_files()?, rest))) else {
+            return;
+        };
+        let replica = (self.group, self.id.generation(), index);
+        self.saving = Some(Box::new(Saving::new(node.disk.clone(), &node.options.groups_dir, replica, log)));
+    }
+
     /// Puts an installed snapshot's first segment in place, if one waits for that and nothing stands in its way.
     pub(super) fn begin_reset(&mut self, shell: &mut impl Shell<Machine = S>) {
         if self.held.is_none() || self.reset_running {
@@ -222,7 +242,7 @@ impl<S: StateMachine> Hosted<S> {
         }
         let Some(job) = self.segments.begin_reset() else { return };
         self.reset_running = true;
-        shell.run(jobs::reset(self.owner(), job));
+        shell.run(jobs::reset(self.owner(), self.saving.take(), job));
     }
 
     /// Called once the segments are reset after an installed snapshot. Resumes the replica's pending effects.

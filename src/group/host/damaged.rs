@@ -6,6 +6,7 @@
 
 use super::Host;
 use crate::machine::StateMachine;
+use crate::previous_log::PreviousLog;
 use crate::rebuild::LogEnd;
 use balsa_common::ids::{GroupId, ReplicaId};
 use balsa_storage::segments::SegmentsError;
@@ -37,5 +38,15 @@ impl<S: StateMachine> Host<S> {
     ) -> impl Future<Output = Result<Option<LogEnd>, SegmentsError>> + use<S> {
         let (disk, dir, node) = (self.node.disk.clone(), self.node.options.groups_dir.clone(), self.node.options.node);
         self.node.leftover_ends.of::<S>(disk, dir, group, node)
+    }
+
+    /// Where the previous log of a hosted replica ends.
+    pub fn previous_end(&self, group: GroupId) -> impl Future<Output = Result<Option<LogEnd>, SegmentsError>> + use<S> {
+        let (disk, dir, node) = (self.node.disk.clone(), self.node.options.groups_dir.clone(), self.node.options.node);
+        let generation = self.groups.get(&group).map_or(0, |hosted| hosted.id.generation());
+        async move {
+            let found = PreviousLog::read::<S>(&*disk, &dir, (group, generation)).await?;
+            Ok(found.map(|log| log.into_end::<S>(node)))
+        }
     }
 }

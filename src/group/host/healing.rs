@@ -300,6 +300,10 @@ impl<S: StateMachine> Host<S> {
             Piece::End => {
                 shell.run_aside(repair::answer_end(asked, hosted.replica.remains(), hosted.segments.begins_after()))
             }
+            Piece::PreviousEnd => {
+                let end = self.previous_end(asked.group);
+                shell.run_aside(Box::pin(leftover::answer(asked, end)));
+            }
             Piece::Frames { from, end } => match hosted.segments.frames(from..end, PIECE_BYTES) {
                 LocatedFrames::Cached(frames) => asked.answer(frames),
                 LocatedFrames::Cold(read) => shell.run(repair::answer_read(asked, Box::pin(read.run()))),

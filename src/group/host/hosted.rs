@@ -10,12 +10,13 @@ use crate::jobs::{self, JobDone, Owner};
 use crate::machine::StateMachine;
 use crate::observe::Observed;
 use crate::order::{EffectOrder, EffectSink};
+use crate::previous_log::Saving;
 use crate::replica::Replica;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::{GroupWrite, StateFile};
 use balsa_storage::segments::{Frame, Needed, ResetDone, Segments};
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Entry, Message, MessageType};
 use slog::{info, warn};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -35,6 +36,10 @@ pub struct Hosted<S: StateMachine> {
     order: EffectOrder,
     /// Effects that wait until the segments are reset after an installed snapshot.
     pub(super) held: Option<Box<Effects>>,
+    /// The entries that the segments lacked when a snapshot was offered, if the log is worth keeping.
+    pub(super) unapplied: Option<Vec<Entry>>,
+    /// Runs before the segments are reset.
+    pub(super) saving: Option<Box<Saving>>,
     /// The index at which a large state is being written down; no flush begins meanwhile.
     pub(super) capturing: Option<LogIndex>,
     /// A snapshot that came is being read.
@@ -89,6 +94,8 @@ impl<S: StateMachine> Hosted<S> {
             id,
             order: EffectOrder::default(),
             held: None,
+            unapplied: None,
+            saving: None,
             forked_from: None,
             capturing: None,
             restoring: false,
@@ -221,6 +228,7 @@ impl<S: StateMachine> Hosted<S> {
             let digest = || self.replica.machine().digest();
             shell.observe(self.group, Observed::Taken { effects: &effects, term, leads, digest: &digest });
             if let Some(base) = effects.installed_base() {
+                self.keep_previous_log(base.index, node);
                 self.segments.reset(base.clone());
                 self.held = Some(Box::new(effects));
                 self.forget_moving_base(node, shell);
@@ -230,6 +238,7 @@ impl<S: StateMachine> Hosted<S> {
             }
             self.execute(effects, node, shell);
         }
+        self.unapplied = None;
         if self.replica.commits_told().is_some_and(|told| node.commit_notices.note(self.group, told)) {
             shell.tell_commits_soon();
         }
@@ -251,6 +260,9 @@ impl<S: StateMachine> Hosted<S> {
 
     /// Gives the replica a message of a peer, and logs what no sound peer would send.
     pub(super) fn step(&mut self, from: NodeId, message: Message, node: &Common) {
+        if message.msg_type() == MessageType::MsgSnapshot && self.unapplied.is_none() && self.is_worth_keeping(node) {
+            self.unapplied = Some(self.replica.remains().rest);
+        }
         let is_of_other_leader = brings_entries(&message) && self.forked_from != Some(from);
         match self.replica.step(message) {
             Ok(()) if is_of_other_leader => self.forked_from = None,

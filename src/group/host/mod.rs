@@ -125,6 +125,8 @@ pub struct HostOptions {
     pub segments: SegmentsOptions,
     /// Each group has a directory of its own below this one.
     pub groups_dir: PathBuf,
+    /// Whether a replica keeps its [previous log](crate::previous_log). Somebody else must delete it.
+    pub keeps_previous_logs: bool,
     /// A group's base moves once so many bytes of its segments are not synced.
     pub base_move_bytes: u64,
     /// Free bytes below which the node counts as full.

@@ -160,6 +160,7 @@ async fn a_named_session_goes_on_where_it_was_and_a_closed_one_is_gone() {
         producer_id: nameless.producer_id,
         window_batches: 256,
         expires_after_ms: 3_600_000,
+        log_time_ms: 1,
         ..Default::default()
     };
     assert_eq!(nameless, new);

@@ -5,6 +5,7 @@ use balsa_common::access::{AccessChange, Kind, Operation};
 use balsa_common::ids::{Incarnation, NodeId, Term};
 use balsa_group::driver::CommandError;
 use balsa_state::catalog::{CatalogCommand, NodeMark, TopicDefaults};
+use balsa_state::partition::CompactionCommand;
 use balsa_state::partition::PartitionCommand;
 use wire::topics_server::Topics;
 
@@ -151,7 +152,7 @@ async fn all_partitions_are_told_of_a_retention_unless_it_keeps_less() {
         (Some(7), Some(0), false),
     ] {
         answer(set(age_ms, bytes)).await;
-        let hold = PartitionCommand::HoldSettings { as_of: node.catalog().revision() }.encode();
+        let hold = PartitionCommand::Compaction(CompactionCommand::Pause { as_of: node.catalog().revision() }).encode();
         let expected = Vec::from_iter(are_told.then_some(hold));
         assert!(groups.iter().all(|group| node.proposed(*group) == expected), "{age_ms:?} {bytes:?}");
     }

@@ -30,6 +30,8 @@ mod restore;
 mod take;
 mod topic;
 mod topic_reader;
+#[cfg(not(madsim))]
+mod topic_rounds;
 mod window;
 
 pub use check::{check, Checked};
@@ -41,6 +43,8 @@ pub use restore::{remnant_of, Choice};
 pub use take::take;
 pub use topic::{BackedUpPartition, BackedUpTopic};
 pub use topic_reader::PartitionReader;
+#[cfg(not(madsim))]
+pub use topic_rounds::{round_starts, Rank};
 pub use window::window_start;
 
 #[cfg(test)]

@@ -92,6 +92,12 @@ impl<'a> PartitionReader<'a> {
         }
     }
 
+    /// When the last record that was returned was appended.
+    #[must_use]
+    pub fn log_time(&self) -> TimestampMs {
+        self.log_time
+    }
+
     /// The batches of the next piece, or after the last piece those of the next entries.
     async fn step(&mut self, view: &PartitionView) -> Result<Option<Vec<ReadBatch>>, RecoveryError> {
         let (before, last) = self.partition.entries;

@@ -2,7 +2,8 @@
 //!
 //! For each group it picks the replica that would win an election: the highest last term, then the longest log. All of
 //! its entries are kept, committed or not, because any of them may have been acknowledged. A diverged replica
-//! contributes its entries, never its state. Leftover files are used if they contain more than any replica.
+//! contributes its entries, never its state. Leftover files are used if they contain more than any replica. A
+//! replica of a compacted partition counts with its previous log until it has caught up.
 
 use super::copy::StoredLog;
 use super::forks::Committed;
@@ -16,6 +17,7 @@ use balsa_common::telemetry::listed;
 use balsa_group::host::{dir_name, replica_of_dir};
 use balsa_group::leftover::{former_journal, LeftoverLog};
 use balsa_group::machine::StateMachine;
+use balsa_group::previous_log::PreviousLog;
 use balsa_group::quarantine::diverged_in;
 use balsa_group::rebuild::Rebuilding;
 use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};
@@ -70,9 +72,18 @@ struct Best {
     stored: RecoveredGroup,
     /// The last term that any replica knows.
     term: Term,
+    /// The other replicas.
+    others: Vec<(NodeId, RecoveredGroup)>,
 }
 
 impl Best {
+    /// The replica that would win without this one.
+    fn runner_up(mut self) -> Option<Best> {
+        self.others.sort_by_key(|(_, stored)| last_of(stored));
+        let (node, stored) = self.others.pop()?;
+        Some(Best { node, stored, ..self })
+    }
+
     /// Appends any further entries of a diverged replica. False if they do not continue this log.
     fn take_entries(&mut self, other: RecoveredGroup) -> bool {
         self.term = self.term.max(Term(other.hard_state.term.max(last_of(&other).0)));
@@ -249,9 +260,15 @@ async fn look_at(
 fn offer(best: &mut BTreeMap<GroupId, Best>, group: GroupId, node: NodeId, stored: RecoveredGroup) {
     let term = Term(stored.hard_state.term.max(last_of(&stored).0));
     match best.get_mut(&group) {
-        Some(known) if last_of(&known.stored) >= last_of(&stored) => known.term = known.term.max(term),
-        Some(known) => *known = Best { node, stored, term: known.term.max(term) },
-        None => drop(best.insert(group, Best { node, stored, term })),
+        Some(known) => {
+            known.term = known.term.max(term);
+            let other = match last_of(&known.stored) >= last_of(&stored) {
+                true => (node, stored),
+                false => (std::mem::replace(&mut known.node, node), std::mem::replace(&mut known.stored, stored)),
+            };
+            known.others.push(other);
+        }
+        None => drop(best.insert(group, Best { node, stored, term, others: Vec::new() })),
     }
 }
 
@@ -280,16 +297,26 @@ impl SurvivingData {
         let (mut endings, mut has_transactions) = (Endings::new(), false);
         for partition in self.catalog.clone().partitions() {
             let source = self.catalog.succession(partition.group).and_then(|succession| succession.source);
-            let left =
+            let mut left =
                 [Some(partition.group), source].into_iter().flatten().find_map(|group| best.remove_entry(&group));
+            let mut leftover = best_leftover(disk, [Some(partition.group), source], unused).await?;
+            let term = left.as_ref().map_or(Term::ZERO, |(_, best)| best.term);
+            while let Some((group, best)) =
+                left.as_ref().filter(|_| self.catalog.recovers_previous_logs(partition.topic))
+            {
+                let Some(previous) = previous_log(disk, (*group, best), dirs).await? else { break };
+                let candidates = leftover.into_iter().chain([(*group, previous)]);
+                leftover = candidates.max_by_key(|(_, log)| (log.ends.term, log.ends.index));
+                left = left.and_then(|(group, best)| Some((group, best.runner_up()?)));
+            }
             let reached = left.as_ref().map(|(_, best)| last_of(&best.stored));
-            let leftover = best_leftover(disk, [Some(partition.group), source], unused).await?;
             let leftover = leftover.filter(|(_, log)| Some((log.ends.term.0, log.ends.index.0)) > reached);
             let (ending, is_transactional) = match (leftover, left) {
                 (Some(leftover), _) => self.take_leftover(partition, leftover)?,
                 (None, Some((group, best))) => self.take_replica(disk, partition, (group, best), dirs).await?,
                 (None, None) => (Ending::of_nothing(partition), false),
             };
+            self.logs.entry(partition.group).and_modify(|log| log.term = log.term.max(term));
             has_transactions |= is_transactional;
             endings.insert((partition.topic, partition.number), ending);
         }
@@ -389,6 +416,21 @@ impl SurvivingData {
         self.states.insert(partition.group, Base { term: best.term, ..end });
         Ok(ending)
     }
+}
+
+/// The old table of a replica that had not caught up.
+async fn previous_log(
+    disk: &dyn Disk,
+    (group, best): (GroupId, &Best),
+    dirs: &BTreeMap<NodeId, PathBuf>,
+) -> Result<Option<LeftoverLog>, RecoveryError> {
+    let (groups_dir, generation) = (dirs[&best.node].join("groups"), best.stored.generation);
+    let dir = groups_dir.join(dir_name(group, generation));
+    let (_, (index, tail)) = files_through(disk, &dir, group, &best.stored.base).await?;
+    if end_of(best, dirs)?.0.machine().lacking(index, tail).is_empty() {
+        return Ok(None);
+    }
+    Ok(PreviousLog::read::<Machine>(disk, &groups_dir, (group, generation)).await?)
 }
 
 fn is_transactional(machine: &Machine) -> bool {

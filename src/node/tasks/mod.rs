@@ -6,6 +6,7 @@ mod leftovers;
 mod moves;
 mod nodes_tls;
 mod partition_recovery;
+mod previous_logs;
 mod reconciler;
 mod retention;
 mod timestamp_types;
@@ -25,6 +26,7 @@ use compaction::Cleaner;
 use leaders::Leaders;
 use moves::Moves;
 use nodes_tls::NodesTls;
+use previous_logs::PreviousLogs;
 use retention::Retention;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,6 +51,8 @@ impl BackgroundTasks {
         let (dir, incarnation) = (reconciler.dir.clone(), reconciler.me.incarnation);
         let cleaner = Cleaner::new(router.clone(), service.clone(), clock.clone(), log.clone());
         let sweep = Sweep { router: router.clone(), log: log.clone(), seen: Default::default() };
+        let groups_dir = journal_dir.with_file_name("groups");
+        let previous_logs = PreviousLogs { router: router.clone(), disk: disk.clone(), groups_dir, log: log.clone() };
         BackgroundTasks(vec![
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
             tokio::spawn(reconciler.run(elected)),
@@ -56,6 +60,7 @@ impl BackgroundTasks {
             tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), cleaner)),
+            tokio::spawn(leader_task::run(router.clone(), previous_logs)),
             tokio::spawn(leader_task::run(router.clone(), sweep)),
             tokio::spawn(leader_task::run(router.clone(), QueueUpkeep::new(service.clone()))),
             tokio::spawn(leases::run(router.clone(), log.clone())),

@@ -20,6 +20,7 @@ use balsa_group::driver::{open_segments, Frames};
 use balsa_group::host::dir_name;
 use balsa_group::leftover::{former_journal, LeftoverLog};
 use balsa_group::machine::StateMachine;
+use balsa_group::previous_log::PreviousLog;
 use balsa_group::snapshot_file::OpenedLog;
 use balsa_server::router::Router;
 use balsa_state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
@@ -166,7 +167,9 @@ impl PartitionRecoverer {
         let Some(source) = succession.source else {
             return Ok(self.copier.begin(to, &self.empty(partition), origin).await?);
         };
-        if let Some(left) = self.leftover(source).await? {
+        let left = self.leftover(source).await?;
+        let left = if left.is_none() { self.previous_log(partition, source).await? } else { left };
+        if let Some(left) = left {
             return Ok(self.copier.of_stored((to.0, to.2), &StoredLog::of_leftover(source, left)).await?);
         }
         let driver = self.router.driver();
@@ -181,6 +184,20 @@ impl PartitionRecoverer {
         }
         copy.commit(&rest).await?;
         Ok(copy)
+    }
+
+    /// The old table of a replica that has not caught up.
+    async fn previous_log(
+        &self,
+        partition: &CatalogPartition,
+        source: GroupId,
+    ) -> Result<Option<LeftoverLog>, Failure> {
+        let (driver, is_used) = (self.router.driver(), self.router.catalog().recovers_previous_logs(partition.topic));
+        let Some(replica) = driver.replica(source).filter(|_| is_used) else { return Ok(None) };
+        if driver.log_end(source).await??.lacking().is_none() {
+            return Ok(None);
+        }
+        Ok(PreviousLog::read::<Machine>(&*self.copier.disk, &self.groups_dir, (source, replica.generation())).await?)
     }
 
     /// The files of the old group, if this node has no replica of it.

@@ -180,7 +180,7 @@ async fn a_node_that_joins_says_once_what_it_waits_for() {
         joined = join(&mut dir, &options, &lines.log) => panic!("{joined:?}"),
         () = asked_often => {}
     }
-    assert!(began.elapsed().as_millis() >= 200, "it pauses between its questions");
+    assert!(began.elapsed().as_millis() >= 10 + 20, "it pauses between its questions");
     let logged = lines.logged("waiting to join the cluster");
     let first =
         format!("waits=upgrading the data directory to the cluster's feature level first servers={}", cluster.address);

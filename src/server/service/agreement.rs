@@ -4,6 +4,7 @@
 
 use super::{Cause, Service};
 use crate::router::{CommitMark, RouteError};
+use balsa_common::ids::TimestampMs;
 use balsa_common::ids::{GroupId, Revision};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::CommandError;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 pub(super) struct Agreed<R> {
     pub reply: R,
     pub mark: CommitMark,
+    /// The log time of its entry.
+    pub timestamp: TimestampMs,
 }
 
 impl Service {
@@ -68,7 +71,7 @@ impl Service {
         committed: Result<Committed, RouteError>,
     ) -> Result<Agreed<R>, Cause> {
         let committed = committed.map_err(|error| self.route_failed(what.to_string(), group, error))?;
-        let mark = CommitMark::of(group, &committed);
+        let (mark, timestamp) = (CommitMark::of(group, &committed), committed.timestamp);
         let reply = match committed.result {
             CommandResult::Rejected(rejection) => return Err(Cause::Rejected { what: what.to_string(), rejection }),
             CommandResult::Done { value, extra } => read(value, extra, committed.answer),
@@ -78,7 +81,7 @@ impl Service {
         let reason = || "the change is committed, but its result cannot be decoded".into();
         let reply =
             reply.ok_or_else(|| Cause::Unknown { what: what.to_string(), reason: reason(), missing: Vec::new() })?;
-        Ok(Agreed { reply, mark })
+        Ok(Agreed { reply, mark, timestamp })
     }
 
     /// The catalog at least as new as every acknowledged change.

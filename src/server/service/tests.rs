@@ -6,6 +6,7 @@ mod nodes;
 mod partitions;
 mod readers;
 mod topics;
+mod transactions;
 
 use super::*;
 use crate::stub::serving::{small, ServingNode};

@@ -3,7 +3,9 @@
 use super::kept::KeptSettings;
 use super::view::Catalog;
 use balsa_common::ids::TopicId;
+use balsa_common::level::Level;
 
+const LEVEL_OF_PREVIOUS_LOGS: Level = Level(5);
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -105,6 +107,13 @@ impl Catalog {
     /// The topics whose policy includes `compact`.
     pub fn compacted_topics(&self) -> impl Iterator<Item = (TopicId, Cleanup)> + '_ {
         self.kept.iter().map(|(topic, kept)| (*topic, Cleanup::of(kept))).filter(|(_, cleanup)| cleanup.compacts)
+    }
+
+    /// Whether an unsafe recovery of a topic prefers a replica's previous log to an incomplete one. Without compaction, the
+    /// records that an incomplete log lacks were trimmed.
+    #[must_use]
+    pub fn recovers_previous_logs(&self, topic: TopicId) -> bool {
+        self.supports(LEVEL_OF_PREVIOUS_LOGS) && self.cleanup(topic).compacts
     }
 
     /// Whether a topic's policy lacks `delete`, which suspends its retention, as in Kafka.

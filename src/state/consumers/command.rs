@@ -14,6 +14,8 @@
 //! raise limit       208                                                                         from level 4 on
 //! subscriber        209 | group | change, see `subscribers`                                     from level 4 on
 //! share group       210 | group | has change u8 | change, as in 209                             from level 4 on
+//! jump              211 | log time u64                                                          from level 5 on
+//! superseding       212 | any other command                                                     from level 5 on
 //! ```
 //!
 //! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. An assignment and a member's metadata
@@ -25,7 +27,7 @@ use super::transactions::{self, CoordinatorCommand};
 use crate::codec::{put_bytes, put_text, text_len, DecodeError, Reader};
 use crate::partition::LEVEL_OF_TRANSACTIONS;
 use crate::proposal::Proposal;
-use balsa_common::ids::{GroupId, Offset, TopicId};
+use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
 use balsa_common::level::Level;
 use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use balsa_group::machine::Command;
@@ -42,11 +44,15 @@ const KIND_CUT_OFFSETS: u8 = 199;
 const KIND_RAISE_LIMIT: u8 = 208;
 const KIND_SUBSCRIBER: u8 = 209;
 const KIND_SHARE: u8 = 210;
+const KIND_JUMP: u8 = 211;
+const KIND_SUPERSEDING: u8 = 212;
 
 /// Since when it is agreed on what members brought, and groups that hold nothing can be deleted.
 pub const LEVEL_OF_BROUGHT: Level = Level(3);
 /// The feature level that introduced the higher limit.
 pub const LEVEL_OF_RAISED_LIMIT: Level = Level(4);
+/// The feature level that introduced [`ConsumersCommand::Superseding`] and [`ConsumersCommand::Jump`].
+pub const LEVEL_OF_SUPERSEDING: Level = Level(5);
 
 /// The offset of a consumer that has read nothing yet, and says so.
 pub const NO_OFFSET: Offset = Offset(u64::MAX);
@@ -131,6 +137,10 @@ pub enum ConsumersCommand {
     Subscriber { group: Arc<str>, change: SubscriberChange },
     /// Creates a share group unless it exists, and changes one of its members, which own no partitions.
     Share { group: Arc<str>, change: Option<SubscriberChange> },
+    /// Log time jumps ahead with this entry, and would be `from` by the leader's ticks. Nothing ages by the difference.
+    Jump { from: TimestampMs },
+    /// Applies a command, and drops the offsets that it supersedes from open transactions.
+    Superseding(Box<ConsumersCommand>),
 }
 
 impl Member {
@@ -235,6 +245,14 @@ impl ConsumersCommand {
         match self {
             ConsumersCommand::Transaction(command) => return command.encode(),
             ConsumersCommand::RaiseLimit => into.put_u8(KIND_RAISE_LIMIT),
+            ConsumersCommand::Jump { from } => {
+                into.put_u8(KIND_JUMP);
+                into.put_u64_le(from.0);
+            }
+            ConsumersCommand::Superseding(command) => {
+                into.put_u8(KIND_SUPERSEDING);
+                into.put_slice(&command.encode());
+            }
             ConsumersCommand::Subscriber { group, change } => {
                 into.put_u8(KIND_SUBSCRIBER);
                 put_text(&mut into, group);
@@ -298,6 +316,13 @@ impl ConsumersCommand {
         if kind == KIND_RAISE_LIMIT {
             return reader.finish().map(|()| ConsumersCommand::RaiseLimit);
         }
+        if kind == KIND_JUMP {
+            let from = TimestampMs(reader.u64("log time")?);
+            return reader.finish().map(|()| ConsumersCommand::Jump { from });
+        }
+        if kind == KIND_SUPERSEDING && reader.peek() != Some(KIND_SUPERSEDING) {
+            return Ok(ConsumersCommand::Superseding(Box::new(ConsumersCommand::decode(&command.slice(1..))?)));
+        }
         if transactions::KINDS.contains(&kind) {
             let decoded = CoordinatorCommand::decode(kind, &mut reader)?;
             return reader.finish().map(|()| ConsumersCommand::Transaction(decoded));
@@ -355,6 +380,7 @@ impl Command for ConsumersCommand {
             Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
             Some(&KIND_RAISE_LIMIT) => Some(LEVEL_OF_RAISED_LIMIT),
             Some(&(KIND_SUBSCRIBER | KIND_SHARE)) => Some(LEVEL_OF_SUBSCRIBERS),
+            Some(&(KIND_JUMP | KIND_SUPERSEDING)) => Some(LEVEL_OF_SUPERSEDING),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             _ => None,
         }
@@ -367,6 +393,7 @@ impl Command for ConsumersCommand {
 
     /// Offset commits are not: they would use up the space that is left for trims.
     fn is_vital(command: &Bytes) -> bool {
-        command.first().copied().is_some_and(CoordinatorCommand::is_vital)
+        let inner = command.strip_prefix(&[KIND_SUPERSEDING]).unwrap_or(command);
+        inner.first().copied().is_some_and(CoordinatorCommand::is_vital)
     }
 }

@@ -6,6 +6,7 @@ use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
 use super::subscribers::{Subscribers, TAKEN};
 use super::TransactionalIds;
 use crate::codec::{text_len, DecodeError};
+use crate::partition::jumps::{Jump, Jumps};
 use crate::stepped::{Decided, SteppedMachine, SteppedState};
 use balsa_common::background;
 use balsa_common::ids::{Offset, TimestampMs, TopicId};
@@ -57,6 +58,8 @@ pub struct Consumers {
     pub(super) bytes: usize,
     /// The limit was raised.
     pub(super) is_large: bool,
+    /// They count towards no age.
+    pub(super) jumps: Jumps,
 }
 
 pub type ConsumersMachine = SteppedMachine<Consumers>;
@@ -169,12 +172,14 @@ impl SteppedState for Consumers {
     }
 
     fn may_end_half_way(&self, command: &ConsumersCommand, _: usize) -> bool {
-        matches!(command, ConsumersCommand::Transaction(_))
+        matches!(command, ConsumersCommand::Transaction(_) | ConsumersCommand::Superseding(_))
     }
 
     fn decide(&mut self, place: EntryStamp, command: ConsumersCommand) -> Decided {
         match command {
             ConsumersCommand::Transaction(command) => return self.coordinate(place, command),
+            ConsumersCommand::Superseding(command) => return self.supersede(place, *command),
+            ConsumersCommand::Jump { from } => self.jump(from),
             ConsumersCommand::RaiseLimit => self.is_large = true,
             ConsumersCommand::Share { group, change } => self.change_share_group(group, change)?,
             ConsumersCommand::Subscriber { group, .. }
@@ -271,6 +276,20 @@ impl Consumers {
         self.timestamp
     }
 
+    /// The time that has passed since `then`, without clock jumps.
+    #[must_use]
+    pub fn age_ms(&self, now: TimestampMs, then: TimestampMs) -> u64 {
+        self.jumps.age_ms(now, then)
+    }
+
+    /// Another leader may have recorded the same jump.
+    fn jump(&mut self, from: TimestampMs) {
+        let from = self.jumps.iter().next_back().map_or(from, |last| last.at.max(from));
+        if from < self.timestamp {
+            self.jumps.add(Jump { at: self.timestamp, by: self.timestamp.0 - from.0, below: Offset::ZERO });
+        }
+    }
+
     /// All groups, by name.
     pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> + Clone {
         self.groups.iter()
@@ -324,7 +343,7 @@ impl Consumers {
     #[must_use]
     pub fn unused(&self, now: TimestampMs) -> Vec<Arc<str>> {
         let is_unused =
-            |group: &ConsumerGroup| group.holds_nothing() && now.0.saturating_sub(group.used.0) >= CONSUMERS_UNUSED_MS;
+            |group: &ConsumerGroup| group.holds_nothing() && self.age_ms(now, group.used) >= CONSUMERS_UNUSED_MS;
         self.groups.iter().filter(|(_, group)| is_unused(group)).map(|(name, _)| name.clone()).collect()
     }
 
@@ -369,7 +388,7 @@ impl Consumers {
     /// The groups that may be evicted, longest idle first.
     fn can_go(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> {
         let old =
-            self.idle.iter().take_while(|((used, _), ())| self.timestamp.0.saturating_sub(used.0) >= CONSUMERS_KEPT_MS);
+            self.idle.iter().take_while(|((used, _), ())| self.age_ms(self.timestamp, *used) >= CONSUMERS_KEPT_MS);
         old.filter_map(|((_, name), ())| self.groups.get_key_value(name))
     }
 

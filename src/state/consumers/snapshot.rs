@@ -11,13 +11,16 @@
 //! Version 5 (level 4) is used once a group has had `subscribers`. It has the layout of version 4, with `raised limit u8`
 //! after the version, and each group's subscribers between the number of its offsets and the offsets.
 //! Version 6 (level 4) is used if there is a share group. It has the layout of version 5.
+//! Version 7 (level 5) is used once log time has jumped. It is version 6 with `jumps u8 x { log time u64 | length u64 }` after
+//! the log time.
 //!
 //! Decoding checks order and limits, and reports the violation.
 
-use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
+use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT, LEVEL_OF_SUPERSEDING};
 use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
 use super::{Subscriber, Subscribers, TopicPartition, Transactional, LEVEL_OF_SUBSCRIBERS};
-use crate::codec::{chunks_of, ensure, put_text, DecodeError, Reader};
+use crate::codec::{chunks_of, ensure, put_numbers, put_text, DecodeError, Reader};
+use crate::partition::jumps::{Jump, JUMPS_MAX};
 use crate::partition::LEVEL_OF_TRANSACTIONS;
 use crate::stepped::SteppedSnapshot;
 use balsa_common::ids::TimestampMs;
@@ -34,7 +37,8 @@ const VERSION_WITH_TRANSACTIONS: u8 = 3;
 const VERSION_LARGE: u8 = 4;
 const VERSION_WITH_SUBSCRIBERS: u8 = 5;
 const VERSION_WITH_SHARE_GROUPS: u8 = 6;
-const HEADER_LEN: usize = 2 + 8 + 8 + 4;
+const VERSION_WITH_JUMPS: u8 = 7;
+const HEADER_LEN: usize = 2 + 8 + 8 + 1 + JUMPS_MAX * 16 + 4;
 // One byte stays for the tag that tells whose snapshot it is, and an eighth for the lengths of what members did not bring,
 // and the epochs of groups without subscribers. Those are not counted: a member or group takes over eight times as much.
 const _: () = assert!(HEADER_LEN + CONSUMERS_BYTES_MAX / 8 * 9 < SNAPSHOT_BYTES_MAX);
@@ -87,6 +91,7 @@ impl SteppedSnapshot for Consumers {
             Some(&VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
             Some(&VERSION_LARGE) => LEVEL_OF_RAISED_LIMIT,
             Some(&(VERSION_WITH_SUBSCRIBERS | VERSION_WITH_SHARE_GROUPS)) => LEVEL_OF_SUBSCRIBERS,
+            Some(&VERSION_WITH_JUMPS) => LEVEL_OF_SUPERSEDING,
             _ => Level(2),
         }
     }
@@ -94,7 +99,9 @@ impl SteppedSnapshot for Consumers {
 
 impl Consumers {
     fn version(&self) -> u8 {
-        if self.groups.values().any(|group| group.is_share()) {
+        if self.jumps.iter().len() > 0 {
+            VERSION_WITH_JUMPS
+        } else if self.groups.values().any(|group| group.is_share()) {
             VERSION_WITH_SHARE_GROUPS
         } else if self.groups.values().any(|group| group.subscribers.epoch != 0) {
             VERSION_WITH_SUBSCRIBERS
@@ -131,6 +138,10 @@ impl Consumers {
                 }
                 into.put_u64_le(self.steps);
                 into.put_u64_le(self.timestamp.0);
+                if version >= VERSION_WITH_JUMPS {
+                    into.put_u8(self.jumps.iter().len() as u8);
+                    self.jumps.iter().for_each(|jump| put_numbers(into, [jump.at.0, jump.by]));
+                }
                 into.put_u32_le(self.groups.len() as u32);
             }
             Item::Group(name, group) => {
@@ -214,8 +225,8 @@ impl ConsumersLoader {
 
     fn read_header(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_WITH_SHARE_GROUPS).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_SHARE_GROUPS}")
+        ensure((VERSION..=VERSION_WITH_JUMPS).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_JUMPS}")
         })?;
         (self.version, self.consumers.is_large) = (version, version == VERSION_LARGE);
         if version >= VERSION_WITH_SUBSCRIBERS {
@@ -223,8 +234,25 @@ impl ConsumersLoader {
         }
         self.consumers.steps = reader.u64("steps")?;
         self.consumers.timestamp = TimestampMs(reader.u64("log time")?);
+        if version >= VERSION_WITH_JUMPS {
+            self.read_jumps(reader)?;
+        }
         self.groups_left = reader.u32("groups")?;
         self.ids_left = (version < VERSION_WITH_TRANSACTIONS).then_some(0);
+        Ok(())
+    }
+
+    fn read_jumps(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let (count, mut last) = (reader.u8("clock jumps")?, TimestampMs::ZERO);
+        ensure(usize::from(count) <= JUMPS_MAX, || format!("{count} clock jumps; at most {JUMPS_MAX}"))?;
+        for _ in 0..count {
+            let (at, by) = (TimestampMs(reader.u64("time after a jump")?), reader.u64("length of a jump")?);
+            ensure(last < at && at <= self.consumers.timestamp && by > 0, || {
+                format!("the log's time cannot have jumped to {} by {by}", at.0)
+            })?;
+            self.consumers.jumps.add(Jump { at, by, ..Jump::default() });
+            last = at;
+        }
         Ok(())
     }
 

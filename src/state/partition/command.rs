@@ -14,7 +14,7 @@
 //! jump          11 | log time u64
 //! taken over    12 | leap u64
 //! timestamp type 13 | revision u64 | type before u8 | type u8                                   from level 4 on
-//! compaction    14 to 17, see `compaction`
+//! compaction    14 to 17 and 23 to 25, see `compaction`
 //! transactions  18 to 21, see `transactions`
 //! queue         22, see `queues`
 //! ```
@@ -25,7 +25,7 @@
 //! Decoding rejects unknown codes and flags, empty or overlong names, and trailing bytes. The service has already
 //! validated the batch.
 
-use super::compaction::{self, CompactionCommand, LEVEL_OF_COMPACTION};
+use super::compaction::CompactionCommand;
 use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
@@ -184,7 +184,7 @@ impl Command for PartitionCommand {
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
-            Some(kind) => compaction::KINDS.contains(kind).then_some(LEVEL_OF_COMPACTION),
+            Some(kind) => CompactionCommand::level_of(*kind),
         }
     }
 
@@ -195,14 +195,15 @@ impl Command for PartitionCommand {
         }
     }
 
+    /// A compaction pass checks the disk space itself, because it may be the way out of a full disk.
     fn adds_data(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
-            || command.first().copied().is_some_and(CompactionCommand::adds_data)
             || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
     fn is_vital(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_TRIM_TO | KIND_HOLD_SETTINGS | KIND_LET_GO)))
+            || command.first().copied().is_some_and(CompactionCommand::is_vital)
             || command.first().copied().is_some_and(TransactionCommand::is_vital)
     }
 }
@@ -313,7 +314,7 @@ impl PartitionCommand {
             kind if transactions::KINDS.contains(&kind) => {
                 PartitionCommand::Transaction(TransactionCommand::decode(kind, &mut reader)?)
             }
-            kind if compaction::KINDS.contains(&kind) => {
+            kind if CompactionCommand::level_of(kind).is_some() => {
                 PartitionCommand::Compaction(CompactionCommand::decode(kind, &mut reader)?)
             }
             kind => return Err(DecodeError::Forbidden { field: "kind of a partition's command", value: kind.into() }),

@@ -8,10 +8,10 @@
 use balsa_common::ids::{Offset, TimestampMs};
 
 /// The number of jumps tracked. Beyond it the two oldest are merged, which retains the records between them for longer.
-pub(super) const JUMPS_MAX: usize = 8;
+pub(crate) const JUMPS_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Jump {
+pub(crate) struct Jump {
     /// The log's time behind it.
     pub at: TimestampMs,
     /// Milliseconds; never zero.
@@ -29,11 +29,11 @@ pub struct Jumps {
 }
 
 impl Jumps {
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Jump> + ExactSizeIterator {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Jump> + ExactSizeIterator {
         self.all[..self.count.into()].iter()
     }
 
-    pub(super) fn add(&mut self, jump: Jump) {
+    pub(crate) fn add(&mut self, jump: Jump) {
         if usize::from(self.count) == JUMPS_MAX {
             self.all[1].by = self.all[1].by.saturating_add(self.all[0].by);
             self.keep_from(1);
@@ -52,6 +52,13 @@ impl Jumps {
         self.all.copy_within(first.., 0);
         self.all[JUMPS_MAX - first..].fill(Jump::default());
         self.count -= first as u8;
+    }
+
+    /// The time that has passed since `then`, without the jumps.
+    #[must_use]
+    pub fn age_ms(&self, now: TimestampMs, then: TimestampMs) -> u64 {
+        let later = self.iter().filter(|jump| then < jump.at && jump.at <= now);
+        later.fold(now.0.saturating_sub(then.0), |age, jump| age.saturating_sub(jump.by))
     }
 
     /// The log's time so long ago: what has an earlier stamp is older.
@@ -86,6 +93,9 @@ mod tests {
         jumps.add(jump(9_000, 2_000, 20));
         let ago = |age| jumps.ago(TimestampMs(9_100), age).0;
         assert_eq!([50, 100, 101, 2_100, 2_101, 2_200].map(ago), [9_050, 9_000, 6_999, 5_000, 1_999, 1_900]);
+        let age = |now, then| jumps.age_ms(TimestampMs(now), TimestampMs(then));
+        assert_eq!([9_000, 6_999, 5_000, 1_900].map(|then| age(9_100, then)), [100, 101, 2_100, 2_200]);
+        assert_eq!([age(9_000, 6_000), age(8_999, 6_000)], [1_000, 2_999], "a clock may be behind the log");
     }
 
     #[test]

@@ -18,7 +18,7 @@
 
 pub mod command;
 mod compaction;
-mod jumps;
+pub(crate) mod jumps;
 mod producers;
 mod proposals;
 mod queues;
@@ -34,7 +34,9 @@ mod histories;
 mod tests;
 
 pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
-pub use compaction::{Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION};
+pub use compaction::{
+    Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES,
+};
 pub use jumps::Jumps;
 pub use queues::{
     Ack, AckType, Acquire, Delivery, Holder, Lock, Queue, QueueChange, QueueCommand, QueueCounts, Queues, RecordState,

@@ -402,7 +402,7 @@ impl PartitionMachine {
         Some(session)
     }
 
-    fn hold_settings(&mut self, as_of: Revision) -> CommandResult {
+    pub(super) fn hold_settings(&mut self, as_of: Revision) -> CommandResult {
         self.settings_as_of = self.settings_as_of.max(as_of);
         if let Some(compaction) = &mut self.compaction {
             Arc::make_mut(compaction).hold_settings(as_of);
@@ -410,10 +410,16 @@ impl PartitionMachine {
         CommandResult::Done { value: self.settings_as_of.0, extra: 0 }
     }
 
-    fn trim_for_retention(&mut self, as_of: Revision, offset: Offset) -> Result<CommandResult, Rejection> {
-        if as_of < self.settings_as_of {
-            return Err(Rejection::Conflict { wanted: as_of.0, actual: self.settings_as_of.0 });
+    /// Rejects a deletion that follows outdated settings.
+    pub(super) fn check_settings(&self, as_of: Revision) -> Result<(), Rejection> {
+        match as_of < self.settings_as_of {
+            true => Err(Rejection::Conflict { wanted: as_of.0, actual: self.settings_as_of.0 }),
+            false => Ok(()),
         }
+    }
+
+    fn trim_for_retention(&mut self, as_of: Revision, offset: Offset) -> Result<CommandResult, Rejection> {
+        self.check_settings(as_of)?;
         self.trim_to(offset)
     }
 

@@ -86,7 +86,7 @@ impl SegmentsError {
         matches!(self, SegmentsError::NoSpace { .. })
     }
 
-    pub(super) fn write(file: &Path, source: io::Error) -> SegmentsError {
+    pub fn write(file: &Path, source: io::Error) -> SegmentsError {
         let file = file.to_path_buf();
         match disk::is_no_room(&source) {
             true => SegmentsError::NoSpace { file, source },

@@ -202,6 +202,11 @@ impl SparseIndex {
         Some(Start { position: entry.position, tail: entry.offset })
     }
 
+    /// The end offset before the last indexed frame that begins at or before a position.
+    pub fn offset_at(&self, position: u64) -> Option<Offset> {
+        self.entries[..self.entries.partition_point(|entry| entry.position <= position)].last().map(|it| it.offset)
+    }
+
     /// Where the first stretch behind `from` begins that may hold a record whose producer gave it that time or a later
     /// one; `None` if there is none.
     pub fn made(&self, time: TimestampMs, from: Offset, summary: &Summary) -> Option<Offset> {

@@ -58,7 +58,7 @@ pub use read::{
     LocatedFrames, MadeLocated, TimeLocated,
 };
 pub use repair::{RepairError, RepairJob, Repaired, Rewriting, Survey};
-pub use reset::{ResetDone, ResetJob};
+pub use reset::{ReplacedFiles, ResetDone, ResetJob};
 pub use scrub::Scrubbing;
 pub use shorten::{Reclaim, ShortenJob, Shortened, Shortening};
 pub use snapshot::{encode_snapshot, snapshot_path, SnapshotCheck, SnapshotReader, SnapshotWriter};

@@ -19,7 +19,9 @@ use super::trim::DropJob;
 use super::{Segment, Segments, SegmentsError};
 use crate::disk::{self, Disk};
 use crate::journal::base::Base;
+use balsa_common::ids::LogIndex;
 use bytes::Bytes;
+use raft::eraftpb::Entry;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -47,7 +49,33 @@ pub struct ResetDone {
     path: Arc<Path>,
 }
 
+/// Where a log is stored, just before a reset.
+pub struct ReplacedFiles {
+    /// Oldest first.
+    pub written: Vec<Arc<Path>>,
+    /// The path and header of the first segment, if no file is written yet.
+    pub unwritten: Option<(Arc<Path>, Bytes)>,
+    /// The entries that the files may lack.
+    pub later: Vec<Entry>,
+    pub last_index: LogIndex,
+}
+
 impl Segments {
+    /// `None` if the log is damaged, or is being replaced already.
+    #[must_use]
+    pub fn replaced_files(&self) -> Option<ReplacedFiles> {
+        if self.resetting.is_some() || self.segments.iter().any(|segment| segment.is_damaged) {
+            return None;
+        }
+        let written = self.segments.iter().take_while(|segment| segment.header.is_none());
+        Some(ReplacedFiles {
+            written: written.map(|segment| segment.path.clone()).collect(),
+            unwritten: self.oldest().header.clone().map(|header| (self.oldest().path.clone(), header)),
+            later: self.cache.after(self.synced_through).map(|frame| frame.view.entry()).collect(),
+            last_index: self.last_index(),
+        })
+    }
+
     /// Replaces the whole log with `base`. Appends continue right after it, in memory, and reads see only later
     /// entries. Nothing is flushed before [`Segments::finish_reset`]; [`Segments::begin_reset`] creates the files.
     pub fn reset(&mut self, base: Base) {

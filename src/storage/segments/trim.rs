@@ -98,6 +98,27 @@ impl Segments {
         below.filter(|(segment, _)| !self.is_replayed(segment)).map(|(segment, _)| segment.summary.end).sum()
     }
 
+    /// The last index, end offset and size of each sealed segment, oldest first. A trim frees space in these steps.
+    #[must_use]
+    pub fn sealed_sizes(&self) -> Vec<(LogIndex, Offset, u64)> {
+        let sealed = self.segments.iter().take(self.segments.len() - 1);
+        sealed.map(|Segment { summary, .. }| (summary.last_index, summary.tail, summary.end)).collect()
+    }
+
+    /// An offset after which the log has at least this many bytes, or its start.
+    #[must_use]
+    pub fn offset_before_last(&self, mut bytes: u64) -> Offset {
+        for segment @ Segment { summary, .. } in self.segments.iter().rev() {
+            if let Some(left) = bytes.checked_sub(summary.end - summary.frames_at) {
+                bytes = left;
+                continue;
+            }
+            let found = self.with_index(segment, |index| index.offset_at(summary.end - bytes));
+            return found.flatten().unwrap_or(summary.base_tail);
+        }
+        self.start_offset()
+    }
+
     /// A job that removes these segments' files, after those that wait already.
     pub(super) fn drop_files(&self, segments: Vec<Arc<Path>>) -> DropJob {
         self.drops.extend(segments);

@@ -4,6 +4,7 @@ use crate::recovery::{alone, done, files_below, found_and_start, replicas_agree,
 use crate::support::{expect, json_lines, wait_for, Cluster};
 use std::ops::Range;
 use std::path::Path;
+use std::process::Command;
 
 fn put(cluster: &Cluster, keys: Range<u32>, value: &str) {
     let lines: String = keys.map(|key| format!("{key}={value}{key:020000}\n")).collect();
@@ -98,4 +99,58 @@ async fn the_table_survives_a_move_the_loss_of_its_majority_and_the_loss_of_the_
     assert_eq!(contents(&new), table);
     assert!(!done(&new, "recover show").contains("lacks"));
     new.nobody_panicked();
+}
+
+/// Changes a byte of a value in the segments of a stopped node.
+fn damage(dir: &Path, value: &str) {
+    for file in
+        files_below(&dir.join("groups")).into_iter().filter(|file| file.extension().is_some_and(|it| it == "seg"))
+    {
+        let mut bytes = std::fs::read(&file).expect("it is read");
+        if let Some(at) = bytes.windows(value.len()).position(|window| window == value.as_bytes()) {
+            bytes[at] ^= 1;
+            std::fs::write(file, bytes).expect("it is written");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_missed_a_pass_keeps_its_old_table_for_a_recovery() {
+    let mut old = Cluster::start("compacted-previous", 5).await;
+    done(&old, "topic create users --compact");
+    done(&old, "partition move users --to 1,2,3");
+    fill(&old);
+    done(&old, "topic compact users");
+    put(&old, 100..101, "last");
+    let table = contents(&old);
+    replicas_agree(&old, "users", 3);
+    old.nodes[2].kill();
+    put(&old, 70..100, "replaced");
+    put(&old, 70..100, "new");
+    done(&old, "topic compact users");
+    wait_for("the trim", || (!old.nodes[..2].iter().any(|node| has_replaced_values(&node.dir))).then_some(()));
+
+    // The returning replica gets a snapshot, and then cannot get the pieces from key 100 on.
+    old.nodes[..2].iter_mut().for_each(|node| assert!(node.stop().success()));
+    old.nodes[..2].iter().for_each(|node| damage(&node.dir, "last0"));
+    old.nodes[..3].iter_mut().for_each(|node| node.start());
+    wait_for("the snapshot", || (!has_replaced_values(&old.nodes[2].dir.join("groups"))).then_some(()));
+    old.nodes[..3].iter_mut().for_each(|node| node.kill());
+
+    let copy = old.scratch.0.join("copy");
+    assert!(Command::new("cp").arg("-a").args([&old.nodes[2].dir, &copy]).status().expect("it runs").success());
+    old.nodes[2].start();
+    for line in ["node replace 1 --force", "node replace 2 --force", "partition recover users/0 --force"] {
+        wait_for(line, || run(&old, line).status.success().then_some(()));
+    }
+    assert_eq!(contents(&old), table);
+    assert!(!done(&old, "recover show").contains("lacks"));
+    let is_deleted = || std::fs::read_dir(old.nodes[2].dir.join("previous")).expect("it was created").next().is_none();
+    wait_for("the previous log to be deleted", || is_deleted().then_some(()));
+    old.nobody_panicked();
+
+    old.nodes[2..].iter_mut().for_each(|node| node.kill());
+    let mut new = Cluster::laid_out("compacted-previous-new", 3);
+    found_and_start(&format!("recover apply {} --force", copy.display()), &mut new).await;
+    assert_eq!(contents(&new), table);
 }

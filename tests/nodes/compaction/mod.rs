@@ -63,6 +63,8 @@ async fn a_pass_survives_its_leader_and_a_node_that_was_away_revives_no_key() {
     cluster.nodes[away].start();
     cluster.wait_until_up().await;
     run(&cluster, "verify t", "");
+    let has_previous_log = || fs::read_dir(cluster.nodes[away].dir.join("previous")).is_ok_and(|all| all.count() > 0);
+    wait_for("its previous log to be deleted", || (!has_previous_log()).then_some(()));
     (0..3).filter(|node| *node != away).for_each(|node| cluster.nodes[node].kill());
     assert_eq!(read(&cluster, "t --stale"), "4:b=2 6:c=2");
     cluster.nobody_panicked();

@@ -2,7 +2,9 @@
 
 use super::{append, json_of, read, wait_to_read};
 use crate::support::metrics::scrape;
-use crate::support::{expect, run, wait_for, wait_until, Cluster, BALSA};
+use crate::support::{expect, run, wait_for, wait_until, Cluster, BALSA, TIMEOUT};
+use balsa::batch::RecordRef;
+use balsa::client::Outgoing;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -53,6 +55,26 @@ async fn a_pass_without_disk_space_is_reported_and_runs_once_there_is_space() {
         assert_eq!(read(&cluster, "t"), records);
     }
     cluster.nobody_panicked();
+}
+
+#[tokio::test]
+async fn repeated_requests_store_no_further_copies_and_one_pass_follows_the_open_transaction() {
+    let cluster = Cluster::start("compaction-repeated", 1).await;
+    run(&cluster, "topic create t --compact", "");
+    put(&cluster, 0..200);
+    run(&cluster, "topic compact t", "");
+    let mut transaction = cluster.client().transaction_with_timeout(10 * TIMEOUT).await.expect("it begins");
+    let record = RecordRef { key: Some(b"0"), value: Some(b"0 new"), ..RecordRef::default() };
+    transaction.append("t", Outgoing { partition: Some(0), record }).await.expect("it is buffered");
+    transaction.flush().await.expect("it is sent");
+    for round in 1..6 {
+        run(&cluster, &format!("topic alter t --dirty-ratio 0.{round}"), "");
+        run(&cluster, "topic compact t", "");
+    }
+    let written = scrape(cluster.nodes[0].client)["balsa_compaction_written_bytes_total"];
+    assert!(written < 21e6, "only the first two passes free something: {written}");
+    transaction.commit().await.expect("it commits");
+    wait_for("the pass", || (keys(&cluster) == Vec::from_iter((1..200).chain([0]))).then_some(()));
 }
 
 #[tokio::test]

@@ -188,3 +188,33 @@ async fn a_restore_appends_each_record_once_although_it_and_the_leader_are_kille
     }
     assert_eq!(numbers(&cluster, "copy"), Vec::from_iter(0..400));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_view_of_a_restored_topic_equals_a_view_of_the_original() {
+    let cluster = Cluster::start("topic-view", 3).await;
+    done(&cluster, "topic create t --partitions 3");
+    let put = |partition: u32, lines: String| {
+        let line = ["append", "t", "-p", &partition.to_string(), "--json"];
+        expect(&cluster.balsa_fed(&line, lines.as_bytes()), 0, &[]);
+    };
+    let line = |key: &str, value: Value| json!({"key": key, "value": value}).to_string() + "\n";
+    // The old values would be restored last.
+    put(0, (0..3_000).map(|number| line(&format!("other{number}"), json!("x".repeat(1_000)))).collect());
+    put(0, ["deleted", "moved", "back"].map(|key| line(key, json!("old"))).concat());
+    put(1, line("deleted", Value::Null) + &line("moved", json!("new")) + &line("back", json!("away")));
+    put(2, line("moved", json!("newest")));
+    put(0, line("back", json!("home")));
+    back_up(&cluster);
+    restore(&cluster, "t", 0, &[]);
+    let view = |topic| {
+        let all = done(&cluster, &format!("view {topic} list --dir {}", cluster.scratch.0.join("views").display()));
+        Vec::from_iter(all.lines().filter(|line| !line.starts_with("other")).map(str::to_owned))
+    };
+    assert_eq!([view("t"), view("t-restored")], [["back\thome", "moved\tnewest"]; 2]);
+    for partition in 0..3 {
+        assert_eq!(
+            contents(&cluster, &format!("t -p {partition}")),
+            contents(&cluster, &format!("t-restored -p {partition}"))
+        );
+    }
+}

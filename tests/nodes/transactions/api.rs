@@ -139,3 +139,20 @@ async fn an_atomic_append_larger_than_its_buffer_shows_all_lines_or_none() {
     assert!(found == lines, "{} lines were read", found.len());
     cluster.nobody_panicked();
 }
+
+#[tokio::test]
+async fn a_reset_or_deletion_wins_over_the_offsets_of_an_open_transaction() {
+    let cluster = Cluster::start("transactions-superseded", 1).await;
+    let client = cluster.client();
+    run(&cluster, "topic create t", "");
+    run(&cluster, "append t", &"x\n".repeat(10));
+    for (change, expected) in [("consumers reset g t --to 9", Some(9)), ("consumers delete g", None)] {
+        let mut transaction = client.transaction().await.expect("it begins");
+        let pending = GroupPosition { topic: "t".into(), partition: 0, offset: Offset(5) };
+        transaction.commit_offsets("g", &[pending]).await.expect("they are pending");
+        run(&cluster, change, "");
+        transaction.commit().await.expect("it commits");
+        let group = client.consumer_group("g").await.expect("it is described");
+        assert_eq!(group.map(|group| group.positions[0].offset.0), expected, "{change}");
+    }
+}

@@ -117,7 +117,8 @@ impl Stage {
             ("clock", [node, what]) => self.clock(node, what),
             ("jumps", ["told"]) => {
                 for node in self.all() {
-                    self.cluster.act(node, |replica| replica.set_jumps(JumpNotices::Yes));
+                    self.cluster
+                        .act(node, |replica| replica.set_jumps(JumpNotices::Yes(balsa::common::level::Level::NEWEST)));
                 }
             }
             ("forge", [link, kind, fields @ ..]) => self.forge(link, kind, fields),

@@ -236,6 +236,7 @@ fn options(node: NodeId, journal: &Journal, boot: u64) -> HostOptions {
         replica: ReplicaOptions { tick_ms: TICK_MS, election_ticks: 100, ..replica },
         segments: SegmentsOptions { index_stride_bytes: 1, ..SegmentsOptions::of(GroupId::CATALOG) },
         groups_dir: GROUPS_DIR.into(),
+        keeps_previous_logs: false,
         base_move_bytes: 1 << 20,
         reserve_bytes: RESERVE_BYTES,
         snapshot_overhead_bytes: 1 << 10,

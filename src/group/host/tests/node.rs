@@ -291,6 +291,7 @@ fn options(node: NodeId, journal: &Journal, boot: u64) -> HostOptions {
         replica: ReplicaOptions { seed: 0, ..ReplicaOptions::new(GroupId::CATALOG, ReplicaId::founding(node), boot) },
         segments: SegmentsOptions { segment_bytes: SEGMENT_BYTES, index_stride_bytes: 1 << 10, ..segments },
         groups_dir: "/data/groups".into(),
+        keeps_previous_logs: false,
         base_move_bytes: 1 << 20,
         reserve_bytes: RESERVE_BYTES,
         snapshot_overhead_bytes: 1 << 10,

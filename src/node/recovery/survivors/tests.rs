@@ -50,7 +50,7 @@ fn the_highest_term_counts_that_any_replica_has_heard_of() {
 #[test]
 fn a_condemned_replica_lends_the_entries_that_join_the_best_log() {
     let with = |own: RecoveredGroup, condemned: RecoveredGroup| {
-        let mut best = Best { node: NodeId(1), stored: own, term: Term(1) };
+        let mut best = Best { others: Vec::new(), node: NodeId(1), stored: own, term: Term(1) };
         best.take_entries(condemned).then_some(best.stored)
     };
     assert_eq!(with(log(&[1, 1, 1], 1), log(&[1, 1], 0)), Some(log(&[1, 1, 1], 1)), "it has nothing further");
@@ -63,7 +63,7 @@ fn a_condemned_replica_lends_the_entries_that_join_the_best_log() {
 #[test]
 fn the_terms_and_the_commit_of_a_condemned_replica_count() {
     for (heard_of, terms, expected) in [(9, &[1][..], (9, 0)), (2, &[1, 7], (7, 1)), (2, &[1, 2], (5, 1))] {
-        let mut best = Best { node: NodeId(1), stored: log(&[1], 0), term: Term(5) };
+        let mut best = Best { others: Vec::new(), node: NodeId(1), stored: log(&[1], 0), term: Term(5) };
         let hard_state = HardState { term: heard_of, commit: 1, vote: 0 };
         assert!(best.take_entries(RecoveredGroup { hard_state, ..log(terms, 0) }));
         assert_eq!((best.term.0, best.stored.hard_state.commit), expected);

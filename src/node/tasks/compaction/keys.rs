@@ -19,6 +19,8 @@ pub(super) struct KeyIndex {
     marked: RoaringTreemap,
     /// The size of the added records that are not known to be superseded.
     pub live_bytes: u64,
+    /// The size of all added records without compression.
+    pub uncompressed_bytes: u64,
 }
 
 fn hash(key: &[u8]) -> KeyHash {
@@ -31,6 +33,7 @@ impl KeyIndex {
     /// Records must be added in the order of their offsets.
     pub fn add(&mut self, record: &StoredRecord<'_>, bytes: u32) {
         let replaced = record.key.and_then(|key| self.newest.insert(hash(key), (record.offset, bytes)));
+        self.uncompressed_bytes += record.bytes() as u64;
         self.live_bytes += u64::from(bytes);
         self.live_bytes = self.live_bytes.saturating_sub(replaced.map_or(0, |(_, bytes)| bytes.into()));
     }

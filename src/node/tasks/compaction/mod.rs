@@ -1,7 +1,9 @@
 //! Compacts the partitions that this node leads. `state::partition::compaction` describes passes and pieces.
 //!
 //! - `plan`: whether a pass is due, and how far it reaches.
-//! - `pass`: reads the records, and proposes the survivors.
+//! - `source`: reads the records, and chooses the survivors.
+//! - `space`: whether they fit on the disks.
+//! - `pass`: proposes them.
 //! - `keys`: which records are superseded, in bounded memory.
 //! - `pace`: leaves the disk to clients.
 //!
@@ -11,6 +13,9 @@ mod keys;
 mod pace;
 mod pass;
 mod plan;
+mod source;
+mod space;
+mod stop;
 
 use balsa_common::background;
 use balsa_common::clock::Clock;
@@ -23,11 +28,14 @@ use balsa_server::service::Service;
 use balsa_state::catalog::Cleanup;
 use futures::future::{FutureExt, RemoteHandle};
 use pace::Pace;
+use plan::Planner;
 use slog::{warn, Logger};
+use space::{Disks, Outlook};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
 use std::time::Duration;
+use stop::Stop;
 use tokio::time::Instant;
 
 const ROUND: Duration = if cfg!(madsim) { Duration::from_millis(200) } else { Duration::from_secs(1) };
@@ -39,17 +47,10 @@ const CHECK_ROUNDS: u32 = 5;
 const DELAY_ROUNDS: u32 = if cfg!(madsim) { 10 } else { 60 };
 const PASSES_AT_ONCE: usize = 2;
 
-/// Why a pass ended early.
-enum Stop {
-    /// The leader or the settings changed, or the node is overloaded.
-    Interrupted,
-    /// An operator may have to act.
-    Stuck(String),
-}
-
 /// What all passes of a node share.
 struct Shared {
     router: Router,
+    service: Service,
     metrics: Arc<Metrics>,
     pace: Pace,
     /// The disk space that running passes will need.
@@ -59,7 +60,6 @@ struct Shared {
 
 pub(super) struct Cleaner {
     shared: Arc<Shared>,
-    service: Service,
     clock: Clock,
     partitions: BTreeMap<(GroupId, Term), Schedule>,
 }
@@ -74,13 +74,15 @@ struct Schedule {
     seen: (LogIndex, Cleanup),
     moving_since: Option<Instant>,
     stuck: Option<String>,
+    /// See [`Outlook::warning`].
+    short_of_space: Option<String>,
 }
 
 impl Cleaner {
     pub fn new(router: Router, service: Service, clock: Clock, log: Logger) -> Cleaner {
         let (metrics, pace, reserved_bytes) = (service.counters(), Pace::default(), AtomicU64::new(0));
-        let shared = Arc::new(Shared { router, metrics, pace, reserved_bytes, log });
-        Cleaner { shared, service, clock, partitions: BTreeMap::new() }
+        let shared = Arc::new(Shared { router, service, metrics, pace, reserved_bytes, log });
+        Cleaner { shared, clock, partitions: BTreeMap::new() }
     }
 
     /// Updates the schedules, and returns the partitions to examine, the most urgent first.
@@ -90,10 +92,11 @@ impl Cleaner {
             let groups = tick.catalog.topic_by_id(topic).into_iter().flat_map(|topic| topic.groups.iter());
             for leader @ Leadership { group, term } in groups.filter_map(|group| tick.leadership(*group)) {
                 let mut schedule = before.remove(&(group, term)).unwrap_or_default();
-                schedule.collect(group, &self.shared.log);
                 let state = self.shared.router.partition(group).and_then(|view| view.compaction).unwrap_or_default();
+                let is_requested = state.requested > state.served;
+                schedule.collect(group, is_requested, &self.shared.log);
                 let is_moving = tick.catalog.partition(group).is_some_and(|it| it.plan.wanted.is_some());
-                if schedule.is_due((state.requested, cleanup), is_moving && state.requested <= state.served) {
+                if schedule.is_due((state.requested, cleanup), is_moving && !is_requested) {
                     due.insert((schedule.next_check, group), (leader, topic));
                 }
                 self.partitions.insert((group, term), schedule);
@@ -105,15 +108,20 @@ impl Cleaner {
 
 impl Schedule {
     /// Takes the result of a pass that has ended.
-    fn collect(&mut self, group: GroupId, log: &Logger) {
+    fn collect(&mut self, group: GroupId, is_requested: bool, log: &Logger) {
         let Some(ended) = self.running.as_mut().and_then(FutureExt::now_or_never) else { return };
         let rounds = match ended {
             Ok(()) => {
                 self.stuck = None;
-                CHECK_ROUNDS
+                // The pass may have begun before the request.
+                if is_requested {
+                    0
+                } else {
+                    CHECK_ROUNDS
+                }
             }
             Err(Stop::Interrupted) => 1,
-            Err(Stop::Stuck(reason)) => {
+            Err(Stop::NoSpace(reason) | Stop::Stuck(reason)) => {
                 warn!(log, "compaction is stuck"; "group" => %group, "reason" => &reason,
                     "advice" => "the node retries every minute; see docs/troubleshooting.md#compaction-is-stuck");
                 self.stuck = Some(reason);
@@ -141,15 +149,24 @@ impl LeaderTask for Cleaner {
     const FIRST: Next = Next::After(ROUND);
 
     async fn tick(&mut self, tick: &Tick) -> Next {
-        let mut due = self.due(tick).into_iter();
+        let (mut due, shared, mut disks) = (self.due(tick).into_iter(), self.shared.clone(), None);
         let mut running = self.partitions.values().filter(|schedule| schedule.running.is_some()).count();
         while running < PASSES_AT_ONCE {
             let Some((leader, topic)) = due.next() else { break };
             let schedule = self.partitions.entry((leader.group, leader.term)).or_default();
-            // The local clock only decides when to look. The pass plans again with the log's time.
-            if let Ok(None) =
-                plan::plan(&self.shared.router, leader.group, &tick.catalog, topic, self.clock.now()).await
-            {
+            let plan = async {
+                let disks = match &mut disks {
+                    Some(known) => known,
+                    unknown => unknown.insert(Disks::now(&shared.router).await?),
+                };
+                let outlook = Outlook::of(&shared.router, leader.group, disks).await?;
+                schedule.short_of_space.clone_from(&outlook.warning);
+                // The local clock only decides when to look. The pass plans again with the log's time.
+                Planner::new(&shared.router, &tick.catalog, (topic, leader.group), self.clock.now())?
+                    .plan(&outlook)
+                    .await
+            };
+            if let Ok(None) = plan.await {
                 (schedule.next_check, schedule.stuck) = (Some(Instant::now() + ROUND * CHECK_ROUNDS), None);
                 continue;
             }
@@ -159,7 +176,9 @@ impl LeaderTask for Cleaner {
             running += 1;
         }
         let stuck = self.partitions.iter().filter_map(|((group, _), it)| Some((*group, it.stuck.clone()?)));
-        self.service.topics().set_stuck_compactions(stuck.collect());
+        let unstuck = self.partitions.iter().filter(|(_, it)| it.stuck.is_none());
+        let short = unstuck.filter_map(|((group, _), it)| Some((*group, it.short_of_space.clone()?)));
+        shared.service.topics().set_compaction_problems(stuck.collect(), short.collect());
         Next::After(if due.len() > 0 { BUSY_ROUND } else { ROUND })
     }
 }

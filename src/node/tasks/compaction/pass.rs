@@ -1,39 +1,46 @@
-//! One pass over a partition: indexes the keys of the uncompacted records, then proposes all survivors in pieces.
-//!
-//! The last record of a pass always survives, even an expired tombstone. Consumers that read up to the end offset, such as
-//! Kafka Connect, would otherwise wait for ever.
-//!
-//! A pass stays below the last stable offset. It ignores aborted batches and markers, and makes the survivors plain.
+//! One pass over a partition: indexes the keys of the uncompacted records, checks that the survivors fit on the disks, and
+//! proposes them in pieces. A pass that does not fit writes nothing.
 
 use super::keys::KeyIndex;
-use super::plan::{plan, Plan};
+use super::plan::{Plan, Planner};
+use super::source::Source;
+use super::space::{Disks, Forecast, Outlook, Room};
 use super::{Shared, Stop};
-use balsa_batch::{self as batch, OpenBatch, PackedError, StoredRecord};
-use balsa_common::ids::{Offset, ProducerId, TopicId};
+use balsa_common::backoff::Backoff;
+use balsa_common::ids::{ProducerId, TopicId};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, COMPACTED_PIECES_MAX, COMPACTED_PIECE_BYTES_MIN};
 use balsa_common::results::{CommandResult, Rejection};
-use balsa_group::driver::{CommandError, Committed, Leadership, ReadOutcome};
-use balsa_server::router::{CommitMark, RouteError};
-use balsa_server::stable_reader::is_committed;
-use balsa_state::partition::{CompactionCommand, Keep, PartitionCommand, Pass};
-use balsa_storage::segments::{ReadBatch, SegmentsError};
-use slog::info;
-use std::ops::Range;
+use balsa_group::driver::{Committed, Leadership};
+use balsa_server::router::CommitMark;
+use balsa_state::partition::{Begin, CompactionCommand, Keep, PartitionCommand, Pass};
+use slog::{info, warn};
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, Instant};
 
-/// Reading this many bytes is throttled like writing one.
-const READS_PER_WRITE: usize = 8;
-/// How often in a row a file may be replaced just before it is read.
-const READ_TRIES: usize = 4;
+/// With this many times the stored bytes free, the survivors are not measured first.
+const PLENTY: u64 = 8;
+/// The disks are checked at least once in this many bytes.
+const BUDGET_BYTES_MAX: u64 = 32 << 20;
+/// How long the nodes take to report the space that a write has used.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
+/// How long a pass waits for the deletion of the segments that it has replaced.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Run {
-    shared: Arc<Shared>,
+struct Run<'a> {
+    source: Source<'a>,
     leader: Leadership,
-    pass: Pass,
-    /// The first offset that was uncompacted when this leader started.
-    clean: Offset,
-    reserved_bytes: u64,
+    keys: KeyIndex,
+    piece_bytes: usize,
+    /// The most disk space that the pass needs, if it was measured.
+    needed: Option<u64>,
+    /// See [`Room::usable`].
+    gives_back: u64,
+    /// This pass's part of [`Shared::reserved_bytes`].
+    reserved: u64,
+    /// Bytes that may be written before the disks are checked again.
+    budget: u64,
 }
 
 /// Starts or resumes a pass if one is due, and runs it to its end.
@@ -43,23 +50,47 @@ pub(super) async fn run(shared: Arc<Shared>, leader: Leadership, topic: TopicId)
     let now =
         commit(&shared, leader, PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) }).await?.timestamp;
     let catalog = router.fresh_catalog().await?;
-    match plan(router, group, &catalog, topic, now).await? {
-        None => return Ok(()),
-        Some(Plan::Resume) => {}
-        Some(Plan::Begin(begin)) => propose(&shared, leader, CompactionCommand::Begin(begin)).await?,
+    let outlook = Outlook::of(router, group, &Disks::now(router).await?).await?;
+    let planner = Planner::new(router, &catalog, (topic, group), now)?;
+    let command = match planner.plan(&outlook).await? {
+        None | Some(Plan::NoteTime) => return Ok(()),
+        Some(Plan::Defer(command)) => return propose(&shared, leader, command).await,
+        Some(Plan::Begin(begin)) => return begin_pass(&shared, leader, &planner, begin).await,
+        Some(Plan::Resume(command)) => command,
+    };
+    if let Some(command) = command {
+        propose(&shared, leader, command).await?;
     }
-    let state = router.partition(group).and_then(|view| view.compaction).ok_or(Stop::Interrupted)?;
-    let Some(pass) = state.pass else { return Ok(()) };
-    let mut run = Run { shared: shared.clone(), leader, pass, clean: state.clean, reserved_bytes: 0 };
-    let keys = run.index_keys().await?;
-    let old_bytes: u64 = state.pieces_from(pass.cursor).iter().map(|piece| u64::from(piece.bytes)).sum();
-    run.reserve(old_bytes + keys.live_bytes).await?;
-    // Small pieces delay appends less, but their number is limited.
-    let piece_bytes = (state.bytes() + keys.live_bytes) as usize / (COMPACTED_PIECES_MAX / 4);
-    run.write_survivors(&keys, piece_bytes.clamp(COMPACTED_PIECE_BYTES_MIN, BATCH_BYTES_DEFAULT)).await?;
-    shared.metrics.compaction.passes.add(1);
-    info!(shared.log, "partition compacted"; "group" => %group, "below" => %pass.through);
-    Ok(())
+    let Some(pass) = open_pass(&shared, leader)? else { return Ok(()) };
+    let Pass { cursor, through, horizon, .. } = pass;
+    let source = Source { shared: &shared, group, cursor, clean: planner.clean, through, horizon };
+    let stop = match async { Run::prepare(source, leader, &planner, true).await?.write_survivors(pass).await }.await {
+        Err(stop @ (Stop::NoSpace(_) | Stop::Stuck(_))) => stop,
+        ended => return ended,
+    };
+    // Newer records may have deleted enough keys for another pass to succeed.
+    let planner = Planner::new(router, &catalog, (topic, group), now)?;
+    let may_replace = matches!(stop, Stop::NoSpace(_)) || planner.state.requested > pass.planned_at;
+    match planner.plan_new(&outlook).await {
+        Ok(Some(Plan::Begin(begin))) if may_replace && begin.through > through => {
+            begin_pass(&shared, leader, &planner, begin).await
+        }
+        _ => Err(stop),
+    }
+}
+
+async fn begin_pass(shared: &Shared, leader: Leadership, planner: &Planner<'_>, begin: Begin) -> Result<(), Stop> {
+    let (cursor, clean, horizon) = (planner.view.start, planner.clean, planner.horizon());
+    let source = Source { shared, group: leader.group, cursor, clean, through: begin.through, horizon };
+    let mut run = Run::prepare(source, leader, planner, false).await?;
+    propose(shared, leader, CompactionCommand::Begin(begin)).await?;
+    let Some(pass) = open_pass(shared, leader)? else { return Ok(()) };
+    (run.source.cursor, run.source.horizon) = (pass.cursor, pass.horizon);
+    run.write_survivors(pass).await
+}
+
+fn open_pass(shared: &Shared, leader: Leadership) -> Result<Option<Pass>, Stop> {
+    Ok(shared.router.partition(leader.group).and_then(|view| view.compaction).ok_or(Stop::Interrupted)?.pass)
 }
 
 /// Returns once the local view shows the command's effect.
@@ -80,107 +111,74 @@ async fn propose(shared: &Shared, leader: Leadership, command: CompactionCommand
     }
 }
 
-impl Run {
-    async fn index_keys(&self) -> Result<KeyIndex, Stop> {
-        let (mut keys, mut unread) = (KeyIndex::default(), self.clean..self.pass.through);
-        while !unread.is_empty() {
-            let earlier = self.clean..unread.start;
-            while !unread.is_empty() && !keys.is_full() {
-                self.visit_next(&mut unread, |record, bytes| keys.add(record, bytes)).await?;
-            }
-            if unread.is_empty() {
-                break;
-            }
-            let mut older = self.pass.cursor..unread.start;
-            while !older.is_empty() {
-                let mark = |record: &StoredRecord<'_>, bytes: u32| {
-                    if keys.mark(record) && earlier.contains(&record.offset) {
-                        keys.live_bytes = keys.live_bytes.saturating_sub(bytes.into());
-                    }
-                };
-                self.visit_next(&mut older, mark).await?;
-            }
-            keys.clear();
-        }
-        Ok(keys)
-    }
-
-    /// Visits the next records, each with its share of its batch's size.
-    async fn visit_next(
-        &self,
-        unread: &mut Range<Offset>,
-        mut visit: impl FnMut(&StoredRecord<'_>, u32),
-    ) -> Result<(), Stop> {
-        let (wanted, batches) = self.read_next(unread).await?;
-        for read in batches.into_iter().filter(|read| !batch::is_marker(&read.batch)) {
-            let open = OpenBatch::of(&read.batch)?;
-            let records = open.records()?;
-            let bytes = Keep::len_of(&read).div_ceil(records.len().max(1)) as u32;
-            records.iter().filter(|record| wanted.contains(&record.offset)).for_each(|record| visit(record, bytes));
-        }
-        Ok(())
-    }
-
-    /// Takes some offsets from the front of `unread`, and returns them with the batches that overlap them.
-    async fn read_next(&self, unread: &mut Range<Offset>) -> Result<(Range<Offset>, Vec<ReadBatch>), Stop> {
-        let (Shared { router, metrics, pace, .. }, from) = (&*self.shared, unread.start);
-        let mut tries = 1..READ_TRIES;
-        let (mut batches, aborts) = loop {
-            let (outcome, aborts) = router.read_stable(self.leader.group, from, 4 * COMPACTED_PIECE_BYTES_MIN).await?;
-            match outcome {
-                ReadOutcome::Batches(batches) => break (batches, aborts),
-                ReadOutcome::Trimmed { start: next } | ReadOutcome::Gap { end: next } => {
-                    unread.start = next;
-                    return Ok((next..next, Vec::new()));
+impl<'a> Run<'a> {
+    /// Indexes the keys, and reserves disk space. A pass that filled the disks would stop all appends, and could not finish.
+    async fn prepare(
+        source: Source<'a>,
+        leader: Leadership,
+        planner: &Planner<'_>,
+        is_open: bool,
+    ) -> Result<Run<'a>, Stop> {
+        let (shared, keys) = (source.shared, source.index_keys().await?);
+        let bytes_max = planner.state.bytes() + keys.live_bytes;
+        // Small pieces delay appends less, but their number is limited.
+        let piece_bytes =
+            (bytes_max as usize / (COMPACTED_PIECES_MAX / 4)).clamp(COMPACTED_PIECE_BYTES_MIN, BATCH_BYTES_DEFAULT);
+        let mut run = Run { source, leader, keys, piece_bytes, needed: None, gives_back: 0, reserved: 0, budget: 0 };
+        let others = || shared.reserved_bytes.load(Ordering::Relaxed);
+        let plenty = (PLENTY * bytes_max).max(planner.state.bytes() + run.keys.uncompressed_bytes);
+        if is_open || run.room().await?.usable(0) <= plenty + others() {
+            let (needed, saved) = run.measure(planner).await?;
+            // Only the end of an open pass frees what it has written.
+            (run.needed, run.gives_back) = (Some(needed), if is_open { u64::MAX } else { saved });
+            while let Err(stop) = run.room().await?.check(needed + others(), run.gives_back) {
+                if others() == 0 {
+                    return Err(stop);
                 }
-                ReadOutcome::Moved(_) if tries.next().is_some() => {}
-                ReadOutcome::Moved(error) | ReadOutcome::Failed(error) => return Err(error.into()),
-                ReadOutcome::NotYet => return Err(Stop::Interrupted),
+                sleep(REPORT_DELAY).await;
             }
-        };
-        for read in &batches {
-            // Records that a faulty read has skipped must not become a gap on all replicas.
-            if read.base_offset > unread.start.max(self.clean) {
-                return Err(Stop::Stuck(format!("the record at offset {} cannot be read", unread.start)));
-            }
-            unread.start = read.end();
         }
-        batches.retain(|read| read.base_offset < unread.end);
-        let bytes: usize = batches.iter().map(|read| read.batch.len()).sum();
-        metrics.compaction.read_bytes.add(bytes as u64);
-        pace.wait(metrics, bytes / READS_PER_WRITE).await;
-        let is_last_marker = |read: &ReadBatch| read.end() == self.pass.through && batch::is_marker(&read.batch);
-        batches.retain(|read| is_committed(read, &aborts) || is_last_marker(read));
-        Ok((from..unread.start.min(unread.end), batches))
+        run.reserved = run.needed.unwrap_or(bytes_max);
+        shared.reserved_bytes.fetch_add(run.reserved, Ordering::Relaxed);
+        Ok(run)
     }
 
-    /// A pass that filled a disk would stop all appends, and could not finish.
-    async fn reserve(&mut self, bytes: u64) -> Result<(), Stop> {
-        self.reserved_bytes = bytes;
-        let needed = bytes + self.shared.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let (catalog, space) = (self.shared.router.catalog(), self.shared.router.room().await);
-        let nodes = catalog.partition(self.leader.group).map(|partition| partition.nodes()).unwrap_or_default();
-        match space.into_iter().find(|(node, usable)| nodes.contains(node) && *usable < needed) {
-            None => Ok(()),
-            Some((node, usable)) => Err(Stop::Stuck(format!(
-                "node {node} needs {} MiB more disk space for a copy of the surviving records",
-                (needed - usable).div_ceil(1 << 20)
-            ))),
-        }
+    async fn room(&self) -> Result<Room, Stop> {
+        let router = &self.source.shared.router;
+        Disks::now(router).await?.room_for(router, self.leader.group)
     }
 
-    async fn write_survivors(&self, keys: &KeyIndex, piece_bytes: usize) -> Result<(), Stop> {
-        let Pass { number, cursor, through, .. } = self.pass;
-        let empty = |from| Keep { pass: number, from, ..Keep::default() };
-        let (mut unread, mut piece, mut bytes) = (cursor..through, empty(cursor), 0);
+    /// The most disk space that the pass needs at any moment, and the bytes that it saves in the end.
+    async fn measure(&self, planner: &Planner<'_>) -> Result<(u64, u64), Stop> {
+        let Source { shared, group, cursor, clean, through, .. } = self.source;
+        let mut forecast = Forecast::of(&shared.router, group, &planner.state, clean).await?;
+        let (mut unread, mut replaced) = (cursor..through, 0);
         while !unread.is_empty() {
-            let (wanted, batches) = self.read_next(&mut unread).await?;
+            let (wanted, batches) = self.source.read_next(&mut unread).await?;
             for read in batches {
-                let (survivors, has_tombstones) = self.survivors(keys, &read, &wanted)?;
-                let kept_bytes = survivors.iter().map(|kept| kept.batch.len()).sum();
-                piece.saved_bytes += read.batch.len().saturating_sub(kept_bytes) as u64;
+                let (survivors, _) = self.source.survivors(&self.keys, &read, &wanted)?;
+                replaced += Keep::len_of(&read) as u64;
+                forecast.write(survivors.iter().map(Keep::len_of).sum::<usize>() as u64, read.end());
+            }
+        }
+        Ok((forecast.peak, replaced.saturating_sub(forecast.written)))
+    }
+
+    async fn write_survivors(mut self, Pass { number, .. }: Pass) -> Result<(), Stop> {
+        let Source { shared, group, cursor, through, .. } = self.source;
+        let empty = |from| Keep { pass: number, from, ..Keep::default() };
+        let (mut unread, mut piece, mut bytes, mut grown) = (cursor..through, empty(cursor), 0, 0);
+        while !unread.is_empty() {
+            let (wanted, batches) = self.source.read_next(&mut unread).await?;
+            for read in batches {
+                let (survivors, has_tombstones) = self.source.survivors(&self.keys, &read, &wanted)?;
+                // Later savings make up for growth first.
+                let owed = grown + survivors.iter().map(|kept| kept.batch.len() as u64).sum::<u64>();
+                piece.saved_bytes += (read.batch.len() as u64).saturating_sub(owed);
+                grown = owed.saturating_sub(read.batch.len() as u64);
                 for kept in survivors {
-                    if let Some(last) = piece.batches.last().filter(|_| bytes + Keep::len_of(&kept) > piece_bytes) {
+                    let is_full = bytes + Keep::len_of(&kept) > self.piece_bytes;
+                    if let Some(last) = piece.batches.last().filter(|_| is_full) {
                         let to = last.end().max(read.base_offset);
                         self.write(Keep { to, ..std::mem::replace(&mut piece, empty(to)) }).await?;
                         bytes = 0;
@@ -191,75 +189,53 @@ impl Run {
                 }
             }
         }
-        self.write(Keep { to: through, ..piece }).await
-    }
-
-    /// What remains of a batch, and whether that includes a tombstone that can expire.
-    fn survivors(
-        &self,
-        keys: &KeyIndex,
-        read: &ReadBatch,
-        wanted: &Range<Offset>,
-    ) -> Result<(Vec<ReadBatch>, bool), Stop> {
-        if batch::is_marker(&read.batch) {
-            return Ok((vec![read.clone()], false));
+        if grown > 0 {
+            shared.service.topics().add_compaction_growth(group, grown);
+            shared.metrics.compaction.grown_bytes.add(grown);
         }
-        let open = OpenBatch::of(&read.batch)?;
-        let mut records = open.records()?;
-        let count = records.len();
-        let can_expire = |record: &StoredRecord<'_>| record.is_tombstone && record.offset.next() < self.pass.through;
-        let has_expired = |record: &StoredRecord<'_>| can_expire(record) && record.offset < self.pass.horizon;
-        records.retain(|record| wanted.contains(&record.offset) && !has_expired(record) && !keys.is_superseded(record));
-        let batches = match records.len() == count && !batch::is_transactional(&read.batch) {
-            // A slice would keep the whole chunk that was read in memory, for each of a piece's batches.
-            true => vec![read.batch.to_vec().into()],
-            false => open.with_only(&records),
-        };
-        Ok((batches.into_iter().map(|batch| read.with_batch(batch)).collect(), records.iter().any(can_expire)))
+        if grown > BATCH_BYTES_DEFAULT as u64 {
+            warn!(shared.log, "batches have grown in a compaction pass"; "group" => %group, "bytes" => grown,
+                "advice" => "Balsa compresses less well than the producer; see docs/compaction.md#disk-space");
+        }
+        self.write(Keep { to: through, ..piece }).await?;
+        shared.metrics.compaction.passes.add(1);
+        info!(shared.log, "partition compacted"; "group" => %group, "below" => %through);
+        Ok(())
     }
 
-    async fn write(&self, piece: Keep) -> Result<(), Stop> {
-        let bytes = piece.batches.iter().map(Keep::len_of).sum();
-        self.shared.pace.wait(&self.shared.metrics, bytes).await;
-        propose(&self.shared, self.leader, CompactionCommand::Keep(piece)).await?;
-        self.shared.metrics.compaction.written_bytes.add(bytes as u64);
+    async fn write(&mut self, piece: Keep) -> Result<(), Stop> {
+        let (shared, bytes) = (self.source.shared, piece.batches.iter().map(Keep::len_of).sum());
+        shared.pace.wait(&shared.metrics, bytes).await;
+        self.await_space(bytes as u64).await?;
+        propose(shared, self.leader, CompactionCommand::Keep(piece)).await?;
+        shared.metrics.compaction.written_bytes.add(bytes as u64);
+        Ok(())
+    }
+
+    /// Appends take space too, and the deletions that the pass counts on may be late.
+    async fn await_space(&mut self, bytes: u64) -> Result<(), Stop> {
+        let (until, mut backoff) = (Instant::now() + DELETION_TIMEOUT, Backoff::BACKGROUND);
+        while self.budget < bytes {
+            let mut room = self.room().await?;
+            if room.usable(self.gives_back) / PLENTY < self.reserved {
+                sleep(REPORT_DELAY).await;
+                room = self.room().await?;
+            }
+            match (room.check(bytes, self.gives_back), self.needed) {
+                (Ok(()), _) => self.budget = bytes.max(BUDGET_BYTES_MAX.min(room.usable(self.gives_back) / 2)),
+                // The next attempt measures, and may borrow from the reserve.
+                (Err(_), None) => return Err(Stop::Interrupted),
+                (Err(_), Some(needed)) if Instant::now() >= until => room.check(needed.max(bytes), self.gives_back)?,
+                (Err(_), Some(_)) => backoff.wait().await,
+            }
+        }
+        self.budget -= bytes;
         Ok(())
     }
 }
 
-impl Drop for Run {
+impl Drop for Run<'_> {
     fn drop(&mut self) {
-        self.shared.reserved_bytes.fetch_sub(self.reserved_bytes, Ordering::Relaxed);
-    }
-}
-
-impl From<CommandError> for Stop {
-    fn from(error: CommandError) -> Stop {
-        match error {
-            CommandError::DiskFull { .. } => Stop::Stuck(error.to_string()),
-            _ => Stop::Interrupted,
-        }
-    }
-}
-
-impl From<RouteError> for Stop {
-    fn from(error: RouteError) -> Stop {
-        match error {
-            RouteError::Here(error) => error.into(),
-            RouteError::LevelTooLow { .. } => Stop::Stuck(error.to_string()),
-            RouteError::NoLeader | RouteError::There(_) => Stop::Interrupted,
-        }
-    }
-}
-
-impl From<SegmentsError> for Stop {
-    fn from(error: SegmentsError) -> Stop {
-        Stop::Stuck(format!("the leader cannot read its log: {error}"))
-    }
-}
-
-impl From<PackedError> for Stop {
-    fn from(error: PackedError) -> Stop {
-        Stop::Stuck(format!("a stored batch is invalid: {error}"))
+        self.source.shared.reserved_bytes.fetch_sub(self.reserved, Ordering::Relaxed);
     }
 }

@@ -183,7 +183,7 @@ async fn a_failure_is_followed_by_a_pause_and_the_duty_ends_with_the_driver() {
     story.disk.inject(Fault { kind: OperationKind::Write, path_contains: "IDENTITY".into(), skip: 0, effect });
     let running = tokio::spawn(story.duty.run());
     until(|| (story.node.catalog().tls_of(ME) == Only).then_some(())).await;
-    assert!(began.elapsed().as_millis() >= 200);
+    assert!(began.elapsed().as_millis() >= 50);
     assert_eq!(story.node.logged("cannot save the TLS-only setting for peers; retrying").len(), 1);
     story.node.driver().drop_replica(GroupId::CATALOG);
     at_once(running).await.unwrap();

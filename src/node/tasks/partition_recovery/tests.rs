@@ -180,7 +180,7 @@ async fn a_founding_that_fails_is_tried_again_and_begins_in_the_catalogs_term_wi
     let succession = catalog.succession(SUCCESSOR).unwrap();
     story.founder.run(catalog.partition(SUCCESSOR).unwrap(), succession).await;
     assert_eq!(until(|| bases.try_recv().ok()).await, (succession.term, vec![replica(1, 2).0], true));
-    assert!(began.elapsed().as_secs() >= 2, "a pause follows each failure");
+    assert!(began.elapsed().as_millis() >= 200 + 400, "a pause follows each failure");
     let logged = story.node.logged("partition=orders/1");
     assert!(
         logged.len() == 2 && logged[0].starts_with("cannot complete the unsafe recovery of a partition yet"),
@@ -189,7 +189,7 @@ async fn a_founding_that_fails_is_tried_again_and_begins_in_the_catalogs_term_wi
 }
 
 #[tokio::test]
-async fn offsets_that_were_not_set_back_are_asked_for_again_each_second_and_warned_of_once() {
+async fn offsets_that_were_not_set_back_are_asked_for_again_after_a_pause_and_warned_of_once() {
     let (story, began) = (Story::new(&Logs::default()).await, tokio::time::Instant::now());
     story.lose(GroupId(2), None);
     // A partition rejects the commands of consumer groups.
@@ -200,7 +200,7 @@ async fn offsets_that_were_not_set_back_are_asked_for_again_each_second_and_warn
         () = until(|| (story.node.driver().group(CONSUMERS).proposed.len() >= 2).then_some(())) => {}
     }
     balsa_server::stub::settle().await;
-    assert!(began.elapsed().as_secs() >= 1);
+    assert!(began.elapsed().as_millis() >= 50);
     assert_eq!(story.node.logged("is waiting until committed offsets can be rewound").len(), 1);
 }
 

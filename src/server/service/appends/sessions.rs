@@ -5,12 +5,14 @@ use super::Appends;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_client::Session;
 use balsa_common::access::Operation;
+use balsa_common::ids::TimestampMs;
 use balsa_common::ids::{Offset, ProducerId};
 use balsa_common::limits::{NAMED_SESSION_EXPIRY_MS, SESSION_EXPIRY_MS, SESSION_WINDOW_BATCHES};
 use balsa_state::partition::PartitionCommand;
 
 /// A session, and where it stands.
 pub struct OpenedSession {
+    pub log_time: TimestampMs,
     /// The session.
     pub session: Session,
     /// The log's tail after its last append; 0 if there was none.
@@ -38,8 +40,8 @@ impl Appends<'_> {
         let open = PartitionCommand::open_session(name.map(Into::into));
         let opened = self.service.replicate(&what, group, open).await?.reply;
         // Asked through the log as well: the replica that answers may lag behind the one that applied the opening.
-        let (last_tail, records) =
-            self.service.replicate(&what, group, PartitionCommand::query_session(opened.producer)).await?.reply;
+        let queried = self.service.replicate(&what, group, PartitionCommand::query_session(opened.producer)).await?;
+        let (last_tail, records) = queried.reply;
         let session = Session {
             producer_id: opened.producer.0,
             epoch: opened.epoch,
@@ -48,7 +50,7 @@ impl Appends<'_> {
             window_batches: SESSION_WINDOW_BATCHES as u32,
             expires_after_ms,
         };
-        Ok(OpenedSession { session, last_tail })
+        Ok(OpenedSession { session, last_tail, log_time: queried.timestamp })
     }
 
     /// Forgets a session, so that its place is free at once.

@@ -16,6 +16,7 @@ use balsa_common::limits::COMMAND_BYTES_MAX;
 use balsa_common::results::Rejection;
 use balsa_group::driver::{CommandError, Leadership};
 use balsa_state::catalog::{Catalog, TopicKind};
+use balsa_state::consumers::LEVEL_OF_SUPERSEDING;
 use balsa_state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
 use balsa_state::stepped::SteppedSnapshot;
 use balsa_state::MachineView;
@@ -409,7 +410,7 @@ impl ConsumerGroups<'_> {
         leadership: Leadership,
         command: ConsumersCommand,
     ) -> Result<CommitMark, GroupError> {
-        let proposal = command.change();
+        let proposal = self.superseding(command).change();
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge);
         }
@@ -424,6 +425,15 @@ impl ConsumerGroups<'_> {
             }
             cause => ServiceError::from(cause).into(),
         })
+    }
+
+    /// Makes a command win over the offsets that open transactions already have.
+    pub(in crate::service) fn superseding(self, command: ConsumersCommand) -> ConsumersCommand {
+        let is_needed = self.applied_consumers().is_some_and(|state| state.may_supersede(&command));
+        match is_needed && self.service.supports(LEVEL_OF_SUPERSEDING) {
+            true => ConsumersCommand::Superseding(Box::new(command)),
+            false => command,
+        }
     }
 
     /// The groups and transactions as the local replica has applied them, if there is one.

@@ -403,7 +403,7 @@ impl LocalKeys {
 
     /// Has a change agreed on, and waits until this node has applied it as well.
     async fn change<R>(&self, change: Proposal<(R, Offset)>) -> Result<R, ServiceError> {
-        let Agreed { reply: (reply, _), mark } = self.replicate(change).await?;
+        let Agreed { reply: (reply, _), mark, .. } = self.replicate(change).await?;
         self.await_applied(mark).await.map(|()| reply).map_err(|_| {
             let reason = "the change is committed, but this node has not applied it yet".into();
             Cause::Unknown { what: KEYS.into(), reason, missing: Vec::new() }.into()

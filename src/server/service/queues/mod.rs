@@ -192,7 +192,7 @@ impl WorkQueues<'_> {
         Ok(Box::pin(async move {
             let outcome = outcome.await.unwrap_or(Err(CommandError::ShuttingDown { handed_over: true }));
             let agreed = service.reply(&target, raft_group, read, outcome.map_err(RouteError::from));
-            let Agreed { reply, mark } = agreed.map_err(|cause| service.error_at(&target, cause))?;
+            let Agreed { reply, mark, .. } = agreed.map_err(|cause| service.error_at(&target, cause))?;
             // The proposer's next step must find the change in the view.
             let _ = tokio::time::timeout(upkeep::RETRY, service.router().await_applied(mark)).await;
             Ok(reply)

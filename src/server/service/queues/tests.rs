@@ -318,6 +318,24 @@ async fn without_a_dead_letter_topic_failed_records_are_dropped() {
 }
 
 #[tokio::test]
+async fn a_leader_that_has_not_heard_of_the_dead_letter_topic_drops_no_record() {
+    let leader = Leader::with_three_rejected(&[]).await;
+    let (dead, stale) = (leader.stub.topic("dead", 1, 1)[0], leader.stub.router.catalog_view().borrow().clone());
+    let (name, value) = DEAD_LETTERS.split_once('=').unwrap();
+    leader
+        .stub
+        .service
+        .consumer_groups()
+        .configure_group("g", &[(name.into(), Some(value.into()))], false)
+        .await
+        .unwrap();
+    leader.stub.driver().group(GroupId::CATALOG).edit_view(|view| *view = stale);
+    assert_eq!(leader.stub.service.queues().queue_settings("g").dead_letters, None);
+    leader.archive_failed().await;
+    assert_eq!(leader.letters(dead).await.len(), 3);
+}
+
+#[tokio::test]
 async fn a_failed_record_stays_until_its_letter_is_committed() {
     let leader = Leader::with_three_rejected(&[DEAD_LETTERS]).await;
     leader.archive_failed().await;

@@ -41,6 +41,8 @@ pub struct RecoveryPlan {
 struct Survivor {
     group: GroupId,
     end: LogEnd,
+    /// The new history begins in a later term.
+    term: Term,
 }
 
 /// Recovers partitions that have lost their majority.
@@ -130,7 +132,7 @@ impl Recovery<'_> {
                 group,
                 source: best.as_ref().map(|best| best.group),
                 node,
-                term: best.map_or(Term::ZERO, |best| best.end.base.term),
+                term: best.map_or(Term::ZERO, |best| best.term),
                 given_up: lost.iter().filter_map(|node| Some(catalog.node(*node)?.incarnation)).collect(),
                 account: account.as_str().into(),
             };
@@ -190,7 +192,7 @@ impl Recovery<'_> {
                  replica is fenced"
             );
             let end = answer.ok_or(Cause::Overloaded(silent))?;
-            survivors.extend(end.map(|end| Survivor { group, end }));
+            survivors.extend(end.map(|end| Survivor { group, term: end.base.term, end }));
         }
         let is_complete = |end: &LogEnd| !partition.kind().has_records() || end.lacking().is_none();
         let reach = |survivor: &Survivor| {
@@ -208,9 +210,29 @@ impl Recovery<'_> {
         // A partition that was made a moment ago has no replica yet, and loses none.
         let is_there = |voter: &ReplicaId| !partition.plan.is_lost(*voter) && !catalog.is_lost(voter.node());
         let is_new = there.is_empty() && partition.leader.is_none() && partition.members.voters.iter().all(is_there);
-        match can_elect || is_new {
-            true => Err(Cause::Invalid(format!("{name} has a majority; there is nothing to recover"))),
-            false => Ok(survivors.pop().filter(|best| Segments::has_files(&best.end.base))), // a newcomer's may be empty
+        if can_elect || is_new {
+            return Err(Cause::Invalid(format!("{name} has a majority; there is nothing to recover")));
+        }
+        let term = survivors.last().map_or(Term::ZERO, |newest| newest.term);
+        if catalog.recovers_previous_logs(partition.topic) {
+            for incomplete in survivors.iter_mut().filter(|it| !is_complete(&it.end) && !it.end.is_leftover()) {
+                let node = incomplete.end.replica.node();
+                let silent = || Cause::Overloaded(format!("node {node} did not report its previous log of {name}"));
+                if let Some(previous) = self.previous_end(node, incomplete.group).await.ok_or_else(silent)? {
+                    incomplete.end = previous;
+                }
+            }
+            survivors.sort_by_key(reach);
+        }
+        let best = survivors.pop().filter(|best| Segments::has_files(&best.end.base)); // a newcomer's may be empty
+        Ok(best.map(|best| Survivor { term, ..best }))
+    }
+
+    /// What a replica had before it began to catch up from a snapshot; the outer `None` if its node does not say.
+    async fn previous_end(self, node: NodeId, group: GroupId) -> Option<Option<LogEnd>> {
+        match node == self.service.node() {
+            true => self.router.driver().previous_end(group).await.ok()?.ok(),
+            false => LogEnd::decode(self.router.peers().fetch(node, group, Piece::PreviousEnd).await?),
         }
     }
 

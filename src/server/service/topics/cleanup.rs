@@ -22,6 +22,8 @@ pub struct CompactionReport {
     pub state: Option<Arc<Compaction>>,
     /// Why the pass cannot continue.
     pub stuck: Option<String>,
+    /// By the passes of this node.
+    pub grown_bytes: u64,
 }
 
 /// A change of which records a topic keeps. Absent values stay as they are.
@@ -162,7 +164,8 @@ impl Topics<'_> {
         let is_enabled = compacts(self.router.catalog()) || compacts(self.service.newest_catalog().await?);
         let point = self.service.reads().agreed_tail(target).await?;
         let (state, stuck) = (self.compaction_of(target), self.stuck_compactions().remove(&target.group()));
-        Ok(CompactionReport { is_enabled, start: point.start, tail: point.tail, state, stuck })
+        let grown_bytes = self.compaction_growth(target.group());
+        Ok(CompactionReport { is_enabled, start: point.start, tail: point.tail, state, stuck, grown_bytes })
     }
 
     /// How many offsets of the local replica have no record; `None` if it was never compacted. After a trim into a

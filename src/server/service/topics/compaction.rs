@@ -10,7 +10,7 @@ use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand, LE
 use balsa_state::proposal::Proposal;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 /// Tells a reader that keeps a table whether it may have missed a tombstone. Both are zero without compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -21,6 +21,14 @@ pub struct CompactionMarks {
     pub through: Offset,
     /// Tombstones below it may be gone.
     pub horizon: Offset,
+}
+
+/// What this node's compaction task reports, by partition.
+#[derive(Default)]
+pub(super) struct Reports {
+    stuck: BTreeMap<GroupId, String>,
+    short_of_space: BTreeMap<GroupId, String>,
+    grown_bytes: BTreeMap<GroupId, u64>,
 }
 
 impl Target {
@@ -101,10 +109,31 @@ impl Topics<'_> {
     /// The partitions that this node leads and cannot compact, each with the reason.
     #[must_use]
     pub fn stuck_compactions(self) -> BTreeMap<GroupId, String> {
-        self.state.stuck_compactions.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.compaction_reports().stuck.clone()
     }
 
-    pub fn set_stuck_compactions(self, stuck: BTreeMap<GroupId, String>) {
-        *self.state.stuck_compactions.lock().unwrap_or_else(PoisonError::into_inner) = stuck;
+    /// The partitions that this node leads, and whose next pass may not fit on the disks; each with the figures.
+    #[must_use]
+    pub fn compactions_short_of_space(self) -> BTreeMap<GroupId, String> {
+        self.compaction_reports().short_of_space.clone()
+    }
+
+    pub fn set_compaction_problems(self, stuck: BTreeMap<GroupId, String>, short_of_space: BTreeMap<GroupId, String>) {
+        let mut reports = self.compaction_reports();
+        (reports.stuck, reports.short_of_space) = (stuck, short_of_space);
+    }
+
+    /// The bytes that this node's passes have added to a partition.
+    #[must_use]
+    pub fn compaction_growth(self, group: GroupId) -> u64 {
+        self.compaction_reports().grown_bytes.get(&group).copied().unwrap_or_default()
+    }
+
+    pub fn add_compaction_growth(self, group: GroupId, bytes: u64) {
+        *self.compaction_reports().grown_bytes.entry(group).or_default() += bytes;
+    }
+
+    fn compaction_reports(&self) -> MutexGuard<'_, Reports> {
+        self.state.compactions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

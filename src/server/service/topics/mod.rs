@@ -18,7 +18,7 @@ use super::{Cause, Service, ServiceError};
 use crate::router::Router;
 use balsa_client::{NewTopic, Partition, Topic};
 use balsa_common::access::{Kind, Operation};
-use balsa_common::ids::{GroupId, Revision, TopicId};
+use balsa_common::ids::{Revision, TopicId};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
 use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use balsa_common::results::{CommandResult, Rejection};
@@ -27,6 +27,7 @@ use balsa_state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, Cleanup, ConfigureTopic, KeptSettings,
     SettingsChange, TopicKind, TopicNameError, TopicSettings, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT,
 };
+use balsa_state::partition::{CompactionCommand, LEVEL_OF_PAUSED_PASSES};
 use balsa_state::partition::{PartitionCommand, LEVEL_OF_COMPACTION, LEVEL_OF_TIMESTAMP_TYPES};
 use balsa_state::proposal::Proposal;
 use futures::future::join_all;
@@ -51,7 +52,7 @@ pub struct Topics<'a> {
 
 #[derive(Default)]
 pub(super) struct TopicsState {
-    stuck_compactions: std::sync::Mutex<BTreeMap<GroupId, String>>,
+    compactions: std::sync::Mutex<compaction::Reports>,
 }
 
 impl Service {
@@ -300,7 +301,11 @@ impl Topics<'_> {
                 "may still delete records under the old retention: {untold}; repeat the change once they have a leader"
             )
         };
-        self.tell_changed(catalog, name, PartitionCommand::HoldSettings { as_of }, consequence).await
+        let command = match catalog.supports(LEVEL_OF_PAUSED_PASSES) {
+            true => PartitionCommand::Compaction(CompactionCommand::Pause { as_of }),
+            false => PartitionCommand::HoldSettings { as_of },
+        };
+        self.tell_changed(catalog, name, command, consequence).await
     }
 
     /// The catalog has changed, so a partition that misses the command makes the outcome unknown.

@@ -97,7 +97,8 @@ impl Transactions<'_> {
         let mut partitions: Vec<_> =
             named.filter(|(topic, _)| self.service.access().may(Operation::Describe, Kind::Topic, topic)).collect();
         partitions.sort_unstable();
-        let age_ms = state.is_active().then(|| self.service.clock().now().0.saturating_sub(state.began.0));
+        let all = self.state.unfinished_transactions.applied().filter(|_| state.is_active());
+        let age_ms = all.map(|all| all.age_ms(self.service.clock().now(), state.began));
         TransactionDescription { id, state: state.clone(), partitions, age_ms }
     }
 }

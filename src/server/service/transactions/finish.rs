@@ -1,7 +1,8 @@
 //! Brings every transaction to its end: aborts one that times out, and writes the markers of one that is decided.
 //!
 //! A new coordinator writes the markers of all ending transactions again, and gives each open one its full timeout. Frequent
-//! elections must not keep one open for ever, so it grants no more than twice the timeout in all, by the log's time.
+//! elections must not keep one open for ever, so it grants no more than twice the timeout in all, by the log's time
+//! without its jumps.
 
 use super::Transactions;
 use crate::coordinator::{Shard, TICK};
@@ -55,7 +56,7 @@ impl Unfinished {
         let (before, mut expired) = (std::mem::take(&mut self.time_left), Vec::new());
         for (id, open) in state.transactions.active().filter(|(_, it)| it.phase == Phase::Open) {
             let (key, full) = ((open.producer, open.number), Duration::from_millis(open.timeout_ms.into()));
-            let age = Duration::from_millis(state.log_time().0.saturating_sub(open.began.0));
+            let age = Duration::from_millis(state.age_ms(state.log_time(), open.began));
             let granted = (2 * full).saturating_sub(age).max(GRANTED_MIN).min(full);
             let mut left = before.get(&key).map_or(granted, |left| left.saturating_sub(TICK));
             if left.is_zero() {

@@ -27,6 +27,7 @@ use balsa_common::ids::{GroupId, ProducerId};
 use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use balsa_common::results::{CommandResult, Rejection, TransactionRejection};
 use balsa_group::driver::Leadership;
+use balsa_state::consumers::ConsumersCommand;
 use balsa_state::consumers::{Accepted, CoordinatorCommand, Holder};
 use balsa_state::partition::{TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use bytes::Bytes;
@@ -317,7 +318,11 @@ impl Transactions<'_> {
 
     /// Returns once the local view shows the command's effect.
     async fn propose(self, leader: Leadership, command: &CoordinatorCommand) -> Result<Accepted, TransactionError> {
-        let proposal = command.proposal();
+        let mut proposal = command.proposal();
+        if matches!(command, CoordinatorCommand::End { .. }) {
+            let end = ConsumersCommand::Transaction(command.clone());
+            proposal.command = self.service.consumer_groups().superseding(end).encode();
+        }
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge.into());
         }

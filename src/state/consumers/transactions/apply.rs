@@ -207,7 +207,7 @@ impl Consumers {
         }
         for _ in 0..EVICTED_MAX {
             let Some((used, id)) = self.transactions.idle.first().map(|(oldest, ())| oldest.clone()) else { break };
-            let is_recent = self.timestamp.0.saturating_sub(used.0) < TRANSACTIONAL_ID_KEPT_MS;
+            let is_recent = self.age_ms(self.timestamp, used) < TRANSACTIONAL_ID_KEPT_MS;
             if is_recent || self.transactions.bytes + wanted <= limit / 8 * 7 {
                 break;
             }

@@ -13,6 +13,7 @@
 mod apply;
 mod command;
 mod snapshot;
+mod supersede;
 #[cfg(test)]
 mod tests;
 
@@ -128,6 +129,15 @@ impl TransactionalIds {
     pub fn find(&self, producer: ProducerId, number: u64) -> Option<(&Arc<str>, &Arc<Transactional>)> {
         let id = self.active.get(&producer)?;
         Some((id, self.all.get(id).filter(|found| found.number == number)?))
+    }
+
+    /// Whether an open transaction, other than that of the id `but`, has an offset of this group, or of any group.
+    fn has_pending_offsets(&self, group: Option<&str>, but: &str) -> bool {
+        let mut others = self.active().filter(|(id, it)| it.phase == Phase::Open && &***id != but);
+        others.any(|(_, it)| match group {
+            Some(group) => it.offsets.get(group).is_some_and(|offsets| !offsets.is_empty()),
+            None => it.offsets.values().any(|offsets| !offsets.is_empty()),
+        })
     }
 
     /// The partitions for which an incomplete transaction has an offset of this consumer group.

@@ -248,6 +248,92 @@ fn new_ids_evict_those_that_have_been_idle_longest_and_at_least_an_hour() {
 }
 
 #[test]
+fn a_clock_jump_evicts_no_id_and_is_recorded_once() {
+    let (mut story, name) = (Story::default(), |number: usize| format!("{number:0500}"));
+    let count = (0..20_000).take_while(|number| story.init(&name(*number), None).is_ok()).count();
+    let from = TimestampMs(story.now);
+    story.now += 10 * TRANSACTIONAL_ID_KEPT_MS;
+    (0..2).for_each(|_| _ = story.apply(ConsumersCommand::Jump { from }).unwrap());
+    assert!(story.init(&name(count), None).is_err());
+    let restored = ConsumersMachine::restore(&story.machine.snapshot()).unwrap().view();
+    assert_eq!(restored.age_ms(TimestampMs(story.now + 100), from), 101);
+    assert_eq!(ConsumersMachine::level_of_snapshot(&story.machine.snapshot()).0, 5);
+    story.now += TRANSACTIONAL_ID_KEPT_MS;
+    story.init(&name(count), None).unwrap();
+}
+
+fn commit(group: &str, (topic, partition): TopicPartition, offset: u64) -> ConsumersCommand {
+    let offsets = vec![OffsetCommit { topic, partition, offset: Offset(offset), epoch: 1, text: "".into() }];
+    ConsumersCommand::Commit { group: group.into(), generation: None, member: "".into(), offsets }
+}
+
+impl Story {
+    /// As the leader proposes it.
+    fn supersede(&mut self, command: ConsumersCommand) -> Result<u64, Rejection> {
+        match self.machine.view().may_supersede(&command) {
+            true => self.apply(ConsumersCommand::Superseding(Box::new(command))),
+            false => self.apply(command),
+        }
+    }
+}
+
+#[test]
+fn a_later_change_wins_over_the_pending_offset_of_its_group_and_partition() {
+    let delete = |group: Option<&str>, partition| ConsumersCommand::DeleteOffsets {
+        group: group.map(Into::into),
+        offsets: vec![(INPUT.0, partition)],
+    };
+    let of_a_stranger =
+        ConsumersCommand::Commit { group: "g".into(), generation: Some(9), member: "m".into(), offsets: Vec::new() };
+    for (change, is_accepted, offset) in [
+        (commit("g", INPUT, 9), true, Some(9)),
+        (commit("g", OUTPUT, 9), true, Some(7)),
+        (commit("h", INPUT, 9), true, Some(7)),
+        (of_a_stranger, false, Some(7)),
+        (ConsumersCommand::DeleteGroup { group: "g".into() }, true, None),
+        (ConsumersCommand::DeleteGroup { group: "h".into() }, false, Some(7)),
+        (delete(Some("g"), Some(0)), true, None),
+        (delete(Some("g"), Some(1)), false, Some(7)),
+        (delete(Some("h"), Some(0)), false, Some(7)),
+        (delete(None, None), true, None),
+    ] {
+        for is_always_wrapped in [false, true] {
+            let (mut story, holder) = Story::open();
+            let outcome = match is_always_wrapped {
+                true => story.apply(ConsumersCommand::Superseding(Box::new(change.clone()))),
+                false => story.supersede(change.clone()),
+            };
+            story.run(end(&holder, true)).unwrap();
+            assert_eq!((outcome.is_ok(), story.offset()), (is_accepted, offset.map(Offset)), "{change:?}");
+        }
+    }
+}
+
+#[test]
+fn an_offset_that_a_transaction_sends_after_a_reset_wins() {
+    let (mut story, holder) = Story::open();
+    story.supersede(commit("g", INPUT, 9)).unwrap();
+    assert!(!story.machine.view().may_supersede(&commit("g", INPUT, 9)), "nothing is pending");
+    story.run(offsets(&holder, None)).unwrap();
+    story.run(end(&holder, true)).unwrap();
+    assert_eq!(story.offset(), Some(Offset(7)));
+}
+
+#[test]
+fn of_two_transactions_the_later_offset_wins_in_whichever_order_they_commit() {
+    for (order, later_commits, offset) in [([0, 1], true, 8), ([1, 0], true, 8), ([1, 0], false, 7)] {
+        let (mut story, earlier) = Story::open();
+        let later = story.init("b", None).unwrap();
+        story.run(add(&later)).unwrap();
+        let ConsumersCommand::Commit { group, offsets, .. } = commit("g", INPUT, 8) else { unreachable!() };
+        story.run(Offsets { holder: later.clone(), group, member: None, offsets }).unwrap();
+        let ends = [end(&earlier, true), end(&later, later_commits)].map(ConsumersCommand::Transaction);
+        order.into_iter().for_each(|at| _ = story.supersede(ends[at].clone()).unwrap());
+        assert_eq!(story.offset(), Some(Offset(offset)), "{order:?}");
+    }
+}
+
+#[test]
 fn one_transaction_cannot_take_all_the_space() {
     let (mut story, holder) = Story::open();
     let mut state = Transactional::clone(&story.state());
@@ -311,7 +397,8 @@ impl History for Producers {
             9..11 => Complete { producer, number },
             _ => Abort { producer, number },
         };
-        command.encode()
+        let command = if rng.gen_bool(0.05) { commit("g", INPUT, 1) } else { ConsumersCommand::Transaction(command) };
+        if rng.gen() { ConsumersCommand::Superseding(Box::new(command)) } else { command }.encode()
     }
 
     fn check(&mut self, step: &Step<'_, ConsumersMachine>) {

@@ -1,4 +1,4 @@
-//! The commands of compaction and their encoding. All have feature level 4.
+//! The commands of compaction and their encoding. Kinds 14 to 17 have feature level 4, and the others level 5.
 //!
 //! ```text
 //! request  14
@@ -6,20 +6,26 @@
 //! keep     16 | pass u64 | from u64 | to u64 | saved bytes u64 | has tombstones u8
 //!             | to the end: { log time u64 | hash u64 | length u32 | stamped record batch }
 //! forget   17 | index u64 | offset u64
+//! pause    23 | revision u64
+//! resume   24 | revision u64 | delete retention u64
+//! defer    25 | planned at u64 | erase below u64
 //! ```
 
+use super::{LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES};
 use crate::codec::{ensure, put_bytes, put_numbers, DecodeError, Reader};
 use balsa_batch as batch;
 use balsa_common::ids::{LogIndex, Offset, Revision, TimestampMs};
+use balsa_common::level::Level;
 use balsa_storage::segments::{Erasure, ReadBatch};
 use bytes::{BufMut, BytesMut};
-use std::ops::RangeInclusive;
 
 const KIND_REQUEST: u8 = 14;
 const KIND_BEGIN: u8 = 15;
 const KIND_KEEP: u8 = 16;
 const KIND_FORGET: u8 = 17;
-pub const KINDS: RangeInclusive<u8> = KIND_REQUEST..=KIND_FORGET;
+const KIND_PAUSE: u8 = 23;
+const KIND_RESUME: u8 = 24;
+const KIND_DEFER: u8 = 25;
 
 /// Each results in `Done`, with the value that is named here.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,6 +38,13 @@ pub enum CompactionCommand {
     Keep(Keep),
     /// An unsafe recovery has lost the log through this entry and end offset. Returns the new `clean`.
     Forget { index: LogIndex, offset: Offset },
+    /// Like `HoldSettings`, but pauses an open pass. A cancelled one would leave a partial copy each time. Returns the revision
+    /// that counts.
+    Pause { as_of: Revision },
+    /// Continues a paused pass under these settings. Returns its new number.
+    Resume { as_of: Revision, delete_retention_ms: u64 },
+    /// Serves the requests through an entry without a pass. One follows once it can reach `below`. Returns `served`.
+    Defer { planned_at: LogIndex, below: Offset },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,8 +72,18 @@ pub struct Keep {
 }
 
 impl CompactionCommand {
-    pub(in crate::partition) fn adds_data(kind: u8) -> bool {
-        kind == KIND_KEEP
+    /// `None` if it is no kind of these commands.
+    pub(in crate::partition) fn level_of(kind: u8) -> Option<Level> {
+        match kind {
+            KIND_REQUEST..=KIND_FORGET => Some(LEVEL_OF_COMPACTION),
+            KIND_PAUSE..=KIND_DEFER => Some(LEVEL_OF_PAUSED_PASSES),
+            _ => None,
+        }
+    }
+
+    /// A full disk must not keep a change of settings from taking effect.
+    pub(in crate::partition) fn is_vital(kind: u8) -> bool {
+        kind == KIND_PAUSE
     }
 
     pub(in crate::partition) fn encode(&self, into: &mut BytesMut) {
@@ -76,6 +99,18 @@ impl CompactionCommand {
                 into.put_u8(KIND_FORGET);
                 put_numbers(into, [index.0, offset.0]);
             }
+            CompactionCommand::Pause { as_of } => {
+                into.put_u8(KIND_PAUSE);
+                into.put_u64_le(as_of.0);
+            }
+            CompactionCommand::Resume { as_of, delete_retention_ms } => {
+                into.put_u8(KIND_RESUME);
+                put_numbers(into, [as_of.0, *delete_retention_ms]);
+            }
+            CompactionCommand::Defer { planned_at, below } => {
+                into.put_u8(KIND_DEFER);
+                put_numbers(into, [planned_at.0, below.0]);
+            }
         }
     }
 
@@ -90,6 +125,15 @@ impl CompactionCommand {
                 erasure: decode_erasure(reader)?,
             }),
             KIND_KEEP => CompactionCommand::Keep(Keep::decode(reader)?),
+            KIND_PAUSE => CompactionCommand::Pause { as_of: Revision(reader.u64("revision")?) },
+            KIND_RESUME => CompactionCommand::Resume {
+                as_of: Revision(reader.u64("revision")?),
+                delete_retention_ms: reader.u64("tombstone retention")?,
+            },
+            KIND_DEFER => CompactionCommand::Defer {
+                planned_at: LogIndex(reader.u64("index")?),
+                below: Offset(reader.u64("erased offsets")?),
+            },
             _ => CompactionCommand::Forget {
                 index: LogIndex(reader.u64("index")?),
                 offset: Offset(reader.u64("offset")?),

@@ -13,11 +13,11 @@ mod snapshot;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub(super) use command::KINDS;
 pub use command::{Begin, CompactionCommand, Keep};
 pub use piece::Piece;
 pub(super) use snapshot::LEN_MAX;
 
+use super::jumps::Jumps;
 use super::state::{Bound, PartitionMachine, PartitionView};
 use balsa_common::ids::{LogIndex, Offset, Revision, Term, TimestampMs};
 use balsa_common::level::Level;
@@ -30,6 +30,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 pub const LEVEL_OF_COMPACTION: Level = Level(4);
+/// From this feature level, new settings pause a pass, and a request can be deferred.
+pub const LEVEL_OF_PAUSED_PASSES: Level = Level(5);
+/// Stands in for the revision of a paused pass.
+const PAUSED: Revision = Revision(u64::MAX);
 /// The state remembers this many restores and recoveries.
 const RESTORES_MAX: usize = 16;
 
@@ -85,6 +89,14 @@ pub struct FinishedPass {
     pub took_ms: u64,
 }
 
+impl Pass {
+    /// Whether the settings have changed, and the leader has yet to confirm that they allow this pass.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.as_of == PAUSED
+    }
+}
+
 impl Compaction {
     /// Ascending by offset.
     #[must_use]
@@ -134,21 +146,25 @@ impl Compaction {
     /// before them is too young to compact.
     #[must_use]
     pub fn pending_erasure(&self) -> Option<Offset> {
-        (self.erasure.below > self.last?.through).then_some(self.erasure.below)
+        Some(self.erasure.below).filter(|below| *below > self.last.map_or(Offset::ZERO, |last| last.through))
+    }
+
+    /// Tombstones below this offset have expired. A tombstone ages from the pass that removed its key's values, because a reader
+    /// may have taken one just before.
+    #[must_use]
+    pub fn horizon_at(&self, jumps: &Jumps, now: TimestampMs, delete_retention_ms: u64) -> Offset {
+        let cutoff = jumps.ago(now, delete_retention_ms);
+        let expired = [self.last, self.expiring].into_iter().flatten().find(|pass| pass.time <= cutoff);
+        expired.map_or(Offset::ZERO, |pass| pass.through)
     }
 
     fn begin(&mut self, begin: Begin, partition: &PartitionMachine) -> Result<u64, Rejection> {
         let Begin { as_of, planned_at, through, delete_retention_ms, erasure } = begin;
-        if as_of < partition.settings_as_of {
-            return Err(Rejection::Conflict { wanted: as_of.0, actual: partition.settings_as_of.0 });
-        }
+        partition.check_settings(as_of)?;
         if through < self.clean || through > partition.stable() {
             return Err(Rejection::Conflict { wanted: through.0, actual: self.clean.0 });
         }
-        // A tombstone ages from the pass that removed its key's values: a reader may have taken one just before.
-        let cutoff = partition.jumps.ago(partition.timestamp, delete_retention_ms);
-        let expired = [self.last, self.expiring].into_iter().flatten().find(|pass| pass.time <= cutoff);
-        let horizon = expired.map_or(Offset::ZERO, |pass| pass.through);
+        let horizon = self.horizon_at(&partition.jumps, partition.timestamp, delete_retention_ms);
         self.horizon = self.horizon.max(horizon);
         self.passes_begun = self.passes_begun.wrapping_add(1);
         let (number, cursor, began) = (self.passes_begun, partition.start, partition.timestamp);
@@ -157,10 +173,20 @@ impl Compaction {
         Ok(number)
     }
 
+    /// The new number rejects the pieces that were chosen under the old settings.
+    fn resume(&mut self, as_of: Revision, retention_ms: u64, partition: &PartitionMachine) -> Result<u64, Rejection> {
+        partition.check_settings(as_of)?;
+        let pass = self.pass.filter(Pass::is_paused).ok_or(Rejection::NotFound)?;
+        let horizon = pass.horizon.min(self.horizon_at(&partition.jumps, partition.timestamp, retention_ms));
+        self.passes_begun = self.passes_begun.wrapping_add(1);
+        self.pass = Some(Pass { number: self.passes_begun, horizon, as_of, ..pass });
+        Ok(self.passes_begun)
+    }
+
     fn keep(&mut self, keep: &Keep, piece: Option<Piece>, partition: &PartitionMachine) -> Result<u64, Rejection> {
         // A trim may have moved the cursor since the leader read these records.
         let (from, to) = (keep.from.max(partition.start), keep.to.max(partition.start));
-        let pass = self.pass.filter(|pass| pass.number == keep.pass).ok_or(Rejection::NotFound)?;
+        let pass = self.pass.filter(|pass| pass.number == keep.pass && !pass.is_paused()).ok_or(Rejection::NotFound)?;
         if from != pass.cursor || to > pass.through {
             return Err(Rejection::Conflict { wanted: from.0, actual: pass.cursor.0 });
         }
@@ -212,6 +238,9 @@ impl PartitionMachine {
         command: CompactionCommand,
         encoded: &Bytes,
     ) -> Result<CommandResult, Rejection> {
+        if let CompactionCommand::Pause { as_of } = command {
+            return Ok(self.pause(as_of));
+        }
         let first = || Compaction { clean: self.start, written_at: self.tail, ..Compaction::default() };
         let mut next = self.compaction.as_deref().cloned().unwrap_or_else(first);
         let value = match command {
@@ -222,10 +251,27 @@ impl PartitionMachine {
             CompactionCommand::Begin(begin) => next.begin(begin, self)?,
             CompactionCommand::Keep(keep) => next.keep(&keep, Piece::of(&keep, index, encoded), self)?,
             CompactionCommand::Forget { index, offset } => next.forget(index, offset.min(self.tail)),
+            CompactionCommand::Resume { as_of, delete_retention_ms } => {
+                next.resume(as_of, delete_retention_ms, self)?
+            }
+            CompactionCommand::Defer { planned_at, below } => {
+                next.served = next.served.max(planned_at);
+                next.erasure.below = next.erasure.below.max(below.min(self.tail));
+                next.served.0
+            }
+            CompactionCommand::Pause { .. } => unreachable!("it needs no compaction state"),
         };
         self.compaction = Some(Arc::new(next));
         self.forget_aborts();
         Ok(CommandResult::Done { value, extra: 0 })
+    }
+
+    fn pause(&mut self, as_of: Revision) -> CommandResult {
+        let pass = self.compaction.as_mut().and_then(|compaction| Arc::make_mut(compaction).pass.as_mut());
+        if let Some(pass) = pass.filter(|pass| pass.as_of < as_of) {
+            pass.as_of = PAUSED;
+        }
+        self.hold_settings(as_of)
     }
 }
 

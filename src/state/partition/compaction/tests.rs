@@ -39,6 +39,11 @@ pub fn random_command(rng: &mut StdRng, partition: &PartitionMachine) -> Partiti
             return keep(number, from..to, &Vec::from_iter((from..to).filter(|_| rng.gen_bool(0.2))));
         }
         _ if rng.gen_bool(0.1) => CompactionCommand::Request,
+        _ if rng.gen_bool(0.1) => CompactionCommand::Pause { as_of: Revision(rng.gen_range(0..20)) },
+        _ if rng.gen_bool(0.1) => CompactionCommand::Defer { planned_at: LogIndex(offset), below: Offset(offset) },
+        Some(_) if rng.gen() => {
+            CompactionCommand::Resume { as_of: Revision(rng.gen_range(0..40)), delete_retention_ms: offset }
+        }
         _ if rng.gen_bool(0.1) => CompactionCommand::Forget { index: LogIndex(offset), offset: Offset(offset) },
         _ => CompactionCommand::Begin(Begin { as_of: Revision(rng.gen_range(0..40)), ..begin(offset) }),
     })
@@ -157,6 +162,69 @@ fn newer_settings_cancel_a_pass() {
 }
 
 #[test]
+fn newer_settings_pause_a_pass_until_the_leader_resumes_it_under_them() {
+    let mut story = Story::new();
+    let pause = |as_of| PartitionCommand::Compaction(CompactionCommand::Pause { as_of: Revision(as_of) });
+    let resume = |as_of| {
+        PartitionCommand::Compaction(CompactionCommand::Resume { as_of: Revision(as_of), delete_retention_ms: DAY })
+    };
+    assert_eq!((story.apply(pause(4)), story.partition.view().compaction), (Some(4), None));
+    let old = story.begin(begin(100)).unwrap();
+    story.apply(pause(5));
+    assert_eq!(
+        [story.apply(resume(5)), story.apply(keep(old, 0..10, &[3]))],
+        [None, Some(10)],
+        "it has those settings"
+    );
+    story.apply(pause(6));
+    assert_eq!([keep(old, 10..20, &[]), resume(5)].map(|command| story.apply(command)), [None, None]);
+    let new = story.apply(resume(6)).unwrap();
+    assert_eq!([old, new].map(|pass| story.apply(keep(pass, 10..100, &[99]))), [None, Some(100)]);
+    assert_eq!(story.pieces(), [(3, 4), (99, 100)]);
+}
+
+#[test]
+fn a_resumed_pass_honours_a_longer_tombstone_retention_and_gains_nothing_from_a_shorter_one() {
+    for (before, after, horizon) in [(DAY, DAY, 50), (DAY, 2 * DAY, 0), (2 * DAY, DAY, 0)] {
+        let mut story = Story::new();
+        story.pass(50, &[49]);
+        story.now += DAY;
+        story.begin(Begin { delete_retention_ms: before, ..begin(100) });
+        let as_of = Revision(6);
+        story.apply(PartitionCommand::Compaction(CompactionCommand::Pause { as_of }));
+        story.apply(PartitionCommand::Compaction(CompactionCommand::Resume { as_of, delete_retention_ms: after }));
+        assert_eq!(story.state().pass.unwrap().horizon, Offset(horizon));
+    }
+}
+
+#[test]
+fn a_deferred_request_is_served_and_leaves_an_erasure_pending() {
+    let mut story = Story::new();
+    let planned_at = LogIndex(story.apply(PartitionCommand::Compaction(CompactionCommand::Request)).unwrap());
+    for (planned_at, below) in [(planned_at, 200), (LogIndex::ZERO, 10)] {
+        story.apply(PartitionCommand::Compaction(CompactionCommand::Defer { planned_at, below: Offset(below) }));
+    }
+    assert_eq!((story.state().served, story.state().pending_erasure()), (planned_at, Some(Offset(100))));
+    assert_eq!(story.partition.needed().erasure, Erasure::default(), "nothing is replaced yet");
+}
+
+#[test]
+fn a_full_disk_refuses_no_command_and_only_new_ones_need_level_5() {
+    let (as_of, planned_at, below) = Default::default();
+    let others = [
+        CompactionCommand::Request,
+        CompactionCommand::Pause { as_of },
+        CompactionCommand::Defer { planned_at, below },
+    ];
+    let commands = Vec::from_iter(others.map(PartitionCommand::Compaction).into_iter().chain([keep(1, 0..1, &[0])]));
+    let commands = commands.iter().map(PartitionCommand::encode);
+    let facts = commands.map(|it| {
+        (PartitionCommand::level_of(&it).unwrap().0, PartitionCommand::is_vital(&it), PartitionCommand::adds_data(&it))
+    });
+    assert_eq!(Vec::from_iter(facts), [(4, false, false), (5, true, false), (5, false, false), (4, false, false)]);
+}
+
+#[test]
 fn tombstones_expire_a_day_after_their_first_pass_even_with_hourly_passes() {
     let mut story = Story::new();
     story.now += 100 * DAY;
@@ -245,14 +313,6 @@ fn appended_bytes_are_counted_from_the_last_piece() {
         assert_eq!(story.state().written_at, Offset(written_at));
         assert_eq!(story.state().appended_bytes, 61);
     }
-}
-
-#[test]
-fn a_full_disk_refuses_only_pieces() {
-    let commands =
-        [keep(1, 0..1, &[0]), PartitionCommand::Compaction(CompactionCommand::Request)].map(|it| it.encode());
-    assert_eq!(commands.each_ref().map(PartitionCommand::adds_data), [true, false]);
-    assert_eq!(commands.each_ref().map(PartitionCommand::level_of), [Some(Level(4)); 2]);
 }
 
 #[test]

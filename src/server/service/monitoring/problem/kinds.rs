@@ -207,6 +207,10 @@ kinds! {
         text: "compaction of {log} is stuck on node {node}: {detail}",
         advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",
     }
+    CompactionShortOfSpace = "compaction_short_of_space", WARNING.local() => {
+        text: "compaction of {log} may soon lack disk space: {detail}",
+        advice: "Free disk space now. See docs/troubleshooting.md#compaction-is-stuck.",
+    }
     DeadLettersStuck = "dead_letters_stuck", WARNING.local() => {
         text: "node {node} cannot write the dead letters of {log}: {detail}",
         advice: "The failed records wait, and many of them stop the queue. See docs/queues.md#dead-letters.",

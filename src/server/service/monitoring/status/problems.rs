@@ -99,6 +99,9 @@ impl Monitoring<'_> {
         for (group, detail) in self.service.topics().stuck_compactions().into_iter().take(NAMED_MAX) {
             problems.push(Problem { detail, ..of(Kind::CompactionStuck, group) });
         }
+        for (group, detail) in self.service.topics().compactions_short_of_space().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { detail, ..of(Kind::CompactionShortOfSpace, group) });
+        }
         for (group, detail) in self.service.queues().stuck_dead_letters().into_iter().take(NAMED_MAX) {
             problems.push(Problem { detail, ..of(Kind::DeadLettersStuck, group) });
         }

@@ -33,7 +33,7 @@ impl Monitoring<'_> {
         Some(Blocker {
             producer,
             number: open.number,
-            age_ms: self.service.clock().now().0.saturating_sub(open.began.0),
+            age_ms: partition.jumps.age_ms(self.service.clock().now(), open.began),
         })
     }
 
