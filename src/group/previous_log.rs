@@ -11,7 +11,8 @@
 use super::host::{dir_name, replica_of_dir};
 use super::leftover::LeftoverLog;
 use super::machine::StateMachine;
-use balsa_common::ids::{GroupId, LogIndex};
+use super::rebuild::LogEnd;
+use balsa_common::ids::{GroupId, LogIndex, NodeId};
 use balsa_storage::disk::{self, Disk};
 use balsa_storage::segments::{ReplacedFiles, SegmentsError};
 use prost::Message as _;
@@ -69,6 +70,16 @@ impl PreviousLog {
         }
         let is_complete = |machine: S| machine.lacking(log.begins.index, log.begins.tail).is_empty();
         Ok(S::restore(&log.ends.state).is_ok_and(is_complete).then_some(log))
+    }
+
+    /// Where that log ends.
+    pub(super) async fn end<S: StateMachine>(
+        disk: Arc<dyn Disk>,
+        groups_dir: PathBuf,
+        replica: (GroupId, u32),
+        node: NodeId,
+    ) -> Result<Option<LogEnd>, SegmentsError> {
+        Ok(PreviousLog::read::<S>(&*disk, &groups_dir, replica).await?.map(|log| log.into_end::<S>(node)))
     }
 }
 

@@ -17,6 +17,7 @@ mod handle;
 mod health;
 mod opening;
 mod reads;
+mod request;
 mod shell;
 mod siblings;
 mod stalls;
@@ -29,10 +30,11 @@ pub use copies::Frames;
 pub use error::DriverError;
 pub use followers::Followers;
 pub use handle::{
-    loop_of, Append, CommitResult, Committed, Directory, DriverHandle, DriverRequest, GroupView, Leadership,
-    ReadOutcome, Settled, TailPoint, Waiter,
+    loop_of, Append, CommitResult, Committed, Directory, DriverHandle, GroupView, Leadership, ReadOutcome, Settled,
+    TailPoint, Waiter,
 };
 pub use opening::{lacking, open, open_segments, Opened};
+pub use request::DriverRequest;
 pub use status::{DiskSpace, DriverStatus};
 
 use crate::digests::{StateDigest, LEVEL_OF_DIGESTS};

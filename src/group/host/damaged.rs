@@ -44,9 +44,6 @@ impl<S: StateMachine> Host<S> {
     pub fn previous_end(&self, group: GroupId) -> impl Future<Output = Result<Option<LogEnd>, SegmentsError>> + use<S> {
         let (disk, dir, node) = (self.node.disk.clone(), self.node.options.groups_dir.clone(), self.node.options.node);
         let generation = self.groups.get(&group).map_or(0, |hosted| hosted.id.generation());
-        async move {
-            let found = PreviousLog::read::<S>(&*disk, &dir, (group, generation)).await?;
-            Ok(found.map(|log| log.into_end::<S>(node)))
-        }
+        PreviousLog::end::<S>(disk, dir, (group, generation), node)
     }
 }

@@ -176,13 +176,13 @@ async fn a_view_of_a_topic_that_is_not_listed_is_refused_in_the_servers_words() 
 }
 
 #[tokio::test]
-async fn a_view_asks_once_a_second_for_a_partition_that_its_server_does_not_know() {
+async fn a_view_backs_off_while_it_asks_for_a_partition_that_its_server_does_not_know() {
     let (dir, (server, client)) = (Scratch::new("view-pauses"), scripted(TOPIC).await);
-    server.on("DescribeTopic: name=t | name=t partitions=[{}]");
+    server.on("DescribeTopic: name=t | name=t | name=t | name=t | name=t partitions=[{}]");
     let began = std::time::Instant::now();
     let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
     in_time(view.reach_end()).await.unwrap();
-    assert!(began.elapsed().as_millis() >= 1_000);
+    assert!(began.elapsed().as_millis() >= 50 + 100 + 200, "the pauses grow");
     assert_eq!(
         server.asked("Read")[0],
         "Read topic=t offset=0 follow=true bookmark={} accepts_gaps=true accepts_large_batches=true"

@@ -421,3 +421,33 @@ fn replicas_agree() {
 fn damaged_snapshots_are_refused() {
     histories::damaged_snapshots_are_refused::<Producers>();
 }
+
+#[test]
+fn a_superseding_command_needs_level_5_is_not_nested_and_may_end_a_transaction_on_a_full_disk() {
+    use balsa_group::machine::Command;
+    let (_, holder) = Story::open();
+    let wrap = |command| ConsumersCommand::Superseding(Box::new(command));
+    let ending = wrap(ConsumersCommand::Transaction(end(&holder, true)));
+    let (ending, nested, commit) = (ending.encode(), wrap(ending).encode(), wrap(commit("g", INPUT, 9)).encode());
+    assert!(ConsumersCommand::is_vital(&ending) && !ConsumersCommand::is_vital(&commit));
+    for command in [ending, commit, ConsumersCommand::Jump { from: TimestampMs(1) }.encode()] {
+        assert_eq!(ConsumersCommand::level_of(&command).map(|level| level.0), Some(5));
+    }
+    assert!(ConsumersCommand::decode(&nested).is_err());
+}
+
+#[test]
+fn a_transaction_keeps_the_offsets_that_a_later_one_does_not_have() {
+    let (mut story, earlier) = Story::open();
+    assert!(!story.machine.view().may_supersede(&ConsumersCommand::Transaction(end(&earlier, true))), "it is alone");
+    let later = story.init("b", None).unwrap();
+    story.run(add(&later)).unwrap();
+    let mut elsewhere = offsets(&later, None);
+    let Offsets { offsets, .. } = &mut elsewhere else { unreachable!() };
+    (offsets[0].topic, offsets[0].partition) = OUTPUT;
+    story.run(elsewhere).unwrap();
+    for holder in [later, earlier] {
+        story.supersede(ConsumersCommand::Transaction(end(&holder, true))).unwrap();
+    }
+    assert_eq!(story.offset(), Some(Offset(7)));
+}

@@ -143,6 +143,7 @@ async fn a_deferred_request_is_carried_out_once_all_its_records_are_old_enough()
     story.pass(10);
     story.node.append_at(story.group, 3 * HOUR + 5, large(1, 1));
     story.compact(CompactionCommand::Request);
+    story.node.driver().group(story.group).edit_view(|view| view.applied = LogIndex(100)); // after the request
     let catalog = story.node.catalog();
     let partition = (catalog.topic("t").unwrap().id, story.group);
     let Ok(planner) = Planner::new(&story.node.router, &catalog, partition, TimestampMs(3 * HOUR + 5)) else {
