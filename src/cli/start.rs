@@ -128,7 +128,7 @@ pub(super) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
 }
 
 async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {
-    let logger = telemetry::stderr_logger(config.log_level, config.log_format);
+    let (logger, flush) = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
         warn!(logger, "the data directory is on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
             "advice" => "choose a data_dir on a local disk; see docs/running.md#what-a-node-needs");
@@ -157,6 +157,7 @@ async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {
     let place = (config.node_id, config.data_dir.display().to_string());
     let format = config.log_format;
     let ended = balsa_node::run(config, world, logger, shutdown).await;
+    drop(flush);
     if let Err(NodeError::MustRestart(_)) = ended {
         restart();
     }

@@ -9,9 +9,11 @@
 mod fields;
 mod lines;
 mod names;
+mod queue;
 
 pub use lines::{message, LogFormat};
 pub use names::{some_groups, GroupNames};
+pub use queue::FlushOnDrop;
 
 use lines::Lines;
 use slog::{o, Drain, Level, Logger, Never, OwnedKVList, Record};
@@ -20,9 +22,9 @@ use slog::{o, Drain, Level, Logger, Never, OwnedKVList, Record};
 pub const AUDIT: &str = "audit";
 
 /// A logger that writes lines of at least `level` to standard error, on a thread of its own.
-pub fn stderr_logger(level: Level, format: LogFormat) -> Logger {
-    let drain = slog_async::Async::new(Lines::new(format).fuse()).chan_size(4096).build().fuse();
-    Logger::root(AtLeast { level, drain }, o!())
+pub fn stderr_logger(level: Level, format: LogFormat) -> (Logger, FlushOnDrop) {
+    let (drain, flush) = queue::queue(Lines::new(format).ignore_res());
+    (Logger::root(AtLeast { level, drain }, o!()), flush)
 }
 
 /// A logger that has written each line when the call returns: for the last words of a process.

@@ -198,7 +198,7 @@ impl Node {
         self.clients.stop().await;
         self.peers.shutdown().await;
         // A hung disk must not block the shutdown. No unsynced write was acknowledged.
-        let closed = futures::future::join(self.journal.close(), self.sequences.save());
+        let closed = futures::future::join3(self.journal.close(), self.sequences.save(), self.tasks.ended());
         let _ = tokio::time::timeout(JOURNAL_CLOSE_TIMEOUT, closed).await;
         info!(self.log, "stopped");
         Ok(())

@@ -86,6 +86,7 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
         &["std::time::Instant", "std::thread"],
         "stands in for nothing simulated: the simulated disk takes its place",
     ),
+    ("src/common/telemetry/queue.rs", &["std::thread"], "the simulator has a logger of its own"),
     ("src/common/watch.rs", &["sync::watch"], "takes its place in the simulation: it wakes by a random number"),
     ("src/client/lib.rs", &["rand::random"], "the default of an option that the simulator sets"),
     (

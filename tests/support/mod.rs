@@ -316,14 +316,7 @@ impl Cluster {
 
     /// Starts a cluster of `count` nodes and waits until it answers.
     pub async fn start(name: &str, count: u32) -> Cluster {
-        let cluster = Cluster::start_with(name, count, "").await;
-        // A new cluster begins at level 1. A node that stops before it has recorded a higher one cannot rebuild itself.
-        let has_left_level_1 = |node: &Node| {
-            fs::read_to_string(node.dir.join("IDENTITY")).is_ok_and(|text| !text.starts_with("balsa identity 1\n"))
-        };
-        wait_until("the feature level to rise", || async { cluster.nodes.iter().all(has_left_level_1).then_some(()) })
-            .await;
-        cluster
+        Cluster::start_with(name, count, "").await
     }
 
     /// The same with more lines in each configuration.
@@ -331,6 +324,12 @@ impl Cluster {
         let mut cluster = Cluster::laid_out_with(name, count, settings);
         cluster.nodes.iter_mut().for_each(Node::start);
         cluster.wait_until_up().await;
+        // A new cluster begins at level 1. A node that stops before it has recorded a higher one cannot rebuild itself.
+        let has_left_level_1 = |node: &Node| {
+            fs::read_to_string(node.dir.join("IDENTITY")).is_ok_and(|text| !text.starts_with("balsa identity 1\n"))
+        };
+        wait_until("the feature level to rise", || async { cluster.nodes.iter().all(has_left_level_1).then_some(()) })
+            .await;
         cluster
     }
 

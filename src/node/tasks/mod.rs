@@ -76,4 +76,9 @@ impl BackgroundTasks {
     pub fn end(&self) {
         self.0.iter().for_each(JoinHandle::abort);
     }
+
+    /// Waits until the aborted tasks are dropped. Some write their last lines to the audit log then.
+    pub async fn ended(&mut self) {
+        futures::future::join_all(self.0.drain(..)).await;
+    }
 }
