@@ -64,7 +64,7 @@ fn up() -> Duration {
 
 /// Year, month and day in UTC.
 #[must_use]
-pub fn utc_date(time: TimestampMs) -> (u64, u64, u64) {
+pub(crate) fn utc_date(time: TimestampMs) -> (u64, u64, u64) {
     // Years begin in March here, so that the leap day is a year's last.
     const DAYS_TO_MARCH_OF_YEAR_0: u64 = 719_468;
     const DAYS_IN_400_YEARS: u64 = 146_097;
@@ -79,7 +79,7 @@ pub fn utc_date(time: TimestampMs) -> (u64, u64, u64) {
 
 /// As `14:02:17`.
 #[must_use]
-pub fn utc_time_of_day(time: TimestampMs) -> String {
+pub(crate) fn utc_time_of_day(time: TimestampMs) -> String {
     let seconds = time.0 % 86_400_000 / 1_000;
     format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
 }

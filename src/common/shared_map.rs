@@ -267,7 +267,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// The number of keys less than `key`.
-    pub fn count_before<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    pub(crate) fn count_before<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
     {

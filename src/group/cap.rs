@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 /// A journal's cap as a node's replicas know it, from its last report on.
 #[derive(Debug)]
-pub struct JournalCap {
+pub(crate) struct JournalCap {
     cap_bytes: u64,
     passed: bool,
     /// What was let by since the cap is passed.
@@ -82,7 +82,7 @@ impl JournalCap {
     /// Whether the groups led here have used their half of that budget. They get no more, or they would starve other
     /// leaders, whose entries would be dropped and resent only after local clients had filled the budget again.
     #[must_use]
-    pub const fn is_behind_with_led(&self) -> bool {
+    pub(crate) const fn is_behind_with_led(&self) -> bool {
         self.unsynced_bytes.led >= self.unsynced_bytes_max / 2
     }
 
@@ -96,13 +96,13 @@ impl JournalCap {
 
     /// Whether it is beyond its cap.
     #[must_use]
-    pub const fn is_passed(&self) -> bool {
+    pub(crate) const fn is_passed(&self) -> bool {
         self.passed
     }
 
     /// Whether something of that size goes into the log of `group`, `vital` or not; what may is counted as gone in.
     /// Half of it is the catalog's alone: however many trims there were, a topic can be deleted.
-    pub fn lets_by(&mut self, group: GroupId, vital: bool, bytes: usize) -> bool {
+    pub(crate) fn lets_by(&mut self, group: GroupId, vital: bool, bytes: usize) -> bool {
         if !self.passed {
             return true;
         }

@@ -17,7 +17,7 @@ const TOLD_MAX: usize = 16;
 
 /// Groups led here whose followers lag behind the commit index, with the index that they knew when the moment began.
 #[derive(Default)]
-pub struct CommitNotices {
+pub(crate) struct CommitNotices {
     told: BTreeMap<GroupId, LogIndex>,
 }
 

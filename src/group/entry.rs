@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 /// Bytes before the first command.
 pub const HEADER_LEN: usize = 1 + 3 + 8 + 4;
 /// Bytes before each command.
-pub const COMMAND_HEADER_LEN: usize = 4;
+pub(crate) const COMMAND_HEADER_LEN: usize = 4;
 
 const _: () = assert!(HEADER_LEN + COMMAND_HEADER_LEN + PARTITION_COMMAND_BYTES_MAX <= ENTRY_BYTES_MAX);
 
@@ -63,7 +63,7 @@ impl Commands {
 
     /// Bytes that they take in an entry.
     #[must_use]
-    pub fn entry_len(&self) -> usize {
+    pub(crate) fn entry_len(&self) -> usize {
         self.data.len() + if self.count == 1 { COMMAND_HEADER_LEN } else { 0 }
     }
 
@@ -143,7 +143,7 @@ pub fn encode(timestamp: TimestampMs, commands: &[Commands]) -> Bytes {
 
 /// The version of a payload that a later program wrote, if it is one.
 #[must_use]
-pub fn later_version(data: &[u8]) -> Option<u8> {
+pub(crate) fn later_version(data: &[u8]) -> Option<u8> {
     data.first().copied().filter(|version| *version > VERSION)
 }
 

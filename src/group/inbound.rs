@@ -32,13 +32,13 @@ pub fn lacks_room(message: &Message, free_bytes: u64, beside: u64) -> bool {
 /// dropped, and its leader sends it again. What is waited for is the disk alone, and no commit: nodes that are all
 /// behind still get on. The catalog's entries are few.
 #[must_use]
-pub fn overloads(cap: &JournalCap, group: GroupId, message: &Message) -> bool {
+pub(crate) fn overloads(cap: &JournalCap, group: GroupId, message: &Message) -> bool {
     cap.is_behind() && group != GroupId::CATALOG && brings_entries(message)
 }
 
 /// Whether a message brings any. Those that ask for a read, and that answer it, carry its context as an entry.
 #[must_use]
-pub fn brings_entries(message: &Message) -> bool {
+pub(crate) fn brings_entries(message: &Message) -> bool {
     message.msg_type() == MessageType::MsgAppend && !message.entries.is_empty()
 }
 
@@ -47,7 +47,7 @@ pub fn brings_entries(message: &Message) -> bool {
 /// catalog is told is little, and may make room; and so is what comes for a group that is `stuck` without this node,
 /// since no majority has room: its leader takes in no more records, but its own first entry, without which nobody can
 /// read, and trims.
-pub fn goes_by(cap: &mut JournalCap, group: GroupId, stuck: bool, message: &Message) -> bool {
+pub(crate) fn goes_by(cap: &mut JournalCap, group: GroupId, stuck: bool, message: &Message) -> bool {
     let bytes = message.entries.iter().map(|entry| entry.data.len()).sum();
     !brings_entries(message) || cap.lets_by(group, stuck || group == GroupId::CATALOG, bytes)
 }
@@ -132,7 +132,7 @@ impl StepRejection {
     /// Whether sound peers cause this in the ordinary course of things, by a message that comes late. Not worth a
     /// warning.
     #[must_use]
-    pub fn is_ordinary(&self) -> bool {
+    pub(crate) fn is_ordinary(&self) -> bool {
         match self {
             StepRejection::NotLeader | StepRejection::MayNotCampaign | StepRejection::NotMember { .. } => true,
             // For, or from, an earlier replica of the same node.

@@ -20,7 +20,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The log as Raft sees it.
-pub struct LogView {
+pub(crate) struct LogView {
     initial: Box<RaftState>,
     terms: TermRuns,
     /// Invariant: contiguous, through the last entry; holds every entry above `applied`.

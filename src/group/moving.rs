@@ -141,7 +141,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Nodes whose members, according to the leader, lag too far to catch up quickly.
-    pub fn fed_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn fed_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         let others = self.contacts.iter().filter(move |_| self.is_leader()).map(|contact| ReplicaId(contact.id));
         let ticks = (self.options.election_ticks as u64).max(FED_WITHIN_MS / self.options.tick_ms.max(1));
         others.filter(move |member| !self.is_level_within(*member, ticks)).map(ReplicaId::node)

@@ -68,7 +68,7 @@ impl DivergenceMarker {
 }
 
 /// By group and generation of the replica.
-pub type DivergenceMarkers = BTreeMap<(GroupId, u32), DivergenceMarker>;
+pub(crate) type DivergenceMarkers = BTreeMap<(GroupId, u32), DivergenceMarker>;
 
 /// See the module's text.
 #[derive(Clone)]

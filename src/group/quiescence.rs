@@ -152,7 +152,7 @@ pub(super) fn asks_for_heartbeat(message: &Message) -> bool {
 }
 
 /// Takes that request out of a message, which is an ordinary heartbeat then; whether there was one.
-pub fn take_quiesce(message: &mut Message) -> bool {
+pub(crate) fn take_quiesce(message: &mut Message) -> bool {
     let asks = asks_to_quiesce(message);
     if asks {
         message.context = Default::default();

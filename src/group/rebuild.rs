@@ -243,7 +243,7 @@ impl<S: StateMachine> Remains<S> {
 impl LogEnd {
     /// For a log with readers, whose files begin after `index` and `tail`: replaces the state with what a recovery reports.
     #[must_use]
-    pub fn with_losses(mut self, machine: &impl StateMachine, index: LogIndex, tail: Offset) -> LogEnd {
+    pub(crate) fn with_losses(mut self, machine: &impl StateMachine, index: LogIndex, tail: Offset) -> LogEnd {
         let lacking = machine.lacking(index, tail);
         let Some(stable) = machine.unstable_from() else { return self.with_lacking(lacking) };
         self.base.state = [lacking.start, lacking.end, stable].map(|offset| offset.0.to_le_bytes()).concat().into();

@@ -242,12 +242,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Accounts for ticks that the replica missed while it was quiescent, during which log time advanced.
-    pub fn woke_after(&mut self, ticks: u64, now: TimestampMs, trust: ClockTrust) {
+    pub(crate) fn woke_after(&mut self, ticks: u64, now: TimestampMs, trust: ClockTrust) {
         self.time.tick(ticks, now, trust);
     }
 
     /// Whether the wall clock can be trusted changed since the last tick; `now` is what it says.
-    pub fn check_clock(&mut self, now: TimestampMs, trust: ClockTrust) {
+    pub(crate) fn check_clock(&mut self, now: TimestampMs, trust: ClockTrust) {
         self.time.look(now, trust);
     }
 
@@ -357,7 +357,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Changes the limit on applied entries in memory.
-    pub fn set_log_cache_bytes(&mut self, bytes: usize) {
+    pub(crate) fn set_log_cache_bytes(&mut self, bytes: usize) {
         self.raw_node.mut_store().set_cache_bytes(bytes);
     }
 
@@ -372,7 +372,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Reports that requested entries cannot be read. Followers that need them lag until they can; the others are
     /// unaffected.
-    pub fn entries_unavailable(&mut self, fetch: super::effects::Fetch) {
+    pub(crate) fn entries_unavailable(&mut self, fetch: super::effects::Fetch) {
         self.entries_fetched(fetch, Vec::new());
     }
 
@@ -382,7 +382,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The log's oldest base, which was asked for, can't be had now.
-    pub fn base_unavailable(&mut self) {
+    pub(crate) fn base_unavailable(&mut self) {
         self.raw_node.mut_store().base_unavailable();
     }
 
@@ -425,7 +425,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// The same, whose state is still to be written down: that of [`Replica::machine`] as it is now.
     #[must_use]
-    pub fn base_but_state(&self) -> Base {
+    pub(crate) fn base_but_state(&self) -> Base {
         self.applied.clone()
     }
 

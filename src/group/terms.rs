@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 /// Runs of equal terms over the half-open range of entries after `before`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TermRuns {
+pub(crate) struct TermRuns {
     /// The entry before the first kept one: its term is known, its content is not.
     before: (LogIndex, Term),
     /// First index and term of each run. Invariant: both strictly ascend, the first index is `before`'s next.
@@ -26,7 +26,7 @@ impl TermRuns {
     /// The terms of a log that is kept from the entry after `runs`' first index through `last`. Each run is its first
     /// index and its term; the first one starts right before the first kept entry. `None` if that is not so.
     #[must_use]
-    pub fn from_runs(runs: &[(LogIndex, Term)], last: LogIndex) -> Option<TermRuns> {
+    pub(crate) fn from_runs(runs: &[(LogIndex, Term)], last: LogIndex) -> Option<TermRuns> {
         let (&(before, term), rest) = runs.split_first()?;
         let ascend = runs.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1);
         let end = runs.last()?.0;
@@ -73,7 +73,7 @@ impl TermRuns {
     ///
     /// # Panics
     /// If `last` is not beyond the present end, or the term is below the last one: terms only ascend along a log.
-    pub fn push_through(&mut self, last: LogIndex, term: Term) {
+    pub(crate) fn push_through(&mut self, last: LogIndex, term: Term) {
         assert!(last > self.last, "entry {last} does not follow {}", self.last);
         let newest = self.runs.back().map_or(self.before.1, |run| run.1);
         assert!(term >= newest, "entry {last} of term {term} follows one of term {newest}");
@@ -87,7 +87,7 @@ impl TermRuns {
     ///
     /// # Panics
     /// If `index` precedes the first retained entry.
-    pub fn truncate_from(&mut self, index: LogIndex) {
+    pub(crate) fn truncate_from(&mut self, index: LogIndex) {
         assert!(index > self.before.0, "entry {index} precedes the log, which starts at {}", self.first_index());
         if index > self.last {
             return;

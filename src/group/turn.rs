@@ -59,7 +59,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether [`Replica::take_effects`] has work to do. Most ticks produce none.
     #[must_use]
-    pub fn has_effects(&self) -> bool {
+    pub(crate) fn has_effects(&self) -> bool {
         self.proposals.has_queued() || self.reads.count() > 0 || self.has_pending_output()
     }
 

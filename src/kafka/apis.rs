@@ -82,7 +82,7 @@ pub const ALTER_SHARE_GROUP_OFFSETS: i16 = 91;
 pub const DELETE_SHARE_GROUP_OFFSETS: i16 = 92;
 
 /// What the node does that coordinates consumers.
-pub const OF_CONSUMERS: [i16; 17] = [
+pub(crate) const OF_CONSUMERS: [i16; 17] = [
     OFFSET_COMMIT,
     OFFSET_FETCH,
     JOIN_GROUP,
@@ -236,7 +236,7 @@ impl Api {
     }
 
     /// The versions that can be forwarded to a node of 0.3.0.
-    pub fn to_wire_at_level_3(&self) -> Option<ApiVersion> {
+    pub(crate) fn to_wire_at_level_3(&self) -> Option<ApiVersion> {
         Some(ApiVersion { max_version: self.newest_at_level_3?, ..self.to_wire() })
     }
 

@@ -67,7 +67,7 @@ impl Reader {
     }
 
     /// Passes over the fields behind a structure: none of them is needed here.
-    pub fn skip_tagged(&mut self) -> Result<(), Malformed> {
+    pub(crate) fn skip_tagged(&mut self) -> Result<(), Malformed> {
         if self.is_flexible {
             for _ in 0..self.varint()? {
                 self.varint()?;
@@ -124,7 +124,7 @@ impl Writer {
         self.open.put_slice(text.unwrap_or_default());
     }
 
-    pub fn no_tagged(&mut self) {
+    pub(crate) fn no_tagged(&mut self) {
         if self.is_flexible {
             self.open.put_u8(0);
         }

@@ -287,7 +287,7 @@ impl Header {
         Asked { api: self.api, version: self.version, correlation: self.correlation, client: &self.client }
     }
 
-    pub fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
+    pub(crate) fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
         self.caller.leader_terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

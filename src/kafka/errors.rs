@@ -12,79 +12,79 @@ use balsa_server::service::transactions::TransactionError;
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::access::AccessFault;
 
-pub const UNKNOWN_SERVER_ERROR: i16 = -1;
+pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
 pub const NONE: i16 = 0;
 pub const OFFSET_OUT_OF_RANGE: i16 = 1;
-pub const CORRUPT_MESSAGE: i16 = 2;
+pub(crate) const CORRUPT_MESSAGE: i16 = 2;
 pub const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-pub const LEADER_NOT_AVAILABLE: i16 = 5;
+pub(crate) const LEADER_NOT_AVAILABLE: i16 = 5;
 pub const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 pub const REQUEST_TIMED_OUT: i16 = 7;
 pub const MESSAGE_TOO_LARGE: i16 = 10;
-pub const OFFSET_METADATA_TOO_LARGE: i16 = 12;
+pub(crate) const OFFSET_METADATA_TOO_LARGE: i16 = 12;
 pub const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
-pub const COORDINATOR_NOT_AVAILABLE: i16 = 15;
+pub(crate) const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 pub const NOT_COORDINATOR: i16 = 16;
-pub const INVALID_TOPIC: i16 = 17;
-pub const NOT_ENOUGH_REPLICAS: i16 = 19;
-pub const INVALID_REQUIRED_ACKS: i16 = 21;
-pub const ILLEGAL_GENERATION: i16 = 22;
-pub const INCONSISTENT_GROUP_PROTOCOL: i16 = 23;
-pub const INVALID_GROUP_ID: i16 = 24;
+pub(crate) const INVALID_TOPIC: i16 = 17;
+pub(crate) const NOT_ENOUGH_REPLICAS: i16 = 19;
+pub(crate) const INVALID_REQUIRED_ACKS: i16 = 21;
+pub(crate) const ILLEGAL_GENERATION: i16 = 22;
+pub(crate) const INCONSISTENT_GROUP_PROTOCOL: i16 = 23;
+pub(crate) const INVALID_GROUP_ID: i16 = 24;
 pub const UNKNOWN_MEMBER_ID: i16 = 25;
-pub const INVALID_SESSION_TIMEOUT: i16 = 26;
+pub(crate) const INVALID_SESSION_TIMEOUT: i16 = 26;
 pub const REBALANCE_IN_PROGRESS: i16 = 27;
 pub const INVALID_COMMIT_OFFSET_SIZE: i16 = 28;
 pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
-pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
-pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
-pub const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
-pub const ILLEGAL_SASL_STATE: i16 = 34;
-pub const UNSUPPORTED_VERSION: i16 = 35;
-pub const TOPIC_ALREADY_EXISTS: i16 = 36;
-pub const INVALID_PARTITIONS: i16 = 37;
-pub const INVALID_REPLICATION_FACTOR: i16 = 38;
-pub const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
+pub(crate) const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+pub(crate) const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
+pub(crate) const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
+pub(crate) const ILLEGAL_SASL_STATE: i16 = 34;
+pub(crate) const UNSUPPORTED_VERSION: i16 = 35;
+pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
+pub(crate) const INVALID_PARTITIONS: i16 = 37;
+pub(crate) const INVALID_REPLICATION_FACTOR: i16 = 38;
+pub(crate) const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
 pub const INVALID_CONFIG: i16 = 40;
-pub const INVALID_REQUEST: i16 = 42;
-pub const POLICY_VIOLATION: i16 = 44;
+pub(crate) const INVALID_REQUEST: i16 = 42;
+pub(crate) const POLICY_VIOLATION: i16 = 44;
 pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 pub const INVALID_PRODUCER_EPOCH: i16 = 47;
 pub const INVALID_TXN_STATE: i16 = 48;
 pub const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
-pub const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
+pub(crate) const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
 pub const CONCURRENT_TRANSACTIONS: i16 = 51;
-pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
-pub const OPERATION_NOT_ATTEMPTED: i16 = 55;
-pub const KAFKA_STORAGE_ERROR: i16 = 56;
+pub(crate) const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
+pub(crate) const OPERATION_NOT_ATTEMPTED: i16 = 55;
+pub(crate) const KAFKA_STORAGE_ERROR: i16 = 56;
 pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
 pub const UNKNOWN_PRODUCER_ID: i16 = 59;
 pub const NON_EMPTY_GROUP: i16 = 68;
 pub const GROUP_ID_NOT_FOUND: i16 = 69;
-pub const UNSUPPORTED_COMPRESSION_TYPE: i16 = 76;
+pub(crate) const UNSUPPORTED_COMPRESSION_TYPE: i16 = 76;
 pub const MEMBER_ID_REQUIRED: i16 = 79;
 pub const GROUP_MAX_SIZE_REACHED: i16 = 81;
 pub const FENCED_INSTANCE_ID: i16 = 82;
 pub const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;
-pub const INVALID_RECORD: i16 = 87;
-pub const UNSTABLE_OFFSET_COMMIT: i16 = 88;
+pub(crate) const INVALID_RECORD: i16 = 87;
+pub(crate) const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 pub const PRODUCER_FENCED: i16 = 90;
-pub const RESOURCE_NOT_FOUND: i16 = 91;
-pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
+pub(crate) const RESOURCE_NOT_FOUND: i16 = 91;
+pub(crate) const UNACCEPTABLE_CREDENTIAL: i16 = 93;
 pub const UNKNOWN_TOPIC_ID: i16 = 100;
-pub const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
+pub(crate) const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 pub const FENCED_MEMBER_EPOCH: i16 = 110;
-pub const UNRELEASED_INSTANCE_ID: i16 = 111;
-pub const UNSUPPORTED_ASSIGNOR: i16 = 112;
+pub(crate) const UNRELEASED_INSTANCE_ID: i16 = 111;
+pub(crate) const UNSUPPORTED_ASSIGNOR: i16 = 112;
 pub const STALE_MEMBER_EPOCH: i16 = 113;
-pub const TRANSACTION_ABORTABLE: i16 = 120;
-pub const INVALID_RECORD_STATE: i16 = 121;
-pub const SHARE_SESSION_NOT_FOUND: i16 = 122;
-pub const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
-pub const INVALID_REGULAR_EXPRESSION: i16 = 128;
+pub(crate) const TRANSACTION_ABORTABLE: i16 = 120;
+pub(crate) const INVALID_RECORD_STATE: i16 = 121;
+pub(crate) const SHARE_SESSION_NOT_FOUND: i16 = 122;
+pub(crate) const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
+pub(crate) const INVALID_REGULAR_EXPRESSION: i16 = 128;
 pub const REBOOTSTRAP_REQUIRED: i16 = 129;
-pub const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
+pub(crate) const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
 
 /// Whether a client's program or settings must change before the request can succeed. Missing permissions are audited instead.
 pub(super) fn is_clients_fault(code: i16) -> bool {
@@ -159,7 +159,7 @@ pub fn code_of(error: &ServiceError) -> i16 {
 }
 
 /// What a producer is told whose batch came to the log.
-pub fn code_of_produced(error: &ServiceError) -> i16 {
+pub(crate) fn code_of_produced(error: &ServiceError) -> i16 {
     match &error.cause {
         // It sends everything again, in order, and is at work as before.
         Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => NOT_LEADER_OR_FOLLOWER,
@@ -168,7 +168,7 @@ pub fn code_of_produced(error: &ServiceError) -> i16 {
 }
 
 /// What a consumer is told that reads, or asks for offsets: its client throws any other code at its program.
-pub fn code_of_read(error: &ServiceError) -> i16 {
+pub(crate) fn code_of_read(error: &ServiceError) -> i16 {
     match code_of(error) {
         INVALID_REQUEST => UNKNOWN_TOPIC_OR_PARTITION,
         TOPIC_AUTHORIZATION_FAILED => TOPIC_AUTHORIZATION_FAILED,
@@ -212,7 +212,7 @@ fn code_of_rejection(rejection: &Rejection) -> i16 {
     }
 }
 
-pub fn code_of_group(error: &GroupError) -> i16 {
+pub(crate) fn code_of_group(error: &GroupError) -> i16 {
     match error {
         GroupError::NotHere => NOT_COORDINATOR,
         GroupError::UnknownMember => UNKNOWN_MEMBER_ID,
@@ -242,7 +242,7 @@ pub fn code_of_group(error: &GroupError) -> i16 {
 }
 
 /// The error code for an offset commit.
-pub fn code_of_commit(error: &GroupError) -> i16 {
+pub(crate) fn code_of_commit(error: &GroupError) -> i16 {
     match error {
         GroupError::TooLarge | GroupError::Full(_) => INVALID_COMMIT_OFFSET_SIZE,
         error => code_of_group(error),
@@ -250,7 +250,7 @@ pub fn code_of_commit(error: &GroupError) -> i16 {
 }
 
 /// The error code of the transaction coordinator. Older versions of some requests use others.
-pub fn code_of_transaction(error: &TransactionError) -> i16 {
+pub(crate) fn code_of_transaction(error: &TransactionError) -> i16 {
     match error {
         TransactionError::Rejected(rejection) => code_of_rejection(&Rejection::Transaction(*rejection)),
         TransactionError::BadId
@@ -263,7 +263,7 @@ pub fn code_of_transaction(error: &TransactionError) -> i16 {
 }
 
 /// The error code for an offset fetch. Java consumers before 3.9 treat `COORDINATOR_NOT_AVAILABLE` as fatal here.
-pub fn code_of_offset_fetch(error: &GroupError) -> i16 {
+pub(crate) fn code_of_offset_fetch(error: &GroupError) -> i16 {
     match code_of_group(error) {
         COORDINATOR_NOT_AVAILABLE => NOT_COORDINATOR,
         code => code,

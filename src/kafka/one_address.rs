@@ -51,7 +51,7 @@ impl Others {
     }
 
     /// Replacing one of these connections would release the member's records. This node authorizes each fetch itself.
-    pub fn of_share_session() -> Others {
+    pub(crate) fn of_share_session() -> Others {
         Others { keeps_connections: true, ..Others::default() }
     }
 

@@ -13,8 +13,8 @@ pub enum TopicRef<const ID_FROM: i16> {
 }
 
 /// The first versions with ids.
-pub const RECORDS_BY_ID: i16 = 13;
-pub const OFFSETS_BY_ID: i16 = 10;
+pub(crate) const RECORDS_BY_ID: i16 = 13;
+pub(crate) const OFFSETS_BY_ID: i16 = 10;
 
 /// In Produce and Fetch.
 pub type RecordsTopic = TopicRef<RECORDS_BY_ID>;

@@ -42,7 +42,7 @@ pub(super) type Accepted = io::Result<Connection<Stream>>;
 
 impl Dispatcher {
     /// Serves Kafka connections, and returns a stream of the HTTP connections.
-    pub fn dispatch_all(
+    pub(crate) fn dispatch_all(
         self,
         mut incoming: impl futures::Stream<Item = io::Result<TcpStream>> + Send + Unpin + 'static,
     ) -> ReceiverStream<Accepted> {

@@ -42,13 +42,13 @@ mod real {
             .register_encoded_file_descriptor_set(tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET)
     }
 
-    pub fn reflection_v1() -> v1::ServerReflectionServer<impl v1::ServerReflection> {
+    pub(crate) fn reflection_v1() -> v1::ServerReflectionServer<impl v1::ServerReflection> {
         let service = with_descriptors().build_v1().expect("the descriptors come out of builds");
         service.max_decoding_message_size(QUESTION_BYTES_MAX)
     }
 
     /// The same in the version that older tools ask for, among them gRPC's own for Python.
-    pub fn reflection_v1alpha() -> v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection> {
+    pub(crate) fn reflection_v1alpha() -> v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection> {
         let service = with_descriptors().build_v1alpha().expect("the descriptors come out of builds");
         service.max_decoding_message_size(QUESTION_BYTES_MAX)
     }

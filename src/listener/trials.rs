@@ -151,12 +151,12 @@ impl Connection<Stream> {
     }
 
     /// It stays on trial whatever it speaks: it is refused.
-    pub fn keep_on_trial(&mut self) {
+    pub(crate) fn keep_on_trial(&mut self) {
         self.stay.trial.iter_mut().for_each(|trial| trial.is_preface = false);
     }
 
     /// A status names its host for as long as it lasts.
-    pub fn note_as(&mut self, client: Option<PlainClient>) {
+    pub(crate) fn note_as(&mut self, client: Option<PlainClient>) {
         self.stay.plain_client = client;
     }
 

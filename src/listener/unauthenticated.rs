@@ -30,7 +30,7 @@ impl Default for Unauthenticated {
 
 impl Unauthenticated {
     /// Switches the bounds on and off with the rights. It never completes.
-    pub async fn follow_rights(&self, entrance: &Entrance) {
+    pub(crate) async fn follow_rights(&self, entrance: &Entrance) {
         let service = entrance.serving().await;
         let mut changes = service.access().access_changes();
         loop {
@@ -41,7 +41,7 @@ impl Unauthenticated {
     }
 
     /// Completes when a connection has to close. The connection drops it once it has a name.
-    pub fn time_is_up(&self) -> BoxFuture<'static, ()> {
+    pub(crate) fn time_is_up(&self) -> BoxFuture<'static, ()> {
         let all = self.clone();
         async move {
             // A connection may outlive its server. It holds the sender, or neither wait below would wait any more.

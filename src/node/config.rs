@@ -268,7 +268,7 @@ impl NodeConfig {
 
     /// The longest that a follower waits for its leader before it campaigns.
     #[must_use]
-    pub fn election_timeout_ms(&self) -> u64 {
+    pub(crate) fn election_timeout_ms(&self) -> u64 {
         self.tick_ms * self.election_ticks as u64 * 2
     }
 

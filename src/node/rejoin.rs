@@ -113,7 +113,7 @@ pub(super) struct ReplacementWatch {
 impl ReplacementWatch {
     /// Returns once the cluster has granted a request that this directory made long ago. The old incarnation is over by
     /// then, on the disk too.
-    pub async fn wait_until_replaced(&self) -> NodeError {
+    pub(crate) async fn wait_until_replaced(&self) -> NodeError {
         let next = self.dir.lock().await.next();
         let Some(next) = next else { return std::future::pending().await };
         while self.known_as().await != Some(next) {

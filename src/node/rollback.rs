@@ -53,7 +53,7 @@ impl SequencesFile {
         }
     }
 
-    pub async fn keep_saved(&mut self) -> Infallible {
+    pub(crate) async fn keep_saved(&mut self) -> Infallible {
         loop {
             tokio::time::sleep(SAVE_EVERY).await;
             self.save().await;

@@ -139,12 +139,12 @@ impl Directory {
     }
 
     /// The cluster's level is told.
-    pub fn set_level(&self, level: Level) {
+    pub(crate) fn set_level(&self, level: Level) {
         self.level.fetch_max(level.0, Ordering::Relaxed);
     }
 
     /// The catalog is told as of this revision.
-    pub fn set_revision(&self, revision: Revision) {
+    pub(crate) fn set_revision(&self, revision: Revision) {
         self.revision.fetch_max(revision.0, Ordering::Relaxed);
     }
 }
@@ -225,7 +225,7 @@ impl Peer {
     }
 
     /// Counts messages that were queued and will not be sent.
-    pub fn drop_queued(&self, messages: &[GroupMessage]) {
+    pub(crate) fn drop_queued(&self, messages: &[GroupMessage]) {
         let bytes = weight_of(messages);
         self.release(bytes);
         self.count_dropped(messages.len(), bytes);
@@ -237,7 +237,7 @@ impl Peer {
     }
 
     /// The link stands at this address, or does not stand.
-    pub fn set_up(&self, at: Option<Arc<str>>) {
+    pub(crate) fn set_up(&self, at: Option<Arc<str>>) {
         self.up.send_if_modified(|before| std::mem::replace(before, at.clone()) != at);
     }
 

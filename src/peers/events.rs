@@ -69,7 +69,7 @@ impl LastReport {
 
 /// Nobody takes events any more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NobodyListens;
+pub(crate) struct NobodyListens;
 
 impl From<mpsc::Sender<PeerEvent>> for Events {
     fn from(only: mpsc::Sender<PeerEvent>) -> Events {

@@ -13,7 +13,7 @@ use balsa_common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::Level;
 
 /// Version of what nodes say to each other.
-pub const PROTOCOL: u32 = 1;
+pub(crate) const PROTOCOL: u32 = 1;
 
 /// Who this node is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

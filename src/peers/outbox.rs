@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 /// What waits for a link.
 #[derive(Debug, Default)]
-pub struct Outbox {
+pub(crate) struct Outbox {
     messages: VecDeque<GroupMessage>,
     /// The peer is to hear from us, be it with an empty batch.
     beat: bool,
@@ -71,7 +71,7 @@ impl Outbox {
 
 /// Bytes that messages count for: what they take in memory, which is never less than their length on the wire.
 #[must_use]
-pub fn weight_of(messages: &[GroupMessage]) -> usize {
+pub(crate) fn weight_of(messages: &[GroupMessage]) -> usize {
     messages.iter().map(weight).sum()
 }
 

@@ -84,7 +84,7 @@ impl Arrival {
 
     /// The user's name in a verified client certificate. A node's certificate names no user.
     #[must_use]
-    pub fn certificate_name(&self) -> Option<&str> {
+    pub(crate) fn certificate_name(&self) -> Option<&str> {
         match &self.0.proof {
             Proof::Client(name) => Some(name),
             _ => None,
@@ -93,7 +93,7 @@ impl Arrival {
 
     /// Whether the other end holds the key of a node, at whichever port.
     #[must_use]
-    pub fn has_node_certificate(&self) -> bool {
+    pub(crate) fn has_node_certificate(&self) -> bool {
         self.0.proof == Proof::Node
     }
 

@@ -237,7 +237,7 @@ impl Router {
 
     /// Another reachable node that hosts the partition, preferably its leader.
     #[must_use]
-    pub fn reachable_host(&self, partition: &CatalogPartition) -> Option<NodeId> {
+    pub(crate) fn reachable_host(&self, partition: &CatalogPartition) -> Option<NodeId> {
         let (leader, up) = (self.leader_node(partition.group), self.up());
         let hosts = partition.members.nodes().into_iter().filter(|node| *node != self.node && up.contains(node));
         hosts.min_by_key(|node| (Some(*node) != leader, *node))
@@ -322,7 +322,7 @@ impl Router {
     ///
     /// # Errors
     /// `LevelTooLow` if the cluster has not reached the command's feature level.
-    pub async fn require_level(&self, command: &Bytes) -> Result<(), RouteError> {
+    pub(crate) async fn require_level(&self, command: &Bytes) -> Result<(), RouteError> {
         self.await_level(Machine::level_of(command).unwrap_or(Level::FIRST)).await
     }
 
@@ -330,7 +330,7 @@ impl Router {
     ///
     /// # Errors
     /// `LevelTooLow` if the cluster has not reached it.
-    pub async fn await_level(&self, wanted: Level) -> Result<(), RouteError> {
+    pub(crate) async fn await_level(&self, wanted: Level) -> Result<(), RouteError> {
         if wanted == Level::FIRST || self.catalog().supports(wanted) {
             return Ok(());
         }
@@ -342,7 +342,7 @@ impl Router {
     ///
     /// A forwarded command is queued during this call, before the future is first polled. Commands to the same node
     /// therefore keep the order of the calls.
-    pub fn propose_at(
+    pub(crate) fn propose_at(
         &self,
         node: NodeId,
         group: GroupId,

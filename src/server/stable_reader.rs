@@ -17,7 +17,7 @@ const TRIES: usize = 4;
 
 /// The last stable offset of a replica.
 #[must_use]
-pub fn stable_of(view: &GroupView<MachineView>) -> Offset {
+pub(crate) fn stable_of(view: &GroupView<MachineView>) -> Offset {
     match &view.machine {
         MachineView::Partition(partition) => partition.barrier().unwrap_or(view.tail),
         _ => view.tail,

@@ -21,7 +21,7 @@ const STEPS_KEPT: u64 = if cfg!(madsim) { 50 } else { 10_000 };
 const STEP_BYTES: usize = 1 << 10;
 
 /// A command's result value, and the response for its sender.
-pub type Decided = Result<(u64, Bytes), Rejection>;
+pub(crate) type Decided = Result<(u64, Bytes), Rejection>;
 
 /// How the state of such a machine is written down.
 pub trait SteppedSnapshot: Sized {

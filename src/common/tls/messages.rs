@@ -6,7 +6,7 @@ use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 
 /// Why a certificate of the right authority does not open the nodes' port.
-pub const NO_NODE: &str = "its certificate is not a node certificate: the subject lacks OU=balsa-node";
+pub(crate) const NO_NODE: &str = "its certificate is not a node certificate: the subject lacks OU=balsa-node";
 
 const AS_END_ENTITY: &str = "issue it with the extension basicConstraints=CA:FALSE";
 const UNSUPPORTED_SIGNATURE: &str =
@@ -40,7 +40,7 @@ pub fn of_stream(error: &io::Error) -> String {
 
 /// Whether the other end was not heard to speak TLS at all.
 #[must_use]
-pub fn speaks_none(error: &io::Error) -> bool {
+pub(crate) fn speaks_none(error: &io::Error) -> bool {
     match error.get_ref().and_then(|error| error.downcast_ref::<Error>()) {
         Some(error) => matches!(error, Error::InvalidMessage(_)),
         None => matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset),

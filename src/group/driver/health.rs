@@ -61,7 +61,7 @@ impl Health {
     }
 
     /// The same peer told how many bytes can still be written to its disk.
-    pub fn record_free_space(&mut self, from: NodeId, free_bytes: u64) {
+    pub(crate) fn record_free_space(&mut self, from: NodeId, free_bytes: u64) {
         if let Some(report) = self.peers.get_mut(&from) {
             report.free_bytes = Some(free_bytes);
         }
@@ -70,7 +70,7 @@ impl Health {
     /// What is to be taken for the present by a node whose clock says `now`, in a cluster of `nodes`. Also says whether
     /// replicas have to be told before the next tick: a leader that was elected by those who contradict its clock
     /// stamps its first entry before that.
-    pub fn check_clock(&mut self, now: TimestampMs, nodes: impl FnOnce() -> usize) -> (Present, bool) {
+    pub(crate) fn check_clock(&mut self, now: TimestampMs, nodes: impl FnOnce() -> usize) -> (Present, bool) {
         let (time, is_agreed) = self.time(now, nodes);
         let expected = self.present.time.0 + (self.tick - self.told_at) * self.tick_ms;
         let jumped = time.0.abs_diff(expected) > CLOCK_JUMP_MS;

@@ -83,7 +83,7 @@ pub(super) struct DamageReports(mpsc::UnboundedSender<Finished>);
 
 impl DamageReports {
     /// Requests a check of a file. Returns whether a retry can succeed: the file was repaired, or is intact.
-    pub async fn is_mended(&self, group: GroupId, file: &Path) -> bool {
+    pub(crate) async fn is_mended(&self, group: GroupId, file: &Path) -> bool {
         let (waiting, repaired) = futures::channel::oneshot::channel();
         let unreadable = JobDone::Unreadable { group, file: file.to_path_buf(), waiting: Some(waiting) };
         let told = self.0.send(Finished::Job(unreadable));
@@ -113,29 +113,33 @@ impl<S: StateMachine> LoopShell<S> {
     }
 
     /// Where readers tell of what they can't read.
-    pub fn damage_reports(&self) -> DamageReports {
+    pub(crate) fn damage_reports(&self) -> DamageReports {
         DamageReports(self.finished.clone())
     }
 
     /// A token for so many commands that are proposed together.
-    pub fn wait_for_commands(&mut self, waiter: Waiter, commands: u32) -> Token {
+    pub(crate) fn wait_for_commands(&mut self, waiter: Waiter, commands: u32) -> Token {
         self.waiters.insert(Waiting::Proposal { waiter, left: commands }) as Token
     }
 
     /// A token for a tail.
-    pub fn wait_for_tail(&mut self, group: GroupId, reply: oneshot::Sender<Result<TailPoint, CommandError>>) -> Token {
+    pub(crate) fn wait_for_tail(
+        &mut self,
+        group: GroupId,
+        reply: oneshot::Sender<Result<TailPoint, CommandError>>,
+    ) -> Token {
         self.waiters.insert(Waiting::Tail { group, reply }) as Token
     }
 
     /// Hands the messages of this turn to the links.
-    pub fn send_out(&mut self, peers: &Peers) {
+    pub(crate) fn send_out(&mut self, peers: &Peers) {
         for (node, messages) in std::mem::take(&mut self.outboxes) {
             peers.send(node, messages);
         }
     }
 
     /// The groups hosted here, if one came or went since the last call.
-    pub fn changed_directory(&mut self) -> Option<Directory<S::View>> {
+    pub(crate) fn changed_directory(&mut self) -> Option<Directory<S::View>> {
         std::mem::take(&mut self.directory_changed).then(|| self.directory.clone())
     }
 

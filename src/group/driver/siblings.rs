@@ -28,7 +28,7 @@ impl Siblings {
 
     /// Whether this one may have something copied: nobody else has. To be given back if it does not, or once that is
     /// done.
-    pub fn may_copy(&self) -> bool {
+    pub(crate) fn may_copy(&self) -> bool {
         !self.copying.swap(true, Ordering::Relaxed)
     }
 
@@ -44,7 +44,7 @@ impl Siblings {
 
     /// Tells whether this loop waits for a slow sync, and says whether any does. They share a disk, and the groups of a
     /// loop that has nothing to write must not be led here while it hangs.
-    pub fn any_slow(&self, slow: bool) -> bool {
+    pub(crate) fn any_slow(&self, slow: bool) -> bool {
         self.slow[self.place].store(slow, Ordering::Relaxed);
         self.slow.iter().any(|slow| slow.load(Ordering::Relaxed))
     }

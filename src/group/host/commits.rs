@@ -87,7 +87,7 @@ impl GroupCommits {
 
     /// How the journal's disk does at this tick: how long the oldest one under way has not been synced, held against
     /// two bounds.
-    pub fn sync_state(&self, tick: u64, slow_ticks: u64, hung_ticks: u64) -> SyncState {
+    pub(crate) fn sync_state(&self, tick: u64, slow_ticks: u64, hung_ticks: u64) -> SyncState {
         match self.unsynced_since.front() {
             Some((_, since)) if tick - since >= hung_ticks => SyncState::Hung,
             Some((_, since)) if tick - since >= slow_ticks => SyncState::Slow,
@@ -96,7 +96,7 @@ impl GroupCommits {
     }
 
     /// Whether the tombstone of a replica is not durable yet.
-    pub fn is_removing(&self, group: GroupId, generation: u32) -> bool {
+    pub(crate) fn is_removing(&self, group: GroupId, generation: u32) -> bool {
         let mut removing = self.removing.values().flatten();
         removing.any(|removal| (removal.group, removal.generation) == (group, generation))
     }

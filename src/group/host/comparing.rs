@@ -337,7 +337,7 @@ impl<S: StateMachine> Hosted<S> {
 
 impl<S: StateMachine> Host<S> {
     /// Takes up the verdicts that the disk holds. To be called before a group is brought up.
-    pub fn recall(&mut self, verdicts: DivergenceMarkers) {
+    pub(crate) fn recall(&mut self, verdicts: DivergenceMarkers) {
         self.node.comparing.verdicts = verdicts;
     }
 
@@ -364,7 +364,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// A replica on another node tells its digest.
-    pub fn hear_digest(&mut self, group: GroupId, told: StateDigest, shell: &mut impl Shell<Machine = S>) {
+    pub(crate) fn hear_digest(&mut self, group: GroupId, told: StateDigest, shell: &mut impl Shell<Machine = S>) {
         if let Some(hosted) = self.groups.get_mut(&group).filter(|hosted| hosted.id == told.to) {
             hosted.hear(told, &mut self.node, shell);
         }

@@ -69,7 +69,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Gives up leading for good: the node stops.
-    pub fn stop_leading(&mut self) {
+    pub(crate) fn stop_leading(&mut self) {
         self.node.stopping = true;
         self.set_may_lead(false);
     }
@@ -103,7 +103,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// The hosts of a node share its disk, so only one of them should log when the reserve is reached.
-    pub fn set_logs_space(&mut self, logs_space: bool) {
+    pub(crate) fn set_logs_space(&mut self, logs_space: bool) {
         self.node.logs_space = logs_space;
     }
 

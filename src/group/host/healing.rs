@@ -89,7 +89,7 @@ impl Healing {
     }
 
     /// A node is there that was not: it may have what is lost.
-    pub fn try_again(&mut self) {
+    pub(crate) fn try_again(&mut self) {
         for damaged in self.damaged.values_mut() {
             (damaged.next, damaged.attempts, damaged.lost) = (0, 0, None);
         }
@@ -336,7 +336,7 @@ impl<S: StateMachine> Host<S> {
 
     /// How much damage there is, and was.
     #[must_use]
-    pub fn healing_counts(&self) -> HealingCounts {
+    pub(crate) fn healing_counts(&self) -> HealingCounts {
         let (healing, scrubbed_bytes) = (&self.node.healing, self.node.scrub.bytes);
         HealingCounts { damaged: healing.damaged.len() as u64, repaired: healing.repaired, scrubbed_bytes }
     }

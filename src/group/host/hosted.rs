@@ -138,7 +138,7 @@ impl<S: StateMachine> Hosted<S> {
 
     /// The first offset that can be read from its original entry.
     #[must_use]
-    pub fn uncompacted_start(&self) -> Offset {
+    pub(crate) fn uncompacted_start(&self) -> Offset {
         self.segments.start_offset().max(self.replica.machine().log_start())
     }
 

@@ -589,7 +589,7 @@ impl<S: StateMachine> Host<S> {
     /// Whether appends should wait before they are admitted: the journal's disk is behind, or it is over its cap and
     /// has not been for long.
     #[must_use]
-    pub fn appends_wait(&self) -> bool {
+    pub(crate) fn appends_wait(&self) -> bool {
         let node = &self.node;
         let since = node.tick - node.over_cap_since;
         let passed = node.cap.is_passed() && since < node.options.replica.election_ticks as u64;
@@ -604,7 +604,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// What the time is taken for changed by more than what has passed since the last tick.
-    pub fn set_present(&mut self, present: Present) {
+    pub(crate) fn set_present(&mut self, present: Present) {
         self.node.present = present;
         self.groups.values_mut().for_each(|hosted| hosted.replica.check_clock(present.time, present.trust));
     }

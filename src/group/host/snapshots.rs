@@ -205,7 +205,7 @@ impl<S: StateMachine> Hosted<S> {
 
 impl<S: StateMachine> Host<S> {
     /// Keeps a snapshot file, by default the newest, and the log after it for a while.
-    pub fn hold_snapshot(&mut self, group: GroupId, index: Option<LogIndex>) {
+    pub(crate) fn hold_snapshot(&mut self, group: GroupId, index: Option<LogIndex>) {
         let Some(hosted) = self.groups.get_mut(&group) else { return };
         if let Some(index) = index.or(hosted.segments.snapshot_index()) {
             hosted.hold_files(&mut self.node);

@@ -28,15 +28,15 @@ impl Outcomes {
         self.partitions.values().any(|partition| !partition.acquired_records.is_empty())
     }
 
-    pub fn has_fetch_errors(&self) -> bool {
+    pub(crate) fn has_fetch_errors(&self) -> bool {
         self.partitions.values().any(|partition| partition.error_code != NONE)
     }
 
-    pub fn locked_for(&mut self, lock_ms: u32) {
+    pub(crate) fn locked_for(&mut self, lock_ms: u32) {
         self.lock_ms = Some(self.lock_ms.map_or(lock_ms, |shortest| shortest.min(lock_ms)));
     }
 
-    pub fn fetch_failed(&mut self, key: PartitionKey, refusal: Refusal) {
+    pub(crate) fn fetch_failed(&mut self, key: PartitionKey, refusal: Refusal) {
         let partition = self.of(key);
         (partition.error_code, partition.error_message) = to_fields(Err(refusal));
     }
@@ -74,14 +74,14 @@ impl Outcomes {
         (partition.acknowledge_error_code, partition.acknowledge_error_message) = to_fields(Err(refusal));
     }
 
-    pub fn take_topics(&mut self) -> Vec<ShareFetchedTopic> {
+    pub(crate) fn take_topics(&mut self) -> Vec<ShareFetchedTopic> {
         let topics = by_topic(std::mem::take(&mut self.partitions));
         topics.into_iter().map(|(topic_id, partitions)| ShareFetchedTopic { topic_id, partitions }).collect()
     }
 }
 
 /// Java and librdkafka pass any code to the application that they do not expect here, even a retriable one.
-pub fn code_of_share_fetch(error: &ServiceError) -> i16 {
+pub(crate) fn code_of_share_fetch(error: &ServiceError) -> i16 {
     match (&error.cause, code_of_read(error)) {
         (Cause::UnknownTopic(_), _) => UNKNOWN_TOPIC_ID,
         // Clients log this one, and try again.
@@ -93,7 +93,7 @@ pub fn code_of_share_fetch(error: &ServiceError) -> i16 {
 }
 
 /// Java and franz-go repeat an acknowledgement after any retriable code that is not about the leader or the topic.
-pub fn code_of_acknowledgement(error: &ServiceError) -> i16 {
+pub(crate) fn code_of_acknowledgement(error: &ServiceError) -> i16 {
     match error.cause {
         Cause::UnknownTopic(_) => UNKNOWN_TOPIC_ID,
         Cause::TooLarge { .. } => INVALID_REQUEST,

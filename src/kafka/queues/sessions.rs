@@ -33,7 +33,7 @@ type Member = (Arc<str>, Arc<str>);
 
 /// The sessions of a node. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct ShareSessions(Arc<Mutex<Table>>);
+pub(crate) struct ShareSessions(Arc<Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {
@@ -74,7 +74,7 @@ pub struct Session {
 }
 
 /// What a request does to its session.
-pub struct SessionUpdate {
+pub(crate) struct SessionUpdate {
     pub member: Member,
     /// `None` if a node forwards the request: that names all partitions, and its connection identifies the session.
     pub epoch: Option<i32>,
@@ -83,7 +83,7 @@ pub struct SessionUpdate {
 }
 
 /// One connection's access to the sessions. Dropping it closes those that it opened.
-pub struct ConnectionSessions {
+pub(crate) struct ConnectionSessions {
     all: ShareSessions,
     alive: Arc<watch::Sender<()>>,
 }

@@ -76,7 +76,7 @@ impl NodeIdentity {
         }
     }
 
-    pub fn can_rejoin(&self) -> bool {
+    pub(crate) fn can_rejoin(&self) -> bool {
         self.level >= LEVEL_OF_LIVES && !self.others.is_empty()
     }
 

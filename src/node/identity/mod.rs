@@ -134,7 +134,7 @@ pub enum IdentityError {
 impl IdentityError {
     /// Whether stored data is damaged or gone.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         matches!(self, IdentityError::Damaged { .. } | IdentityError::JournalMissing { .. })
     }
 }
@@ -194,13 +194,13 @@ impl DataDir {
 
     /// Where the journal is, or will be.
     #[must_use]
-    pub fn journal_path(&self) -> PathBuf {
+    pub(crate) fn journal_path(&self) -> PathBuf {
         journal::dir_of(&self.path, self.identity.life)
     }
 
     /// Where the journal of the life before was; in the first life, the present one.
     #[must_use]
-    pub fn former_journal_path(&self) -> PathBuf {
+    pub(crate) fn former_journal_path(&self) -> PathBuf {
         journal::dir_of(&self.path, self.identity.life.saturating_sub(1))
     }
 
@@ -235,12 +235,12 @@ impl DataDir {
 
     /// Whether the node needs the cluster's approval before it rejoins.
     #[must_use]
-    pub fn needs_approval_to_rejoin(&self) -> bool {
+    pub(crate) fn needs_approval_to_rejoin(&self) -> bool {
         self.identity.level >= LEVEL_OF_QUESTIONS
     }
 
     /// Whether the journal's folder is missing or empty: that is a volume that was not mounted yet, and no damage.
-    pub async fn journal_is_away(&self) -> bool {
+    pub(crate) async fn journal_is_away(&self) -> bool {
         let listed = self.disk.list(&self.journal_path()).await.unwrap_or_default();
         listed.iter().all(|path| path.file_name().is_some_and(|name| name == "lost+found"))
     }
@@ -290,7 +290,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Those of the disk.
-    pub async fn record_joined(
+    pub(crate) async fn record_joined(
         &mut self,
         node: NodeId,
         joined: Joined,
@@ -306,7 +306,7 @@ impl DataDir {
     /// Whether another directory may ask for a place under the same incarnation: this one was there before this start, and
     /// may have been copied.
     #[must_use]
-    pub fn may_have_copies(&self) -> bool {
+    pub(crate) fn may_have_copies(&self) -> bool {
         !self.is_new && self.identity.former.is_none() && self.identity.joined.is_none()
     }
 
@@ -328,7 +328,7 @@ impl DataDir {
 
     /// Whether other nodes can supply data that is lost here. Only then may the directory rejoin.
     #[must_use]
-    pub fn can_rejoin(&self) -> bool {
+    pub(crate) fn can_rejoin(&self) -> bool {
         self.identity.can_rejoin()
     }
 
@@ -337,7 +337,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Disk errors.
-    pub async fn record_next(&mut self, next: Incarnation) -> Result<(), IdentityError> {
+    pub(crate) async fn record_next(&mut self, next: Incarnation) -> Result<(), IdentityError> {
         self.update(NodeIdentity { next: Some(next), ..self.identity.clone() }).await
     }
 
@@ -347,7 +347,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Disk errors.
-    pub async fn start_new_incarnation(&mut self, fresh: Incarnation) -> Result<(), IdentityError> {
+    pub(crate) async fn start_new_incarnation(&mut self, fresh: Incarnation) -> Result<(), IdentityError> {
         let life_before = self.identity.life.saturating_sub(1);
         let changed = NodeIdentity {
             incarnation: fresh,
@@ -380,7 +380,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Those of the disk. The level may be raised all the same after the next start.
-    pub async fn raise_level(&mut self, level: Level) -> Result<(), IdentityError> {
+    pub(crate) async fn raise_level(&mut self, level: Level) -> Result<(), IdentityError> {
         let others = self.identity.others.clone();
         self.keep_up(level, others).await
     }
@@ -405,7 +405,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Those of the disk.
-    pub async fn record_tls_only(&mut self, is_tls_only: bool) -> Result<(), IdentityError> {
+    pub(crate) async fn record_tls_only(&mut self, is_tls_only: bool) -> Result<(), IdentityError> {
         self.update(NodeIdentity { is_tls_only, ..self.identity.clone() }).await
     }
 

@@ -303,7 +303,7 @@ impl LogCopy {
     }
 
     /// Adds the frames of a file through an entry. Returns false if it stopped at one that is later than `until`.
-    pub async fn add_file(
+    pub(crate) async fn add_file(
         &mut self,
         mut source: SegmentSource,
         through: LogIndex,

@@ -101,7 +101,7 @@ impl Committed {
     }
 
     /// Whether the log of another replica, stored in `dir`, lacks this entry. False if that part is trimmed or damaged.
-    pub async fn is_missing_in(
+    pub(crate) async fn is_missing_in(
         &self,
         disk: &dyn Disk,
         (group, stored): (GroupId, &RecoveredGroup),

@@ -97,7 +97,7 @@ impl Leftovers {
     }
 
     /// The directory was rolled back, and may have gone on by itself: no new replica continues with what is here now.
-    pub fn distrust(&mut self) {
+    pub(crate) fn distrust(&mut self) {
         self.has_former_journal = true;
         self.kept.values_mut().for_each(|left| left.is_suspect = true);
     }

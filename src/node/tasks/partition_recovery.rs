@@ -71,7 +71,7 @@ impl PartitionRecoveries {
     }
 
     /// Whether this node has copied its replica of a group that a recovery has replaced. A restart forgets it.
-    pub fn has_copied(&self, group: GroupId) -> bool {
+    pub(crate) fn has_copied(&self, group: GroupId) -> bool {
         self.copied.contains(&group)
     }
 

@@ -30,7 +30,7 @@ impl PieceCheck {
     }
 
     /// Earlier segments are leftovers and do not count. Only a replica that is catching up may lack their pieces.
-    pub fn log_starts_after(&mut self, base: LogIndex, must_be_complete: bool) {
+    pub(crate) fn log_starts_after(&mut self, base: LogIndex, must_be_complete: bool) {
         match must_be_complete {
             true => self.unseen.extend(self.pieces.iter().map(|(index, _)| *index).filter(|index| *index <= base)),
             false => self.unseen.retain(|index| *index > base),

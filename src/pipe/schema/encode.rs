@@ -40,7 +40,7 @@ pub(crate) struct EncodingArgs {
 
 impl EncodingArgs {
     /// Whether another run may encode the same key differently.
-    pub fn keys_may_change(&self) -> bool {
+    pub(crate) fn keys_may_change(&self) -> bool {
         self.key_schema.is_some() && self.key_schema_version.is_none()
     }
 

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The tick interval. A stalled node gets no ticks.
-pub const TICK: Duration = Duration::from_millis(100);
+pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// How long a new leader may take to apply what is committed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 

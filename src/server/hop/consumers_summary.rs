@@ -61,7 +61,7 @@ impl ConsumersSummary {
 
 impl Hop {
     /// The summary of the other node's replica of `group`; `None` if the request fails.
-    pub async fn consumers_summary(self, group: GroupId, cut: (GroupId, Offset)) -> Option<ConsumersSummary> {
+    pub(crate) async fn consumers_summary(self, group: GroupId, cut: (GroupId, Offset)) -> Option<ConsumersSummary> {
         ConsumersSummary::decode(self.log_piece(group, LogPiece::Consumers { cut: Some(cut) }).await?)
     }
 

@@ -27,7 +27,7 @@ impl SchemaChanges {
 
 impl Hop {
     /// A chunk of the other node's replica; `None` if the request fails.
-    pub async fn schema_changes(self, group: GroupId, from: Offset) -> Option<SchemaChanges> {
+    pub(crate) async fn schema_changes(self, group: GroupId, from: Offset) -> Option<SchemaChanges> {
         let sent = wire::SchemaChanges::decode(self.log_piece(group, LogPiece::Schemas { from }).await?).ok()?;
         let changes = sent.changes.into_iter().map(|change| (change.json, TimestampMs(change.time_ms))).collect();
         Some(SchemaChanges { changes, next: Offset(sent.next), tail: Offset(sent.tail) })

@@ -37,7 +37,7 @@ impl Deadline {
     }
 
     /// Ready once the deadline has passed.
-    pub fn poll_expired(&mut self, context: &mut Context<'_>) -> Poll<Status> {
+    pub(crate) fn poll_expired(&mut self, context: &mut Context<'_>) -> Poll<Status> {
         // The transport's timer may fire first if both are due in the same millisecond.
         match Instant::now() >= self.at {
             true => Poll::Ready((self.status)()),

@@ -31,7 +31,7 @@ pub fn arrival(request: &mut Request, port: Port) -> Arrival {
     set_arrival(request, Arrival::new(host, port, machine.and_then(proof_of).unwrap_or(Proof::Anonymous)))
 }
 
-pub fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
+pub(crate) fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
     request.1.extensions_mut().insert(arrival.clone());
     arrival
 }

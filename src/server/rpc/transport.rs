@@ -34,7 +34,7 @@ pub fn arrival(request: &mut Request, _: Port) -> Arrival {
     known.unwrap_or_else(|| set_arrival(request, Arrival::new(String::new(), Port::Clients, Proof::Plain)))
 }
 
-pub fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
+pub(crate) fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
     request.extensions_mut().insert(arrival.clone());
     arrival
 }

@@ -153,7 +153,7 @@ impl MemoryBudget {
     ///
     /// # Errors
     /// `Overloaded` if others hold all of it.
-    pub fn take_now(&self, bytes: usize) -> Result<Reservation, Cause> {
+    pub(crate) fn take_now(&self, bytes: usize) -> Result<Reservation, Cause> {
         self.permits.clone().try_acquire_many_owned(permits(bytes)).map(Reservation).map_err(|_| self.full())
     }
 

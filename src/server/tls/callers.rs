@@ -88,7 +88,7 @@ impl Callers {
     }
 
     /// Whether a caller gets further with a certificate than without.
-    pub fn needs_certificates(&self) -> bool {
+    pub(crate) fn needs_certificates(&self) -> bool {
         !matches!(self.others, Others::Anybody)
     }
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Since when they are remembered.
-pub const LEVEL_OF_COMING: Level = Level(3);
+pub(crate) const LEVEL_OF_COMING: Level = Level(3);
 /// The first byte of a snapshot that names some.
 pub(super) const KIND: u8 = 87;
 

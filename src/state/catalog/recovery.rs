@@ -162,12 +162,12 @@ fn decode_source(reader: &mut Reader<'_>) -> Result<Option<GroupId>, DecodeError
 
 impl Recoveries {
     /// What a restored cluster keeps. Its partitions are all in place, so none waits for a new group.
-    pub fn carried_over(&self) -> Recoveries {
+    pub(crate) fn carried_over(&self) -> Recoveries {
         Recoveries { accounts: self.accounts.clone(), given_up: self.given_up.clone(), successions: BTreeMap::new() }
     }
 
     /// The oldest accounts give way if there is no room.
-    pub fn add_account(&mut self, at: TimestampMs, text: Arc<str>) {
+    pub(crate) fn add_account(&mut self, at: TimestampMs, text: Arc<str>) {
         let number = self.accounts.back().map_or(1, |last| last.number.saturating_add(1));
         self.accounts.push_back(Account { number, at, text, is_read: false });
         while self.accounts_bytes() > ACCOUNTS_BYTES_MAX {

@@ -476,7 +476,7 @@ impl Catalog {
 
     /// The lowest revision after which all changes are remembered.
     #[must_use]
-    pub fn oldest_resumable(&self) -> Revision {
+    pub(crate) fn oldest_resumable(&self) -> Revision {
         self.events.first().map_or(self.revision, |(first, _)| Revision(first.0 - 1))
     }
 

@@ -34,7 +34,7 @@ impl Budget {
     }
 
     /// For what one node answers alone.
-    pub fn of_read(keys: &Keys) -> Budget {
+    pub(crate) fn of_read(keys: &Keys) -> Budget {
         let overhead_bytes = keys.overhead_bytes();
         Budget {
             visits: 4 * VISITS_MAX.max(keys.live.len() + keys.deleted.len() + keys.changes.len()),
@@ -53,7 +53,7 @@ impl Budget {
     }
 
     /// A range that is about to be read at a past revision.
-    pub fn visit_history(&mut self, keys: &Keys, range: &KeyRange, revision: i64) -> Result<(), KeysRejection> {
+    pub(crate) fn visit_history(&mut self, keys: &Keys, range: &KeyRange, revision: i64) -> Result<(), KeysRejection> {
         // A page of a long list must not scan the whole range. Commands have to, because `deleted` depends on sweeps.
         let (since, deleted) = (keys.changes_from(revision + 1).len(), range.select(&keys.deleted).len());
         if !self.is_replicated && since < keys.count(range, None) {

@@ -167,13 +167,13 @@ impl Journal {
 
     /// Whether [`Journal::quiet_bases`] may find something at its next call or the one after.
     #[must_use]
-    pub fn has_large_backlog(&self) -> bool {
+    pub(crate) fn has_large_backlog(&self) -> bool {
         self.groups.has_large_backlog(&self.options)
     }
 
     /// The groups that should advance their base because they had no append since the last call, and whether the cap is
     /// exceeded.
-    pub fn quiet_bases(&mut self, at_rest: bool) -> Option<(Vec<GroupId>, bool)> {
+    pub(crate) fn quiet_bases(&mut self, at_rest: bool) -> Option<(Vec<GroupId>, bool)> {
         self.groups.quiet_bases(&self.options, at_rest)
     }
 

@@ -11,14 +11,14 @@ use crc32c::{crc32c, crc32c_append};
 use std::borrow::Cow;
 
 /// Group commits begin and end at multiples of this.
-pub const SECTOR: u64 = 512;
+pub(crate) const SECTOR: u64 = 512;
 /// Where a file's first group commit begins; the block before holds the file header and zeros.
 pub const GROUP_COMMITS_START: u64 = 4_096;
-pub const FILE_HEADER_LEN: usize = 64;
+pub(crate) const FILE_HEADER_LEN: usize = 64;
 pub const GROUP_COMMIT_HEADER_LEN: usize = 64;
 pub const FRAME_HEADER_LEN: usize = 56;
 /// Longer payloads are handed to the disk as they are, shorter ones are copied beside their headers.
-pub const SHARED_PAYLOAD_MIN: usize = 4 << 10;
+pub(crate) const SHARED_PAYLOAD_MIN: usize = 4 << 10;
 
 /// The position of the group commit's number in a frame header.
 pub(super) const FRAME_SEQUENCE_AT: usize = 16;
@@ -29,7 +29,7 @@ const GROUP_COMMIT_MAGIC: u32 = u32::from_le_bytes(*b"ROND");
 
 /// The next sector edge.
 #[must_use]
-pub const fn sector_up(len: u64) -> u64 {
+pub(crate) const fn sector_up(len: u64) -> u64 {
     len.div_ceil(SECTOR) * SECTOR
 }
 
@@ -97,7 +97,7 @@ impl FileHeader {
     ///
     /// # Errors
     /// What is wrong with it, in words.
-    pub fn decode_block(block: &[u8]) -> Result<FileHeader, &'static str> {
+    pub(crate) fn decode_block(block: &[u8]) -> Result<FileHeader, &'static str> {
         if block.len() < GROUP_COMMITS_START as usize {
             return Err("the file is shorter than its header");
         }
@@ -186,7 +186,7 @@ impl GroupCommitHeader {
 
     /// Bytes from the group commit's beginning to its copies.
     #[must_use]
-    pub fn body_span(&self) -> u64 {
+    pub(crate) fn body_span(&self) -> u64 {
         sector_up(GROUP_COMMIT_HEADER_LEN as u64 + u64::from(self.body_len))
     }
 
@@ -240,12 +240,12 @@ impl FrameKind {
 }
 
 /// In [`FrameHeader::detail`] of a base: its state is in a separate file, to which the payload refers.
-pub const BASE_STATE_IN_FILE: u8 = 1;
+pub(crate) const BASE_STATE_IN_FILE: u8 = 1;
 /// In [`FrameHeader::detail`] of a base: all entries that the group had are void.
-pub const BASE_VOIDS_ENTRIES: u8 = 2;
+pub(crate) const BASE_VOIDS_ENTRIES: u8 = 2;
 
 /// In [`FrameHeader::detail`] of restated tombstones: a generation follows each group.
-pub const TOMBSTONES_WITH_GENERATIONS: u8 = 1;
+pub(crate) const TOMBSTONES_WITH_GENERATIONS: u8 = 1;
 
 /// What a frame begins with. The kind says what the numbers mean.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -313,7 +313,7 @@ impl FrameHeader {
 
 /// A frame to be written. The builder fills in its checksums and its group commit's number.
 #[derive(Clone, PartialEq, Debug)]
-pub struct FrameDraft<'a> {
+pub(crate) struct FrameDraft<'a> {
     pub kind: FrameKind,
     pub detail: u8,
     pub group: GroupId,
@@ -339,7 +339,7 @@ impl FrameDraft<'_> {
 
 /// The position and the number of a group commit that is about to be written.
 #[derive(Clone, Copy, Debug)]
-pub struct GroupCommitPlace {
+pub(crate) struct GroupCommitPlace {
     pub salt: Salt,
     pub epoch: u64,
     pub position: u64,
@@ -349,7 +349,7 @@ pub struct GroupCommitPlace {
 }
 
 /// Encodes one group commit into few buffers: headers and short payloads in one, long payloads shared.
-pub struct GroupCommitBuilder {
+pub(crate) struct GroupCommitBuilder {
     place: GroupCommitPlace,
     own: BytesMut,
     /// A long payload follows the own bytes up to this length.
@@ -375,7 +375,7 @@ impl GroupCommitBuilder {
     }
 
     /// Has a frame repeated in sectors of its own behind the body.
-    pub fn push_copy(&mut self, draft: FrameDraft<'static>) {
+    pub(crate) fn push_copy(&mut self, draft: FrameDraft<'static>) {
         self.copies.push(draft);
     }
 

@@ -43,7 +43,7 @@ impl GroupCommit {
 
 /// Why there is no whole group commit at some position.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Defect {
+pub(crate) struct Defect {
     pub position: u64,
     pub reason: &'static str,
     /// The group whose frame it is, if its header is readable.
@@ -58,7 +58,7 @@ impl Defect {
 
 /// What the bytes of one file hold.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FileScan {
+pub(crate) struct FileScan {
     /// Those that are whole, in order.
     pub group_commits: Vec<GroupCommit>,
     /// Where the last of them ends.
@@ -74,13 +74,13 @@ pub struct FileScan {
 impl FileScan {
     /// The boundary that the file's first group commit names: where the file before it ends.
     #[must_use]
-    pub fn first_boundary(&self) -> Option<Boundary> {
+    pub(crate) fn first_boundary(&self) -> Option<Boundary> {
         self.group_commits.first().map(|first| first.header.boundary)
     }
 }
 
 #[must_use]
-pub fn scan_file(salt: Salt, epoch: u64, bytes: &Bytes) -> FileScan {
+pub(crate) fn scan_file(salt: Salt, epoch: u64, bytes: &Bytes) -> FileScan {
     let mut scan =
         FileScan { group_commits: Vec::new(), end: GROUP_COMMITS_START, defect: None, torn: None, proof: None };
     let mut boundary = None;
@@ -108,7 +108,7 @@ pub fn scan_file(salt: Salt, epoch: u64, bytes: &Bytes) -> FileScan {
 ///
 /// # Errors
 /// Why there is no such group commit.
-pub fn read_group_commit(
+pub(crate) fn read_group_commit(
     salt: Salt,
     epoch: u64,
     bytes: &Bytes,

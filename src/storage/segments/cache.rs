@@ -52,7 +52,7 @@ impl TailCache {
     }
 
     /// Frees the memory of frames that were dropped: with many groups it is more than what the rest takes.
-    pub fn give_back_room(&mut self) {
+    pub(crate) fn give_back_room(&mut self) {
         self.frames.shrink_to(2 * self.frames.len());
     }
 
@@ -70,7 +70,7 @@ impl TailCache {
     }
 
     /// Tail and chain behind an entry; `None` if it is not here.
-    pub fn place_behind(&self, index: LogIndex) -> Option<(Offset, Digest)> {
+    pub(crate) fn place_behind(&self, index: LogIndex) -> Option<(Offset, Digest)> {
         let at = index.0.checked_sub(self.first()?.view.index.0)?;
         let frame = self.frames.get(at as usize)?;
         Some((frame.tail_after, frame.view.chain()))

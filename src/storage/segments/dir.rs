@@ -18,7 +18,7 @@ pub(super) struct LogDir {
 
 impl LogDir {
     /// The directory of a new log, which has no file yet.
-    pub fn unmade(path: PathBuf) -> LogDir {
+    pub(crate) fn unmade(path: PathBuf) -> LogDir {
         LogDir { path, is_made: Mutex::new(false) }
     }
 

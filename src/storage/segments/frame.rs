@@ -217,7 +217,7 @@ impl FrameView {
 
     /// The tail after this frame as the state machine counts, if the frame tells. For the catalog that is its revision,
     /// which the results of its commands name.
-    pub fn stated_tail(&self, group: GroupId) -> Option<Offset> {
+    pub(crate) fn stated_tail(&self, group: GroupId) -> Option<Offset> {
         let tails = self.items().filter_map(|item| match item.result {
             CommandResult::Done { value, .. } if group == GroupId::CATALOG => Some(Offset(value)),
             CommandResult::Appended { offset, count } => Some(offset.plus(u64::from(count))),
@@ -235,7 +235,13 @@ impl FrameView {
 
     /// Adds the batches that hold offsets at or after `from`, up to `bytes_max` bytes but at least one in all. Returns
     /// whether there is room for more.
-    pub fn read_into(&self, from: Offset, bytes_max: usize, bytes: &mut usize, out: &mut Vec<ReadBatch>) -> bool {
+    pub(crate) fn read_into(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        bytes: &mut usize,
+        out: &mut Vec<ReadBatch>,
+    ) -> bool {
         let data_at = self.data_at as usize;
         for (offset, count, at) in self.appended() {
             if offset.plus(u64::from(count)) <= from {

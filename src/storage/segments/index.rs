@@ -118,7 +118,7 @@ impl Summary {
     }
 
     /// Whether it is of the same segment as `empty`, which knows no frames.
-    pub fn starts_as(&self, empty: &Summary) -> bool {
+    pub(crate) fn starts_as(&self, empty: &Summary) -> bool {
         let begins = |summary: &Summary| {
             let base = (summary.base_index, summary.base_term, summary.base_tail, summary.base_timestamp);
             (base, summary.starts_log, summary.frames_at, summary.runs.first().copied())
@@ -127,7 +127,7 @@ impl Summary {
     }
 
     /// Whether both tell the same, as far as both know it.
-    pub fn tells_as(&self, other: &Summary) -> bool {
+    pub(crate) fn tells_as(&self, other: &Summary) -> bool {
         Summary { newest: other.newest, ..self.clone() } == *other
     }
 
@@ -187,7 +187,7 @@ impl SparseIndex {
     }
 
     /// Forgets the frames behind an index.
-    pub fn forget_behind(&mut self, index: LogIndex) {
+    pub(crate) fn forget_behind(&mut self, index: LogIndex) {
         self.entries.truncate(self.entries.partition_point(|entry| entry.index <= index));
     }
 

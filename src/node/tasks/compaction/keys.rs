@@ -51,7 +51,7 @@ impl KeyIndex {
         self.newest.clear();
     }
 
-    pub fn is_superseded(&self, record: &StoredRecord<'_>) -> bool {
+    pub(crate) fn is_superseded(&self, record: &StoredRecord<'_>) -> bool {
         let has_newer = |key| self.newest.get(&hash(key)).is_some_and(|(newest, _)| *newest > record.offset);
         self.marked.contains(record.offset.0) || record.key.is_some_and(has_newer)
     }

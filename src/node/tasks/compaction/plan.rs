@@ -85,7 +85,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans as if no pass were open.
-    pub async fn plan_new(&self, outlook: &Outlook) -> Result<Option<Plan>, Stop> {
+    pub(crate) async fn plan_new(&self, outlook: &Outlook) -> Result<Option<Plan>, Stop> {
         let allowed = self.older_than(self.cleanup.lag_ms_min).await?;
         if self.is_requested() {
             // If this pass cannot reach the end, another one follows when it can.

@@ -34,7 +34,7 @@ pub(super) struct Source<'a> {
 }
 
 impl Source<'_> {
-    pub async fn index_keys(&self) -> Result<KeyIndex, Stop> {
+    pub(crate) async fn index_keys(&self) -> Result<KeyIndex, Stop> {
         let (mut keys, mut unread) = (KeyIndex::default(), self.clean..self.through);
         while !unread.is_empty() {
             let earlier = self.clean..unread.start;
@@ -75,7 +75,7 @@ impl Source<'_> {
     }
 
     /// Takes some offsets from the front of `unread`, and returns them with the batches that overlap them.
-    pub async fn read_next(&self, unread: &mut Range<Offset>) -> Result<(Range<Offset>, Vec<ReadBatch>), Stop> {
+    pub(crate) async fn read_next(&self, unread: &mut Range<Offset>) -> Result<(Range<Offset>, Vec<ReadBatch>), Stop> {
         let (Shared { router, metrics, pace, .. }, from) = (self.shared, unread.start);
         let mut tries = 1..READ_TRIES;
         let (mut batches, aborts) = loop {

@@ -101,7 +101,7 @@ impl AccessControl<'_> {
     ///
     /// # Errors
     /// As [`AccessControl::permit`].
-    pub fn permit_creation(self, topic: &str) -> Result<(), ServiceError> {
+    pub(crate) fn permit_creation(self, topic: &str) -> Result<(), ServiceError> {
         match self.has(&Permission::cluster(Operation::Create)) {
             true => Ok(()),
             false => self.permit(Operation::Create, Kind::Topic, topic),

@@ -36,7 +36,7 @@ impl Token {
     }
 
     /// What a text claims, and the signature that it comes with. Nothing is checked.
-    pub fn from_text(text: &str) -> Option<(Token, blake3::Hash)> {
+    pub(crate) fn from_text(text: &str) -> Option<(Token, blake3::Hash)> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
         let (signature, rest) = bytes.split_first_chunk()?;
         let (revision, rest) = rest.split_first_chunk()?;

@@ -199,14 +199,14 @@ impl Rebalance {
     }
 
     /// Whether there is nothing to it but what was agreed on, of a group without members.
-    pub fn is_as_agreed(&self, agreed: Option<&Generation>) -> bool {
+    pub(crate) fn is_as_agreed(&self, agreed: Option<&Generation>) -> bool {
         let is_same =
             agreed.map_or(self.generation == 0, |agreed| agreed.number == self.generation && agreed.members.is_empty());
         is_same && self.is_empty() && self.expected.is_empty() && !self.is_storing && self.to_store.is_none()
     }
 
     /// What is to be agreed on next. [`Rebalance::stored`] says what became of it.
-    pub fn take_to_store(&mut self) -> Option<Generation> {
+    pub(crate) fn take_to_store(&mut self) -> Option<Generation> {
         if self.is_storing {
             return None;
         }
@@ -216,14 +216,14 @@ impl Rebalance {
 
     /// If it could not be agreed on that the last member went, no member is left to bring about another try. The members that
     /// are still `agreed` on would keep the group from being reset or deleted.
-    pub fn store_again_if_emptied(&mut self, agreed: Option<&Generation>) {
+    pub(crate) fn store_again_if_emptied(&mut self, agreed: Option<&Generation>) {
         if self.is_empty() && !self.is_storing && agreed.is_some_and(|agreed| !agreed.members.is_empty()) {
             self.to_store = Some(self.standing());
         }
     }
 
     /// What has happened since the last call.
-    pub fn take_events(&mut self) -> Vec<Event> {
+    pub(crate) fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 
@@ -387,7 +387,7 @@ impl Rebalance {
     }
 
     /// The generation is over, whatever its members do: they join again.
-    pub fn end_generation(&mut self, now: u64) {
+    pub(crate) fn end_generation(&mut self, now: u64) {
         if self.phase == Phase::Stable && !self.is_empty() {
             self.events.push(Event::TopicMadeAgain);
             self.begin_joining(now);

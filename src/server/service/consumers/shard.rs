@@ -40,7 +40,7 @@ const EXPIRE_TICKS: u64 = 5;
 const EVENTS_MAX: usize = 1_024;
 
 /// A walk over a larger state runs on a background thread.
-pub const INLINE_WALK_BYTES_MAX: usize = 1 << 20;
+pub(crate) const INLINE_WALK_BYTES_MAX: usize = 1 << 20;
 /// How many groups are listed before other tasks get a turn.
 pub(super) const GROUPS_PER_TURN: usize = 1_024;
 

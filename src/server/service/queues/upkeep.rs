@@ -24,7 +24,7 @@ type Key = (GroupId, Term, Arc<str>);
 
 /// The queues that this node leads and that are in use.
 #[derive(Default)]
-pub struct ActiveQueues(Mutex<BTreeMap<Key, ActiveQueue>>);
+pub(crate) struct ActiveQueues(Mutex<BTreeMap<Key, ActiveQueue>>);
 
 #[derive(Default)]
 struct ActiveQueue {

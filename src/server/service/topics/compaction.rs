@@ -108,13 +108,13 @@ impl Topics<'_> {
 
     /// The partitions that this node leads and cannot compact, each with the reason.
     #[must_use]
-    pub fn stuck_compactions(self) -> BTreeMap<GroupId, String> {
+    pub(crate) fn stuck_compactions(self) -> BTreeMap<GroupId, String> {
         self.compaction_reports().stuck.clone()
     }
 
     /// The partitions that this node leads, and whose next pass may not fit on the disks; each with the figures.
     #[must_use]
-    pub fn compactions_short_of_space(self) -> BTreeMap<GroupId, String> {
+    pub(crate) fn compactions_short_of_space(self) -> BTreeMap<GroupId, String> {
         self.compaction_reports().short_of_space.clone()
     }
 
@@ -125,7 +125,7 @@ impl Topics<'_> {
 
     /// The bytes that this node's passes have added to a partition.
     #[must_use]
-    pub fn compaction_growth(self, group: GroupId) -> u64 {
+    pub(crate) fn compaction_growth(self, group: GroupId) -> u64 {
         self.compaction_reports().grown_bytes.get(&group).copied().unwrap_or_default()
     }
 

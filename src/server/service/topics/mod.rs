@@ -222,7 +222,7 @@ impl Topics<'_> {
     ///
     /// # Errors
     /// As for those two; `Unknown` if only the first was done.
-    pub async fn alter_and_set_topic(
+    pub(crate) async fn alter_and_set_topic(
         self,
         name: &str,
         partitions: Option<u32>,
@@ -380,7 +380,7 @@ impl Topics<'_> {
     ///
     /// # Errors
     /// `Unknown` if they can't be stored, never *did not happen*: the topic exists.
-    pub async fn configure_new_topic(self, configure: ConfigureTopic) -> Result<(), ServiceError> {
+    pub(crate) async fn configure_new_topic(self, configure: ConfigureTopic) -> Result<(), ServiceError> {
         self.service.access().permit_creation(&configure.name)?;
         let what = format!("topic {:?}", configure.name);
         self.service.of_node().topics().configure_topic(configure).await.map_err(|error| {

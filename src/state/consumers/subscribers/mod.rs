@@ -152,7 +152,7 @@ impl Subscribers {
     }
 
     #[must_use]
-    pub fn own_partitions(&self) -> bool {
+    pub(crate) fn own_partitions(&self) -> bool {
         !self.owned.is_empty()
     }
 

@@ -19,7 +19,7 @@ use std::ops::Range;
 const FIXED_LEN_MAX: usize = (10 + 9 + 2 * 3) * 8 + 3 + 2 * 4 + RESTORES_MAX * RESTORE_LEN;
 const RESTORE_LEN: usize = 2 * 8;
 const PIECE_LEN: usize = 5 * 8 + 3 * 4 + 1;
-pub const LEN_MAX: usize = FIXED_LEN_MAX + COMPACTED_PIECES_MAX * PIECE_LEN;
+pub(crate) const LEN_MAX: usize = FIXED_LEN_MAX + COMPACTED_PIECES_MAX * PIECE_LEN;
 
 impl Compaction {
     pub(in crate::partition) fn snapshot_bytes(&self) -> usize {

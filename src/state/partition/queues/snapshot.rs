@@ -21,7 +21,7 @@ const HEADER_LEN: usize = 12;
 const QUEUE_LEN_MIN: usize = 14;
 const SPAN_LEN_MIN: usize = 12;
 const SPAN_LEN_MAX: usize = 32;
-pub const LEN_MAX: usize = HEADER_LEN
+pub(crate) const LEN_MAX: usize = HEADER_LEN
     + QUEUES_MAX * (QUEUE_LEN_MIN + CONSUMER_NAME_BYTES_MAX + QUEUE_RESERVED_RECORDS * SPAN_LEN_MAX)
     + QUEUES_SHARED_RECORDS * SPAN_LEN_MAX;
 const _: () = assert!(QUEUE_RECORDS_MAX <= u16::MAX as usize);

@@ -19,7 +19,7 @@ const ENDED_LEN: usize = 8 + 8 + 2 + 8;
 const OPEN_LEN: usize = ENDED_LEN + 8;
 const INTERRUPTED_LEN: usize = 2 * 8;
 const PAGE_LEN: usize = 3 * 8;
-pub const LEN_MAX: usize =
+pub(crate) const LEN_MAX: usize =
     len(OPEN_TRANSACTIONS_MAX, ENDED_MAX, ABORT_PAGES_MAX, ABORTS_MAX) + INTERRUPTED_MAX * INTERRUPTED_LEN;
 
 const fn len(open: usize, ended: usize, pages: usize, aborts: usize) -> usize {

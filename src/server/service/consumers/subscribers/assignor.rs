@@ -5,8 +5,8 @@ use balsa_state::consumers::TopicPartition;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-pub const UNIFORM: &str = "uniform";
-pub const RANGE: &str = "range";
+pub(crate) const UNIFORM: &str = "uniform";
+pub(crate) const RANGE: &str = "range";
 
 /// A member, as an assignor sees it.
 #[derive(Clone, Debug, Default)]

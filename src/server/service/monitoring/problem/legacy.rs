@@ -46,7 +46,7 @@ impl Problem {
 
     /// Parses an older peer's sentence. `None` for the problems that each node detects by itself.
     #[must_use]
-    pub fn from_legacy(sentence: &str) -> Option<Problem> {
+    pub(crate) fn from_legacy(sentence: &str) -> Option<Problem> {
         SENTENCES.iter().find_map(|(kind, template)| parse(*kind, template, sentence))
     }
 }

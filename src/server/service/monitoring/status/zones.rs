@@ -85,7 +85,7 @@ pub(super) async fn problems(catalog: &Catalog) -> Vec<Problem> {
 }
 
 /// Names the partitions that [`dependents`] leaves out.
-pub fn single_replica_note(catalog: &Catalog) -> Option<String> {
+pub(crate) fn single_replica_note(catalog: &Catalog) -> Option<String> {
     if catalog.zones().is_empty() {
         return None;
     }
@@ -96,7 +96,7 @@ pub fn single_replica_note(catalog: &Catalog) -> Option<String> {
 }
 
 /// Warns of the moves after which a partition depends on more zones than before.
-pub fn move_warnings(catalog: &Catalog, moves: &[(GroupId, Vec<NodeId>)]) -> Vec<String> {
+pub(crate) fn move_warnings(catalog: &Catalog, moves: &[(GroupId, Vec<NodeId>)]) -> Vec<String> {
     let mut worse = BTreeMap::<&Arc<str>, Vec<GroupId>>::new();
     for (raft_group, to) in moves {
         let after = catalog.zones().fatal(to, |_| true);
@@ -111,7 +111,7 @@ pub fn move_warnings(catalog: &Catalog, moves: &[(GroupId, Vec<NodeId>)]) -> Vec
 }
 
 /// The same for an operator's move, which the balancer may undo.
-pub fn manual_move_warnings(catalog: &Catalog, partition: &CatalogPartition, to: &[NodeId]) -> Vec<String> {
+pub(crate) fn manual_move_warnings(catalog: &Catalog, partition: &CatalogPartition, to: &[NodeId]) -> Vec<String> {
     let mut warnings = move_warnings(catalog, &[(partition.group, to.to_vec())]);
     let zones = Vec::from_iter(to.iter().filter_map(|node| catalog.zones().of(*node)));
     let counts = usable_zones(catalog).into_iter().map(|zone| zones.iter().filter(|it| **it == zone).count());
@@ -123,7 +123,7 @@ pub fn manual_move_warnings(catalog: &Catalog, partition: &CatalogPartition, to:
 }
 
 /// Warns if emptying a node leaves too few zones.
-pub fn last_node_warning(before: &Catalog, after: &Catalog) -> Option<String> {
+pub(crate) fn last_node_warning(before: &Catalog, after: &Catalog) -> Option<String> {
     let left = usable_zones(after);
     let zone = usable_zones(before).into_iter().find(|zone| !left.contains(zone))?;
     (left.len() < ZONES_NEEDED)

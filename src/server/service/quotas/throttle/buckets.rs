@@ -54,7 +54,7 @@ impl Bucket {
         self.has_waiters() || (self.balance_at(now) < self.capacity() && now < self.updated + UNUSED_MAX)
     }
 
-    pub fn has_waiters(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         Arc::strong_count(&self.waiters) > 1
     }
 
@@ -68,7 +68,7 @@ impl Bucket {
     }
 
     /// Charges `bytes` unless the bucket is in debt.
-    pub fn try_charge(&mut self, bytes: usize) -> bool {
+    pub(crate) fn try_charge(&mut self, bytes: usize) -> bool {
         let is_allowed = self.balance >= 0.0;
         if is_allowed {
             self.charge(bytes);
@@ -76,7 +76,7 @@ impl Bucket {
         is_allowed
     }
 
-    pub fn response_bytes_max(&self) -> usize {
+    pub(crate) fn response_bytes_max(&self) -> usize {
         self.balance.max(self.bytes_per_second * RESPONSE_SECONDS_MIN).ceil() as usize
     }
 }
