@@ -230,6 +230,20 @@ groups:
             They grow, and replaced values stay on disk. Run balsa status to find the cause. See
             docs/troubleshooting.md#compaction-is-stuck
 
+      # The counter moves with the group coordinator, so its values are compared without their instance.
+      - alert: BalsaJobsDropped
+        expr: >-
+          max by (job, group, topic, cause) (balsa_queue_unaccepted_records_total{cause=~"trimmed|compacted|skipped"})
+          - (
+            max by (job, group, topic, cause) (max_over_time(balsa_queue_unaccepted_records_total[1h] offset 30m))
+            or 0 * max by (job, group, topic, cause) (balsa_queue_unaccepted_records_total)
+          ) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.group }} in {{ $labels.topic }} were {{ $labels.cause }} before a worker finished them"
+          description: >-
+            Keep the topic's records for longer than its backlog lasts, or add workers. See docs/queues.md#jobs-that-were-not-accepted
+
       # Flink keeps a transaction open between checkpoints. Lower the threshold if all your transactions are short.
       - alert: BalsaTransactionStuck
         expr: max by (job) (balsa_oldest_transaction_age_seconds) > 15 * 60

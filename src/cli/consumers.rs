@@ -4,7 +4,7 @@ use super::exit::Failure;
 use super::output::{cell, counted, Format, Table};
 use super::place::{self, offset_at};
 use super::Common;
-use balsa_client::{Client, ConsumerGroup, GroupPosition, Tail};
+use balsa_client::{Client, ConsumerGroup, GroupPosition, QueueStatus, Tail};
 use balsa_common::ids::Offset;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -59,6 +59,23 @@ Examples:
         /// Only this partition
         #[arg(long, short, value_name = "N")]
         partition: Option<u32>,
+        /// Create a share group, not a consumer group, if the group does not exist
+        #[arg(long)]
+        share_group: bool,
+    },
+    /// Set a share group's dead-letter topic, with your permissions
+    #[command(after_help = "\
+Failed records are copied as long as you may read their topic and write
+the dead-letter topic.
+
+Example:
+  balsa consumers alter crawlers --dead-letters failed")]
+    Alter {
+        /// The group
+        group: String,
+        /// The topic for failed records, or '' for none
+        #[arg(long, value_name = "TOPIC")]
+        dead_letters: String,
     },
     /// Delete a group without active members, and its committed offsets
     #[command(after_help = "Example:\n  balsa consumers delete billing")]
@@ -73,30 +90,64 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
     match args.verb {
         Verb::List => list(common, &client).await?,
         Verb::Describe { group } => describe(common, &client, &group).await?,
-        Verb::Reset { group, topic, to, partition } => {
-            let to = place::OffsetArgument::parse("--to", &to)?;
-            let members = client.consumer_group(&group).await?.map_or(0, |known| known.members.len());
-            if members > 0 {
-                return Err(Failure::failed(format!(
-                    "cannot reset the offsets: {} still active in consumer group {group}; stop them first",
-                    counted(members as u64, "member")
-                )));
-            }
-            let mut positions = Vec::new();
-            for partition in to.partitions(&client, &topic, partition).await? {
-                let offset = offset_at(&client, &topic, partition, to.at).await?;
-                positions.push(GroupPosition { topic: topic.clone(), partition, offset });
-            }
-            client.set_positions(&group, &positions).await?;
-            for GroupPosition { topic, partition, offset } in positions {
-                eprintln!("{topic}/{partition}: {group} resumes at offset {offset}");
-            }
+        Verb::Reset { group, topic, to, partition, share_group } => {
+            reset(&client, &group, &topic, &to, partition, share_group).await?;
         }
+        Verb::Alter { group, dead_letters } => set_dead_letters(&client, &group, &dead_letters).await?,
         Verb::Delete { group } => {
             existing(&client, &group).await?;
             client.delete_consumer_group(&group).await?;
             eprintln!("deleted group {group}");
         }
+    }
+    Ok(())
+}
+
+async fn reset(
+    client: &Client,
+    group: &str,
+    topic: &str,
+    to: &str,
+    partition: Option<u32>,
+    is_share_group: bool,
+) -> Result<(), Failure> {
+    let (to, known) = (place::OffsetArgument::parse("--to", to)?, client.consumer_group(group).await?);
+    if let Some(members) = known.as_ref().map(|known| known.members.len() as u64).filter(|members| *members > 0) {
+        return Err(Failure::failed(format!(
+            "cannot reset the offsets: {} still active in consumer group {group}; stop them first",
+            counted(members, "member")
+        )));
+    }
+    let mut positions = Vec::new();
+    for partition in to.partitions(client, topic, partition).await? {
+        let offset = offset_at(client, topic, partition, to.at).await?;
+        positions.push(GroupPosition { topic: topic.to_owned(), partition, offset });
+    }
+    client.set_positions_of_type(group, is_share_group.then_some(true), &positions).await?;
+    if is_share_group && !existing(client, group).await?.is_share_group {
+        return Err(Failure::failed(format!(
+            "{group} is a consumer group now: --share-group needs Balsa 0.5.0 on all nodes"
+        )));
+    }
+    if known.is_none() && !is_share_group {
+        eprintln!("created consumer group {group}; if it is meant for `balsa work`, delete it and repeat this with --share-group");
+    }
+    for GroupPosition { topic, partition, offset } in positions {
+        eprintln!("{topic}/{partition}: {group} resumes at offset {offset}");
+    }
+    Ok(())
+}
+
+async fn set_dead_letters(client: &Client, group: &str, topic: &str) -> Result<(), Failure> {
+    let topic = Some(topic).filter(|topic| !topic.is_empty());
+    if let Some(topic) = topic {
+        client.describe_topic(topic).await?;
+    }
+    let copies = ("errors.deadletterqueue.copy.record.enable", topic.map(|_| "true"));
+    client.configure_group(group, &[("errors.deadletterqueue.topic.name", topic), copies]).await?;
+    match topic {
+        Some(topic) => eprintln!("the failed records of {group} are copied to {topic}"),
+        None => eprintln!("the failed records of {group} get no dead letters"),
     }
     Ok(())
 }
@@ -156,8 +207,9 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let mut known = KnownEnds::new();
     for group @ ConsumerGroup { name, state, .. } in &groups {
         let (kind, partitions, lag) = if group.is_share_group {
-            // The list omits unreachable partitions, whereas describing one group fails on them.
-            let is_known = !group.queues.is_empty() && client.consumer_group(name).await.is_ok();
+            // A coordinator before 0.5.0 names no unreachable topics, but describing one group may fail on them.
+            let is_complete = !group.queues.is_empty() && group.unreachable_topics.is_empty();
+            let is_known = is_complete && client.consumer_group(name).await.is_ok();
             ("share", group.queues.len(), is_known.then(|| group.queues.iter().map(|queue| queue.lag()).sum::<u64>()))
         } else {
             let places = places(client, group, &mut known).await;
@@ -179,21 +231,55 @@ fn with_queue_totals(mut json: Value, group: &ConsumerGroup) -> Value {
         json["waiting"] = group.queues.iter().map(|queue| queue.waiting).sum::<u64>().into();
         json["locked"] = group.queues.iter().map(|queue| queue.locked).sum::<u64>().into();
         json["failed"] = group.queues.iter().map(|queue| queue.failed).sum::<u64>().into();
+        for (key, _, count) in CAUSES {
+            json[key] = group.queues.iter().map(count).sum::<u64>().into();
+        }
+        json["unreachable_topics"] = json!(group.unreachable_topics);
     }
     json
 }
 
+/// Why records left a queue without being accepted: the JSON key, the words, and the count.
+type Cause = (&'static str, &'static str, fn(&QueueStatus) -> u64);
+const CAUSES: [Cause; 5] = [
+    ("rejected", "rejected", |queue| queue.rejected),
+    ("out_of_deliveries", "out of deliveries", |queue| queue.out_of_deliveries),
+    ("trimmed", "trimmed", |queue| queue.trimmed),
+    ("compacted", "compacted", |queue| queue.compacted),
+    ("skipped", "skipped by a reset", |queue| queue.skipped),
+];
+
+/// The lines below a share group's table.
+fn queue_remarks(group: &ConsumerGroup) -> String {
+    let pending: Cause = ("failed", "waiting for a dead letter", |queue| queue.failed);
+    let totals =
+        CAUSES.into_iter().chain([pending]).map(|(_, words, count)| (group.queues.iter().map(count).sum(), words));
+    let causes = Vec::from_iter(
+        totals.filter(|(total, _): &(u64, _)| *total > 0).map(|(total, words)| format!("{total} {words}")),
+    );
+    let lines = [("not accepted", &causes), ("more jobs may wait in unreachable topics", &group.unreachable_topics)];
+    lines
+        .iter()
+        .filter(|(_, list)| !list.is_empty())
+        .map(|(what, list)| format!("\n{what}: {}", list.join(", ")))
+        .collect()
+}
+
 fn queue_rows(group: &ConsumerGroup, ends: &KnownEnds) -> (Table, Vec<Value>) {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "START", "TAIL", "WAITING", "LOCKED", "FAILED"]);
+    let mut table = Table::new(&["TOPIC", "PARTITION", "START", "TAIL", "WAITING", "LOCKED", "FAILED", "DROPPED"]);
     let mut positions = Vec::new();
     for queue in &group.queues {
         let (topic, partition, start) = (&queue.topic, queue.partition, queue.start.0);
         let tail = ends.get(&(topic.clone(), partition)).and_then(Option::as_ref).map(|ends| ends.tail.0);
-        table.row(&[topic, &partition, &start, &cell(tail, "?"), &queue.waiting, &queue.locked, &queue.failed]);
-        positions.push(json!({
+        let failed = queue.failed + queue.rejected + queue.out_of_deliveries;
+        let dropped = queue.trimmed + queue.compacted + queue.skipped;
+        table.row(&[topic, &partition, &start, &cell(tail, "?"), &queue.waiting, &queue.locked, &failed, &dropped]);
+        let mut position = json!({
             "topic": topic, "partition": partition, "position": start, "tail": tail, "behind": queue.lag(),
             "member": null, "waiting": queue.waiting, "locked": queue.locked, "failed": queue.failed,
-        }));
+        });
+        CAUSES.into_iter().for_each(|(key, _, count)| position[key] = count(queue).into());
+        positions.push(position);
     }
     (table, positions)
 }
@@ -225,5 +311,5 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
         group.members.iter().map(|one| json!({"id": one.id, "client": one.client, "host": one.host})).collect();
     let head = format!("{kind} {}, {}, {}", group.name, group.state, counted(members.len() as u64, "member"));
     let json = json!({"group": group.name, "state": group.state, "members": members, "positions": positions});
-    common.print(with_queue_totals(json, &group), &format!("{head}\n{}", table.text()))
+    common.print(with_queue_totals(json, &group), &format!("{head}\n{}{}", table.text(), queue_remarks(&group)))
 }

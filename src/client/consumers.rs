@@ -21,6 +21,8 @@ pub struct ConsumerGroup {
     pub is_share_group: bool,
     /// A share group's queues, by topic and partition.
     pub queues: Vec<QueueStatus>,
+    /// Topics with a partition that cannot be reached. A share group may have more queues there.
+    pub unreachable_topics: Vec<String>,
 }
 
 /// A share group's progress in one partition.
@@ -39,6 +41,16 @@ pub struct QueueStatus {
     pub locked: u64,
     /// Records that wait for their dead letters to be written.
     pub failed: u64,
+    /// Records that have left the queue because a worker rejected them. This and the next counts begin at feature level 5.
+    pub rejected: u64,
+    /// Records that have left the queue at the delivery limit.
+    pub out_of_deliveries: u64,
+    /// Waiting offsets that retention or a trim has deleted.
+    pub trimmed: u64,
+    /// Waiting offsets that compaction has deleted.
+    pub compacted: u64,
+    /// Waiting offsets that a reset has skipped.
+    pub skipped: u64,
 }
 
 impl QueueStatus {
@@ -111,8 +123,19 @@ impl Client {
     /// # Errors
     /// If somebody is in it, or a topic is not there.
     pub async fn set_positions(&self, name: &str, positions: &[GroupPosition]) -> Result<(), ClientError> {
+        self.set_positions_of_type(name, None, positions).await
+    }
+
+    /// With `is_share_group`, it refuses a group of the other type. Nodes before 0.5.0 ignore that.
+    #[doc(hidden)]
+    pub async fn set_positions_of_type(
+        &self,
+        name: &str,
+        is_share_group: Option<bool>,
+        positions: &[GroupPosition],
+    ) -> Result<(), ClientError> {
         let positions = positions.iter().map(GroupPosition::to_wire).collect();
-        let request = wire::SetPositionsRequest { name: name.to_string(), positions };
+        let request = wire::SetPositionsRequest { name: name.to_string(), positions, is_share_group };
         let call = |channel, request| async move { consumers(channel).set_positions(request).await };
         self.call(None, Repeat::Harmless, request, call).await.map(drop)
     }
@@ -141,9 +164,18 @@ impl From<wire::ConsumerGroup> for ConsumerGroup {
             partition: position.partition,
             offset: Offset(position.offset),
         };
-        let queue = |queue: wire::QueueStatus| {
-            let wire::QueueStatus { topic, partition, start, waiting, locked, failed } = queue;
-            QueueStatus { topic, partition, start: Offset(start), waiting, locked, failed }
+        let queue = |queue: wire::QueueStatus| QueueStatus {
+            topic: queue.topic,
+            partition: queue.partition,
+            start: Offset(queue.start),
+            waiting: queue.waiting,
+            locked: queue.locked,
+            failed: queue.failed,
+            rejected: queue.rejected,
+            out_of_deliveries: queue.out_of_deliveries,
+            trimmed: queue.trimmed,
+            compacted: queue.compacted,
+            skipped: queue.skipped,
         };
         ConsumerGroup {
             name: group.name,
@@ -152,6 +184,7 @@ impl From<wire::ConsumerGroup> for ConsumerGroup {
             positions: group.positions.into_iter().map(position).collect(),
             is_share_group: group.is_share_group,
             queues: group.queues.into_iter().map(queue).collect(),
+            unreachable_topics: group.unreachable_topics,
         }
     }
 }

@@ -249,6 +249,10 @@ pub const QUEUE_RECORDS_MAX: usize = 10_000;
 /// Once all groups of a partition together have this many in flight, each is limited to its reserve.
 pub const QUEUES_SHARED_RECORDS: usize = 49_152;
 pub const QUEUE_RESERVED_RECORDS: usize = 256;
+/// A worker's reason for a failure.
+pub const QUEUE_REASON_BYTES_MAX: usize = 1_024;
+/// Reasons that wait for their dead letters in one partition.
+pub const QUEUE_REASONS_MAX: usize = 256;
 
 /// The size of all keys, their retained history and leases in a snapshot, until a quota is set.
 pub const KEYS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 24 << 10);

@@ -8,7 +8,7 @@ use balsa_server::hop::{is_passed_on, Hop, LISTING_BYTES_MAX};
 use balsa_server::rpc::Reply;
 use balsa_server::service::consumers::{check_name, PartitionOffset};
 use balsa_server::service::ServiceError;
-use balsa_server::survey::{consumer_group, group_to_wire, share_group_to_wire};
+use balsa_server::survey::{consumer_group, consumer_groups};
 use tonic::{Request, Response};
 
 impl GrpcService {
@@ -30,20 +30,7 @@ impl wire::consumers_server::Consumers for GrpcService {
             };
             return hop.for_read().call(request.into_inner(), call).await?;
         }
-        let (described, mut groups) = (self.service.consumer_groups().list_groups().await?, Vec::new());
-        let has_queues = described.iter().any(|group| group.is_share);
-        let mut queues =
-            if has_queues { self.service.queues().queue_statuses_by_group().await } else { Default::default() };
-        for group in described {
-            if group.is_share {
-                let own = queues.remove(&group.name).unwrap_or_default();
-                groups.push(share_group_to_wire(group, own));
-                continue;
-            }
-            let positions = self.service.consumer_groups().committed_offsets(&group.name).await?;
-            groups.push(group_to_wire(group, positions));
-        }
-        Ok(Response::new(wire::ListGroupsResponse { groups }))
+        Ok(Response::new(wire::ListGroupsResponse { groups: consumer_groups(&self.service).await? }))
     }
 
     async fn describe_group(&self, request: Request<wire::DescribeGroupRequest>) -> Reply<wire::DescribeGroupResponse> {
@@ -61,7 +48,7 @@ impl wire::consumers_server::Consumers for GrpcService {
             let call = |channel, asked| async move { ConsumersClient::new(channel).set_positions(asked).await };
             return hop.call(request.into_inner(), call).await?;
         }
-        let wire::SetPositionsRequest { name, positions } = request.into_inner();
+        let wire::SetPositionsRequest { name, positions, is_share_group } = request.into_inner();
         let position = |position: wire::GroupPosition| PartitionOffset {
             topic: position.topic,
             partition: position.partition,
@@ -69,7 +56,8 @@ impl wire::consumers_server::Consumers for GrpcService {
             epoch: -1,
             text: "".into(),
         };
-        self.service.consumer_groups().set_offsets(&name, positions.into_iter().map(position).collect()).await?;
+        let offsets = positions.into_iter().map(position).collect();
+        self.service.consumer_groups().set_offsets_of_type(&name, is_share_group, offsets).await?;
         Ok(Response::new(wire::SetPositionsResponse {}))
     }
 

@@ -70,6 +70,7 @@ impl wire::queues_server::Queues for GrpcService {
         self.service.queues().admit_worker(&asked.group).await?;
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
         let (group, acks) = (Arc::<str>::from(asked.group.as_str()), acks_of(&asked)?);
+        self.service.queues().explain(&group, Holder(asked.lock_token), &target, &acks, &asked.reason).await?;
         let submitted = self.service.queues().acknowledge(&group, Holder(asked.lock_token), &target, acks).await?;
         Ok(Response::new(match submitted.await? {
             AckOutcome::Applied { lock_ms } => {

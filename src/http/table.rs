@@ -9,6 +9,7 @@ use balsa_common::metrics::{self, Cause, Durations, Failure, KeyOperation, KeyRe
 use balsa_common::usage::Usage;
 use balsa_group::driver::DriverStatus;
 use balsa_server::service::{Figures, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
+use balsa_state::partition::Unaccepted;
 use prometheus_client::encoding::{prometheus_text, text, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
@@ -317,6 +318,12 @@ impl Table {
         self.gauges("balsa_queue_locked_records", help, queues.clone().map(|(labels, queue)| (labels, queue.locked)));
         let help = "Records that wait for their dead letters to be written, reported by the group coordinator";
         self.gauges("balsa_queue_failed_records", help, queues.map(|(labels, queue)| (labels, queue.failed)));
+        let unaccepted = figures.unaccepted.iter().flat_map(|lag| {
+            let labels = |cause: &str| [labels(&lag.group, &lag.topic), vec![("cause", cause.to_owned())]].concat();
+            Unaccepted::CAUSES.map(labels).into_iter().zip(lag.unaccepted.counts())
+        });
+        let help = "Records that left a share group's queues without being accepted, reported by the group coordinator";
+        self.counters("balsa_queue_unaccepted_records", help, unaccepted);
     }
 
     fn key_requests(&mut self, keys: &KeyRequests) {

@@ -183,8 +183,16 @@ fn figures() -> Figures {
     };
     let counts = |locked, failed| balsa_state::partition::QueueCounts { waiting: 0, locked, failed };
     let queue = Some(counts(82, 83));
-    let lag =
-        ConsumerLag { group: "g".into(), topic: "t".into(), members: 1, records: 46, silent_partitions: 0, queue };
+    let unaccepted = balsa_state::partition::Unaccepted::from_counts([91, 92, 93, 94, 95]);
+    let lag = ConsumerLag {
+        group: "g".into(),
+        topic: "t".into(),
+        members: 1,
+        records: 46,
+        silent_partitions: 0,
+        queue,
+        unaccepted,
+    };
     Figures {
         node: NodeId(1),
         cluster: None,
@@ -206,7 +214,8 @@ fn figures() -> Figures {
         },
         named: NamedFigures {
             topics: vec![topic(Some("t"), 40), topic(None, 43)],
-            lags: vec![lag],
+            lags: vec![lag.clone()],
+            unaccepted: vec![lag],
             other_lags: Some(47),
             other_queues: counts(84, 85),
         },
@@ -264,6 +273,7 @@ fn each_number_stands_under_its_own_name() {
         topic_appended_bytes_total{topic="t"} 42, topic_disk_bytes{topic="(others)"} 43,
         consumer_lag_records{group="g",topic="t"} 46, consumer_lag_records{group="(others)",topic="(others)"} 47,
         queue_locked_records{group="g",topic="t"} 82, queue_failed_records{group="(others)",topic="(others)"} 85,
+        queue_unaccepted_records_total{group="g",topic="t",cause="trimmed"} 93,
         peer_connected{peer="2"} 1, peer_queued_bytes{peer="2"} 50, peer_dropped_messages_total{peer="2"} 51,
         follower_lag_entries{peer="2"} 53, keys_bytes 60, keys_live_bytes 61, keys_limit_bytes 99,
         last_backup_age_seconds 62.5, peer_round_trip_seconds{peer="2"} 0.063, peer_clock_skew_seconds{peer="2"} -0.064,

@@ -101,9 +101,9 @@ impl Handlers {
         check_name(group)?;
         let mut known: BTreeMap<String, BTreeMap<i32, (i64, i64)>> = BTreeMap::new();
         for queue in Box::pin(self.service.queues().queue_statuses(group)).await? {
-            let lag = queue.counts.waiting + queue.counts.locked + queue.counts.failed;
+            let lag = queue.progress.counts.waiting + queue.progress.counts.locked + queue.progress.counts.failed;
             let partitions = known.entry(queue.topic.to_string()).or_default();
-            partitions.insert(queue.partition as i32, (queue.start.0 as i64, lag as i64));
+            partitions.insert(queue.partition as i32, (queue.progress.start.0 as i64, lag as i64));
         }
         let all = known.iter().map(|(name, partitions)| DescribeShareOffsetsTopic {
             topic_name: name.clone(),

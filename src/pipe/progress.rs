@@ -34,6 +34,11 @@ impl Progress {
         from: ReadFrom,
     ) -> Result<Progress, Failure> {
         let known = client.consumer_group(group).await?;
+        if known.as_ref().is_some_and(|known| known.is_share_group) {
+            return Err(Failure::failed(format!(
+                "{group} is a share group, and reading as it would discard its jobs; choose another name, or use `balsa work`"
+            )));
+        }
         if let Some(members) = known.as_ref().map(|known| known.members.len()).filter(|members| *members > 0) {
             return Err(Failure::failed(format!(
                 "consumer group {group} has active members ({members}); choose another name, or stop them"
@@ -101,7 +106,7 @@ impl Progress {
         };
         let positions: Vec<GroupPosition> = moved.map(position).collect();
         if !positions.is_empty() {
-            client.set_positions(&self.group, &positions).await?;
+            client.set_positions_of_type(&self.group, Some(false), &positions).await?;
             self.committed.clone_from(&self.printed);
         }
         Ok(())

@@ -4,14 +4,14 @@ mod problems;
 
 use super::hop::{Hop, LISTING_BYTES_MAX};
 use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
-use super::service::queues::QueueStatus;
+use super::service::queues::{GroupQueues, QueueStatus};
 use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
 use balsa_client::ClusterStatus;
 use balsa_common::access::Operation;
 use balsa_common::metrics::Failure;
 use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
-use balsa_state::partition::QueueCounts;
+use std::sync::Arc;
 use std::sync::{Mutex, PoisonError};
 use tonic::Status;
 
@@ -128,11 +128,43 @@ pub async fn consumer_group(
     }
     // First what a majority confirms: a deposed coordinator would say that there is no group which its successor has made.
     let offsets = service.consumer_groups().committed_offsets(&name).await?;
-    let Some(group) = service.consumer_groups().consumer_group(&name).await? else { return Ok(None) };
+    let group = match service.consumer_groups().consumer_group(&name).await? {
+        Some(group) => group,
+        None if service.queues().has_queues(&name).await => unlisted_share_group(name.as_str().into()),
+        None => return Ok(None),
+    };
     Ok(Some(match group.is_share {
-        true => share_group_to_wire(group, service.queues().queue_statuses(&name).await?),
+        true => share_group_to_wire(group, service.queues().group_queues(&name).await?),
         false => group_to_wire(group, offsets),
     }))
+}
+
+/// The groups that the caller may describe, by name. Call it on the coordinator.
+///
+/// # Errors
+/// If this node cannot coordinate now.
+pub async fn consumer_groups(service: &Service) -> Result<Vec<wire::ConsumerGroup>, Status> {
+    let (mut described, mut groups) = (service.consumer_groups().list_groups().await?, Vec::new());
+    let (mut queues, unreachable_topics) = service.queues().queue_statuses_by_group().await;
+    let unlisted = queues.keys().filter(|name| described.binary_search_by_key(name, |it| &it.name).is_err());
+    described.extend(Vec::from_iter(unlisted.cloned().map(unlisted_share_group)));
+    described.sort_by(|one, other| one.name.cmp(&other.name));
+    for group in described {
+        if group.is_share {
+            let (queues, unreachable_topics) =
+                (queues.remove(&group.name).unwrap_or_default(), unreachable_topics.clone());
+            groups.push(share_group_to_wire(group, GroupQueues { queues, unreachable_topics }));
+        } else {
+            let offsets = service.consumer_groups().committed_offsets(&group.name).await?;
+            groups.push(group_to_wire(group, offsets));
+        }
+    }
+    Ok(groups)
+}
+
+/// A share group that has queues, but that `:consumers` has lost in a restore or a recovery.
+fn unlisted_share_group(name: Arc<str>) -> GroupDescription {
+    GroupDescription { name, state: "Empty", is_classic: false, is_share: true, generation: Default::default() }
 }
 
 impl From<GroupError> for Status {
@@ -141,7 +173,7 @@ impl From<GroupError> for Status {
     }
 }
 
-pub fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -> wire::ConsumerGroup {
+fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -> wire::ConsumerGroup {
     let members = group.generation.members.iter().map(|member| wire::GroupMember {
         id: member.id.to_string(),
         client: member.client.to_string(),
@@ -161,17 +193,17 @@ pub fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -
         members: members.collect(),
         positions: positions.into_iter().filter_map(position).collect(),
         is_share_group: group.is_share,
-        queues: Vec::new(),
+        ..Default::default()
     }
 }
 
-pub fn share_group_to_wire(group: GroupDescription, queues: Vec<QueueStatus>) -> wire::ConsumerGroup {
+fn share_group_to_wire(group: GroupDescription, known: GroupQueues) -> wire::ConsumerGroup {
     let mut group = group_to_wire(group, Vec::new());
-    for QueueStatus { topic, partition, start, counts: QueueCounts { waiting, locked, failed }, .. } in queues {
-        let (topic, start) = (topic.to_string(), start.0);
-        group.positions.push(wire::GroupPosition { topic: topic.clone(), partition, offset: start });
-        group.queues.push(wire::QueueStatus { topic, partition, start, waiting, locked, failed });
+    for QueueStatus { topic, partition, progress, .. } in known.queues {
+        group.positions.push(wire::GroupPosition { topic: topic.to_string(), partition, offset: progress.start.0 });
+        group.queues.push(progress.to_wire(topic.to_string(), partition));
     }
+    group.unreachable_topics = known.unreachable_topics.iter().map(ToString::to_string).collect();
     group
 }
 

@@ -116,11 +116,12 @@ structs! {
 open_structs! {
     ConsumerGroup: Clone PartialEq Eq Debug {
         name: String, state: String, members: Vec<GroupMember>, positions: Vec<GroupPosition>, is_share_group: bool,
-        queues: Vec<QueueStatus>,
+        queues: Vec<QueueStatus>, unreachable_topics: Vec<String>,
     }
     GroupMember: Clone PartialEq Eq Debug { id: String, client: String, host: String, partitions: Vec<(String, u32)> }
     QueueStatus: Clone PartialEq Eq Debug {
         topic: String, partition: u32, start: Offset, waiting: u64, locked: u64, failed: u64,
+        rejected: u64, out_of_deliveries: u64, trimmed: u64, compacted: u64, skipped: u64,
     }
     Job: Debug {
         partition: u32, offset: Offset, key: Option<Bytes>, value: Option<Bytes>, headers: Vec<(String, Option<Bytes>)>,
@@ -132,6 +133,7 @@ open_enums! {
 }
 implement! { Worker: Debug; }
 const _: fn(&QueueStatus) -> u64 = QueueStatus::lag;
+const _: fn(&mut Job, &str) = Job::set_reason;
 const _: fn(&Job) -> Duration = Job::lock_remaining;
 futures! {
     Client::consumer_groups(&Client) -> Result<Vec<ConsumerGroup>>;

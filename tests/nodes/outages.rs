@@ -184,7 +184,7 @@ async fn calls_of_all_protocols(server: SocketAddr, partitions: u32) -> Vec<Call
     let channel = channel.expect("the node answers");
     let (mut keys, mut writes) = (KvClient::new(channel.clone()), KvClient::new(channel.clone()));
     let (mut groups, mut positions) = (ConsumersClient::new(channel.clone()), ConsumersClient::new(channel.clone()));
-    let set = wire::SetPositionsRequest { name: "g".into(), positions: Vec::new() };
+    let set = wire::SetPositionsRequest { name: "g".into(), ..Default::default() };
     let (range, put) =
         (RangeRequest { key: "k".into(), ..Default::default() }, PutRequest { key: "k".into(), ..Default::default() });
     let mut calls = vec![

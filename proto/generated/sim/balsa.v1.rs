@@ -263,6 +263,9 @@ pub struct ConsumerGroup {
     /// of a share group
     #[prost(message, repeated, tag = "6")]
     pub queues: ::prost::alloc::vec::Vec<QueueStatus>,
+    /// Of a share group: topics with a partition whose replicas are all unreachable. It may have more queues there. Since 0.5.0.
+    #[prost(string, repeated, tag = "7")]
+    pub unreachable_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A share group's progress in one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -283,6 +286,18 @@ pub struct QueueStatus {
     /// records that wait for their dead letters to be written
     #[prost(uint64, tag = "6")]
     pub failed: u64,
+    /// Records that have left the queue without being accepted, since feature level 5. The last three count offsets.
+    #[prost(uint64, tag = "7")]
+    pub rejected: u64,
+    #[prost(uint64, tag = "8")]
+    pub out_of_deliveries: u64,
+    #[prost(uint64, tag = "9")]
+    pub trimmed: u64,
+    #[prost(uint64, tag = "10")]
+    pub compacted: u64,
+    /// by a reset
+    #[prost(uint64, tag = "11")]
+    pub skipped: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupMember {
@@ -330,6 +345,9 @@ pub struct SetPositionsRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub positions: ::prost::alloc::vec::Vec<GroupPosition>,
+    /// refuses a group of the other type, and creates one of this type. Since 0.5.0
+    #[prost(bool, optional, tag = "3")]
+    pub is_share_group: ::core::option::Option<bool>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetPositionsResponse {}
@@ -539,6 +557,9 @@ pub struct AcknowledgeRequest {
     pub offsets: ::prost::alloc::vec::Vec<u64>,
     #[prost(enumeration = "acknowledge_request::Action", tag = "6")]
     pub action: i32,
+    /// of RELEASE or REJECT, for the dead letters; its last KiB is kept. Since 0.5.0
+    #[prost(string, tag = "7")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `AcknowledgeRequest`.
 pub mod acknowledge_request {
@@ -1636,6 +1657,9 @@ pub mod measure_replicas_response {
         pub status: ::core::option::Option<super::QueueStatus>,
         #[prost(bool, tag = "5")]
         pub is_leader: bool,
+        /// when the queue was created; 0 if that is unknown
+        #[prost(uint32, tag = "6")]
+        pub topic_partitions: u32,
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

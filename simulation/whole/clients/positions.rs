@@ -33,7 +33,8 @@ pub async fn run(mut client: Client) {
         offset += client.rng.gen_range(1..100);
         client.began("operation.commit-position", &[offset]);
         let position = wire::GroupPosition { topic: log.topic.clone(), partition: log.partition, offset };
-        let commit = sent(wire::SetPositionsRequest { name: name.clone(), positions: vec![position] });
+        let is_share_group = offset.is_multiple_of(2).then_some(false);
+        let commit = sent(wire::SetPositionsRequest { name: name.clone(), positions: vec![position], is_share_group });
         let outcome = match ask(&mut client, stubs::consumers(node).set_positions(commit)).await {
             Ok(_) => Outcome::Ok(()),
             Err(status) => stubs::outcome(&status),

@@ -182,7 +182,10 @@ impl Partition {
                     job.release();
                 }
             }
-            QueueChange::Open { .. } | QueueChange::Archive { .. } => {}
+            QueueChange::Open { .. }
+            | QueueChange::Archive { .. }
+            | QueueChange::Tally { .. }
+            | QueueChange::Explain { .. } => {}
             QueueChange::Reset { .. } | QueueChange::Delete => return Err((rule::JOB_KEPT, "drops its queue".into())),
         }
         Ok(())

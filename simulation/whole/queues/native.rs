@@ -100,6 +100,7 @@ async fn acknowledge(client: &mut Client, log: &Log, holder: Holder, offsets: &[
         lock_token: holder.0,
         offsets: offsets.to_vec(),
         action: kind as i32,
+        reason: if kind == AckType::Reject { "it is invalid".into() } else { String::new() },
     });
     let mut stub = stubs::queues(client.node());
     let is_applied = ask(client, stub.acknowledge(request)).await.ok()?.is_applied;

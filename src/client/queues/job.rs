@@ -5,6 +5,7 @@
 use super::{queues, Source};
 use crate::{ClientError, Repeat};
 use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::limits::QUEUE_REASON_BYTES_MAX;
 use balsa_common::wire::{self, acknowledge_request::Action};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub struct Job {
     pub lock_duration: Duration,
     locked_until: Instant,
     lock_token: u64,
+    reason: String,
     /// Where the record came from.
     source: Arc<Source>,
 }
@@ -78,6 +80,7 @@ impl Job {
                 lock_duration,
                 locked_until: locked_at + lock_duration,
                 lock_token: acquired.lock_token,
+                reason: String::new(),
                 source: source.clone(),
             })
         };
@@ -88,6 +91,22 @@ impl Job {
     #[must_use]
     pub fn lock_remaining(&self) -> Duration {
         self.locked_until.saturating_duration_since(Instant::now())
+    }
+
+    /// Sets why the job failed, for a later [`Job::reject`] or [`Job::release`]. If the record fails then, its dead letter
+    /// has the last KiB of this text in the header `__dlq.errors.reason`.
+    pub fn set_reason(&mut self, reason: &str) {
+        let first = reason.ceil_char_boundary(reason.len().saturating_sub(QUEUE_REASON_BYTES_MAX));
+        reason[first..].clone_into(&mut self.reason);
+    }
+
+    /// A reason costs an entry, so it is sent only if the record fails.
+    fn reason_for(&self, action: Action) -> &str {
+        match action {
+            Action::Reject => &self.reason,
+            Action::Release if self.delivery_count >= self.delivery_limit => &self.reason,
+            _ => "",
+        }
     }
 
     /// Finishes the record.
@@ -147,6 +166,7 @@ impl Job {
             lock_token: self.lock_token,
             offsets: vec![self.offset.0],
             action: action.into(),
+            reason: self.reason_for(action).to_owned(),
         };
         let call = |channel, request| async move { queues(channel).acknowledge(request).await };
         self.source.client.call(None, Repeat::Persistent, request, call).await

@@ -393,14 +393,6 @@ impl<S: StateMachine> DriverHandle<S> {
         self.of(group).ask(|reply| DriverRequest::OffsetForTime { group, time, made_from: Some(from), reply }).await?
     }
 
-    /// How far a log can be trimmed if so many bytes are to be left, by whole segments; its start if there are no more.
-    ///
-    /// # Errors
-    /// If the group isn't hosted here.
-    pub async fn offset_leaving(&self, group: GroupId, bytes: u64) -> Result<Offset, CommandError> {
-        self.look_at_segments(group, move |segments| segments.offset_leaving(bytes)).await
-    }
-
     /// Bytes of a log's segments on the disk.
     ///
     /// # Errors

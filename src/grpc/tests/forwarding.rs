@@ -23,7 +23,7 @@ async fn two_nodes(topic: &str, partitions: u32) -> (ServingNode, ServingNode, G
 
 fn positions(name: &str, topic: &str, partitions: std::ops::Range<u32>) -> Request<wire::SetPositionsRequest> {
     let positions = partitions.map(|partition| wire::GroupPosition { topic: topic.into(), partition, offset: 7 });
-    Request::new(wire::SetPositionsRequest { name: name.into(), positions: positions.collect() })
+    Request::new(wire::SetPositionsRequest { name: name.into(), positions: positions.collect(), is_share_group: None })
 }
 
 fn passed_on<T>(request: T) -> Request<T> {

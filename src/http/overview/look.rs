@@ -181,7 +181,10 @@ impl Look {
             json!({"id": member.id, "client": member.client, "host": member.host, "partitions": member.partitions.len()})
         });
         if group.is_share_group {
-            return json!({"state": group.state, "members": list(members), "queues": list(group.queues.iter().map(queue))});
+            return json!({
+                "state": group.state, "members": list(members), "queues": list(group.queues.iter().map(queue)),
+                "unreachable_topics": group.unreachable_topics,
+            });
         }
         json!({"state": group.state, "members": list(members), "positions": list(positions)})
     }
@@ -191,6 +194,8 @@ fn queue(queue: &wire::QueueStatus) -> Value {
     json!({
         "topic": queue.topic, "partition": queue.partition, "start": queue.start,
         "waiting": queue.waiting, "locked": queue.locked, "failed": queue.failed,
+        "rejected": queue.rejected, "out_of_deliveries": queue.out_of_deliveries,
+        "trimmed": queue.trimmed, "compacted": queue.compacted, "skipped": queue.skipped,
     })
 }
 

@@ -39,16 +39,23 @@ function positionsCard({ positions }) {
   return card("Offsets", h("span.dim", "largest lag first"), table(rows, columns), more(positions.length, "partition"));
 }
 
-function queuesCard({ queues }) {
+function queuesCard({ queues, unreachable_topics: unreachable }) {
+  const dropped = (count) => (count ? h("span.warn", number(count)) : number(count));
   const columns = [
     ["Topic", (row) => link("topics", row.topic), "long"],
     ["Partition", (row) => row.partition, "number"],
     ["Start offset", (row) => number(row.start), "number.wide"],
     ["Waiting", (row) => number(row.waiting), "number"],
     ["Locked", (row) => number(row.locked), "number"],
-    ["Failed", (row) => number(row.failed), "number"],
+    ["Awaiting dead letter", (row) => number(row.failed), "number.wide"],
+    ["Rejected", (row) => number(row.rejected), "number"],
+    ["Out of deliveries", (row) => number(row.out_of_deliveries), "number"],
+    ["Trimmed", (row) => dropped(row.trimmed), "number"],
+    ["Compacted", (row) => dropped(row.compacted), "number"],
+    ["Skipped", (row) => dropped(row.skipped), "number"],
   ];
   const lag = (row) => row.waiting + row.locked + row.failed;
   const rows = queues.toSorted((a, b) => lag(b) - lag(a)).slice(0, ROWS_MAX);
-  return card("Queues", h("span.dim", "largest lag first"), table(rows, columns), more(queues.length, "partition"));
+  const missing = unreachable.length > 0 && remark(`The group may have more queues in these unreachable topics: ${unreachable.join(", ")}.`);
+  return card("Queues", h("span.dim", "largest lag first"), table(rows, columns), more(queues.length, "partition"), missing);
 }

@@ -65,7 +65,10 @@ impl BackgroundTasks {
             tokio::spawn(leader_task::run(router.clone(), QueueUpkeep::new(service.clone()))),
             tokio::spawn(leases::run(router.clone(), log.clone())),
             tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
-            tokio::spawn(leader_task::run(router.clone(), Retention { router, clock, log: log.clone() })),
+            tokio::spawn(leader_task::run(
+                router.clone(),
+                Retention { service: service.clone(), router, clock, log: log.clone() },
+            )),
             tokio::spawn(service.consumer_groups().coordinate(log)),
             tokio::spawn(service.keys().set_default_keys_quota()),
             tokio::spawn(service.monitoring().record_events()),

@@ -11,6 +11,9 @@
 //! A topic's retention may change during a check. So the newest settings are read just before anything is deleted, and
 //! the partition rejects a trim based on older settings than it has seen.
 //!
+//! Retention by size counts records. Where queues have added locks and acknowledgements to the log, the partition's
+//! state has the records' size.
+//!
 //! A partition without expired records costs one check per minute, and is not woken except for those occasional
 //! entries.
 
@@ -20,9 +23,12 @@ use balsa_common::results::CommandResult;
 use balsa_group::driver::{Committed, Leadership};
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::{CommitMark, Router};
+use balsa_server::service::Service;
 use balsa_state::catalog::{Topic, TopicKind, TopicSettings};
-use balsa_state::partition::PartitionCommand;
+use balsa_state::partition::{PartitionCommand, PartitionView, RecordSizes};
+use balsa_storage::segments::Segments;
 use slog::{debug, info, Logger};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How often a partition with records gets an entry, in the time for which it keeps them.
@@ -30,7 +36,11 @@ const ENTRIES_IN_RETENTION: u64 = 8;
 /// How often each partition is looked at. The simulator has no minutes to spare.
 const ROUND: Duration = if cfg!(madsim) { Duration::from_secs(1) } else { Duration::from_secs(20) };
 
+/// Locks and acknowledgements are reported once they take this many times the space of the records.
+const BOOKKEEPING_RATIO_MAX: u64 = 3;
+
 pub(super) struct Retention {
+    pub service: Service,
     pub router: Router,
     pub clock: Clock,
     pub log: Logger,
@@ -42,6 +52,7 @@ impl LeaderTask for Retention {
     async fn tick(&mut self, tick: &Tick) -> Next {
         let keeps_all = |settings: &TopicSettings| settings.retention_ms.or(settings.retention_bytes).is_none();
         let topics = tick.catalog.topics().filter(|topic| topic.kind() == TopicKind::Records);
+        let mut large_bookkeeping = BTreeMap::new();
         for topic in
             topics.filter(|topic| !keeps_all(&topic.settings) && !tick.catalog.keeps_all_by_policy(&topic.name))
         {
@@ -49,8 +60,11 @@ impl LeaderTask for Retention {
                 if let Some(offset) = self.expired(leader, topic.settings).await {
                     self.trim(leader, topic, offset).await;
                 }
+                let bytes = self.large_bookkeeping(leader.group, topic.settings).await;
+                large_bookkeeping.extend(bytes.map(|bytes| (leader.group, bytes)));
             }
         }
+        self.service.queues().set_large_bookkeeping(large_bookkeeping);
         Next::After(ROUND)
     }
 }
@@ -73,7 +87,9 @@ impl Retention {
 
     /// The highest start offset that leaves this many bytes.
     async fn offset_leaving(&self, group: GroupId, bytes: u64) -> Option<Offset> {
-        let by_segments = self.router.driver().offset_leaving(group, bytes).await.ok()?;
+        let sizes = record_sizes(&self.router.partition(group)?);
+        let leaving = move |segments: &Segments| offset_leaving_records(segments, sizes.as_ref(), bytes);
+        let by_segments = self.router.driver().look_at_segments(group, leaving).await.ok()?;
         // Segments that contain pieces say nothing about the size of a range of offsets.
         let partition = self.router.partition(group)?;
         let Some(compaction) = partition.compaction.as_ref().filter(|it| partition.start < it.written_at) else {
@@ -88,6 +104,17 @@ impl Retention {
             left >= bytes
         });
         Some(oldest_needed.map_or(partition.start, |piece| partition.gap_before(piece.first)))
+    }
+
+    /// The bytes of locks and acknowledgements, if they defeat the topic's size limit.
+    async fn large_bookkeeping(&self, group: GroupId, settings: TopicSettings) -> Option<u64> {
+        let limit = settings.retention_bytes?;
+        let sizes = record_sizes(&self.router.partition(group).filter(|it| it.compaction.is_none())?)?;
+        let measure = move |segments: &Segments| {
+            (segments.bytes(), segments.bytes_after(sizes.first()).saturating_sub(sizes.bytes()))
+        };
+        let (all, bookkeeping) = self.router.driver().look_at_segments(group, measure).await.ok()?;
+        (bookkeeping > limit.max(BOOKKEEPING_RATIO_MAX * (all - bookkeeping))).then_some(bookkeeping)
     }
 
     async fn older_than(&self, leader: Leadership, age: u64, start: Offset) -> Option<Offset> {
@@ -126,6 +153,20 @@ impl Retention {
             Ok(_) => info!(self.log, "retention deleted old records"; "group" => %leader.group, "below" => %offset),
             Err(error) => debug!(self.log, "cannot apply retention now"; "reason" => %error),
         }
+    }
+}
+
+fn record_sizes(partition: &PartitionView) -> Option<RecordSizes> {
+    partition.queues.as_ref()?.sizes.clone()
+}
+
+/// The end of the last segment that can go while this many bytes of records remain.
+fn offset_leaving_records(segments: &Segments, sizes: Option<&RecordSizes>, bytes: u64) -> Offset {
+    let Some(sizes) = sizes else { return segments.offset_leaving(bytes) };
+    match sizes.offset_leaving(bytes) {
+        Some(offset) => segments.offset_leaving_below(offset.next(), 0),
+        // The segments from before the first queue contain only records.
+        None => segments.offset_leaving_below(sizes.first(), bytes - sizes.bytes()),
     }
 }
 

@@ -7,7 +7,7 @@ use balsa_common::wire::{
     cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse, PingRequest, QueueStatus,
 };
 use balsa_group::host::{ReplicaMetrics, Volume};
-use balsa_state::partition::QueueCounts;
+use balsa_state::partition::{QueueCounts, Unaccepted};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,34 +33,65 @@ pub struct ReplicaQueues {
     pub by_group: BTreeMap<Arc<str>, QueueProgress>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct QueueProgress {
+    /// All earlier records are finished.
     pub start: Offset,
     pub counts: QueueCounts,
+    pub unaccepted: Unaccepted,
+    /// When the queue was created; zero if that is unknown.
+    pub topic_partitions: u32,
+}
+
+impl QueueProgress {
+    #[must_use]
+    pub(crate) fn to_wire(self, topic: String, partition: u32) -> QueueStatus {
+        let (start, QueueCounts { waiting, locked, failed }) = (self.start.0, self.counts);
+        let Unaccepted { rejected, out_of_deliveries, trimmed, compacted, skipped } = self.unaccepted;
+        QueueStatus {
+            topic,
+            partition,
+            start,
+            waiting,
+            locked,
+            failed,
+            rejected,
+            out_of_deliveries,
+            trimmed,
+            compacted,
+            skipped,
+        }
+    }
 }
 
 impl ReplicaQueues {
     /// At least one row, so that the receiver also learns that a queue is absent.
     fn to_wire(&self, group: GroupId) -> Vec<Queue> {
-        let row =
-            |name, status| Queue { group: group.0, name, applied: self.applied.0, status, is_leader: self.is_leader };
+        let empty = Queue { group: group.0, applied: self.applied.0, is_leader: self.is_leader, ..Queue::default() };
         if self.by_group.is_empty() {
-            return vec![row(String::new(), None)];
+            return vec![empty];
         }
-        let rows = self.by_group.iter().map(|(name, queue)| {
-            let QueueCounts { waiting, locked, failed } = queue.counts;
-            let status = QueueStatus { start: queue.start.0, waiting, locked, failed, ..QueueStatus::default() };
-            row(name.to_string(), Some(status))
+        let rows = self.by_group.iter().map(|(name, queue)| Queue {
+            name: name.to_string(),
+            status: Some(queue.to_wire(String::new(), 0)),
+            topic_partitions: queue.topic_partitions,
+            ..empty.clone()
         });
         rows.collect()
     }
 
     fn add(&mut self, row: Queue) {
         (self.applied, self.is_leader) = (LogIndex(row.applied), row.is_leader);
-        if let Some(QueueStatus { start, waiting, locked, failed, .. }) = row.status {
-            let counts = QueueCounts { waiting, locked, failed };
-            self.by_group.insert(row.name.into(), QueueProgress { start: Offset(start), counts });
-        }
+        let Some(status) = row.status else { return };
+        let QueueStatus { waiting, locked, failed, rejected, out_of_deliveries, trimmed, compacted, skipped, .. } =
+            status;
+        let progress = QueueProgress {
+            start: Offset(status.start),
+            counts: QueueCounts { waiting, locked, failed },
+            unaccepted: Unaccepted { rejected, out_of_deliveries, trimmed, compacted, skipped },
+            topic_partitions: row.topic_partitions,
+        };
+        self.by_group.insert(row.name.into(), progress);
     }
 }
 

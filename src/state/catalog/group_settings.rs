@@ -86,6 +86,16 @@ impl GroupSettings {
     pub const RENEW: &str = "share.renew.acknowledge.enable";
     pub const START: &str = "share.auto.offset.reset";
 
+    /// Each setting that directs dead letters, with the hidden setting that names its author.
+    pub const AUTHORS: [(&str, &str); 2] =
+        [(Self::DEAD_LETTERS, "balsa.dead.letters.author"), (Self::COPY_RECORDS, "balsa.copy.record.author")];
+
+    /// The author of each such setting that is in effect. `None` if it was set below feature level 5, or anonymously.
+    pub fn dead_letter_authors(&self) -> impl Iterator<Item = Option<&str>> {
+        let count = self.dead_letter_topic().map_or(0, |_| 1 + usize::from(self.is_enabled(Self::COPY_RECORDS)));
+        Self::AUTHORS.into_iter().take(count).map(|(_, author)| self.get(author))
+    }
+
     /// `None` if the default applies.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {

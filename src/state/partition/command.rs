@@ -16,7 +16,7 @@
 //! timestamp type 13 | revision u64 | type before u8 | type u8                                   from level 4 on
 //! compaction    14 to 17 and 23 to 25, see `compaction`
 //! transactions  18 to 21, see `transactions`
-//! queue         22, see `queues`
+//! queues        22 and 26, see `queues`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -26,7 +26,7 @@
 //! validated the batch.
 
 use super::compaction::CompactionCommand;
-use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES};
+use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use crate::codec::{put_text, text_len, DecodeError, Reader};
@@ -183,6 +183,7 @@ impl Command for PartitionCommand {
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
+            Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             Some(kind) => CompactionCommand::level_of(*kind),
         }
@@ -310,7 +311,9 @@ impl PartitionCommand {
                 has_log_time: decode_type(&mut reader)?,
             },
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
-            queues::KIND => PartitionCommand::Queue(QueueCommand::decode(&mut reader)?),
+            kind @ (queues::KIND | queues::KIND_OF_TALLIES) => {
+                PartitionCommand::Queue(QueueCommand::decode(kind, &mut reader)?)
+            }
             kind if transactions::KINDS.contains(&kind) => {
                 PartitionCommand::Transaction(TransactionCommand::decode(kind, &mut reader)?)
             }

@@ -39,8 +39,8 @@ pub use compaction::{
 };
 pub use jumps::Jumps;
 pub use queues::{
-    Ack, AckType, Acquire, Delivery, Holder, Lock, Queue, QueueChange, QueueCommand, QueueCounts, Queues, RecordState,
-    Run, Span, LEVEL_OF_QUEUES, RANGES_MAX,
+    Ack, AckType, Acquire, Delivery, Holder, Lock, Queue, QueueChange, QueueCommand, QueueCounts, Queues, RecordSizes,
+    RecordState, Run, Span, Tally, Unaccepted, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES, RANGES_MAX,
 };
 pub use session::SEQUENCE_MODULUS;
 pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};

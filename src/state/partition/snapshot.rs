@@ -30,6 +30,7 @@
 //! Version 5 (level 4) is version 3 followed by `has timestamp types u8 | [timestamp types]` and the state of `compaction`.
 //! In version 6 (level 4), `has compaction u8` precedes that state, and the state of `transactions` follows.
 //! In version 7 (level 4), `has transactions u8` precedes that state, and the state of `queues` follows.
+//! Version 8 (level 5) adds the tallies of `queues`.
 //!
 //! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
 //! invariant, and reports the violation: a replica must not continue from an unreachable state.
@@ -62,6 +63,7 @@ pub(super) const VERSION_OF_LEVEL_4: u8 = 4;
 pub(super) const VERSION_WITH_COMPACTION: u8 = 5;
 pub(super) const VERSION_WITH_TRANSACTIONS: u8 = 6;
 pub(super) const VERSION_WITH_QUEUES: u8 = 7;
+pub(super) const VERSION_WITH_TALLIES: u8 = 8;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -90,6 +92,7 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
+            _ if self.queues.as_ref().is_some_and(|queues| queues.sizes.is_some()) => VERSION_WITH_TALLIES,
             _ if self.queues.is_some() => VERSION_WITH_QUEUES,
             _ if self.transactions.is_some() => VERSION_WITH_TRANSACTIONS,
             _ if self.compaction.is_some() => VERSION_WITH_COMPACTION,
@@ -241,8 +244,8 @@ impl PartitionMachine {
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_WITH_QUEUES).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_QUEUES}")
+        ensure((VERSION..=VERSION_WITH_TALLIES).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_TALLIES}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -281,8 +284,12 @@ impl PartitionMachine {
         if version == VERSION_WITH_TRANSACTIONS || (version >= VERSION_WITH_QUEUES && reader.flag("transactions")?) {
             partition.transactions = Some(Arc::new(Transactions::decode(&mut reader, partition.tail)?));
         }
-        if version == VERSION_WITH_QUEUES {
-            partition.queues = Some(Arc::new(Queues::decode(&mut reader, partition.start..=partition.tail)?));
+        if version >= VERSION_WITH_QUEUES {
+            let mut queues = Queues::decode(&mut reader, partition.start..=partition.tail)?;
+            if version == VERSION_WITH_TALLIES {
+                queues.decode_tallies(&mut reader, partition.tail)?;
+            }
+            partition.queues = Some(Arc::new(queues));
         }
         reader.finish()?;
         Ok(partition)

@@ -13,7 +13,7 @@ use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON
 use super::compaction::{Compaction, LEVEL_OF_COMPACTION};
 use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
-use super::queues::{Queues, LEVEL_OF_QUEUES};
+use super::queues::{Queues, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
 use super::timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{Transactions, LEVEL_OF_TRANSACTIONS};
@@ -547,11 +547,12 @@ impl StateMachine for PartitionMachine {
                 self.check_outside_transaction(&batch).and_then(|()| self.produce(&batch, true))
             }
         };
-        if let (Some(compaction), Some(at), Ok(CommandResult::Appended { .. })) =
-            (&mut self.compaction, batch_at, &decided)
-        {
-            let appended = &mut Arc::make_mut(compaction).appended_bytes;
-            *appended = appended.saturating_add(command.len() as u64 - u64::from(at));
+        if let (Some(at), Ok(CommandResult::Appended { .. })) = (batch_at, &decided) {
+            let bytes = command.len() as u64 - u64::from(at);
+            self.measure_for_queues(bytes);
+            if let Some(compaction) = self.compaction.as_mut().map(Arc::make_mut) {
+                compaction.appended_bytes = compaction.appended_bytes.saturating_add(bytes);
+            }
         }
         Applied { batch_at, ..decided.unwrap_or_else(CommandResult::Rejected).into() }
     }
@@ -564,6 +565,7 @@ impl StateMachine for PartitionMachine {
             Some(&super::snapshot::VERSION_WITH_COMPACTION) => LEVEL_OF_COMPACTION,
             Some(&super::snapshot::VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
             Some(&super::snapshot::VERSION_WITH_QUEUES) => LEVEL_OF_QUEUES,
+            Some(&super::snapshot::VERSION_WITH_TALLIES) => LEVEL_OF_TALLIES,
             _ => Level::FIRST,
         }
     }

@@ -416,6 +416,33 @@ impl Segments {
         last.map_or(self.start_offset(), |last| last.summary.tail).max(self.start_offset())
     }
 
+    /// The same, if only the sealed segments that end below `end` count, and may be deleted.
+    #[must_use]
+    pub fn offset_leaving_below(&self, end: Offset, bytes: u64) -> Offset {
+        let mut left = self.bytes_below(end);
+        let goes = |segment: &&Segment| {
+            left -= segment.summary.end;
+            left >= bytes
+        };
+        let last = self.sealed_below(end).take_while(goes).last();
+        last.map_or(self.start_offset(), |last| last.summary.tail).max(self.start_offset())
+    }
+
+    /// The size of the segments after the first one that reaches this offset.
+    #[must_use]
+    pub fn bytes_after(&self, offset: Offset) -> u64 {
+        let later = self.segments.iter().skip(self.sealed_below(offset).count() + 1);
+        later.map(|segment| segment.summary.end).sum()
+    }
+
+    fn bytes_below(&self, end: Offset) -> u64 {
+        self.sealed_below(end).map(|segment| segment.summary.end).sum()
+    }
+
+    fn sealed_below(&self, end: Offset) -> impl Iterator<Item = &Segment> {
+        self.segments.iter().take(self.segments.len() - 1).take_while(move |segment| segment.summary.tail < end)
+    }
+
     fn active(&self) -> &Segment {
         self.segments.back().expect("there is an active segment")
     }

@@ -34,6 +34,7 @@ async fn the_command_line_metrics_and_page_show_queues_from_all_nodes() {
     let expected = json!({
         "topic": "jobs", "partition": 0, "position": 1, "tail": 3, "behind": 2, "member": null,
         "waiting": 1, "locked": 1, "failed": 0,
+        "rejected": 0, "out_of_deliveries": 0, "trimmed": 0, "compacted": 0, "skipped": 0,
     });
     assert_eq!(json_of(&cluster, "consumers describe g")["positions"][0], expected);
     let listed = wait_for("all queues", || Some(json_of(&cluster, "consumers list")).filter(|it| it["behind"] == 4));
@@ -45,9 +46,56 @@ async fn the_command_line_metrics_and_page_show_queues_from_all_nodes() {
     let mut page = Stream::open(cluster.nodes[0].client, "/overview?group=g", "");
     wait_for("the page's queue", || (page.expect("cluster")["group"]["queues"][0]["locked"] == 1).then_some(()));
 
+    run(&cluster, "topic create more --replication 1", "");
+    run(&cluster, "partition move more --partition 0 --to 3", "");
     cluster.nodes[2].kill();
     let listed = wait_for("the list", || json_lines(&cluster.balsa(&["consumers", "list", "-o", "json"])).pop());
     assert_eq!(listed["behind"], Value::Null, "the lag of an unreachable partition is unknown");
+    assert_eq!(listed["unreachable_topics"], json!(["jobs", "more"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_that_were_not_accepted_are_counted_by_cause_and_no_other_command_discards_them() {
+    let cluster = Cluster::start("queues-unaccepted", 1).await;
+    run(&cluster, "topic create jobs", "");
+    run(&cluster, "append jobs", "a\nbad\n");
+    done(&cluster, "consumers reset g jobs --to earliest --share-group");
+    expect(&cluster.balsa(&["read", "jobs", "--as", "g"]), 1, &["share group"]);
+    assert_eq!(work(&cluster), "a\nbad\n");
+    wait_for("the worker to leave", || (json_of(&cluster, "consumers list")["members"] == 0).then_some(()));
+    run(&cluster, "append jobs", "2\n3\n4\n5\n6\n7\n");
+    done(&cluster, "topic trim jobs --before 4");
+    done(&cluster, "consumers reset g jobs --to 7");
+
+    let described = json_of(&cluster, "consumers describe g");
+    let mut page = Stream::open(cluster.nodes[0].client, "/overview?group=g", "");
+    let page =
+        wait_for("the page's queue", || Some(page.expect("cluster")).filter(|it| it["group"]["queues"][0].is_object()));
+    for (cause, count) in [("rejected", 1), ("out_of_deliveries", 0), ("trimmed", 2), ("compacted", 0), ("skipped", 3)]
+    {
+        let series = format!(r#"balsa_queue_unaccepted_records_total{{group="g",topic="jobs",cause="{cause}"}}"#);
+        assert_eq!((&described[cause], &page["group"]["queues"][0][cause]), (&json!(count), &json!(count)), "{cause}");
+        wait_for(&series, || (scrape(cluster.nodes[0].client).get(&series) == Some(&f64::from(count))).then_some(()));
+    }
+
+    done(&cluster, "read jobs --as reader");
+    let mistake = cluster.balsa(&["consumers", "reset", "reader", "jobs", "--to", "0", "--share-group"]);
+    assert!(
+        !mistake.status.success() && json_of(&cluster, "consumers describe reader")["positions"][0]["position"] == 8
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queues_that_are_newer_than_their_restored_group_still_make_it_a_share_group() {
+    let cluster = Cluster::start("queues-unlisted", 1).await;
+    run(&cluster, "topic create jobs", "");
+    run(&cluster, "append jobs", "a\nb\nc\n");
+    done(&cluster, "consumers reset g jobs --to earliest --share-group");
+    done(&cluster, "topic delete :consumers --force");
+    assert_eq!(json_of(&cluster, "consumers list")["waiting"], 3);
+    expect(&cluster.balsa(&["read", "jobs", "--as", "g"]), 1, &["share group"]);
+    done(&cluster, "consumers reset g jobs --to 2");
+    assert_eq!(work(&cluster), "c\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -77,6 +77,15 @@ const STORIES: &[Story] = &[
         &[("balsa_oldest_transaction_age_seconds", "0+60x11 0+60x11 0+60x19 0+0x9")],
         [23, 41, 45],
     ),
+    (
+        "BalsaJobsDropped",
+        &[
+            ("balsa_queue_unaccepted_records_total{instance='a',cause='trimmed'}", "5+0x49"),
+            ("balsa_queue_unaccepted_records_total{instance='b',cause='trimmed'}", "_x50 5+0x9 6+0x60"),
+            ("balsa_queue_unaccepted_records_total{instance='b',cause='rejected'}", "0+1x120"),
+        ],
+        [58, 61, 95],
+    ),
     ("BalsaBackupTooOld", &[("balsa_last_backup_age_seconds", "89400+60x79 0+60x9")], [65, 75, 81]),
 ];
 

@@ -84,7 +84,7 @@ impl Scene<'_> {
             }
             Target::Consumers => {
                 let positions = vec![wire::GroupPosition { topic: TOPIC.into(), partition: 0, offset: payload }];
-                let request = wire::SetPositionsRequest { name: "readers".into(), positions };
+                let request = wire::SetPositionsRequest { name: "readers".into(), positions, is_share_group: None };
                 stubs::consumers(machine).set_positions(request).await?;
             }
         }

@@ -141,7 +141,10 @@ async fn retention_by_size_is_told_the_offset_that_leaves_so_many_bytes() {
     let node = written().await;
     for bytes in [0, 2_500, u64::MAX] {
         let expected = node.segments(move |segments| segments.offset_leaving(bytes)).await;
-        assert_eq!((node.driver.offset_leaving(GROUP, bytes).await, expected.0 > 0), (Ok(expected), bytes < u64::MAX));
+        assert_eq!(
+            (node.driver.look_at_segments(GROUP, move |it| it.offset_leaving(bytes)).await, expected.0 > 0),
+            (Ok(expected), bytes < u64::MAX)
+        );
     }
 }
 

@@ -207,6 +207,7 @@ async fn a_group_has_its_lag_and_its_members_and_no_place_in_a_topic_that_the_us
     look.group =
         Some(wire::ConsumerGroup { state: "Stable".into(), members, positions: vec![u], ..Default::default() });
     look.figures.lags.push(ConsumerLag {
+        unaccepted: Default::default(),
         group: "g".into(),
         topic: "t".into(),
         members: 1,

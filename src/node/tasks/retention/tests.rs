@@ -8,6 +8,7 @@ use balsa_common::level::Level;
 use balsa_group::driver::DriverRequest;
 use balsa_server::stub::{at_once, replica, StubNode};
 use balsa_state::catalog::{CatalogCommand, ConfigureTopic, SettingsChange};
+use balsa_state::partition::{QueueChange, QueueCommand};
 use balsa_storage::disk::sim::SimDisk;
 use balsa_storage::segments::{Segments, SegmentsOptions};
 use std::collections::BTreeMap;
@@ -32,7 +33,9 @@ fn keeping(name: &str, hours: Option<u64>) -> CatalogCommand {
 impl Story {
     async fn at(level: Level) -> Story {
         let node = StubNode::among(2, level).await;
-        let duty = Retention { router: node.router.clone(), clock: Clock::default(), log: node.log.clone() };
+        let stub = balsa_server::stub::serving::ServingNode::of(node);
+        let (node, service) = (stub.node, stub.service);
+        let duty = Retention { service, router: node.router.clone(), clock: Clock::default(), log: node.log.clone() };
         let story = Story { now: duty.clock.now().0, node, duty, stamps: Arc::default() };
         let stamps = story.stamps.clone();
         story.node.driver().script = Some(Box::new(move |request| {
@@ -164,5 +167,43 @@ async fn of_size_and_age_the_one_counts_that_keeps_less() {
             Vec::from_iter((start > 0).then(|| story.let_go(start))),
             "{hours:?}, {bytes}"
         );
+    }
+}
+
+#[tokio::test]
+async fn locks_and_acknowledgements_do_not_count_towards_the_size_and_are_reported_if_they_are_large() {
+    let queue = |change| QueueCommand { group: "g".repeat(500).into(), change }.encode();
+    let open = queue(QueueChange::Tally { topic_partitions: 1, opens_at: Some(Offset::ZERO) });
+    let bookkeeping = vec![queue(QueueChange::Archive { offsets: Vec::new() }); 200];
+    // Each segment has two entries: two records of 10 KB, or 200 KB of queue commands.
+    for (later_records, bytes, start, is_large) in
+        [(0, 50_000, 0, true), (0, 20_000, 2, true), (2, 30_000, 2, true), (16, 60_000, 12, false)]
+    {
+        let (mut story, disk) = (Story::at(Level::NEWEST).await, SimDisk::new());
+        let (group, mut log) = (story.topic("t", &[1; 6]), Log::of_records(GroupId(1), 6));
+        let change =
+            SettingsChange { retention_ms: Some(None), retention_bytes: Some(Some(bytes)), ..Default::default() };
+        story.node.change(CatalogCommand::SetTopic { name: "t".into(), change });
+        let records = std::iter::repeat_n(vec![one_record()], later_records);
+        for commands in [vec![open.clone()]].into_iter().chain(vec![bookkeeping.clone(); 3]).chain(records) {
+            log.add_all(100, &commands);
+            commands.iter().for_each(|command| story.node.agree(group, command));
+        }
+        let agreed = story.node.driver().group(group).agreed();
+        story.node.driver().group(group).edit_view(|view| view.machine = agreed);
+        let last = 12 + later_records as u64;
+        log.write(&disk, (Layout::Replicas, "/t".into()), (1, last)).await;
+        let segments =
+            Segments::open(Arc::new(disk), "/t".into(), SegmentsOptions::of(group), log.base(last)).await.unwrap();
+        story.node.driver().script = Some(Box::new(move |request| {
+            let DriverRequest::Segments { look, .. } = request else { return Some(request) };
+            look(Some(&segments));
+            None
+        }));
+        let settings = story.node.catalog().topic("t").unwrap().settings;
+        assert_eq!(story.duty.large_bookkeeping(group, settings).await.is_some(), is_large, "{later_records}, {bytes}");
+        story.tick().await;
+        let expected = Vec::from_iter((start > 0).then(|| story.let_go(start)));
+        assert_eq!(story.proposed(group), expected, "{later_records}, {bytes}");
     }
 }

@@ -10,6 +10,7 @@
 
 mod audit;
 mod authorize;
+mod authors;
 mod caller;
 mod changes;
 mod implied;

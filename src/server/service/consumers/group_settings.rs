@@ -7,6 +7,7 @@ use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{validate_topic_name, ConfigureGroup, GroupSettings, SettingType, LEVEL_OF_SECTIONS};
+use balsa_state::partition::LEVEL_OF_TALLIES;
 use std::sync::Arc;
 
 impl ConsumerGroups<'_> {
@@ -43,8 +44,8 @@ impl ConsumerGroups<'_> {
 
     /// Changes all the values or none. `None` restores a default, and the last value for a name wins.
     ///
-    /// Nodes write dead letters with their own permissions. So a caller that names the dead-letter topic, or has records
-    /// copied there, needs Write on it.
+    /// A caller that names the dead-letter topic, or has records copied there, needs Write on it. It becomes the setting's
+    /// author, whose permissions are checked for each letter.
     ///
     /// # Errors
     /// As for [`ConsumerGroups::group_settings`]; `Invalid` for a bad setting or below feature level 4; `Rejected` at the size
@@ -56,10 +57,14 @@ impl ConsumerGroups<'_> {
         validate_only: bool,
     ) -> Result<(), ServiceError> {
         self.permit_group_settings(Operation::AlterConfigs, group)?;
-        let configure = parse(group, values).map_err(Cause::Invalid)?;
+        let mut configure = parse(group, values).map_err(Cause::Invalid)?;
         let refusal = "group settings cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
         let catalog = self.service.catalog_supporting(LEVEL_OF_SECTIONS, refusal).await?;
         let what = format!("the settings of group {group:?}");
+        let action = audit_text(&configure);
+        if catalog.supports(LEVEL_OF_TALLIES) {
+            sign(&mut configure, self.service.access().author());
+        }
         let after = catalog.group_settings_after(&configure);
         let after = after.map_err(|rejection| Cause::Rejected { what: what.clone(), rejection })?;
         after.check().map_err(Cause::Invalid)?;
@@ -69,16 +74,21 @@ impl ConsumerGroups<'_> {
         if validate_only {
             return Ok(());
         }
-        self.service
-            .access()
-            .audited(audit_text(&configure), self.service.change_catalog(&what, configure.change()))
-            .await
+        self.service.access().audited(action, self.service.change_catalog(&what, configure.change())).await
     }
 }
 
 fn directs_dead_letters(ConfigureGroup { values, .. }: &ConfigureGroup) -> bool {
     values.contains_key(GroupSettings::DEAD_LETTERS)
         || values.get(GroupSettings::COPY_RECORDS).is_some_and(|value| value.as_deref() == Some("true"))
+}
+
+fn sign(ConfigureGroup { values, .. }: &mut ConfigureGroup, author: Option<String>) {
+    for (setting, hidden) in GroupSettings::AUTHORS {
+        if let Some(is_set) = values.get(setting).map(Option::is_some) {
+            values.insert(hidden.into(), author.as_deref().filter(|_| is_set).map(Arc::from));
+        }
+    }
 }
 
 fn audit_text(ConfigureGroup { group, values }: &ConfigureGroup) -> String {

@@ -357,16 +357,7 @@ impl ConsumerGroups<'_> {
     /// # Errors
     /// If somebody is in it.
     pub async fn set_offsets(self, name: &str, offsets: Vec<PartitionOffset>) -> Result<(), GroupError> {
-        self.service.access().permit(Operation::Read, Kind::Group, name)?;
-        check_name(name)?;
-        if self.load_consumer_groups().await?.state.is_share_group(name) {
-            let outcomes = Box::pin(self.set_start_offsets(name, offsets)).await?;
-            return Ok(outcomes.into_iter().collect::<Result<(), ServiceError>>()?);
-        }
-        match self.commit_offsets(name, None, offsets).await {
-            Err(GroupError::UnknownMember) => Err(GroupError::NotEmpty),
-            committed => committed.map(drop),
-        }
+        self.set_offsets_of_type(name, None, offsets).await
     }
 
     /// The offsets of a group, as a majority has them; in topics that are there.

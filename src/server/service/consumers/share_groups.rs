@@ -53,6 +53,44 @@ impl ConsumerGroups<'_> {
         self.state.consumer_groups.newest(Leadership { group, term }).await.ok().flatten()
     }
 
+    /// As [`ConsumerGroups::set_offsets`]. With `is_share`, a group of the other type is refused, and an unknown one
+    /// gets this type.
+    ///
+    /// # Errors
+    /// `NotEmpty` if it has members, and `Invalid` for the other type.
+    pub async fn set_offsets_of_type(
+        self,
+        name: &str,
+        is_share: Option<bool>,
+        offsets: Vec<PartitionOffset>,
+    ) -> Result<(), GroupError> {
+        self.service.access().permit(Operation::Read, Kind::Group, name)?;
+        check_name(name)?;
+        let known = Box::pin(self.is_share_group(name)).await?;
+        if known.zip(is_share).is_some_and(|(known, wanted)| known != wanted) {
+            let kind = if known == Some(true) { "share" } else { "consumer" };
+            let what = format!("{name} is a {kind} group; choose another name, or run `balsa consumers delete`");
+            return Err(ServiceError::from(Cause::Invalid(what)).into());
+        }
+        if known.or(is_share) == Some(true) {
+            let outcomes = Box::pin(self.set_start_offsets(name, offsets)).await?;
+            return Ok(outcomes.into_iter().collect::<Result<(), ServiceError>>()?);
+        }
+        match self.commit_offsets(name, None, offsets).await {
+            Err(GroupError::UnknownMember) => Err(GroupError::NotEmpty),
+            committed => committed.map(drop),
+        }
+    }
+
+    /// `None` for an unused name. After a restore or a recovery, a share group may be left with nothing but its queues.
+    async fn is_share_group(self, name: &str) -> Result<Option<bool>, GroupError> {
+        let state = self.load_consumer_groups().await?.state;
+        if state.is_share_group(name) || state.is_consumer_group(name) {
+            return Ok(Some(state.is_share_group(name)));
+        }
+        Ok(self.service.queues().has_queues(name).await.then_some(true))
+    }
+
     /// Restarts queues at these offsets, and creates the share group if necessary. Returns the outcome for each offset.
     ///
     /// # Errors
@@ -168,7 +206,7 @@ impl ConsumerGroups<'_> {
         // Partitions do not check who coordinates, so a deposed coordinator must not act on its old state.
         let has_members = self.newest_consumers(here).await?.group(name).is_some_and(|it| it.share_members() > 0);
         self.refuse_consumer_group(here, name)?;
-        match has_members || queues.iter().any(|queue| queue.counts.locked > 0) {
+        match has_members || queues.iter().any(|queue| queue.progress.counts.locked > 0) {
             true => Err(GroupError::NotEmpty),
             false => Ok(()),
         }

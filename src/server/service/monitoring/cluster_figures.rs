@@ -15,7 +15,7 @@ use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};
 use balsa_group::host::{ReplicaMetrics, Volume};
 use balsa_state::catalog::{Catalog, Topic, TopicKind};
 use balsa_state::consumers::{ConsumerGroup, NO_OFFSET};
-use balsa_state::partition::QueueCounts;
+use balsa_state::partition::{QueueCounts, Unaccepted};
 use balsa_state::stepped::SteppedSnapshot;
 use futures::future::join_all;
 use std::cmp::Reverse;
@@ -64,6 +64,8 @@ pub struct ConsumerLag {
     pub silent_partitions: u32,
     /// Of a share group. `records` is their sum.
     pub queue: Option<QueueCounts>,
+    /// Of a share group.
+    pub unaccepted: Unaccepted,
 }
 
 impl TopicFigures {
@@ -121,7 +123,15 @@ impl Replicas {
             let Some(topic) = catalog.partition(*raft_group).map(|partition| &partition.topic_name) else { continue };
             let lag = lags.entry(topic).or_insert_with(|| {
                 let (members, group, topic) = (group.members, group.name.clone(), topic.clone());
-                ConsumerLag { group, topic, members, records: 0, silent_partitions: 0, queue: None }
+                ConsumerLag {
+                    group,
+                    topic,
+                    members,
+                    records: 0,
+                    silent_partitions: 0,
+                    queue: None,
+                    unaccepted: Unaccepted::default(),
+                }
             });
             match self.newest(*raft_group) {
                 Some(replica) => lag.records += replica.tail.0.saturating_sub(offset.0.max(replica.start.0)),
@@ -137,8 +147,12 @@ impl Replicas {
         for (group, queues) in self.queues.statuses(catalog) {
             for queues in queues.chunk_by(|one, next| one.topic_id == next.topic_id) {
                 let Some(topic) = catalog.topic_by_id(queues[0].topic_id) else { continue };
-                let sum = |count: fn(QueueCounts) -> u64| queues.iter().map(|queue| count(queue.counts)).sum::<u64>();
+                let sum = |count: fn(QueueCounts) -> u64| {
+                    queues.iter().map(|queue| count(queue.progress.counts)).sum::<u64>()
+                };
                 let (waiting, locked, failed) = (sum(|it| it.waiting), sum(|it| it.locked), sum(|it| it.failed));
+                let mut unaccepted = Unaccepted::default();
+                queues.iter().for_each(|queue| unaccepted += queue.progress.unaccepted);
                 lags.push(ConsumerLag {
                     group: group.clone(),
                     topic: topic.name.clone(),
@@ -146,6 +160,7 @@ impl Replicas {
                     records: waiting + locked + failed,
                     silent_partitions: topic.groups.iter().filter(|it| self.newest(**it).is_none()).count() as u32,
                     queue: Some(QueueCounts { waiting, locked, failed }),
+                    unaccepted,
                 });
             }
         }
@@ -335,6 +350,7 @@ mod tests {
         let group = GroupOffsets { name: "g".into(), members: 2, offsets: offsets.into() };
         let replicas = replicas(&[[1, 1, 0, 10, 0, 0], [1, 2, 0, 7, 0, 0], [2, 1, 5, 25, 0, 0], [4, 1, 0, 8, 0, 0]]);
         let lag = |topic: &str, records, silent_partitions| ConsumerLag {
+            unaccepted: Default::default(),
             group: "g".into(),
             topic: topic.into(),
             members: 2,

@@ -28,6 +28,8 @@ pub struct NamedFigures {
     pub other_lags: Option<u64>,
     /// The part of `other_lags` that is in share groups.
     pub other_queues: QueueCounts,
+    /// The queues that have dropped the most records. A sum of the others would rise and fall as they change places.
+    pub unaccepted: Vec<ConsumerLag>,
 }
 
 /// A topic on this node.
@@ -89,11 +91,16 @@ impl Monitoring<'_> {
         let (topics, lags) = futures::join!(self.topics_here(sees_names), self.coordinated_lags());
         let Some(all) = lags else { return NamedFigures { topics, ..NamedFigures::default() } };
         let (mut lags, mut other_lags, mut other_queues) = (Vec::new(), 0, QueueCounts::default());
-        for lag in all {
-            match sees_names
-                && lags.len() < METRICS_NAMED_MAX
-                && self.service.access().may(Operation::Describe, Kind::Group, &lag.group)
-            {
+        let sees =
+            |lag: &ConsumerLag| sees_names && self.service.access().may(Operation::Describe, Kind::Group, &lag.group);
+        // A counter that left out a partition would fall, and later seem to rise.
+        let complete = all.iter().filter(|lag| lag.queue.is_some() && lag.silent_partitions == 0 && sees(lag));
+        let mut unaccepted = Vec::from_iter(complete.cloned());
+        unaccepted.sort_by_key(|lag| Reverse((lag.unaccepted.dropped(), lag.unaccepted.counts())));
+        unaccepted.truncate(METRICS_NAMED_MAX);
+        // Nothing is known of a lag of zero that leaves out a partition.
+        for lag in all.into_iter().filter(|lag| lag.records > 0 || lag.silent_partitions == 0) {
+            match lags.len() < METRICS_NAMED_MAX && sees(&lag) {
                 true => lags.push(lag),
                 false => {
                     let queue = lag.queue.unwrap_or_default();
@@ -104,7 +111,7 @@ impl Monitoring<'_> {
                 }
             }
         }
-        NamedFigures { topics, lags, other_lags: Some(other_lags), other_queues }
+        NamedFigures { topics, lags, other_lags: Some(other_lags), other_queues, unaccepted }
     }
 
     async fn topics_here(self, sees_names: bool) -> Vec<TopicHere> {

@@ -4,21 +4,19 @@
 //! flight had succeeded, so they do not compete for the same records.
 
 use super::selection::{Budget, Selection};
-use super::{QueueSettings, QueueStart, Submitted, WorkQueues};
+use super::{QueueSettings, Submitted, WorkQueues};
 use crate::service::large::{aside, begins_large};
-use crate::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use crate::service::{Cause, Found, Position, Reservation, ServiceError, Target};
 use balsa_common::access::Operation;
-use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::ids::Offset;
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
 use balsa_group::driver::Leadership;
-use balsa_state::partition::{Acquire, Delivery, Holder, PartitionView, Queue, QueueChange, LEVEL_OF_QUEUES};
+use balsa_state::partition::{Acquire, Delivery, Holder, PartitionView, Queue, QueueChange};
 use balsa_storage::segments::ReadBatch;
-use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::OnceCell;
 use tokio::time::{sleep_until, Instant};
 
 /// Reads that find only gaps, after which a poll returns if its time is up.
@@ -51,7 +49,7 @@ pub struct Acquired {
     pub room: Option<Reservation>,
 }
 
-type Outcome = Result<Acquired, ServiceError>;
+pub(super) type Outcome = Result<Acquired, ServiceError>;
 
 /// What the workers of one queue share on its leader.
 #[derive(Default)]
@@ -168,7 +166,7 @@ impl<'a> WorkQueues<'a> {
         }
     }
 
-    fn led_partition(
+    pub(super) fn led_partition(
         self,
         request: &AcquireRequest,
         target: &Target,
@@ -197,53 +195,6 @@ impl<'a> WorkQueues<'a> {
             outcomes[index] = outcome.await;
         }
         (outcomes, has_proposed)
-    }
-
-    /// Creates the missing queues. All are created at once, because `latest` would skip records in one created later.
-    async fn open_queues(self, request: &AcquireRequest) -> Vec<Outcome> {
-        let (mut outcomes, mut missing) = (Vec::new(), Vec::new());
-        for (index, target) in request.targets.iter().enumerate() {
-            let led = self.led_partition(request, target);
-            if led.as_ref().is_ok_and(|(_, view)| view.queue(&request.group).is_none()) {
-                missing.push(index);
-            }
-            outcomes.push(led.map(|_| Acquired::default()));
-        }
-        let registered = OnceCell::new();
-        for indexes in missing.chunks(CONFIRMATIONS_AT_ONCE) {
-            let opening = Vec::from_iter(
-                indexes.iter().map(|index| self.open_queue(request, &request.targets[*index], &registered)),
-            );
-            for (index, opened) in indexes.iter().zip(join_all(opening).await) {
-                outcomes[*index] = opened.map(|()| Acquired::default());
-            }
-        }
-        outcomes
-    }
-
-    async fn open_queue(
-        self,
-        request: &AcquireRequest,
-        target: &Target,
-        registered: &OnceCell<()>,
-    ) -> Result<(), ServiceError> {
-        let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
-        allowed.map_err(|error| self.service.route_failed(target.to_string(), target.group(), error))?;
-        let (leadership, tail) =
-            (self.led_partition(request, target)?.0, self.service.reads().tail(target, false).await?.tail);
-        registered.get_or_try_init(|| self.service.consumer_groups().register_share_group(&request.group)).await?;
-        // The setting may have been changed through another node a moment ago.
-        self.service.newest_catalog().await?;
-        let default = if request.is_native { QueueStart::Earliest } else { QueueStart::Latest };
-        let start = match self.queue_settings(&request.group).start.unwrap_or(default) {
-            QueueStart::Earliest => Offset::ZERO,
-            QueueStart::Latest => tail,
-            QueueStart::Ago { ms } => {
-                let time = TimestampMs(self.service.clock().now().0.saturating_sub(ms));
-                Box::pin(self.service.reads().first_of_time(target, time)).await?.map_or(tail, |(offset, _)| offset)
-            }
-        };
-        self.submit_queue_change(leadership, &request.group, target, QueueChange::Open { start }).await?.await.map(drop)
     }
 
     /// `None` if nothing is available.

@@ -9,7 +9,7 @@ use crate::service::large::aside;
 use crate::service::reads::unpacked;
 use crate::service::{AppendRequest, Cause, Position, Service, ServiceError, Target};
 use balsa_batch::{self as batch, BatchBuilder, Record, RecordRef};
-use balsa_common::access::Operation;
+use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::GroupId;
 use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
@@ -26,6 +26,7 @@ struct Letter {
     offset: Offset,
     deliveries: u8,
     is_rejected: bool,
+    reason: Option<Arc<str>>,
     /// `None` if the group copies no records, or retention or compaction has removed this one.
     original: Option<Record>,
 }
@@ -55,6 +56,29 @@ impl WorkQueues<'_> {
         tokio::time::sleep(RETRY).await;
     }
 
+    /// Checks that whoever set up a group's dead letters could copy the records from this topic personally.
+    pub(super) fn check_dead_letter_authors(self, group: &str, source: &str) -> Result<(), Cause> {
+        let settings = self.router.catalog().group_settings(group);
+        let Some(destination) = settings.dead_letter_topic() else { return Ok(()) };
+        for author in settings.dead_letter_authors().flatten() {
+            for (operation, topic) in [(Operation::Read, source), (Operation::Write, destination)] {
+                let allowed = self.service.access().check_author(author, operation, Kind::Topic, topic);
+                allowed.map_err(|why| {
+                    Cause::Invalid(format!("the user that set up the dead letters cannot write them: {why}"))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The groups whose dead letters are written without a check, although permissions are on.
+    pub(in crate::service) fn groups_without_author(self) -> Vec<Arc<str>> {
+        let (catalog, is_on) = (self.router.catalog(), self.service.access().rights_are_on(Kind::Topic));
+        let lacks_author =
+            |group: &&Arc<str>| catalog.group_settings(group).dead_letter_authors().any(|it| it.is_none());
+        catalog.configured_groups().filter(|_| is_on).filter(lacks_author).cloned().collect()
+    }
+
     /// The partitions whose dead letters cannot be written, each with the reason.
     pub(in crate::service) fn stuck_dead_letters(self) -> Vec<(GroupId, String)> {
         self.state.active_queues.stuck()
@@ -74,6 +98,7 @@ impl Writer<'_> {
         if *topic == *self.source.topic.name {
             return Err(Cause::Invalid(format!("{topic} cannot be its own dead-letter topic")).into());
         }
+        self.service.queues().check_dead_letter_authors(self.group, &self.source.topic.name)?;
         let destination = self.service.target_for(Operation::Write, &topic, 0).await?;
         let mut outcome = Ok(());
         while !letters.is_empty() {
@@ -100,13 +125,15 @@ impl Writer<'_> {
 
     fn failed_records(&self) -> Vec<Letter> {
         let (view, mut letters) = (self.service.router().partition(self.leadership.group), Vec::new());
-        for span in view.iter().filter_map(|view| view.queue(self.group)).flat_map(|queue| queue.spans()) {
+        let Some(queue) = view.as_ref().and_then(|view| view.queue(self.group)) else { return letters };
+        for span in queue.spans() {
             let RecordState::Failed { is_rejected } = span.state else { continue };
             let offsets = (span.offsets.start.0..span.offsets.end.0).map(Offset);
             letters.extend(offsets.map(|offset| Letter {
                 offset,
                 deliveries: span.deliveries,
                 is_rejected,
+                reason: queue.reason(offset).cloned(),
                 original: None,
             }));
         }
@@ -175,16 +202,17 @@ impl Writer<'_> {
         timestamp: TimestampMs,
         destination: &Target,
     ) -> Result<bool, Cause> {
-        let reason = if letter.is_rejected { "rejected by a worker" } else { "delivery limit reached" };
+        let message = if letter.is_rejected { "rejected by a worker" } else { "delivery limit reached" };
         let context = [
             ("topic", self.source.topic.name.to_string()),
             ("partition", self.source.partition.number.to_string()),
             ("offset", letter.offset.to_string()),
             ("group", self.group.to_string()),
             ("delivery.count", letter.deliveries.to_string()),
-            ("message", reason.to_owned()),
+            ("message", message.to_owned()),
         ];
-        let context = context.map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), value));
+        let context = context.into_iter().chain(letter.reason.as_ref().map(|reason| ("reason", reason.to_string())));
+        let context = Vec::from_iter(context.map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), value)));
         let original = letter.original.as_ref();
         let own = Vec::from_iter(original.into_iter().flat_map(|record| record.headers.clone()));
         let own = own.iter().map(|header| (header.key_escaped().into_owned(), header.value.as_deref()));
@@ -194,6 +222,8 @@ impl Writer<'_> {
         let (key, value) = (original.and_then(|it| it.key.as_deref()), original.and_then(|it| it.value.as_deref()));
         let origin = format!("{}/{}", self.source, letter.offset);
         let key = key.or(destination.is_compacted.then_some(origin.as_bytes()));
+        // Without a value it would be a tombstone, which compaction deletes.
+        let value = value.or(destination.is_compacted.then_some(&[]));
         let record = RecordRef { key, value, headers: &headers, timestamp };
         let fits = builder.is_empty() || builder.bytes_with(&record) <= destination.topic.batch_bytes_max as usize;
         if fits {

@@ -1,7 +1,7 @@
 //! Work queues, which Kafka calls share groups: a partition's leader locks records for workers, and takes their
 //! acknowledgements. The state is in `state::partition`, and the group's members are the coordinator's concern.
 //!
-//! - `acquire`: reads records and locks them; `selection` decides which.
+//! - `acquire`: reads records and locks them; `selection` decides which, and `opening` where a new queue starts.
 //! - `upkeep`: expires locks; `dead_letters` finishes failed records.
 //! - `settings` and `status`: for operators.
 //!
@@ -10,6 +10,7 @@
 
 mod acquire;
 mod dead_letters;
+mod opening;
 mod routing;
 mod selection;
 mod settings;
@@ -22,7 +23,7 @@ pub use acquire::{AcquireRequest, Acquired};
 pub use routing::QueueRoute;
 pub use settings::{QueueSettings, QueueStart};
 pub(super) use status::QueueReports;
-pub use status::QueueStatus;
+pub use status::{GroupQueues, QueueStatus};
 pub use upkeep::QueueUpkeep;
 
 use super::consumers::check_name;
@@ -31,14 +32,17 @@ use super::{Agreed, Cause, Service, ServiceError, Target};
 use crate::once_a_minute::OnceAMinute;
 use crate::router::{RouteError, Router};
 use balsa_common::access::{Kind, Operation};
-use balsa_common::ids::Offset;
+use balsa_common::ids::{GroupId, Offset};
+use balsa_common::limits::QUEUE_REASON_BYTES_MAX;
 use balsa_common::results::Rejection;
 use balsa_group::driver::{Append, CommandError, Leadership, Waiter};
-use balsa_state::partition::{Ack, AckType, Delivery, Holder, QueueChange, QueueCommand, Span, RANGES_MAX};
+use balsa_state::partition::{
+    Ack, AckType, Delivery, Holder, QueueChange, QueueCommand, Span, LEVEL_OF_TALLIES, RANGES_MAX,
+};
 use balsa_state::proposal::Proposal;
 use futures::future::{BoxFuture, FutureExt};
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
 use upkeep::ActiveQueues;
 
@@ -66,6 +70,7 @@ pub struct WorkQueues<'a> {
 pub(super) struct WorkQueuesState {
     active_queues: ActiveQueues,
     failed_dead_letters: OnceAMinute,
+    large_bookkeeping: Mutex<BTreeMap<GroupId, u64>>,
 }
 
 impl Service {
@@ -111,6 +116,39 @@ impl WorkQueues<'_> {
         Ok(outcome.boxed())
     }
 
+    /// Stores why records fail, for their dead letters. Call it before they are acknowledged.
+    ///
+    /// # Errors
+    /// `Denied`, or if the partition is unavailable. A holder that has lost its lock gets no error here.
+    pub async fn explain(
+        self,
+        group: &Arc<str>,
+        holder: Holder,
+        target: &Target,
+        acks: &[Ack],
+        reason: &str,
+    ) -> Result<(), ServiceError> {
+        let may_fail = |ack: &&Ack| matches!(ack.kind, AckType::Release | AckType::Reject);
+        let offsets = Vec::from_iter(acks.iter().filter(may_fail).map(|ack| ack.offsets.clone()));
+        let is_wanted = || self.service.supports(LEVEL_OF_TALLIES) && self.queue_settings(group).dead_letters.is_some();
+        if reason.is_empty() || offsets.is_empty() || !is_wanted() {
+            return Ok(());
+        }
+        self.permit_queue(Operation::Read, group, target)?;
+        check_acks(acks, true)?;
+        let reason = reason[reason.ceil_char_boundary(reason.len().saturating_sub(QUEUE_REASON_BYTES_MAX))..].into();
+        unless_missing(self.change_queue(group, target, QueueChange::Explain { holder, offsets, reason }).await)
+    }
+
+    /// The partitions that this node leads and in which locks and acknowledgements take much space, each with the bytes.
+    pub(in crate::service) fn large_bookkeeping(self) -> BTreeMap<GroupId, u64> {
+        self.state.large_bookkeeping.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn set_large_bookkeeping(self, bytes: BTreeMap<GroupId, u64>) {
+        *self.state.large_bookkeeping.lock().unwrap_or_else(PoisonError::into_inner) = bytes;
+    }
+
     /// Releases the records that a holder has at the time of the call, if this node leads the partition. Locks that this
     /// misses expire.
     #[must_use]
@@ -147,11 +185,11 @@ impl WorkQueues<'_> {
         target: &Target,
         start: Option<Offset>,
     ) -> Result<(), ServiceError> {
-        let change = start.map_or(QueueChange::Delete, |start| QueueChange::Reset { start });
-        match self.change_queue(group, target, change).await {
-            result if rejection_of(&result) == Some(Rejection::NotFound) => Ok(()),
-            result => result.map(drop),
+        if let Some(start) = start {
+            self.change_queue(group, target, self.opening(target, start)).await?;
         }
+        let change = start.map_or(QueueChange::Delete, |start| QueueChange::Reset { start });
+        unless_missing(self.change_queue(group, target, change).await)
     }
 
     fn permit_queue(self, operation: Operation, group: &str, target: &Target) -> Result<(), ServiceError> {
@@ -204,6 +242,14 @@ fn rejection_of<T>(result: &Result<T, ServiceError>) -> Option<Rejection> {
     match result {
         Err(ServiceError { cause: Cause::Rejected { rejection, .. }, .. }) => Some(*rejection),
         _ => None,
+    }
+}
+
+/// Ignores that there is no queue.
+fn unless_missing<T>(result: Result<T, ServiceError>) -> Result<(), ServiceError> {
+    match rejection_of(&result) {
+        Some(Rejection::NotFound) => Ok(()),
+        _ => result.map(drop),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::service::consumers::check_name;
 use crate::service::{Cause, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::NodeId;
-use balsa_state::partition::{QueueCounts, LEVEL_OF_QUEUES};
+use balsa_state::partition::LEVEL_OF_QUEUES;
 use futures::future::try_join_all;
 
 /// The partitions that one node is asked for.
@@ -83,6 +83,8 @@ impl WorkQueues<'_> {
         self.permit_queue(Operation::Read, group, target)?;
         let tail = self.service.reads().tail(target, false).await?.tail;
         let counts = self.router.partition(target.group()).and_then(|view| Some(view.queue(group)?.counts(tail)));
-        Ok(counts == Some(QueueCounts::default()))
+        // Only an operator can unblock these letters, so a worker would wait in vain.
+        let is_blocked = || self.check_dead_letter_authors(group, &target.topic.name).is_err();
+        Ok(counts.is_some_and(|it| it.waiting + it.locked == 0 && (it.failed == 0 || is_blocked())))
     }
 }

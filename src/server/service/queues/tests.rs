@@ -1,5 +1,8 @@
 //! Which records a worker gets, and what a leader does about settings, locks and failed records.
 
+mod letters;
+mod opening;
+
 use super::selection::{Budget, Selection};
 use super::*;
 use crate::coordinator::leader_task::{LeaderTask, Tick};

@@ -9,6 +9,9 @@
 //!   archive     5 | ranges, tagged 0
 //!   reset       6 | start u64
 //!   delete      7
+//! tallies 26 | group | change u8 | ...                                                                  from level 5 on
+//!   tally       8 | topic partitions u32 | opens u8 | [start u64]
+//!   explain     9 | holder u64 | reason | ranges, tagged 0
 //! ranges: u32 x { first u64 | end u64 | tag u8 }                                     ascending, disjoint and not empty
 //! ```
 
@@ -16,18 +19,19 @@ use super::queue::Holder;
 use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
 use crate::proposal::Proposal;
 use balsa_common::ids::Offset;
-use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
+use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, QUEUE_REASON_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 pub const KIND: u8 = 22;
+pub const KIND_OF_TALLIES: u8 = 26;
 /// Ranges or locks in one command.
 pub const RANGES_MAX: usize = 32_768;
 const RANGE_LEN: usize = 17;
 
-/// The result is `Done { value: the queue's start offset }`. Without a queue, all but `Open` and `Reset` get `NotFound`.
+/// The result is `Done { value: the queue's start offset }`. Without a queue, it is `NotFound` unless the change opens one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueCommand {
     pub group: Arc<str>,
@@ -51,6 +55,29 @@ pub enum QueueChange {
     Reset { start: Offset },
     /// `Conflict` while records are locked.
     Delete,
+    /// Gives the queue a [`Tally`](super::Tally) unless it has one. With `opens_at`, it includes `Open`.
+    Tally { topic_partitions: u32, opens_at: Option<Offset> },
+    /// Stores a reason for the dead letters of those records that the holder has locked, as far as the limit allows.
+    Explain { holder: Holder, offsets: Vec<Range<Offset>>, reason: Arc<str> },
+}
+
+impl QueueChange {
+    /// Where the change creates a missing queue.
+    #[must_use]
+    pub fn opens_at(&self) -> Option<Offset> {
+        match *self {
+            QueueChange::Open { start } | QueueChange::Reset { start } => Some(start),
+            QueueChange::Tally { opens_at, .. } => opens_at,
+            _ => None,
+        }
+    }
+
+    fn kind(&self) -> u8 {
+        match self {
+            QueueChange::Tally { .. } | QueueChange::Explain { .. } => KIND_OF_TALLIES,
+            _ => KIND,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -125,7 +152,7 @@ impl QueueCommand {
 
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut into = BytesMut::from(&[KIND][..]);
+        let mut into = BytesMut::from(&[self.change.kind()][..]);
         put_text(&mut into, &self.group);
         match &self.change {
             QueueChange::Open { start } => {
@@ -160,12 +187,24 @@ impl QueueCommand {
                 into.put_u64_le(start.0);
             }
             QueueChange::Delete => into.put_u8(7),
+            QueueChange::Tally { topic_partitions, opens_at } => {
+                into.put_u8(8);
+                into.put_u32_le(*topic_partitions);
+                into.put_u8(opens_at.is_some().into());
+                opens_at.iter().for_each(|start| into.put_u64_le(start.0));
+            }
+            QueueChange::Explain { holder, offsets, reason } => {
+                into.put_u8(9);
+                into.put_u64_le(holder.0);
+                put_text(&mut into, reason);
+                put_ranges(&mut into, offsets.iter().map(|offsets| (offsets, 0)));
+            }
         }
         into.freeze()
     }
 
     /// Reads what follows the kind.
-    pub(in crate::partition) fn decode(reader: &mut Reader<'_>) -> Result<QueueCommand, DecodeError> {
+    pub(in crate::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<QueueCommand, DecodeError> {
         let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
         let change = match reader.u8("queue change")? {
             1 => QueueChange::Open { start: Offset(reader.u64("start offset")?) },
@@ -187,11 +226,21 @@ impl QueueCommand {
                     .map(|_| reader.u64("lock"))
                     .collect::<Result<_, _>>()?,
             },
-            5 => QueueChange::Archive { offsets: read_ranges(reader, |offsets, tag| (tag == 0).then_some(offsets))? },
+            5 => QueueChange::Archive { offsets: read_untagged(reader)? },
             6 => QueueChange::Reset { start: Offset(reader.u64("start offset")?) },
             7 => QueueChange::Delete,
+            8 => QueueChange::Tally {
+                topic_partitions: reader.u32("partitions of the topic")?,
+                opens_at: reader.flag("opens")?.then(|| reader.u64("start offset")).transpose()?.map(Offset),
+            },
+            9 => QueueChange::Explain {
+                holder: Holder(reader.u64("holder")?),
+                reason: reader.text("reason", QUEUE_REASON_BYTES_MAX)?,
+                offsets: read_untagged(reader)?,
+            },
             value => return Err(DecodeError::Forbidden { field: "queue change", value: value.into() }),
         };
+        ensure(change.kind() == kind, || format!("a command of kind {kind} cannot contain this queue change"))?;
         Ok(QueueCommand { group, change })
     }
 }
@@ -202,6 +251,10 @@ fn put_ranges<'a>(into: &mut BytesMut, ranges: impl ExactSizeIterator<Item = (&'
         put_numbers(into, [offsets.start.0, offsets.end.0]);
         into.put_u8(tag);
     }
+}
+
+fn read_untagged(reader: &mut Reader<'_>) -> Result<Vec<Range<Offset>>, DecodeError> {
+    read_ranges(reader, |offsets, tag| (tag == 0).then_some(offsets))
 }
 
 fn read_ranges<T>(reader: &mut Reader<'_>, tagged: fn(Range<Offset>, u8) -> Option<T>) -> Result<Vec<T>, DecodeError> {

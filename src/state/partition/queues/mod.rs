@@ -5,30 +5,42 @@
 
 mod command;
 mod queue;
+mod sizes;
 mod snapshot;
+mod tally;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub(super) use command::KIND;
 pub use command::{Ack, AckType, Acquire, Delivery, QueueChange, QueueCommand, Run, RANGES_MAX};
+pub(super) use command::{KIND, KIND_OF_TALLIES};
 pub use queue::{Holder, Lock, Queue, QueueCounts, RecordState, Span};
+pub use sizes::RecordSizes;
 pub(super) use snapshot::LEN_MAX;
+pub use tally::{Tally, Unaccepted};
 
 use super::state::{Bound, PartitionMachine, PartitionView};
+use balsa_common::ids::Offset;
 use balsa_common::level::Level;
-use balsa_common::limits::{QUEUES_MAX, QUEUES_SHARED_RECORDS, QUEUE_RECORDS_MAX, QUEUE_RESERVED_RECORDS};
+use balsa_common::limits::{
+    QUEUES_MAX, QUEUES_SHARED_RECORDS, QUEUE_REASONS_MAX, QUEUE_RECORDS_MAX, QUEUE_RESERVED_RECORDS,
+};
 use balsa_common::results::{CommandResult, Rejection};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tally::OldGaps;
 
 pub const LEVEL_OF_QUEUES: Level = Level(4);
+/// From this feature level, queues have a [`Tally`], and their partition has [`RecordSizes`].
+pub const LEVEL_OF_TALLIES: Level = Level(5);
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Queues {
     by_group: BTreeMap<Arc<str>, Arc<Queue>>,
     /// Invariant: no lock has or ever had a higher number.
     last_lock: u64,
+    /// Invariant: present once a queue has had a tally.
+    pub sizes: Option<RecordSizes>,
 }
 
 impl Queues {
@@ -48,21 +60,35 @@ impl PartitionMachine {
         let mut queues = self.queues.as_deref().cloned().unwrap_or_default();
         let mut queue = match (queues.by_group.remove(&group), &change) {
             (Some(queue), _) => Arc::unwrap_or_clone(queue),
-            (None, QueueChange::Open { start } | QueueChange::Reset { start }) => match queues.by_group.len() {
-                QUEUES_MAX.. => return Err(Bound::Queues.reached(QUEUES_MAX as u64)),
-                _ => Queue::starting_at(self.tail.min(*start)),
-            },
-            (None, _) => return Err(Rejection::NotFound),
+            (None, change) => {
+                let start = change.opens_at().ok_or(Rejection::NotFound)?;
+                if queues.by_group.len() >= QUEUES_MAX {
+                    return Err(Bound::Queues.reached(QUEUES_MAX as u64));
+                }
+                Queue::starting_at(start.clamp(self.start, self.tail))
+            }
         };
         let mut deliveries = Vec::new();
         match &change {
             QueueChange::Open { .. } => {}
+            QueueChange::Tally { topic_partitions, .. } => {
+                let old_gaps = OldGaps::from(queue.next, self.compaction.as_deref());
+                queue.tally.get_or_insert(Tally { topic_partitions: *topic_partitions, old_gaps, ..Tally::default() });
+                queues.sizes.get_or_insert(RecordSizes::starting_at(self.tail));
+            }
+            QueueChange::Explain { holder, offsets, reason } => {
+                let others: usize = queues.by_group.values().map(|other| other.reason_count()).sum();
+                let reasons_max = QUEUE_REASONS_MAX.saturating_sub(others);
+                offsets.iter().for_each(|offsets| queue.explain(*holder, offsets, reason, reasons_max));
+            }
             QueueChange::Acquire(acquire) => {
                 if acquire.runs.last().is_some_and(|last| last.offsets.end > self.tail) {
                     return Err(Rejection::Malformed);
                 }
                 queues.last_lock += 1;
-                deliveries = queue.acquire(acquire, queues.last_lock, queues.capacity(&group, acquire.in_flight_max));
+                let clean = self.compaction.as_ref().map_or(Offset::ZERO, |compaction| compaction.clean);
+                let capacity = queues.capacity(&group, acquire.in_flight_max);
+                deliveries = queue.acquire_in(clean, acquire, queues.last_lock, capacity);
             }
             QueueChange::Acknowledge { holder, lock_ms, deliveries_max, acks } => {
                 queues.last_lock += 1;
@@ -73,7 +99,8 @@ impl PartitionMachine {
             QueueChange::Archive { offsets } => offsets.iter().for_each(|offsets| queue.archive(offsets)),
             QueueChange::Reset { start } => {
                 queue.require_unlocked()?;
-                queue = Queue::starting_at(self.tail.min(*start));
+                let start = (*start).clamp(self.start, self.tail);
+                queue.reset(start, OldGaps::from(start, self.compaction.as_deref()));
             }
             QueueChange::Delete => queue.require_unlocked()?,
         }
@@ -89,6 +116,17 @@ impl PartitionMachine {
     pub(super) fn trim_queues(&mut self) {
         let start = self.start;
         self.queues_mut().for_each(|queue| queue.trim(start));
+        self.sizes_mut().into_iter().for_each(|sizes| sizes.trimmed(start));
+    }
+
+    /// Call it after a batch was appended.
+    pub(super) fn measure_for_queues(&mut self, batch_bytes: u64) {
+        let tail = self.tail;
+        self.sizes_mut().into_iter().for_each(|sizes| sizes.appended(batch_bytes, tail));
+    }
+
+    fn sizes_mut(&mut self) -> Option<&mut RecordSizes> {
+        Arc::make_mut(self.queues.as_mut()?).sizes.as_mut()
     }
 
     /// After a restore or recovery, what the holders have done may be lost, so their deliveries do not count.

@@ -9,6 +9,7 @@
 //! Only unfinished records are stored, and only they count towards the limit. So one slow record holds up no others.
 
 use super::command::{Ack, AckType, Acquire, Delivery, Run};
+use super::tally::Tally;
 use balsa_common::ids::Offset;
 use balsa_common::results::Rejection;
 use std::collections::BTreeSet;
@@ -60,6 +61,7 @@ pub struct Queue {
     pub(super) next: Offset,
     /// The unfinished records below `next`, which are *in flight*. Invariant: ascending and disjoint.
     pub(super) spans: Vec<Span>,
+    pub(super) tally: Option<Tally>,
 }
 
 /// The unfinished offsets of a queue.
@@ -107,7 +109,7 @@ impl Span {
 impl Queue {
     #[must_use]
     pub fn starting_at(next: Offset) -> Queue {
-        Queue { next, spans: Vec::new() }
+        Queue { next, spans: Vec::new(), tally: None }
     }
 
     /// All records below this offset are finished.
@@ -156,6 +158,11 @@ impl Queue {
     /// Locks those of the named records that are available, and finishes the gaps. It stops where it would skip an offset,
     /// or have more than `capacity` records in flight.
     pub fn acquire(&mut self, acquire: &Acquire, number: u64, capacity: u64) -> Vec<Delivery> {
+        self.acquire_in(Offset::ZERO, acquire, number, capacity)
+    }
+
+    /// The same in a log that is compacted below `clean`.
+    pub(super) fn acquire_in(&mut self, clean: Offset, acquire: &Acquire, number: u64, capacity: u64) -> Vec<Delivery> {
         let state = RecordState::Locked(Lock { holder: acquire.holder, number, duration_ms: acquire.lock_ms });
         let (mut spare, mut deliveries) = (capacity.saturating_sub(self.in_flight()), Vec::new());
         for Run { offsets, is_gap } in &acquire.runs {
@@ -163,6 +170,7 @@ impl Queue {
                 break;
             }
             if *is_gap {
+                self.count_gap(offsets, clean);
                 self.remove(offsets, Span::is_available);
                 self.next = self.next.max(offsets.end);
                 continue;
@@ -218,6 +226,7 @@ impl Queue {
     }
 
     pub(super) fn archive(&mut self, offsets: &Range<Offset>) {
+        self.count_failed(offsets);
         self.remove(offsets, Span::is_failed);
     }
 
@@ -231,6 +240,8 @@ impl Queue {
     /// Drops the available records below the log's start offset, and merges equal neighbours. A worker can still finish a
     /// trimmed record that it holds.
     pub(super) fn trim(&mut self, start: Offset) {
+        self.count_trimmed(start);
+        self.forget_stale_reasons();
         self.remove(&(Offset::ZERO..start), Span::is_available);
         self.next = self.next.max(start);
         self.spans.dedup_by(|span, before| {

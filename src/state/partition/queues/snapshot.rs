@@ -6,12 +6,22 @@
 //! ```
 //!
 //! States: 0 = available, 1 = locked, and the lock follows, 2 = out of deliveries, 3 = rejected.
+//!
+//! From level 5 on, the sizes and each queue's tally may follow:
+//!
+//! ```text
+//! record bytes u64 | marks u32 x { offset u64 | bytes before it u64 }
+//! for each queue: has tally u8 | [unaccepted 5 x u64 | topic partitions u32 | old gaps u64 | below offset u64
+//!                                 reasons u32 x { offset u64 | reason }]                                ascending
+//! ```
 
-use super::{Holder, Lock, Queue, Queues, RecordState, Span};
+use super::tally::OldGaps;
+use super::{sizes, Holder, Lock, Queue, Queues, RecordSizes, RecordState, Span, Tally, Unaccepted};
 use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
 use balsa_common::ids::Offset;
 use balsa_common::limits::{
-    CONSUMER_NAME_BYTES_MAX, QUEUES_MAX, QUEUES_SHARED_RECORDS, QUEUE_RECORDS_MAX, QUEUE_RESERVED_RECORDS,
+    CONSUMER_NAME_BYTES_MAX, QUEUES_MAX, QUEUES_SHARED_RECORDS, QUEUE_REASONS_MAX, QUEUE_REASON_BYTES_MAX,
+    QUEUE_RECORDS_MAX, QUEUE_RESERVED_RECORDS,
 };
 use bytes::{BufMut, BytesMut};
 use std::ops::RangeInclusive;
@@ -21,9 +31,14 @@ const HEADER_LEN: usize = 12;
 const QUEUE_LEN_MIN: usize = 14;
 const SPAN_LEN_MIN: usize = 12;
 const SPAN_LEN_MAX: usize = 32;
+const TALLY_LEN_MIN: usize = 65;
+const REASON_LEN_MIN: usize = 10;
 pub(crate) const LEN_MAX: usize = HEADER_LEN
     + QUEUES_MAX * (QUEUE_LEN_MIN + CONSUMER_NAME_BYTES_MAX + QUEUE_RESERVED_RECORDS * SPAN_LEN_MAX)
-    + QUEUES_SHARED_RECORDS * SPAN_LEN_MAX;
+    + QUEUES_SHARED_RECORDS * SPAN_LEN_MAX
+    + sizes::LEN_MAX
+    + QUEUES_MAX * TALLY_LEN_MIN
+    + QUEUE_REASONS_MAX * (REASON_LEN_MIN + QUEUE_REASON_BYTES_MAX);
 const _: () = assert!(QUEUE_RECORDS_MAX <= u16::MAX as usize);
 
 impl Queues {
@@ -39,6 +54,12 @@ impl Queues {
             into.put_u64_le(queue.next.0);
             into.put_u32_le(queue.spans.len() as u32);
             queue.spans.iter().for_each(|span| span.encode(into));
+        }
+        let Some(sizes) = &self.sizes else { return };
+        sizes.encode(into);
+        for queue in self.by_group.values() {
+            into.put_u8(queue.tally.is_some().into());
+            queue.tally.iter().for_each(|tally| tally.encode(into));
         }
     }
 
@@ -67,6 +88,55 @@ impl Queues {
             queues.by_group.insert(group, Arc::new(queue));
         }
         Ok(queues)
+    }
+
+    pub(in crate::partition) fn decode_tallies(
+        &mut self,
+        reader: &mut Reader<'_>,
+        tail: Offset,
+    ) -> Result<(), DecodeError> {
+        self.sizes = Some(RecordSizes::decode(reader, tail)?);
+        let mut reasons_max = QUEUE_REASONS_MAX;
+        for queue in self.by_group.values_mut().map(Arc::make_mut) {
+            if reader.flag("tally")? {
+                queue.tally = Some(Tally::decode(reader, queue, reasons_max)?);
+                reasons_max -= queue.reason_count();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Tally {
+    fn encode(&self, into: &mut BytesMut) {
+        put_numbers(into, self.unaccepted.counts());
+        into.put_u32_le(self.topic_partitions);
+        put_numbers(into, [self.old_gaps.count, self.old_gaps.below.0]);
+        into.put_u32_le(self.reasons.len() as u32);
+        for (offset, reason) in &self.reasons {
+            into.put_u64_le(offset.0);
+            put_text(into, reason);
+        }
+    }
+
+    fn decode(reader: &mut Reader<'_>, queue: &Queue, reasons_max: usize) -> Result<Tally, DecodeError> {
+        let mut counts = [0; 5];
+        for count in &mut counts {
+            *count = reader.u64("unaccepted records")?;
+        }
+        let mut tally = Tally {
+            unaccepted: Unaccepted::from_counts(counts),
+            topic_partitions: reader.u32("partitions of the topic")?,
+            old_gaps: OldGaps { count: reader.u64("old gaps")?, below: Offset(reader.u64("end of the old gaps")?) },
+            reasons: Default::default(),
+        };
+        for _ in 0..reader.count("reasons", reasons_max, REASON_LEN_MIN)? {
+            let offset = Offset(reader.u64("offset of a reason")?);
+            let follows = tally.reasons.keys().next_back() < Some(&offset);
+            ensure(follows && queue.may_have_reason(offset), || format!("offset {offset} cannot have a reason"))?;
+            tally.reasons.insert(offset, reader.text("reason", QUEUE_REASON_BYTES_MAX)?);
+        }
+        Ok(tally)
     }
 }
 

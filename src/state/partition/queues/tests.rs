@@ -1,5 +1,7 @@
 //! The rules of queues, their formats, and a model that keeps each record by itself.
 
+mod tallies;
+
 use super::AckType::{Accept, Reject, Release, Renew, Return};
 use super::*;
 use crate::codec::Reader;
@@ -165,7 +167,7 @@ fn other_groups_cannot_take_the_reserve_of_a_group() {
 
     let queues = Story::of(10_000, &[acquire(1, 0..10_000)]).0.queues.unwrap();
     let full = ["a", "b", "c", "d"].map(|group| (Arc::<str>::from(group), queues.by_group["g"].clone()));
-    let queues = Queues { by_group: full.into(), last_lock: 1 };
+    let queues = Queues { by_group: full.into(), last_lock: 1, sizes: None };
     assert_eq!(["a", "e"].map(|group| queues.capacity(group, 9_999)), [9_999, 9_152], "only others count");
 }
 
@@ -196,7 +198,8 @@ fn commands_have_their_golden_bytes_and_malformed_ones_are_rejected() {
         assert_eq!(PartitionCommand::decode(&command(fields)), Ok(decoded));
     }
     for (fields, fault) in [
-        ("8", "unknown change"),
+        ("10", "unknown change"),
+        ("8 1:4 0", "change of another kind"),
         ("7 0", "too long"),
         ("1 3:7", "too short"),
         ("5 1:4 3:8 3:8 0", "empty range"),
@@ -267,7 +270,9 @@ pub fn random_command(rng: &mut StdRng, partition: &PartitionMachine) -> QueueCo
             let runs = ranges.into_iter().map(|offsets| Run { offsets, is_gap: rng.gen_bool(0.2) }).collect();
             QueueChange::Acquire(Acquire { holder, lock_ms, in_flight_max: rng.gen_range(0..20), runs })
         }
-        12..30 => {
+        12 => QueueChange::Tally { topic_partitions: 2, opens_at: Some(start).filter(|_| rng.gen_bool(0.5)) },
+        13 | 14 => QueueChange::Explain { holder, offsets: ranges, reason: "why".into() },
+        15..30 => {
             let any = |offsets| Ack { offsets, kind: AckType::from_code(rng.gen_range(1..=5)).unwrap() };
             QueueChange::Acknowledge { holder, lock_ms, deliveries_max, acks: ranges.into_iter().map(any).collect() }
         }
@@ -372,7 +377,10 @@ impl Model {
             }),
             QueueChange::Reset { .. } if locked > 0 => return Err(Rejection::Conflict { wanted: 0, actual: locked }),
             QueueChange::Reset { start } => (self.next, self.records) = (start.0.min(MODEL_TAIL), BTreeMap::new()),
-            QueueChange::Open { .. } | QueueChange::Delete => {}
+            QueueChange::Open { .. }
+            | QueueChange::Delete
+            | QueueChange::Tally { .. }
+            | QueueChange::Explain { .. } => {}
         }
         Ok(Vec::new())
     }

@@ -91,6 +91,10 @@ fn retention_by_size_leaves_at_least_its_bytes_and_the_active_segment() {
         before = summary.tail;
     }
     assert_eq!([0, u64::MAX].map(|bytes| segments.offset_leaving(bytes)), [before, Offset(0)]);
+    let [first, second, third] = [0, 1, 2].map(|number| segments.segments[number].summary.clone());
+    let below_third = |bytes| segments.offset_leaving_below(third.tail, bytes);
+    assert_eq!([0, second.end, second.end + 1].map(below_third), [second.tail, first.tail, Offset(0)]);
+    assert_eq!(segments.bytes_after(second.tail), segments.bytes() - first.end - second.end);
     drop(segments.drop_before(Offset(1)));
     assert_eq!(segments.offset_leaving(u64::MAX), Offset(1), "never below the start");
 }

@@ -215,6 +215,14 @@ kinds! {
         text: "node {node} cannot write the dead letters of {log}: {detail}",
         advice: "The failed records wait, and many of them stop the queue. See docs/queues.md#dead-letters.",
     }
+    DeadLettersWithoutAuthor = "dead_letters_without_author", NOTE => {
+        text: "the dead letters of these share groups are written without a permission check: {detail}",
+        advice: "Set them again with `balsa consumers alter GROUP --dead-letters TOPIC`. See docs/queues.md#permissions.",
+    }
+    QueueBookkeepingLarge = "queue_bookkeeping_large", WARNING.local() => {
+        text: "locks and acknowledgements take {bytes} bytes in {log}, beyond its size limit and far more than its records",
+        advice: "Trim the finished records, or set a retention by age. See docs/queues.md#retention.",
+    }
     TransactionOpen = "transaction_open", NOTE.local() => {
         text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; see `balsa \
                transaction list`",

@@ -45,6 +45,11 @@ impl Monitoring<'_> {
             problems.extend(catalog.moving().filter_map(|it| blocked_move(catalog, it, &down, full)).take(NAMED_MAX));
             problems.extend(catalog.partitions().filter_map(|it| lost_majority(it, &down)).take(NAMED_MAX));
         }
+        let unchecked = self.service.queues().groups_without_author();
+        if !unchecked.is_empty() {
+            let detail = balsa_common::telemetry::listed_up_to(NAMED_MAX, unchecked.iter());
+            problems.push(Problem { detail, ..Problem::new(Kind::DeadLettersWithoutAuthor) });
+        }
         if catalog.cluster().is_none() {
             problems.push(Problem::new(Kind::NotBootstrapped));
         }
@@ -104,6 +109,9 @@ impl Monitoring<'_> {
         }
         for (group, detail) in self.service.queues().stuck_dead_letters().into_iter().take(NAMED_MAX) {
             problems.push(Problem { detail, ..of(Kind::DeadLettersStuck, group) });
+        }
+        for (group, bytes) in self.service.queues().large_bookkeeping().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { bytes: Some(bytes), ..of(Kind::QueueBookkeepingLarge, group) });
         }
         problems.extend(self.transaction_problems(catalog, NAMED_MAX));
         for (group, other) in &driver.doubts {

@@ -1,0 +1,41 @@
+//! The authority of a stored setting, which acts long after its author has gone.
+//!
+//! An author is stored as `user:NAME`, or as `certificate:NAME` if a certificate proved a name that is no user's.
+
+use super::AccessControl;
+use crate::service::Cause;
+use balsa_common::access::{Kind, Names, Operation, Permission};
+use std::sync::Arc;
+
+const USER: &str = "user:";
+const CERTIFICATE: &str = "certificate:";
+
+impl AccessControl<'_> {
+    /// The caller, for storing with a setting; `None` if it has no name.
+    pub(in crate::service) fn author(self) -> Option<String> {
+        let name = self.user()?;
+        let kind = if self.applied_access().users().contains_key(&name) { USER } else { CERTIFICATE };
+        Some(format!("{kind}{name}"))
+    }
+
+    /// Checks a permission as the author has it now.
+    pub(in crate::service) fn check_author(
+        self,
+        author: &str,
+        operation: Operation,
+        kind: Kind,
+        name: &str,
+    ) -> Result<(), String> {
+        let (access, wanted) = (self.applied_access(), Permission { kind, names: Names::one(name), operation });
+        let user = Arc::<str>::from(author.split_once(':').map_or(author, |(_, user)| user));
+        match access.is_on_for(kind) {
+            true if author.starts_with(USER) && !access.users().contains_key(&user) => {
+                Err(format!("{user} was removed"))
+            }
+            true if !access.permits(&user, &wanted) => {
+                Err(Cause::Denied { user, wanted: Box::new(wanted) }.to_string())
+            }
+            _ => Ok(()),
+        }
+    }
+}

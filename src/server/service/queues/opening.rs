@@ -1,0 +1,110 @@
+//! Creates a group's queue when a worker first polls a partition, and decides where it starts.
+
+use super::acquire::Outcome;
+use super::status::QueueReports;
+use super::{AcquireRequest, Acquired, QueueStart, QueueStatus, WorkQueues};
+use crate::service::{ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use balsa_common::ids::{Offset, ProducerId};
+use balsa_group::driver::Leadership;
+use balsa_state::partition::{PartitionCommand, QueueChange, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
+use futures::future::join_all;
+use tokio::sync::OnceCell;
+
+/// The steps that all queues of one request share.
+#[derive(Default)]
+struct Shared {
+    registered: OnceCell<()>,
+    reports: OnceCell<(QueueReports, Vec<QueueStatus>)>,
+}
+
+impl WorkQueues<'_> {
+    /// Creates the missing queues. All are created at once, because `latest` would skip records in one created later.
+    pub(super) async fn open_queues(self, request: &AcquireRequest) -> Vec<Outcome> {
+        let (mut outcomes, mut missing) = (Vec::new(), Vec::new());
+        for (index, target) in request.targets.iter().enumerate() {
+            let led = self.led_partition(request, target);
+            if led.as_ref().is_ok_and(|(_, view)| view.queue(&request.group).is_none()) {
+                missing.push(index);
+            }
+            outcomes.push(led.map(|_| Acquired::default()));
+        }
+        let shared = Shared::default();
+        for indexes in missing.chunks(CONFIRMATIONS_AT_ONCE) {
+            let opening =
+                Vec::from_iter(indexes.iter().map(|index| self.open_queue(request, &request.targets[*index], &shared)));
+            for (index, opened) in indexes.iter().zip(join_all(opening).await) {
+                outcomes[*index] = opened.map(|()| Acquired::default());
+            }
+        }
+        outcomes
+    }
+
+    /// The change that creates a queue unless it exists.
+    pub(super) fn opening(self, target: &Target, start: Offset) -> QueueChange {
+        match self.service.supports(LEVEL_OF_TALLIES) {
+            true => QueueChange::Tally { topic_partitions: target.topic_partitions(), opens_at: Some(start) },
+            false => QueueChange::Open { start },
+        }
+    }
+
+    async fn open_queue(self, request: &AcquireRequest, target: &Target, shared: &Shared) -> Result<(), ServiceError> {
+        let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
+        allowed.map_err(|error| self.service.route_failed(target.to_string(), target.group(), error))?;
+        let (leadership, tail) =
+            (self.led_partition(request, target)?.0, self.service.reads().tail(target, false).await?.tail);
+        let group = &request.group;
+        shared.registered.get_or_try_init(|| self.service.consumer_groups().register_share_group(group)).await?;
+        // The setting may have been changed through another node a moment ago.
+        self.service.newest_catalog().await?;
+        let default = if request.is_native { QueueStart::Earliest } else { QueueStart::Latest };
+        let start = match self.queue_settings(group).start.unwrap_or(default) {
+            QueueStart::Earliest => Offset::ZERO,
+            _ if Box::pin(self.was_added(group, target, shared)).await? => Offset::ZERO,
+            QueueStart::Latest => tail,
+            QueueStart::Ago { ms } => Box::pin(self.first_since(leadership, target, ms)).await?.unwrap_or(tail),
+        };
+        self.submit_queue_change(leadership, group, target, self.opening(target, start)).await?.await.map(drop)
+    }
+
+    /// Whether the partition was added after the group began to work on its topic. As in Kafka, the group then gets all
+    /// of its records.
+    async fn was_added(self, group: &str, target: &Target, shared: &Shared) -> Result<bool, ServiceError> {
+        let (number, catalog) = (target.partition.number, self.router.catalog());
+        if number == 0 || !catalog.supports(LEVEL_OF_TALLIES) {
+            return Ok(false);
+        }
+        let collect = || async {
+            let mut reports = QueueReports::default();
+            self.collect_queue_reports(Some(group), &mut reports).await;
+            let queues = reports.statuses(&catalog).remove(group).unwrap_or_default();
+            (reports, queues)
+        };
+        let (reports, queues) = shared.reports.get_or_init(collect).await;
+        let mut siblings = queues.iter().filter(|queue| queue.topic_id == target.topic.id);
+        if siblings.any(|queue| (1..=number).contains(&queue.progress.topic_partitions)) {
+            return Ok(true);
+        }
+        // Only the first partition is certain to be older, so without it this one may have been added.
+        match catalog.partition(target.topic.groups[0]).filter(|first| reports.is_unreachable(first)) {
+            Some(first) => Err(self.service.no_leader(format!("{}/0", first.topic_name), first.group).into()),
+            None => Ok(false),
+        }
+    }
+
+    /// The first record of the last `ms`. It uses the log's time, which a single wrong clock cannot set.
+    async fn first_since(
+        self,
+        leadership: Leadership,
+        target: &Target,
+        ms: u64,
+    ) -> Result<Option<Offset>, ServiceError> {
+        let question = PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) }.encode();
+        let answer = self.router.propose_as(leadership, question).await;
+        let answer = answer.map_err(|error| self.service.route_failed(target.to_string(), target.group(), error))?;
+        // This also waits until the view has the clock jump that the entry may have brought.
+        self.service.reads().tail(target, false).await?;
+        let jumps = self.router.partition(target.group()).map(|view| view.jumps).unwrap_or_default();
+        let first = self.service.reads().first_of_time(target, jumps.ago(answer.timestamp, ms)).await?;
+        Ok(first.map(|(offset, _)| offset))
+    }
+}

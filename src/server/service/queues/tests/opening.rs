@@ -1,0 +1,44 @@
+//! Where a new queue starts.
+
+use super::*;
+use crate::stub::serving::timed;
+use balsa_state::catalog::CatalogCommand;
+
+const HOUR: u64 = 3_600_000;
+
+/// The offsets that a Kafka worker gets.
+async fn poll(stub: &ServingNode, group: &str, partition: u32) -> Result<Vec<u64>, ServiceError> {
+    let targets = vec![stub.service.target_for(Operation::Read, "t", partition).await.unwrap()];
+    let (group, holder, wait) = (group.into(), Holder(2), Duration::ZERO);
+    let request = AcquireRequest { group, holder, targets, records_max: 9, bytes_max: 9_999, wait, is_native: false };
+    let acquired = stub.service.queues().acquire(&request, std::future::pending()).await.remove(0)?;
+    Ok(acquired.deliveries.iter().flat_map(|it| each(&it.offsets)).collect())
+}
+
+#[tokio::test]
+async fn a_group_skips_the_old_records_only_of_the_partitions_that_it_began_with() {
+    let stub = ServingNode::among(1).await;
+    stub.coordinate();
+    stub.topic("t", 2, 1).into_iter().for_each(|raft_group| stub.append(raft_group, small(2)));
+    assert!(poll(&stub, "early", 0).await.unwrap().is_empty());
+    stub.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(3), batch_bytes_max: None });
+    let added = stub.catalog().topic("t").unwrap().groups[2];
+    stub.host(added, balsa_state::catalog::TopicKind::Records);
+    stub.append(added, small(2));
+    for (group, partition, delivered) in [("early", 1, 0), ("early", 2, 2), ("late", 0, 0), ("late", 2, 0)] {
+        assert_eq!(poll(&stub, group, partition).await.unwrap().len(), delivered, "{group} in {partition}");
+    }
+}
+
+#[tokio::test]
+async fn a_duration_counts_back_from_the_time_of_the_log() {
+    let stub = ServingNode::among(1).await;
+    stub.coordinate();
+    let (raft_group, now) = (stub.topic("t", 1, 1)[0], stub.clock.now().0);
+    [now - 3 * HOUR, now - HOUR].into_iter().for_each(|time| stub.append_at(raft_group, time, timed(&[time])));
+    stub.driver().group(raft_group).set_time(TimestampMs(now));
+    let start = [("share.auto.offset.reset".to_owned(), Some("by_duration:PT2H".to_owned()))];
+    stub.service.consumer_groups().configure_group("g", &start, false).await.unwrap();
+    stub.clock.set_skew_ms(24 * HOUR as i64);
+    assert_eq!(poll(&stub, "g", 0).await.unwrap(), [1]);
+}
