@@ -118,17 +118,19 @@ async fn reset(
             counted(members, "member")
         )));
     }
+    // An older coordinator would create a consumer group.
+    if is_share_group
+        && known.as_ref().is_none_or(|known| !known.is_share_group)
+        && client.status(true).await?.level < 5
+    {
+        return Err(Failure::failed("--share-group needs feature level 5; finish upgrading all nodes to 0.5.0"));
+    }
     let mut positions = Vec::new();
     for partition in to.partitions(client, topic, partition).await? {
         let offset = offset_at(client, topic, partition, to.at).await?;
         positions.push(GroupPosition { topic: topic.to_owned(), partition, offset });
     }
     client.set_positions_of_type(group, is_share_group.then_some(true), &positions).await?;
-    if is_share_group && !existing(client, group).await?.is_share_group {
-        return Err(Failure::failed(format!(
-            "{group} is a consumer group now: --share-group needs Balsa 0.5.0 on all nodes"
-        )));
-    }
     if known.is_none() && !is_share_group {
         eprintln!("created consumer group {group}; if it is meant for `balsa work`, delete it and repeat this with --share-group");
     }
@@ -142,6 +144,20 @@ async fn set_dead_letters(client: &Client, group: &str, topic: &str) -> Result<(
     let topic = Some(topic).filter(|topic| !topic.is_empty());
     if let Some(topic) = topic {
         client.describe_topic(topic).await?;
+    }
+    match client.consumer_group(group).await? {
+        None => eprintln!("there is no group {group} yet; the setting applies once a worker creates it"),
+        Some(known) if !known.is_share_group => {
+            return Err(Failure::usage(format!(
+                "{group} is a consumer group, and only share groups have dead letters"
+            )));
+        }
+        Some(known) if known.queues.iter().any(|queue| Some(&*queue.topic) == topic) => {
+            return Err(Failure::usage(format!(
+                "{group} works on that topic; choose another one for its dead letters"
+            )));
+        }
+        Some(_) => {}
     }
     let copies = ("errors.deadletterqueue.copy.record.enable", topic.map(|_| "true"));
     client.configure_group(group, &[("errors.deadletterqueue.topic.name", topic), copies]).await?;

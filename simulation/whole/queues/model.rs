@@ -185,6 +185,7 @@ impl Partition {
             QueueChange::Open { .. }
             | QueueChange::Archive { .. }
             | QueueChange::Tally { .. }
+            | QueueChange::TallyAdded { .. }
             | QueueChange::Explain { .. } => {}
             QueueChange::Reset { .. } | QueueChange::Delete => return Err((rule::JOB_KEPT, "drops its queue".into())),
         }

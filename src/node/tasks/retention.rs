@@ -111,10 +111,13 @@ impl Retention {
         let limit = settings.retention_bytes?;
         let sizes = record_sizes(&self.router.partition(group).filter(|it| it.compaction.is_none())?)?;
         let measure = move |segments: &Segments| {
-            (segments.bytes(), segments.bytes_after(sizes.first()).saturating_sub(sizes.bytes()))
+            let (before, after) = (segments.bytes_below(sizes.first()), segments.bytes_after(sizes.first()));
+            // What the segment between them contains is unknown.
+            let (unknown, records) = (segments.bytes() - before - after, before + sizes.bytes());
+            let bookkeeping = after.saturating_sub(sizes.bytes());
+            (bookkeeping > limit.max(unknown).max(BOOKKEEPING_RATIO_MAX * records)).then_some(bookkeeping)
         };
-        let (all, bookkeeping) = self.router.driver().look_at_segments(group, measure).await.ok()?;
-        (bookkeeping > limit.max(BOOKKEEPING_RATIO_MAX * (all - bookkeeping))).then_some(bookkeeping)
+        self.router.driver().look_at_segments(group, measure).await.ok()?
     }
 
     async fn older_than(&self, leader: Leadership, age: u64, start: Offset) -> Option<Offset> {

@@ -435,7 +435,9 @@ impl Segments {
         later.map(|segment| segment.summary.end).sum()
     }
 
-    fn bytes_below(&self, end: Offset) -> u64 {
+    /// The size of the sealed segments that end below this offset.
+    #[must_use]
+    pub fn bytes_below(&self, end: Offset) -> u64 {
         self.sealed_below(end).map(|segment| segment.summary.end).sum()
     }
 

@@ -220,7 +220,7 @@ impl Writer<'_> {
         headers.extend(context.iter().map(|(name, value)| (name.clone(), Some(value.as_bytes()))));
         let headers = Vec::from_iter(headers.iter().map(|(name, value)| (name.as_str(), *value)));
         let (key, value) = (original.and_then(|it| it.key.as_deref()), original.and_then(|it| it.value.as_deref()));
-        let origin = format!("{}/{}", self.source, letter.offset);
+        let origin = format!("{}/{}/{}/{}", self.source, letter.offset, self.group, self.source.topic.id);
         let key = key.or(destination.is_compacted.then_some(origin.as_bytes()));
         // Without a value it would be a tombstone, which compaction deletes.
         let value = value.or(destination.is_compacted.then_some(&[]));

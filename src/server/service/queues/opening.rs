@@ -4,10 +4,11 @@ use super::acquire::Outcome;
 use super::status::QueueReports;
 use super::{AcquireRequest, Acquired, QueueStart, QueueStatus, WorkQueues};
 use crate::service::{ServiceError, Target, CONFIRMATIONS_AT_ONCE};
-use balsa_common::ids::{Offset, ProducerId};
+use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_group::driver::Leadership;
-use balsa_state::partition::{PartitionCommand, QueueChange, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
+use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
 use futures::future::join_all;
+use std::sync::Arc;
 use tokio::sync::OnceCell;
 
 /// The steps that all queues of one request share.
@@ -57,13 +58,39 @@ impl WorkQueues<'_> {
         // The setting may have been changed through another node a moment ago.
         self.service.newest_catalog().await?;
         let default = if request.is_native { QueueStart::Earliest } else { QueueStart::Latest };
-        let start = match self.queue_settings(group).start.unwrap_or(default) {
-            QueueStart::Earliest => Offset::ZERO,
-            _ if Box::pin(self.was_added(group, target, shared)).await? => Offset::ZERO,
-            QueueStart::Latest => tail,
-            QueueStart::Ago { ms } => Box::pin(self.first_since(leadership, target, ms)).await?.unwrap_or(tail),
+        let change = match self.queue_settings(group).start.unwrap_or(default) {
+            // An intact partition has nothing to count, so it does not matter whether it was added.
+            QueueStart::Earliest if self.is_intact(target) => self.opening(target, Offset::ZERO),
+            _ if Box::pin(self.was_added(group, target, shared)).await? => {
+                QueueChange::TallyAdded { topic_partitions: target.topic_partitions() }
+            }
+            QueueStart::Earliest => self.opening(target, Offset::ZERO),
+            QueueStart::Latest => self.opening(target, tail),
+            QueueStart::Ago { ms } => {
+                self.opening(target, Box::pin(self.first_since(leadership, target, ms)).await?.unwrap_or(tail))
+            }
         };
-        self.submit_queue_change(leadership, group, target, self.opening(target, start)).await?.await.map(drop)
+        self.submit_queue_change(leadership, group, target, change).await?.await.map(drop)
+    }
+
+    fn is_intact(self, target: &Target) -> bool {
+        self.router.partition(target.group()).is_some_and(|it| it.start == Offset::ZERO && it.compaction.is_none())
+    }
+
+    /// Gives a group its queues in the partitions from `known` on, so that their jobs show as lag while no worker runs. Then
+    /// it records their number in the queue that this node leads.
+    pub(super) async fn extend_to_topic(self, leadership: Leadership, group: Arc<str>, known: u32, all: &[GroupId]) {
+        let topic_partitions = all.len() as u32;
+        let command = |change| QueueCommand { group: group.clone(), change }.encode();
+        for raft_group in all.iter().skip(known as usize) {
+            let exists = self.router.partition(leadership.group).is_some_and(|view| view.queue(&group).is_some());
+            let open = command(QueueChange::TallyAdded { topic_partitions });
+            if !exists || self.router.propose(*raft_group, open).await.is_err() {
+                return;
+            }
+        }
+        let _ =
+            self.router.propose_as(leadership, command(QueueChange::Tally { topic_partitions, opens_at: None })).await;
     }
 
     /// Whether the partition was added after the group began to work on its topic. As in Kafka, the group then gets all

@@ -9,7 +9,7 @@ use crate::coordinator::TICK;
 use crate::service::Service;
 use balsa_common::ids::{GroupId, Term};
 use balsa_group::driver::Leadership;
-use balsa_state::partition::{Queue, QueueChange, QueueCommand, Span, LEVEL_OF_TALLIES};
+use balsa_state::partition::{Queue, Span, LEVEL_OF_TALLIES};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -98,20 +98,23 @@ impl QueueUpkeep {
                     self.service.queues().state.active_queues.get(leadership, name);
                 }
             }
-            for (name, _) in view.all_queues().filter(|(_, queue)| queue.tally().is_none()) {
-                self.start_tally(tick, raft_group, name);
-            }
+            view.all_queues().for_each(|(name, queue)| self.update_tally(tick, raft_group, name, queue));
         }
     }
 
-    /// For a queue that is older than the feature level.
-    fn start_tally(&self, tick: &Tick, raft_group: GroupId, name: &Arc<str>) {
+    /// Starts the tally of a queue that is older than the feature level. Partition 0 also follows added partitions.
+    fn update_tally(&self, tick: &Tick, raft_group: GroupId, name: &Arc<str>, queue: &Queue) {
         let topic = tick.catalog.partition(raft_group).and_then(|it| tick.catalog.topic_by_id(it.topic));
         let leadership = tick.leadership(raft_group).filter(|_| tick.catalog.supports(LEVEL_OF_TALLIES));
         let (Some(topic), Some(leadership)) = (topic, leadership) else { return };
-        let change = QueueChange::Tally { topic_partitions: topic.groups.len() as u32, opens_at: None };
-        let (router, command) = (self.service.router().clone(), QueueCommand { group: name.clone(), change }.encode());
-        tokio::spawn(async move { router.propose_as(leadership, command).await });
+        let known = match queue.tally().map(|tally| tally.topic_partitions) {
+            None => topic.groups.len() as u32,
+            Some(known) if topic.groups[0] == raft_group && (known as usize) < topic.groups.len() => known,
+            Some(_) => return,
+        };
+        let (service, name, all) = (self.service.clone(), name.clone(), topic.groups.clone());
+        // An attempt ends at the first partition that fails, so few overlap.
+        tokio::spawn(async move { service.queues().extend_to_topic(leadership, name, known, &all).await });
     }
 
     /// Starts what is due, in tasks of its own so that one partition cannot delay others. Returns whether more is to come.

@@ -12,6 +12,7 @@
 //! tallies 26 | group | change u8 | ...                                                                  from level 5 on
 //!   tally       8 | topic partitions u32 | opens u8 | [start u64]
 //!   explain     9 | holder u64 | reason | ranges, tagged 0
+//!   tally added 10 | topic partitions u32
 //! ranges: u32 x { first u64 | end u64 | tag u8 }                                     ascending, disjoint and not empty
 //! ```
 
@@ -55,8 +56,11 @@ pub enum QueueChange {
     Reset { start: Offset },
     /// `Conflict` while records are locked.
     Delete,
-    /// Gives the queue a [`Tally`](super::Tally) unless it has one. With `opens_at`, it includes `Open`.
+    /// Gives the queue a [`Tally`](super::Tally) unless it has one, and raises its number of partitions. With `opens_at`, it
+    /// includes `Open`.
     Tally { topic_partitions: u32, opens_at: Option<Offset> },
+    /// The same, but it opens the queue as if it had existed since offset 0, so that what is gone by now counts.
+    TallyAdded { topic_partitions: u32 },
     /// Stores a reason for the dead letters of those records that the holder has locked, as far as the limit allows.
     Explain { holder: Holder, offsets: Vec<Range<Offset>>, reason: Arc<str> },
 }
@@ -68,13 +72,14 @@ impl QueueChange {
         match *self {
             QueueChange::Open { start } | QueueChange::Reset { start } => Some(start),
             QueueChange::Tally { opens_at, .. } => opens_at,
+            QueueChange::TallyAdded { .. } => Some(Offset::ZERO),
             _ => None,
         }
     }
 
     fn kind(&self) -> u8 {
         match self {
-            QueueChange::Tally { .. } | QueueChange::Explain { .. } => KIND_OF_TALLIES,
+            QueueChange::Tally { .. } | QueueChange::TallyAdded { .. } | QueueChange::Explain { .. } => KIND_OF_TALLIES,
             _ => KIND,
         }
     }
@@ -193,6 +198,10 @@ impl QueueCommand {
                 into.put_u8(opens_at.is_some().into());
                 opens_at.iter().for_each(|start| into.put_u64_le(start.0));
             }
+            QueueChange::TallyAdded { topic_partitions } => {
+                into.put_u8(10);
+                into.put_u32_le(*topic_partitions);
+            }
             QueueChange::Explain { holder, offsets, reason } => {
                 into.put_u8(9);
                 into.put_u64_le(holder.0);
@@ -238,6 +247,7 @@ impl QueueCommand {
                 reason: reader.text("reason", QUEUE_REASON_BYTES_MAX)?,
                 offsets: read_untagged(reader)?,
             },
+            10 => QueueChange::TallyAdded { topic_partitions: reader.u32("partitions of the topic")? },
             value => return Err(DecodeError::Forbidden { field: "queue change", value: value.into() }),
         };
         ensure(change.kind() == kind, || format!("a command of kind {kind} cannot contain this queue change"))?;

@@ -65,15 +65,21 @@ impl PartitionMachine {
                 if queues.by_group.len() >= QUEUES_MAX {
                     return Err(Bound::Queues.reached(QUEUES_MAX as u64));
                 }
-                Queue::starting_at(start.clamp(self.start, self.tail))
+                match change {
+                    QueueChange::TallyAdded { .. } => {
+                        Queue { tally: Some(Tally::default()), ..Queue::starting_at(start) }
+                    }
+                    _ => Queue::starting_at(start.clamp(self.start, self.tail)),
+                }
             }
         };
         let mut deliveries = Vec::new();
         match &change {
             QueueChange::Open { .. } => {}
-            QueueChange::Tally { topic_partitions, .. } => {
+            QueueChange::Tally { topic_partitions, .. } | QueueChange::TallyAdded { topic_partitions } => {
                 let old_gaps = OldGaps::from(queue.next, self.compaction.as_deref());
-                queue.tally.get_or_insert(Tally { topic_partitions: *topic_partitions, old_gaps, ..Tally::default() });
+                let tally = queue.tally.get_or_insert(Tally { old_gaps, ..Tally::default() });
+                tally.topic_partitions = tally.topic_partitions.max(*topic_partitions);
                 queues.sizes.get_or_insert(RecordSizes::starting_at(self.tail));
             }
             QueueChange::Explain { holder, offsets, reason } => {
@@ -99,8 +105,7 @@ impl PartitionMachine {
             QueueChange::Archive { offsets } => offsets.iter().for_each(|offsets| queue.archive(offsets)),
             QueueChange::Reset { start } => {
                 queue.require_unlocked()?;
-                let start = (*start).clamp(self.start, self.tail);
-                queue.reset(start, OldGaps::from(start, self.compaction.as_deref()));
+                queue.reset((*start).clamp(self.start, self.tail), self.compaction.as_deref());
             }
             QueueChange::Delete => queue.require_unlocked()?,
         }

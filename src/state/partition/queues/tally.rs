@@ -51,7 +51,8 @@ impl AddAssign for Unaccepted {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Tally {
     pub unaccepted: Unaccepted,
-    /// How many partitions the topic had when the tally began. The group starts at offset 0 in later ones.
+    /// How many partitions the topic had when the tally began, or when the group last got queues in added ones. It starts
+    /// at offset 0 in later ones.
     pub topic_partitions: u32,
     pub(super) old_gaps: OldGaps,
     /// What workers said about their failures. Invariant: each of these records is locked or failed.
@@ -137,15 +138,14 @@ impl Queue {
     }
 
     /// Restarts the queue at an offset, and keeps its tally.
-    pub(super) fn reset(&mut self, start: Offset, old_gaps: OldGaps) {
-        let passed = Offset::ZERO..start;
+    pub(super) fn reset(&mut self, start: Offset, compaction: Option<&Compaction>) {
+        let (passed, ahead) = (Offset::ZERO..start, OldGaps::from(self.next, compaction).count);
+        let old_gaps = OldGaps::from(start, compaction);
+        let skipped = self.waiting_in(&passed).saturating_sub(ahead.saturating_sub(old_gaps.count));
+        // From now on all gaps are old, so the others count at once.
+        let known = self.tally.as_mut().map_or(0, |tally| std::mem::replace(&mut tally.old_gaps, old_gaps).count);
+        self.count(Unaccepted { skipped, compacted: ahead.saturating_sub(known), ..Unaccepted::default() });
         self.count_failed(&passed);
-        let mut skipped = self.waiting_in(&passed);
-        if let Some(tally) = &mut self.tally {
-            let were_gaps = tally.old_gaps.count.saturating_sub(old_gaps.count);
-            (skipped, tally.old_gaps) = (skipped.saturating_sub(were_gaps), old_gaps);
-        }
-        self.count(Unaccepted { skipped, ..Unaccepted::default() });
         (self.next, self.spans) = (start, Vec::new());
     }
 

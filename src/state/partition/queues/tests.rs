@@ -198,7 +198,7 @@ fn commands_have_their_golden_bytes_and_malformed_ones_are_rejected() {
         assert_eq!(PartitionCommand::decode(&command(fields)), Ok(decoded));
     }
     for (fields, fault) in [
-        ("10", "unknown change"),
+        ("11", "unknown change"),
         ("8 1:4 0", "change of another kind"),
         ("7 0", "too long"),
         ("1 3:7", "too short"),
@@ -380,6 +380,7 @@ impl Model {
             QueueChange::Open { .. }
             | QueueChange::Delete
             | QueueChange::Tally { .. }
+            | QueueChange::TallyAdded { .. }
             | QueueChange::Explain { .. } => {}
         }
         Ok(Vec::new())

@@ -42,3 +42,20 @@ async fn a_duration_counts_back_from_the_time_of_the_log() {
     stub.clock.set_skew_ms(24 * HOUR as i64);
     assert_eq!(poll(&stub, "g", 0).await.unwrap(), [1]);
 }
+
+#[tokio::test]
+async fn a_group_gets_its_queue_in_an_added_partition_without_a_worker() {
+    let leader = Leader::with(&[], &[QueueChange::Tally { topic_partitions: 1, opens_at: None }]).await;
+    let stub = &leader.stub;
+    stub.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(2), batch_bytes_max: None });
+    let added = stub.catalog().topic("t").unwrap().groups[1];
+    stub.host(added, balsa_state::catalog::TopicKind::Records);
+    stub.append(added, small(3));
+    stub.trim(added, 2);
+    leader.run_upkeep().await;
+    let tally_in = |raft_group| {
+        let view = stub.driver().group(raft_group).agreed().partition().unwrap();
+        view.queue("g").unwrap().tally().unwrap().clone()
+    };
+    assert_eq!((tally_in(added).unaccepted.trimmed, tally_in(leader.target.group()).topic_partitions), (2, 2));
+}

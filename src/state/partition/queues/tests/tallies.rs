@@ -86,6 +86,31 @@ fn only_the_gaps_that_compaction_leaves_after_the_start_of_a_queue_count() {
 }
 
 #[test]
+fn a_reset_counts_the_gaps_that_no_worker_has_reached() {
+    for start in [0, 2, 9] {
+        let mut story = Story::of(10, &[TALLY]);
+        story.compact(9);
+        for change in [reset(start), reset(start), pass_gap(0..9)] {
+            story.run(change).unwrap();
+        }
+        assert_eq!(story.unaccepted(), Unaccepted { compacted: 9, ..Unaccepted::default() }, "to {start}");
+    }
+}
+
+#[test]
+fn a_queue_in_an_added_partition_counts_what_was_deleted_before_it_opened() {
+    let mut story = Story::of(10, &[QueueChange::Delete]);
+    story.trim(3);
+    story.compact(5);
+    for topic_partitions in [4, 5, 2] {
+        story.run(QueueChange::TallyAdded { topic_partitions }).unwrap();
+    }
+    story.run(pass_gap(3..5)).unwrap();
+    assert_eq!(story.unaccepted(), Unaccepted { trimmed: 3, compacted: 2, ..Unaccepted::default() });
+    assert_eq!(story.queue().tally().unwrap().topic_partitions, 5);
+}
+
+#[test]
 fn every_offset_is_accepted_counted_or_unfinished() {
     for seed in 0..60 {
         let (mut rng, mut story, mut accepted) = (StdRng::seed_from_u64(seed), Story::of(40, &[TALLY]), 0);
@@ -95,17 +120,18 @@ fn every_offset_is_accepted_counted_or_unfinished() {
                 QueueChange::Delete => story.trim(story.queue().start().0 + 2),
                 // It would deliver finished records again.
                 QueueChange::Reset { start } if start < story.queue().first_unread() => {}
+                // In an uncompacted log, so that it skips records.
+                reset @ QueueChange::Reset { .. } => {
+                    story.0.compaction = None;
+                    drop(story.run(reset));
+                    story.compact(40);
+                }
                 change => {
                     if let (Ok(_), QueueChange::Acknowledge { acks, .. }) = (story.run(change.clone()), change) {
                         accepted += acks.iter().filter(|it| it.kind == Accept).flat_map(|it| each(&it.offsets)).count();
                     }
                 }
             }
-            // After a reset, the rest of this log would count as old gaps.
-            Arc::make_mut(Arc::make_mut(story.0.queues.as_mut().unwrap()).by_group.get_mut("g").unwrap())
-                .tally
-                .iter_mut()
-                .for_each(|tally| tally.old_gaps = OldGaps::default());
             let QueueCounts { waiting, locked, failed } = story.queue().counts(Offset(40));
             let counted: u64 = story.unaccepted().counts().iter().sum();
             assert_eq!(accepted as u64 + counted + waiting + locked + failed, 40, "seed {seed}");
@@ -157,6 +183,7 @@ fn tallies_have_their_golden_bytes_and_need_level_5() {
     for (change, fields) in [
         (TALLY, "8 3:4 0"),
         (QueueChange::Tally { topic_partitions: 3, opens_at: Some(Offset(4)) }, "8 3:4 1 4:8"),
+        (QueueChange::TallyAdded { topic_partitions: 3 }, "10 3:4"),
         (explain(7, 3..5), "9 7:8 1:2 120 1:4 3:8 5:8 0"),
     ] {
         let decoded = PartitionCommand::Queue(QueueCommand { group: "g".into(), change });
