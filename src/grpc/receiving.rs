@@ -10,12 +10,13 @@ use balsa_server::arrival::{Arrival, Port};
 use balsa_server::rpc::request_size::{message_len, PREFIX_LEN};
 use balsa_server::rpc::transport::{self, Answer, Failure, Request};
 use balsa_server::rpc::Handler;
-use balsa_server::service::{Cause, Reservation, Service, ServiceError};
+use balsa_server::service::{Cause, QuotaShare, Reservation, Service, ServiceError};
 use balsa_state::catalog::QuotaKind;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::{BodyExt, Full};
 use prost::Message;
+use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -40,7 +41,7 @@ pub(super) async fn call(service: Service, mut handler: impl Handler, mut reques
     let arrival = transport::arrival(&mut request, Port::Clients);
     let (mut head, body) = request.into_parts();
     let is_stream = head.uri.path() == APPEND_STREAM;
-    let incoming = Incoming { body, unread: Bytes::new(), service, arrival, is_stream, notices: None };
+    let incoming = Incoming::new(body, service, arrival, is_stream);
     if is_stream {
         head.extensions.insert(Diverted(Arc::new(Mutex::new(Some(incoming)))));
         return handler.call(Request::from_parts(head, Body::empty())).await;
@@ -57,14 +58,15 @@ pub(super) async fn call(service: Service, mut handler: impl Handler, mut reques
 struct Diverted(Arc<Mutex<Option<Incoming>>>);
 
 /// The messages of an `AppendStream` that came through [`call`]. If the client asks for them, `notices` gets an item
-/// at intervals while the stream waits for its quota.
+/// at intervals while the stream waits for its quota. It closes when the client has gone.
 pub(super) fn diverted<T>(
     request: &tonic::Request<T>,
     notices: mpsc::Sender<()>,
 ) -> Option<BoxStream<'static, Result<AppendStreamRequest, Status>>> {
     let mut incoming = request.extensions().get::<Diverted>()?.0.lock().ok()?.take()?;
+    let gone = notices.clone();
     incoming.notices = request.metadata().contains_key(THROTTLE_NOTICES_HEADER).then(|| (notices, Instant::now()));
-    Some(stream::try_unfold(incoming, Incoming::next_append).boxed())
+    Some(incoming.appends_until(async move { gone.closed().await }))
 }
 
 /// One message with its prefix.
@@ -86,12 +88,26 @@ struct Incoming {
     unread: Bytes,
     service: Service,
     arrival: Arrival,
-    is_stream: bool,
+    /// A unary call has none.
+    share: Option<QuotaShare>,
     /// With the time at which the next one is due.
     notices: Option<(mpsc::Sender<()>, Instant)>,
 }
 
 impl Incoming {
+    fn new(body: Body, service: Service, arrival: Arrival, is_stream: bool) -> Incoming {
+        let share = is_stream.then(QuotaShare::default);
+        Incoming { body, unread: Bytes::new(), service, arrival, share, notices: None }
+    }
+
+    /// A message that still waits when the client has gone is dropped: the client may have sent it again on another stream.
+    fn appends_until(
+        self,
+        gone: impl Future<Output = ()> + Send + 'static,
+    ) -> BoxStream<'static, Result<AppendStreamRequest, Status>> {
+        stream::try_unfold(self, Incoming::next_append).take_until(gone).boxed()
+    }
+
     /// The message of a unary call. Anything after it is dropped.
     async fn only(mut self, has_plain_records: bool) -> Result<Received, Status> {
         let received = self.next().await?.unwrap_or_default();
@@ -124,8 +140,12 @@ impl Incoming {
                 None => return Err(truncated()),
             };
         };
-        if !self.service.quotas().try_quota(QuotaKind::Produce, len) {
-            if !self.is_stream && len <= SMALL_BYTES_MAX {
+        let is_allowed = match &self.share {
+            Some(share) => self.service.quotas().try_share(share, len),
+            None => self.service.quotas().try_quota(QuotaKind::Produce, len),
+        };
+        if !is_allowed {
+            if self.share.is_none() && len <= SMALL_BYTES_MAX {
                 // Unread calls would fill the connection's window, and block its lease renewals.
                 let framed = self.take(len).await?;
                 self.service.quotas().await_quota_briefly(QuotaKind::Produce, len).await?;
@@ -144,14 +164,13 @@ impl Incoming {
     async fn throttle(&mut self, len: usize) -> Result<(), ServiceError> {
         let service = &self.service;
         let _waiting = self.arrival.permit_to_wait().ok_or_else(|| service.quotas().over_quota(QuotaKind::Produce))?;
-        if !self.is_stream {
+        let Some(share) = &self.share else {
             return service.quotas().await_quota_briefly(QuotaKind::Produce, len).await;
-        }
-        let mut allowed = std::pin::pin!(service.quotas().await_quota(QuotaKind::Produce, len));
+        };
+        let mut allowed = std::pin::pin!(service.quotas().await_share(share, len));
         while let Some((notices, due)) = &mut self.notices {
             tokio::select! {
                 biased;
-                () = notices.closed() => return Err(service.quotas().over_quota(QuotaKind::Produce)),
                 () = sleep_until(*due) => {}
                 () = &mut allowed => return Ok(()),
             }
@@ -204,6 +223,7 @@ mod tests {
     use balsa_common::limits::LARGE_REQUESTS_HELD_BYTES_MAX;
     use balsa_server::arrival::Proof;
     use balsa_server::stub::serving::ServingNode;
+    use balsa_state::catalog::{QuotaEntity, QuotaName};
     use futures::FutureExt;
     use http_body::Frame;
 
@@ -214,14 +234,25 @@ mod tests {
     fn incoming(node: &ServingNode, arrival: &Arrival, bytes: &[u8], piece: usize) -> Incoming {
         let frames = bytes.chunks(piece).map(|piece| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece))));
         let body = Body::new(http_body_util::StreamBody::new(stream::iter(Vec::from_iter(frames))));
-        Incoming {
-            body,
-            unread: Bytes::new(),
-            service: node.service.clone(),
-            arrival: arrival.clone(),
-            is_stream: false,
-            notices: None,
-        }
+        Incoming::new(body, node.service.clone(), arrival.clone(), false)
+    }
+
+    #[tokio::test]
+    async fn a_message_that_waits_for_its_quota_is_dropped_when_the_client_has_gone() {
+        let (node, arrival) = (ServingNode::among(1).await, Arrival::new(String::new(), Port::Clients, Proof::Plain));
+        let entity = QuotaEntity::new(None, Some(QuotaName::Default));
+        node.service.quotas().set_quotas(entity, &[(QuotaKind::Produce, Some(1))], false).await.unwrap();
+        let service = node.service.clone().metered(None);
+        assert!(service.quotas().try_quota(QuotaKind::Produce, 1 << 20));
+        let body = incoming(&node, &arrival, &message(10_000), 1 << 20).body;
+        let mut request = tonic::Request::new(());
+        let diverted_body = Arc::new(Mutex::new(Some(Incoming::new(body, service, arrival, true))));
+        request.extensions_mut().insert(Diverted(diverted_body));
+        let (notices, client) = mpsc::channel(1);
+        let mut appends = diverted(&request, notices).unwrap();
+        assert!(appends.next().now_or_never().is_none());
+        drop(client);
+        assert!(matches!(appends.next().now_or_never(), Some(None)));
     }
 
     #[tokio::test]

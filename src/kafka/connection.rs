@@ -4,13 +4,14 @@
 //! one connection can therefore share group commits. All other requests execute in turn.
 //!
 //! A request is read once memory is reserved for it; very large ones are streamed (`parts`). A malformed request closes
-//! only its own connection.
+//! only its own connection. `patience` limits how long a Produce waits.
 
 use super::apis::{self, Api};
 use super::client_side::Asked;
 use super::codec::{Field, Malformed, Reader, Writer};
 use super::delayed::{Age, DelayGuard};
 use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
+use super::inbox::Inbox;
 use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
@@ -20,8 +21,7 @@ use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Term};
 use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, SMALL_BYTES_MAX};
 use balsa_server::arrival::Arrival;
-use balsa_server::service::{ReadRoutes, Reservation, Service, ServiceError};
-use balsa_state::catalog::QuotaKind;
+use balsa_server::service::{QuotaShare, ReadRoutes, Reservation, Service, ServiceError};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{timeout, Instant};
 
 /// Requests whose answers are under way or wait for their turn.
 const UNDER_WAY_MAX: usize = 64;
@@ -68,6 +68,7 @@ pub(super) struct Caller {
     pub is_librdkafka: AtomicBool,
     /// Identifies the user whose quotas apply. Unset on the peer port.
     pub charged: OnceLock<Service>,
+    pub share: QuotaShare,
 }
 
 impl Caller {
@@ -151,21 +152,15 @@ impl Kafka {
             caller.charged.get_or_init(|| handlers.service.clone());
         }
         let (incoming, mut outgoing) = tokio::io::split(stream);
-        let (handlers, mut incoming) = (&handlers, AsyncReadExt::chain(&begun[..], incoming));
+        let handlers = &handlers;
+        let mut inbox = Inbox::new(AsyncReadExt::chain(&begun[..], incoming), handlers.service.clone());
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
         let reading = async {
-            while let Some(len) = next_len(&mut incoming).await? {
+            while let Some(len) = inbox.next_len().await? {
                 // As in Kafka: its clients know what it means that a connection ends here.
                 handlers.service.access().admit(Kind::Cluster).map_err(to_io)?;
-                let head = caller.throttle_produce(&mut incoming, len).await?;
-                let mut incoming = AsyncReadExt::chain(&head[..], &mut incoming);
-                let answer = if len > KAFKA_REQUEST_BYTES_MAX {
-                    handlers.begin_in_parts(&mut incoming, len, caller).await?
-                } else {
-                    let (request, room) = next_request(handlers, &mut incoming, len).await?;
-                    handlers.begin(request, caller, Some(room)).await.map_err(to_io)?
-                };
-                if answers.send(answer).await.is_err() {
+                let Some(answer) = handlers.take_request(&mut inbox, len, caller).await? else { break };
+                if inbox.during(answers.send(answer)).await.is_err() {
                     break;
                 }
             }
@@ -208,16 +203,6 @@ pub(super) async fn next_len<S: AsyncRead + Unpin>(incoming: &mut S) -> io::Resu
         Ok(Err(error)) => Err(error),
         Err(_) => Ok(None),
     }
-}
-
-/// The next request, and its room in the node's memory.
-async fn next_request<S: AsyncRead + Unpin>(
-    handlers: &Handlers,
-    incoming: &mut S,
-    len: usize,
-) -> io::Result<(Bytes, Reservation)> {
-    let room = handlers.room_for(len).await?;
-    Ok((timeout(BODY_TIMEOUT, read_whole(incoming, len)).await??, room))
 }
 
 /// So many bytes.
@@ -306,7 +291,7 @@ impl Header {
     /// The answer to a request to produce, if one is wanted.
     pub(super) fn produced(&self, mut response: ProduceResponse, wants_answer: bool) -> Answer {
         self.caller.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
-        response.throttle_time_ms = self.throttle_time_ms(QuotaKind::Produce);
+        response.throttle_time_ms = self.produce_throttle_ms();
         match produce::refusal(&response).filter(|_| !wants_answer) {
             Some(refused) => Err(End::Unheard(refused.error_message.clone().unwrap_or_default())),
             None if wants_answer => self.answer(&response, Vec::new()),
@@ -316,6 +301,28 @@ impl Header {
 }
 
 impl Handlers {
+    /// Reads and begins the next request. `None` if the client has gone while a Produce waited.
+    async fn take_request<'a, S: AsyncRead + Unpin>(
+        &'a self,
+        inbox: &mut Inbox<S>,
+        len: usize,
+        caller: &Arc<Caller>,
+    ) -> io::Result<Option<BoxFuture<'a, Answer>>> {
+        let mut patience = inbox.patience_of_next(len, caller).await?;
+        let Some(allowed) = patience.await_quota(inbox, len).await else { return Ok(None) };
+        if allowed.is_err() || len > KAFKA_REQUEST_BYTES_MAX {
+            return self.begin_in_parts(inbox, len, caller, &mut patience).await;
+        }
+        let room = match patience.wait(inbox, self.room_for(len)).await {
+            Some(Ok(room)) => room?,
+            Some(Err(_)) => return self.begin_in_parts(inbox, len, caller, &mut patience).await,
+            None => return Ok(None),
+        };
+        let request = timeout(BODY_TIMEOUT, read_whole(inbox, len)).await??;
+        let begun = self.begin(request, caller, Some(room), patience.deadline_to_submit(inbox));
+        patience.unless_gone(inbox, begun).await.transpose().map_err(to_io)
+    }
+
     /// Room for so much of a request, once there is some.
     pub(super) async fn room_for(&self, len: usize) -> io::Result<Reservation> {
         let room = match len > SMALL_BYTES_MAX {
@@ -345,6 +352,7 @@ impl Handlers {
         mut request: Bytes,
         client: &Arc<Caller>,
         room: Option<Reservation>,
+        deadline: Option<Instant>,
     ) -> Result<BoxFuture<'a, Answer>, End> {
         let whole = request.clone();
         let header = match Header::read(&mut request, client)? {
@@ -368,7 +376,7 @@ impl Handlers {
         if header.api.key == apis::PRODUCE {
             let request: ProduceRequest = header.body(request)?;
             let wants_answer = request.acks != NO_ACKS;
-            let outcome = self.produce(&header, request).await;
+            let outcome = self.produce(&header, request, deadline).await;
             return Ok(Box::pin(async move {
                 let answer = outcome.await;
                 drop(room);

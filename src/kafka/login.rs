@@ -41,7 +41,7 @@ impl Handlers {
             let mut request = timeout(BODY_TIMEOUT, read_whole(stream, wanted)).await??;
             match request.first_chunk().copied().map(i16::from_be_bytes) {
                 Some(API_VERSIONS) => {
-                    let answer = self.begin(request, caller, None).await.map_err(to_io)?.await;
+                    let answer = self.begin(request, caller, None, None).await.map_err(to_io)?.await;
                     caller.responding(&self.service);
                     send(stream, answer).await?;
                 }

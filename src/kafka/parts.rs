@@ -3,12 +3,16 @@
 //!
 //! Such a request is never buffered in full, or a few clients could exhaust the node's memory budget. Each batch is
 //! submitted as it arrives, and the bytes in flight are limited.
+//!
+//! A refused request of any size also comes through here, because skipping its batches takes no memory.
 
 use super::codec::Malformed;
 use super::connection::{read_whole, to_io, Answer, Caller, Header, BODY_TIMEOUT};
-use super::errors::MESSAGE_TOO_LARGE;
+use super::errors::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};
+use super::inbox::Inbox;
 use super::messages::{ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, ProducedTopic, RecordsTopic};
 use super::one_address::add;
+use super::patience::Patience;
 use super::produce::{failed, NO_ACKS};
 use super::topic_ref::RECORDS_BY_ID;
 use super::{apis, Handlers};
@@ -20,23 +24,24 @@ use futures::FutureExt;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader, Take};
 use tokio::time::timeout;
 
 /// More than the fields before the first topic take.
-const HEAD_BYTES: usize = 128 << 10;
+pub(super) const HEAD_BYTES: usize = 128 << 10;
 /// Bytes of one request whose outcome is waited for at a time.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
 /// Partitions in one request.
 const PARTITIONS_MAX: usize = 100_000;
 
 /// The fields of a request as they arrive.
-struct Arriving<S> {
-    incoming: S,
+struct Arriving<'a, S> {
+    incoming: BufReader<Take<&'a mut Inbox<S>>>,
+    patience: &'a mut Patience,
     is_flexible: bool,
 }
 
-impl<S: AsyncRead + Unpin> Arriving<S> {
+impl<S: AsyncRead + Unpin> Arriving<'_, S> {
     async fn varint(&mut self) -> io::Result<u32> {
         let mut value = 0_u64;
         for shift in (0..35).step_by(7) {
@@ -106,10 +111,11 @@ impl InFlight {
         self.outcomes.push_back((bytes, outcome));
     }
 
-    /// Waits for the oldest one; false if there is none.
+    /// Waits for the oldest one; false if there is none. Cancelling it loses nothing.
     async fn wait(&mut self) -> bool {
-        let Some((bytes, outcome)) = self.outcomes.pop_front() else { return false };
-        let response = outcome.await;
+        let Some((bytes, outcome)) = self.outcomes.front_mut() else { return false };
+        let (bytes, response) = (*bytes, outcome.await);
+        self.outcomes.pop_front();
         response.responses.into_iter().for_each(|topic| add(&mut self.done.responses, topic));
         self.bytes -= bytes;
         true
@@ -117,19 +123,22 @@ impl InFlight {
 }
 
 impl Handlers {
-    /// Takes a request of `len` bytes as it arrives. The returned future has the answer.
+    /// Takes a request of `len` bytes as it arrives. The returned future has the answer. `None` if the client has gone.
     pub(super) async fn begin_in_parts<S: AsyncRead + Unpin>(
         &self,
-        incoming: &mut S,
+        inbox: &mut Inbox<S>,
         len: usize,
         caller: &Arc<Caller>,
-    ) -> io::Result<BoxFuture<'static, Answer>> {
-        let mut head = timeout(BODY_TIMEOUT, read_whole(incoming, HEAD_BYTES)).await??;
+        patience: &mut Patience,
+    ) -> io::Result<Option<BoxFuture<'static, Answer>>> {
+        let head_len = HEAD_BYTES.min(len);
+        let mut head = timeout(BODY_TIMEOUT, read_whole(inbox, head_len)).await??;
         let header = Header::read(&mut head, caller).map_err(to_io)?.ok().filter(|one| one.api.key == apis::PRODUCE);
         let header = header.ok_or_else(|| to_io(Malformed("it is too long")))?;
-        let rest = (&head[..]).chain(incoming.take((len - HEAD_BYTES) as u64));
+        let unread = len - head_len + head.len();
+        inbox.put_back(head);
         let is_flexible = header.api.is_flexible(header.version);
-        let mut arriving = Arriving { incoming: BufReader::new(rest), is_flexible };
+        let mut arriving = Arriving { incoming: BufReader::new(inbox.take(unread as u64)), patience, is_flexible };
 
         let transactional_id = match header.version {
             ..=2 => None,
@@ -145,50 +154,65 @@ impl Handlers {
                     let topics = vec![ProduceTopic { name: name.clone(), partitions: vec![partition] }];
                     ProduceRequest { transactional_id: transactional_id.clone(), acks, timeout_ms, topics }
                 };
-                self.take_part(&header, &mut arriving, &name, request, &mut under_way).await?;
+                if self.take_part(&header, &mut arriving, &name, request, &mut under_way).await?.is_none() {
+                    return Ok(None);
+                }
+                arriving.skip_tagged().await?;
             }
             arriving.skip_tagged().await?;
         }
         arriving.skip_tagged().await?;
         arriving.pass_over(len).await?;
-        Ok(Box::pin(async move {
+        Ok(Some(Box::pin(async move {
             while under_way.wait().await {}
             header.produced(under_way.done, acks != NO_ACKS)
-        }))
+        })))
     }
 
-    /// Hands over the next partition's batch.
+    /// Submits or refuses the next partition's batch. `None` if the client has gone.
     async fn take_part<S: AsyncRead + Unpin>(
         &self,
         header: &Header,
-        arriving: &mut Arriving<S>,
+        arriving: &mut Arriving<'_, S>,
         name: &RecordsTopic,
         request: impl FnOnce(ProducePartition) -> ProduceRequest,
         under_way: &mut InFlight,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<()>> {
         let (index, len) = (arriving.incoming.read_i32().await?, arriving.len(false).await?);
-        if len > BATCH_BYTES_MAX {
-            timeout(BODY_TIMEOUT, arriving.pass_over(len)).await??;
-            let refused = BatchError::TooLong { len, max: BATCH_BYTES_MAX }.to_string();
-            self.refuse(header, MESSAGE_TOO_LARGE, &format_args!("topic {:?}: {refused}", name.named(&self.service)));
-            let partitions = vec![failed(index, MESSAGE_TOO_LARGE, refused)];
-            let responses = vec![ProducedTopic { name: name.clone(), partitions }];
-            let refused = ProduceResponse { responses, throttle_time_ms: 0 };
-            under_way.add(0, std::future::ready(refused).boxed());
-            return arriving.skip_tagged().await;
-        }
-        // A large batch may wait long for memory, so the earlier ones release theirs first.
-        while (len > SMALL_BYTES_MAX || under_way.bytes + len > IN_FLIGHT_BYTES) && under_way.wait().await {}
-        let room = self.room_for(len).await?;
+        let room = if len > BATCH_BYTES_MAX {
+            Err((MESSAGE_TOO_LARGE, BatchError::TooLong { len, max: BATCH_BYTES_MAX }.to_string()))
+        } else {
+            let room = async {
+                // A large batch may wait long for memory, so the earlier ones release theirs first.
+                while (len > SMALL_BYTES_MAX || under_way.bytes + len > IN_FLIGHT_BYTES) && under_way.wait().await {}
+                self.room_for(len).await
+            };
+            let Some(room) = arriving.patience.wait(arriving.incoming.get_mut().get_mut(), room).await else {
+                return Ok(None);
+            };
+            room.map_err(|refusal| (NOT_ENOUGH_REPLICAS, refusal))
+        };
+        let room = match room {
+            Ok(room) => room?,
+            Err((code, text)) => {
+                timeout(BODY_TIMEOUT, arriving.pass_over(len)).await??;
+                self.refuse(header, code, &format_args!("topic {:?}: {text}", name.named(&self.service)));
+                let responses = vec![ProducedTopic { name: name.clone(), partitions: vec![failed(index, code, text)] }];
+                under_way.add(0, std::future::ready(ProduceResponse { responses, throttle_time_ms: 0 }).boxed());
+                return Ok(Some(()));
+            }
+        };
         let batch: Bytes = timeout(BODY_TIMEOUT, read_whole(&mut arriving.incoming, len)).await??;
-        arriving.skip_tagged().await?;
-        let outcome = self.produce(header, request(ProducePartition { index, records: Some(batch) })).await;
+        let (inbox, request) =
+            (arriving.incoming.get_mut().get_mut(), request(ProducePartition { index, records: Some(batch) }));
+        let submitted = self.produce(header, request, arriving.patience.deadline_to_submit(inbox));
+        let Some(outcome) = arriving.patience.unless_gone(inbox, submitted).await else { return Ok(None) };
         let outcome = async move {
             let outcome = outcome.await;
             drop(room);
             outcome
         };
         under_way.add(len, outcome.boxed());
-        Ok(())
+        Ok(Some(()))
     }
 }

@@ -4,6 +4,7 @@
 use super::connection::Header;
 use super::errors::{self, code_of, code_of_produced};
 use super::messages::*;
+use super::patience::{self, TOO_LATE};
 use super::{one_address, Handlers};
 use balsa_batch::{is_transactional, peek, BatchProducer};
 use balsa_common::access::Operation;
@@ -13,6 +14,7 @@ use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
 use std::future::{ready, Future};
+use tokio::time::Instant;
 
 /// With `acks=0` the client expects no response.
 pub(super) const NO_ACKS: i16 = 0;
@@ -48,13 +50,15 @@ impl TransactionalWriter {
 }
 
 impl Handlers {
-    /// Submits the request's batches in order. The returned future resolves to the response.
+    /// Submits the request's batches in order, and refuses those that still wait at the deadline. The returned future resolves
+    /// to the response.
     pub(super) async fn produce(
         &self,
         header: &Header,
         mut request: ProduceRequest,
+        deadline: Option<Instant>,
     ) -> impl Future<Output = ProduceResponse> + Send + use<> {
-        let refused = match request.acks {
+        let mut refused = match request.acks {
             -1..=1 if request.transactional_id.is_none() || self.service.supports(LEVEL_OF_TRANSACTIONS) => None,
             -1..=1 => Some((errors::INVALID_REQUEST, "transactions need feature level 4: upgrade all nodes")),
             _ => Some((
@@ -62,10 +66,13 @@ impl Handlers {
                 "acks must be 0, 1 or all; Balsa replicates to a majority in each case",
             )),
         };
-        let elsewhere = match refused.is_none() && self.forwards_requests(header) {
-            true => self.forward_produce(header, &mut request).await,
-            false => Vec::new(),
-        };
+        let mut elsewhere = Vec::new();
+        if refused.is_none() && self.forwards_requests(header) {
+            request.timeout_ms = patience::timeout_ms_until(deadline);
+            elsewhere = self.forward_produce(header, &mut request).await;
+            let is_late = deadline.is_some_and(|deadline| Instant::now() > deadline);
+            refused = is_late.then_some((errors::NOT_ENOUGH_REPLICAS, TOO_LATE));
+        }
         let (mut outcomes, id) = (Vec::new(), request.transactional_id.as_deref());
         for ProduceTopic { name, partitions } in request.topics {
             let mut of_topic: Vec<PendingPartition> = Vec::new();
@@ -74,7 +81,8 @@ impl Handlers {
                 let submitted = match refused.or_else(|| old_format(&records)).or_else(|| self.lacks_id(id, &records)) {
                     Some((code, text)) => Err((code, text.to_owned())),
                     None => {
-                        let submitted = self.submit(header, id, &name, index, records).await;
+                        let submitted =
+                            patience::before(deadline, self.submit(header, id, &name, index, records)).await;
                         submitted.map_err(|error| match name.code_of(&error, code_of(&error)) {
                             errors::UNKNOWN_TOPIC_ID => {
                                 (errors::UNKNOWN_TOPIC_ID, "no topic has this id: it was deleted".into())

@@ -12,10 +12,10 @@ const RATE: usize = 400 << 10;
 const RECORD_BYTES: usize = 200 << 10;
 const RECORDS: usize = 5;
 
-/// The burst of one second and the last batch need no wait.
+/// The burst of one second, a tolerated debt of 20 ms and the last batch need no wait.
 #[track_caller]
 fn assert_throttled(began: Instant, records: usize) {
-    let seconds_min = ((records - 1) * RECORD_BYTES - RATE) as f64 / RATE as f64;
+    let seconds_min = ((records - 1) * RECORD_BYTES - RATE) as f64 / RATE as f64 - 0.02;
     assert!(began.elapsed().as_secs_f64() >= seconds_min, "{records} records in {:?}", began.elapsed());
 }
 
@@ -50,9 +50,12 @@ async fn appends_and_reads_stay_below_the_quota_of_their_client_id_and_keep_thei
     let (before, same) = (waits(), slow.clone());
     let waiting = tokio::spawn(async move { same.append("t", 0, batch, &conditions).await });
     wait_for("the append to be throttled", || (waits() != before).then_some(()));
-    assert_eq!(slow.tail("t", 0, false).await.unwrap().tail.0, RECORDS as u64 + 1);
+    let mut builder = BatchBuilder::new();
+    builder.push(RecordRef { key: None, value: Some(b"x"), headers: &[], timestamp: TimestampMs(1) }).unwrap();
+    let small = slow.append("t", 0, builder.build(), &AppendConditions::default()).await.unwrap();
+    assert_eq!(small.offset.0, RECORDS as u64 + 1, "a small append does not wait for the large ones");
     done(&cluster, "quota delete --client-id slow");
-    assert_eq!(waiting.await.unwrap().unwrap().offset.0, RECORDS as u64 + 1);
+    assert_eq!(waiting.await.unwrap().unwrap().offset.0, RECORDS as u64 + 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

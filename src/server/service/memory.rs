@@ -38,6 +38,9 @@ pub struct Reservation(OwnedSemaphorePermit);
 /// A gigabyte of other requests may be ahead in the queue.
 const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 
+/// Without it, connections only know less about their clients. Nobody waits for it.
+const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
+
 struct LargeBudgets {
     requests: MemoryBudget,
     appends: MemoryBudget,
@@ -63,6 +66,7 @@ pub struct Memory<'a> {
 pub(super) struct MemoryState {
     request_room: MemoryBudget,
     read_room: MemoryBudget,
+    read_ahead: MemoryBudget,
     large: LargeBudgets,
 }
 
@@ -71,6 +75,7 @@ impl Default for MemoryState {
         MemoryState {
             request_room: MemoryBudget::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
             read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
+            read_ahead: MemoryBudget::new(READ_AHEAD_BYTES_MAX, "waiting requests"),
             large: LargeBudgets::default(),
         }
     }
@@ -96,6 +101,13 @@ impl Memory<'_> {
     /// Memory for a request, if it is available at once.
     pub(super) fn room_now(self, bytes: usize) -> Result<Reservation, Cause> {
         self.state.request_room.take_now(bytes)
+    }
+
+    /// Memory for bytes that a connection reads while it waits, if there is any now. It has its own budget, so that throttled
+    /// clients take none from the others.
+    #[must_use]
+    pub fn room_to_read_ahead(self, bytes: usize) -> Option<Reservation> {
+        self.state.read_ahead.take_now(bytes).ok()
     }
 
     /// Room for an answer that another node gives.

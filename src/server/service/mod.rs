@@ -61,7 +61,7 @@ pub use monitoring::{
     TopicFigures, TopicHere, TopicPlacement,
 };
 pub use nodes::Nodes;
-pub use quotas::Quotas;
+pub use quotas::{QuotaShare, Quotas};
 pub use reads::{Found, Position, ReadAnswer, ReadRequest, ReadRoutes, Reads, CONFIRMATIONS_AT_ONCE};
 pub use recovery::{Recovery, RecoveryPlan};
 pub use target::Target;

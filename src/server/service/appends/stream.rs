@@ -245,7 +245,7 @@ impl AppendStream {
             self.hand_over_ready().await;
             self.standing = None; // the leader may change during the wait
         }
-        let held = self.service.memory().room_to_append(batch.len()).await?;
+        let held = unless_gone(&self.answers.to, self.service.memory().room_to_append(batch.len())).await?;
         let target = self.target(&topic, partition).await?;
         let mut entries = Vec::new();
         let checked = commands(&target, batch, conditions, batches as usize, &mut entries);
@@ -310,7 +310,7 @@ impl AppendStream {
         if let Some(last) = self.last_target.clone().filter(is_same) {
             return self.service.access().permit_at(Operation::Write, &last).map(|()| last);
         }
-        let target = self.service.target_for(Operation::Write, topic, partition).await?;
+        let target = unless_gone(&self.answers.to, self.service.target_for(Operation::Write, topic, partition)).await?;
         self.last_target = Some(target.clone());
         Ok(target)
     }
@@ -347,6 +347,18 @@ impl AppendStream {
     fn answer(&mut self, place: BatchRange, outcome: Result<Acknowledgement, ServiceError>) {
         self.service.appends().count_outcome(&outcome, place.batches);
         self.answers.queued.push(NumberedOutcome { place, outcome });
+    }
+}
+
+/// Ends a wait that precedes a proposal when the client has gone. It may have sent the same batch on another stream.
+async fn unless_gone<T, E: From<Cause>>(
+    answers: &mpsc::Sender<Answered>,
+    wait: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    tokio::select! {
+        biased;
+        result = wait => result,
+        () = answers.closed() => Err(Cause::Overloaded("the client closed its stream while a batch waited".into()).into()),
     }
 }
 

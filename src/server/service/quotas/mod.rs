@@ -4,6 +4,8 @@
 
 mod throttle;
 
+pub use throttle::QuotaShare;
+
 use super::{Cause, Service, ServiceError};
 use crate::router::Router;
 use balsa_common::access::{Kind, Operation};

@@ -7,15 +7,17 @@
 //! wait ends, and a read when its size is known.
 
 mod buckets;
+mod share;
 
 pub(super) use buckets::Buckets;
+pub use share::QuotaShare;
 
 use super::Quotas;
 use crate::service::{Cause, Service, ServiceError};
 use balsa_common::metrics::Counter;
 use balsa_state::catalog::QuotaKind;
-use buckets::{Bucket, BucketKey, Waiters};
-use std::sync::atomic::Ordering::Relaxed;
+use buckets::{BucketKey, Debtor, SharedBucket};
+use share::PAUSE_MAX;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
@@ -26,22 +28,15 @@ const DEFAULT_CLIENT_ID: &str = "balsa";
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
 /// Shorter than the time after which clients take a node for stalled.
 const BRIEF_WAIT: Duration = Duration::from_millis(500);
-/// Small requests then proceed in groups, and share their commits.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// A waiting request notices a changed quota after this time.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// A request among the waiters of a bucket. It may be cancelled at any time.
+/// Counts the time of a wait, even if it is cancelled.
 struct Waiting<'a> {
-    waiters: Arc<Waiters>,
-    bytes: usize,
     since: Instant,
     waited_ms: &'a Counter,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.waiters.bytes.fetch_sub(self.bytes, Relaxed);
         self.waited_ms.add(self.since.elapsed().as_millis() as u64);
     }
 }
@@ -64,10 +59,10 @@ impl Quotas<'_> {
     }
 
     /// `None` if the caller has no such quota.
-    fn with_bucket<T>(self, kind: QuotaKind, change: impl FnOnce(&mut Bucket) -> T) -> Option<T> {
+    fn bucket(self, kind: QuotaKind) -> Option<Arc<SharedBucket>> {
         let key = self.bucket_key(kind)?;
         let mut buckets = self.state.quota_buckets[kind as usize].lock().unwrap_or_else(PoisonError::into_inner);
-        Some(change(buckets.get(key, Instant::now())))
+        Some(buckets.get(key, Instant::now()))
     }
 
     fn bucket_key(self, kind: QuotaKind) -> Option<BucketKey> {
@@ -81,16 +76,36 @@ impl Quotas<'_> {
         })
     }
 
-    /// Charges `bytes` and returns true, unless the caller has to wait.
+    /// Charges a stream or connection for `bytes` that it produces, and returns true, unless it has to wait.
     #[must_use]
-    pub fn try_quota(self, kind: QuotaKind, bytes: usize) -> bool {
-        self.with_bucket(kind, |bucket| !bucket.has_waiters() && bucket.try_charge(bytes)).unwrap_or(true)
+    pub fn try_share(self, share: &QuotaShare, bytes: usize) -> bool {
+        self.try_charge(QuotaKind::Produce, share, bytes)
     }
 
-    /// Waits until the caller is within its quota, and charges `bytes`. A cancelled call charges nothing.
+    /// Waits until a stream or connection is within its share, and charges `bytes`. A cancelled call charges nothing.
+    pub async fn await_share(self, share: &QuotaShare, bytes: usize) {
+        if !self.try_share(share, bytes) {
+            Box::pin(self.queue_for_quota(QuotaKind::Produce, share, bytes)).await;
+        }
+    }
+
+    /// How long the next request of a stream or connection would wait for its earlier ones.
+    #[must_use]
+    pub fn share_delay(self, share: &QuotaShare) -> Duration {
+        let Some(bucket) = self.bucket(QuotaKind::Produce) else { return Duration::ZERO };
+        share.debtor_in(&bucket).map_or(Duration::ZERO, |debtor| bucket.at(Instant::now()).delay(debtor))
+    }
+
+    /// [`Quotas::try_share`] for a single call.
+    #[must_use]
+    pub fn try_quota(self, kind: QuotaKind, bytes: usize) -> bool {
+        self.try_charge(kind, &QuotaShare::default(), bytes)
+    }
+
+    /// [`Quotas::await_share`] for a single call. A read passes zero bytes.
     pub async fn await_quota(self, kind: QuotaKind, bytes: usize) {
         if !self.try_quota(kind, bytes) {
-            Box::pin(self.queue_for_quota(kind, bytes)).await;
+            Box::pin(self.queue_for_quota(kind, &QuotaShare::default(), bytes)).await;
         }
     }
 
@@ -102,22 +117,30 @@ impl Quotas<'_> {
         if self.try_quota(kind, bytes) {
             return Ok(());
         }
-        Box::pin(timeout(BRIEF_WAIT, self.queue_for_quota(kind, bytes))).await.map_err(|_| self.over_quota(kind))
+        let share = QuotaShare::default();
+        let waited = Box::pin(timeout(BRIEF_WAIT, self.queue_for_quota(kind, &share, bytes))).await;
+        waited.map_err(|_| self.over_quota(kind))
     }
 
-    async fn queue_for_quota(self, kind: QuotaKind, bytes: usize) {
-        let Some(waiters) = self.with_bucket(kind, |bucket| bucket.waiters.clone()) else { return };
+    fn try_charge(self, kind: QuotaKind, share: &QuotaShare, bytes: usize) -> bool {
+        self.bucket(kind).is_none_or(|bucket| share.try_charge(&bucket, bytes))
+    }
+
+    async fn queue_for_quota(self, kind: QuotaKind, share: &QuotaShare, bytes: usize) {
         let counts = &self.service.metrics().throttled[kind as usize];
         counts.waits.add(1);
-        waiters.bytes.fetch_add(bytes, Relaxed);
-        let waiting = Waiting { waiters, bytes, since: Instant::now(), waited_ms: &counts.waited_ms };
-        let _first = waiting.waiters.first.lock().await;
-        let delay = || self.with_bucket(kind, |bucket| (!bucket.try_charge(bytes)).then(|| bucket.delay(0)));
-        while let Some(Some(delay)) = delay() {
+        let _waiting = Waiting { since: Instant::now(), waited_ms: &counts.waited_ms };
+        while let Some(bucket) = self.bucket(kind) {
+            let quota_changed = async {
+                while self.bucket(kind).is_some_and(|current| Arc::ptr_eq(&current, &bucket)) {
+                    sleep(PAUSE_MAX).await;
+                }
+            };
             tokio::select! {
                 biased;
                 () = self.service.stopped() => return,
-                () = sleep(delay.clamp(PAUSE_MIN, PAUSE_MAX)) => {}
+                () = share.charge(&bucket, bytes) => return,
+                () = quota_changed => {}
             }
         }
     }
@@ -129,23 +152,24 @@ impl Quotas<'_> {
         Cause::Overloaded(format!("client id `{id:.100}` is over its {name} quota (see `balsa quota list`)")).into()
     }
 
-    /// How long the caller's next request would wait.
+    /// How long the caller's next read would wait.
     #[must_use]
-    pub fn quota_delay(self, kind: QuotaKind) -> Duration {
-        self.with_bucket(kind, |bucket| bucket.delay(bucket.waiters.bytes.load(Relaxed))).unwrap_or_default()
+    pub fn read_delay(self) -> Duration {
+        self.bucket(QuotaKind::Consume).map_or(Duration::ZERO, |bucket| bucket.at(Instant::now()).delay(Debtor::COMMON))
     }
 
     /// Lowers the size of a read, so that a large response is not followed by a long silence.
     #[must_use]
     pub fn limit_to_quota(self, bytes_max: usize) -> usize {
-        self.with_bucket(QuotaKind::Consume, |bucket| bucket.response_bytes_max().min(bytes_max)).unwrap_or(bytes_max)
+        let bucket = self.bucket(QuotaKind::Consume);
+        bucket.map_or(bytes_max, |bucket| bucket.at(Instant::now()).response_bytes_max().min(bytes_max))
     }
 
     /// Charges the parts of a response. Without a quota, their sizes are not computed.
     pub fn charge_consumed(self, sizes: impl Iterator<Item = usize>) {
-        if self.bucket_key(QuotaKind::Consume).is_some() {
+        if let Some(bucket) = self.bucket(QuotaKind::Consume) {
             let bytes = sizes.sum();
-            self.with_bucket(QuotaKind::Consume, |bucket| bucket.charge(bytes));
+            bucket.at(Instant::now()).charge(Debtor::COMMON, bytes);
         }
     }
 }
