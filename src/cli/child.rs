@@ -1,8 +1,7 @@
 //! Runs the user's command as a child process, and terminates it on request.
 
-use bytes::Bytes;
-use std::io::{self, Write};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::io;
+use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 /// The longest pause between checks for its exit.
@@ -75,69 +74,6 @@ impl Running {
     pub fn end(&mut self) {
         let _ = self.child.kill(); // one that has ended meanwhile is fine
     }
-}
-
-/// A command in its own process group, where a terminal's Ctrl-C does not reach it. The group is killed when this value is
-/// dropped, or this process dies.
-pub(super) struct Supervised {
-    pub running: Running,
-    _watchdog: Option<Watchdog>,
-}
-
-impl Supervised {
-    pub fn start(command: &mut Command, input: Bytes) -> io::Result<Supervised> {
-        let mut watchdog = Watchdog::start()?;
-        let mut child = spawn_in_own_group(command)?;
-        if let Some(pipe) = watchdog.as_mut().and_then(|watchdog| watchdog.0.stdin.as_mut()) {
-            let _ = writeln!(pipe, "{}", child.id());
-        }
-        let mut stdin = child.stdin.take().expect("its input is a pipe");
-        let running = Running {
-            child,
-            #[cfg(unix)]
-            is_group: true,
-        };
-        let supervised = Supervised { running, _watchdog: watchdog };
-        // The command may read slowly or never. The write fails once it has exited.
-        std::thread::Builder::new().spawn(move || stdin.write_all(&input))?;
-        Ok(supervised)
-    }
-}
-
-impl Drop for Supervised {
-    fn drop(&mut self) {
-        self.running.end();
-    }
-}
-
-/// A process that reads the id of a process group, and kills that group when its input closes. Unlike Linux's parent-death
-/// signal, this includes the command's children.
-struct Watchdog(Child);
-
-impl Watchdog {
-    /// `None` on a system without a shell.
-    fn start() -> io::Result<Option<Watchdog>> {
-        const SCRIPT: &str = r#"trap '' HUP INT TERM; read group || exit; read rest; kill -s KILL -- "-$group""#;
-        match spawn_in_own_group(
-            Command::new("/bin/sh").args(["-c", SCRIPT]).stdout(Stdio::null()).stderr(Stdio::null()),
-        ) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            spawned => spawned.map(|child| Some(Watchdog(child))),
-        }
-    }
-}
-
-impl Drop for Watchdog {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-fn spawn_in_own_group(command: &mut Command) -> io::Result<Child> {
-    #[cfg(unix)]
-    std::os::unix::process::CommandExt::process_group(command, 0);
-    command.stdin(Stdio::piped()).spawn()
 }
 
 /// Its exit code; as a shell says it where a signal has ended it.

@@ -130,6 +130,9 @@ pub fn main() -> ExitCode {
     if let Some(line) = std::env::var_os(completions::LINE_ENV) {
         return completions::print_topics(&line.to_string_lossy());
     }
+    if std::env::args_os().nth(1).is_some_and(|first| first == work::supervisor::ARGUMENT) {
+        return work::supervisor::main(&Vec::from_iter(std::env::args_os().skip(2)));
+    }
     let cli = match parse_arguments(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {

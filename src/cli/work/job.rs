@@ -3,14 +3,17 @@
 //! A lock is renewed after a third of its duration. Without a renewal, the command gets SIGTERM when a fifth is left, and
 //! SIGKILL when a tenth is left, so it has exited before another worker can get the record.
 
+use super::input::{DecodeError, Input, Record};
+use super::process::{self, Process};
 use super::{report, Control, WorkArgs, GRACE, QUIET_OUTAGE};
-use crate::child::Supervised;
 use crate::exit::Failure;
 use balsa_client::{Acknowledged, Job};
 use balsa_common::backoff::Backoff;
+use balsa_common::moment::duration_text;
 use balsa_common::wire::acknowledge_request::Action;
+use std::future::pending;
 use std::io;
-use std::process::{Command, ExitStatus};
+use std::process::ExitStatus;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,7 +27,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 enum Ending {
     Exited(ExitStatus),
     /// The command was stopped, for this reason.
-    Unlocked(String),
+    Stopped(String),
+    /// The command could not run or be observed, for this reason.
+    Failed(String),
     /// The command did not get its chance, so the delivery does not count.
     Cancelled,
 }
@@ -37,7 +42,11 @@ pub(super) async fn run(mut job: Job, slot: OwnedSemaphorePermit, args: &WorkArg
             args.topic, args.group
         )));
     }
-    let ending = execute(&mut job, args, control).await;
+    let mut stderr = Vec::new();
+    let ending = match prepare(&mut job, args, control).await {
+        Ok(input) => execute(&mut job, input, &mut stderr, args, control).await,
+        Err(ending) => Ok(ending),
+    };
     // As after `| head`: every command would fail, and use up the deliveries of the whole queue.
     let is_output_closed = is_output_closed();
     if is_output_closed {
@@ -47,10 +56,11 @@ pub(super) async fn run(mut job: Job, slot: OwnedSemaphorePermit, args: &WorkArg
         Ok(Ending::Exited(status)) if status.success() => (Action::Accept, None),
         Ok(Ending::Exited(_)) if is_output_closed => (Action::Return, None),
         Ok(Ending::Exited(status)) if status.code() == Some(REJECT_CODE) => {
-            (Action::Reject, Some("rejected".to_owned()))
+            (Action::Reject, Some(format!("rejected ({status})")))
         }
         Ok(Ending::Exited(status)) => (Action::Release, Some(format!("failed ({status})"))),
-        Ok(Ending::Unlocked(reason)) => (Action::Release, Some(format!("stopped ({reason})"))),
+        Ok(Ending::Stopped(why)) => (Action::Release, Some(format!("stopped ({why})"))),
+        Ok(Ending::Failed(why)) => (Action::Release, Some(format!("failed ({why})"))),
         Ok(Ending::Cancelled) => (Action::Return, None),
         Err(error) => {
             control.fail(Failure::failed(format!("cannot run {:?}: {error}", args.command[0])));
@@ -66,6 +76,9 @@ pub(super) async fn run(mut job: Job, slot: OwnedSemaphorePermit, args: &WorkArg
             Some(topic) => format!("it goes to topic {topic}"),
             None => "it is dropped; use --dead-letters to keep such records".to_owned(),
         };
+        let reason = process::reason(&stderr, &problem);
+        // The command has printed the other lines itself.
+        let problem = reason.lines().last().unwrap_or_default();
         report(&format!("{name}, delivery {} of {}: {problem}; {next}", job.delivery_count, job.delivery_limit));
         if !is_final {
             let doubled = args.retry_delay.saturating_mul(2_u32.saturating_pow(job.delivery_count.saturating_sub(1)));
@@ -81,7 +94,6 @@ pub(super) async fn run(mut job: Job, slot: OwnedSemaphorePermit, args: &WorkArg
     }
 }
 
-#[cfg(unix)]
 fn is_output_closed() -> bool {
     use rustix::event::{poll, PollFd, PollFlags, Timespec};
     let (stdout, stderr) = (io::stdout(), io::stderr());
@@ -90,12 +102,31 @@ fn is_output_closed() -> bool {
         && outputs.iter().any(|it| it.revents().intersects(PollFlags::ERR | PollFlags::HUP))
 }
 
-#[cfg(not(unix))]
-fn is_output_closed() -> bool {
-    false
+async fn prepare(job: &mut Job, args: &WorkArgs, control: &Control) -> Result<Input, Ending> {
+    let input = Record::take_from(job).into_input(args, control.decoder.as_ref());
+    let input = tokio::select! {
+        biased;
+        () = control.draining.cancelled() => return Err(Ending::Cancelled),
+        input = input => input,
+        _ = keep_locked(job) => return Err(Ending::Cancelled),
+    };
+    input.map_err(|error| match error {
+        DecodeError::Value(error) => Ending::Failed(format!("cannot decode its value: {error}")),
+        DecodeError::Registry(failure) => {
+            control.fail(failure);
+            Ending::Cancelled
+        }
+    })
 }
 
-async fn execute(job: &mut Job, args: &WorkArgs, control: &Control) -> io::Result<Ending> {
+/// Sets `stderr` to the end of the command's standard error.
+async fn execute(
+    job: &mut Job,
+    input: Input,
+    stderr: &mut Vec<u8>,
+    args: &WorkArgs,
+    control: &Control,
+) -> io::Result<Ending> {
     // A slow response may have used up much of the lock.
     let is_stale = |job: &Job| job.lock_remaining() <= job.lock_duration / 2;
     if is_stale(job) {
@@ -104,25 +135,39 @@ async fn execute(job: &mut Job, args: &WorkArgs, control: &Control) -> io::Resul
     if is_stale(job) || control.draining.is_cancelled() {
         return Ok(Ending::Cancelled);
     }
-    let mut command = Command::new(&args.command[0]);
-    command.args(&args.command[1..]).envs([
-        ("BALSA_TOPIC", args.topic.clone()),
-        ("BALSA_PARTITION", job.partition.to_string()),
-        ("BALSA_OFFSET", job.offset.0.to_string()),
-        ("BALSA_DELIVERY", job.delivery_count.to_string()),
-    ]);
-    let mut child = Supervised::start(&mut command, job.value.take().unwrap_or_default())?;
+    let mut process = Process::start(&args.command, input, control.draining.clone())?;
+    let ending = await_exit(job, &mut process, args, control).await?;
+    // The worker's own standard error may be slow, and a process that cannot be killed may keep the pipe open.
+    tokio::select! {
+        biased;
+        _ = timeout(GRACE, process.stderr_closed()) => {}
+        _ = futures::future::join(keep_locked(job), pending::<()>()) => {}
+    }
+    *stderr = process.end_of_stderr();
+    Ok(ending)
+}
+
+/// Stops the command if it must not continue.
+async fn await_exit(job: &mut Job, process: &mut Process, args: &WorkArgs, control: &Control) -> io::Result<Ending> {
+    let out_of_time = async {
+        let Some(limit) = args.time_limit else { return pending().await };
+        sleep(limit).await;
+        format!("it exceeded the time limit of {}", duration_text(limit.as_millis() as u64))
+    };
     let ending = tokio::select! {
         biased;
-        status = child.running.ended() => return status.map(Ending::Exited),
+        status = process.exited() => {
+            return Ok(status?.map_or_else(|| Ending::Failed("its supervisor died".into()), Ending::Exited));
+        }
         () = control.aborting.cancelled() => Ending::Cancelled,
-        reason = keep_locked(job) => Ending::Unlocked(reason),
+        why = keep_locked(job) => Ending::Stopped(why),
+        why = out_of_time => Ending::Stopped(why),
     };
-    child.running.ask_to_end();
+    process.terminate();
     let grace = job.lock_remaining().saturating_sub(job.lock_duration / 10).min(GRACE);
-    if timeout(grace, child.running.ended()).await.is_err() {
-        child.running.end();
-        child.running.ended().await?;
+    if timeout(grace, process.exited()).await.is_err() {
+        process.kill();
+        process.exited().await?;
     }
     Ok(ending)
 }

@@ -2,13 +2,18 @@
 //!
 //! This file configures the group, and acquires as many records as there are free slots. `job` handles one record.
 
+mod descendants;
+mod input;
 mod job;
+mod process;
+pub(super) mod supervisor;
 
 use super::exit::Failure;
 use super::{signals, values, Common};
 use balsa_client::{Client, NewTopic, Reason, Topic, Worker};
 use balsa_common::backoff::Backoff;
 use balsa_common::limits::BATCH_BYTES_MAX;
+use balsa_pipe::schema::Decoder;
 use clap::Args;
 use std::ffi::OsString;
 use std::future::Future;
@@ -33,10 +38,14 @@ const QUIET_WAIT: Duration = Duration::from_secs(10);
 /// Run a command for each record of a work queue
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The command gets the record's value on standard input, and BALSA_TOPIC,
-BALSA_PARTITION, BALSA_OFFSET and BALSA_DELIVERY in its environment. Exit code 0
-accepts the record, 65 rejects it, and any other has it delivered again. Records
-are delivered at least once, in no fixed order. A new group starts at the oldest.
+The command gets the record's value on standard input. Its environment has
+BALSA_TOPIC, BALSA_PARTITION, BALSA_OFFSET, BALSA_DELIVERY, BALSA_HEADERS (as
+JSON), and BALSA_KEY, or BALSA_KEY_BASE64 for a binary key. BALSA_OMITTED names
+what is too large for a variable; --json has no such limit.
+
+Exit code 0 accepts the record, 65 rejects it, and any other has it delivered
+again. Records are delivered at least once, in no fixed order. A new group starts
+at the oldest. When a command exits, the processes that it started are killed.
 
 --dead-letters, --lock-time and --delivery-limit are saved, and apply to all
 workers of the group.
@@ -68,6 +77,17 @@ pub(super) struct WorkArgs {
     /// Pause after a failed attempt; it doubles each time
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = |text: &str| values::parse_ms(text).map(Duration::from_millis))]
     retry_delay: Duration,
+    /// Stop a command after this time, and count a failed attempt
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    time_limit: Option<Duration>,
+    /// Give the command the whole record, as a line of JSON
+    #[arg(long)]
+    json: bool,
+    /// Turn keys and values that have a schema into JSON
+    ///
+    /// Others stay unchanged. A value that cannot be decoded counts as a failed attempt. See `balsa schema`.
+    #[arg(long)]
+    decode: bool,
     /// Exit once the group has finished all records
     #[arg(long)]
     until_empty: bool,
@@ -85,6 +105,8 @@ struct Control {
     aborting: CancellationToken,
     /// The first reason to exit with an error.
     failure: Mutex<Option<Failure>>,
+    /// Set with `--decode`.
+    decoder: Option<tokio::sync::Mutex<Decoder>>,
     succeeded: AtomicU64,
     failed: AtomicU64,
 }
@@ -128,11 +150,14 @@ pub(super) async fn run(common: &Common, args: WorkArgs) -> Result<(), Failure> 
     if args.dead_letters.as_ref() == Some(&args.topic) {
         return Err(Failure::usage(format!("{} cannot be its own dead-letter topic", args.topic)));
     }
-    let (client, args, control) = (common.client()?, Arc::new(args), Arc::new(Control::default()));
+    let (client, args) = (common.client()?, Arc::new(args));
+    let decoder = args.decode.then(|| Decoder::new(&client).into());
+    let control = Arc::new(Control { decoder, ..Control::default() });
     let worker = client.worker(&args.topic, &args.group).await?;
     tokio::select! {
         biased;
         () = control.follow_signals() => {}
+        () = process::reap_children() => {}
         () = work(&client, &worker, &args, &control) => {}
     }
     worker.close().await;

@@ -21,7 +21,7 @@ const CACHED_IDS_MAX: usize = 4_096;
 const UNKNOWN_ID_EXPIRY: Duration = Duration::from_secs(5);
 const WARNINGS_MAX: u64 = 10;
 
-pub(crate) struct Decoder {
+pub struct Decoder {
     registry: RegistryClient,
     schemas: BTreeMap<u32, Schema>,
     /// Ids without a usable schema, with the reason.
@@ -30,7 +30,7 @@ pub(crate) struct Decoder {
 }
 
 /// A key or a value.
-pub(crate) struct Part<'a> {
+pub struct Part<'a> {
     stored: Option<&'a [u8]>,
     /// With the schema id.
     json: Option<(u32, Box<RawValue>)>,
@@ -39,7 +39,7 @@ pub(crate) struct Part<'a> {
     error: Option<String>,
 }
 
-pub(crate) struct Decoded<'a> {
+pub struct Decoded<'a> {
     pub key: Part<'a>,
     pub value: Part<'a>,
 }
@@ -57,7 +57,7 @@ impl Decoder {
         value: Option<&'a [u8]>,
         place: impl FnOnce() -> String,
     ) -> Result<Decoded<'a>, Failure> {
-        let decoded = Decoded { key: self.part(key).await?, value: self.part(value).await? };
+        let decoded = self.decode_quietly(key, value).await?;
         if let Some(error) = &decoded.value.error {
             self.failed_values += 1;
             if self.failed_values <= WARNINGS_MAX {
@@ -66,6 +66,15 @@ impl Decoder {
             }
         }
         Ok(decoded)
+    }
+
+    /// The same for a caller that handles [`Part::error`] itself.
+    pub async fn decode_quietly<'a>(
+        &mut self,
+        key: Option<&'a [u8]>,
+        value: Option<&'a [u8]>,
+    ) -> Result<Decoded<'a>, Failure> {
+        Ok(Decoded { key: self.part(key).await?, value: self.part(value).await? })
     }
 
     /// Fails if a value could not be decoded.
@@ -128,6 +137,11 @@ impl Part<'_> {
         self.json.as_ref().map(|(_, json)| json.get().as_bytes()).or(self.stored)
     }
 
+    /// Why it is unchanged although it begins with a schema id.
+    pub fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
     fn undecoded(&self) -> Option<&[u8]> {
         self.stored.filter(|_| self.json.is_none())
     }
@@ -171,7 +185,7 @@ enum Field<'a> {
 
 /// A [`JsonRecord`] whose key and value can be any JSON. `encoding` applies only to those without a schema id.
 #[derive(Serialize)]
-pub(crate) struct DecodedRecord<'a> {
+pub struct DecodedRecord<'a> {
     topic: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<u32>,

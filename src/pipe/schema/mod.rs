@@ -4,5 +4,5 @@ mod decode;
 mod encode;
 pub mod registry;
 
-pub(super) use decode::Decoder;
+pub use decode::{Decoded, Decoder};
 pub(super) use encode::{Encoder, EncodingArgs, Writer};

@@ -2,7 +2,7 @@
 
 use super::api::next_job;
 use crate::support::{expect, printed, run, send_signal, wait_for, Cluster, Scratch, Signal, BALSA};
-use rustix::process::{kill_process_group, Pid};
+use rustix::process::{kill_process_group, test_kill_process, Pid};
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Output, Stdio};
@@ -10,6 +10,10 @@ use std::process::{Child, Command, Output, Stdio};
 /// Prints its record from a child process, once the file `finish` exists.
 const GATED: &str =
     r#"value=$(cat); (echo started >&2; until [ -e finish ]; do sleep 0.05; done; echo "$value") & wait"#;
+
+/// Leaves an orphan in its own session, which keeps standard output open and writes its id to the file `daemon-OFFSET`.
+const DAEMON: &str = r#"(setsid sh -c 'echo $$ > daemon-$BALSA_OFFSET; exec sleep 600' &);
+    until [ -s daemon-$BALSA_OFFSET ]; do sleep 0.05; done"#;
 
 /// `balsa work jobs --as g`, in its own process group, as at a terminal.
 struct Work {
@@ -19,8 +23,13 @@ struct Work {
 
 impl Work {
     fn start(cluster: &Cluster, name: &str, options: &str, script: &str) -> Work {
-        let (dir, mut command) = (Scratch::new(&format!("queues-worker-{name}")), Command::new(BALSA));
+        let mut command = Command::new(BALSA);
         command.args(["work", "jobs", "--as", "g"]).args(options.split_whitespace()).args(["--", "sh", "-c", script]);
+        Work::spawn(cluster, name, command)
+    }
+
+    fn spawn(cluster: &Cluster, name: &str, mut command: Command) -> Work {
+        let dir = Scratch::new(&format!("queues-worker-{name}"));
         command.env("BALSA_SERVERS", cluster.servers().join(",")).current_dir(&dir.0).process_group(0);
         command.stdout(Stdio::piped()).stderr(File::create(dir.0.join("stderr")).unwrap());
         Work { child: command.spawn().unwrap(), dir }
@@ -120,11 +129,37 @@ async fn the_first_signal_lets_jobs_finish_and_the_second_returns_them() {
 #[tokio::test]
 async fn a_killed_worker_leaves_no_command_running_and_its_record_is_delivered_again() {
     let cluster = cluster_with("killed", 1, "a\n").await;
-    let work = Work::start(&cluster, "killed", "--lock-time 2s", GATED);
+    let work = Work::start(&cluster, "killed", "--lock-time 2s", &format!("{DAEMON}; {GATED}"));
     work.wait_to_say("started");
     send_signal(work.child.id(), Signal::Kill);
     assert_eq!(printed(&work.output()), "");
     assert!(next_job(&cluster.client().worker("jobs", "g").await.unwrap()).await.delivery_count > 1);
+}
+
+#[tokio::test]
+async fn the_end_of_a_job_kills_and_reaps_its_descendants_and_no_others() {
+    let cluster = cluster_with("descendants", 1, "a\nb\n").await;
+    let script = format!("{DAEMON}; [ $BALSA_OFFSET = 0 ] || {{ {GATED}; }}");
+    let work = Work::start(&cluster, "descendants", "--jobs 2 --until-empty", &script);
+    let exists = |offset: u32| {
+        let path = work.dir.0.join(format!("daemon-{offset}"));
+        let id = wait_for("the daemon", || fs::read_to_string(&path).ok()?.trim().parse().ok());
+        test_kill_process(Pid::from_raw(id).unwrap()).is_ok()
+    };
+    wait_for("the first job's daemon to be reaped", || (!exists(0)).then_some(()));
+    assert!(exists(1));
+    work.let_jobs_finish();
+    assert_eq!(work.lines(), ["b"]);
+}
+
+/// As process 1, the worker has such children too.
+#[tokio::test]
+async fn the_worker_reaps_children_that_it_did_not_start() {
+    let cluster = cluster_with("orphans", 1, "a\n").await;
+    let job = "kill $ORPHAN; while kill -0 $ORPHAN; do sleep 0.05; done; echo reaped";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"sleep 600 & ORPHAN=$! exec "$0" work jobs --as g --until-empty -- sh -c "$1""#, BALSA, job]);
+    assert_eq!(Work::spawn(&cluster, "orphans", shell).lines(), ["reaped"]);
 }
 
 #[tokio::test]
