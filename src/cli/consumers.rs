@@ -6,6 +6,7 @@ use super::place::{self, offset_at};
 use super::Common;
 use balsa_client::{Client, ConsumerGroup, GroupPosition, QueueStatus, Tail};
 use balsa_common::ids::Offset;
+use balsa_state::partition::LEVEL_OF_TALLIES;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde_json::{json, Value};
@@ -121,7 +122,7 @@ async fn reset(
     // An older coordinator would create a consumer group.
     if is_share_group
         && known.as_ref().is_none_or(|known| !known.is_share_group)
-        && client.status(true).await?.level < 5
+        && super::status::level(&client.status(false).await?) < LEVEL_OF_TALLIES
     {
         return Err(Failure::failed("--share-group needs feature level 5; finish upgrading all nodes to 0.5.0"));
     }

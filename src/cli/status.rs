@@ -184,7 +184,7 @@ fn program(node: &NodeStatus) -> Program<'_> {
 }
 
 /// The cluster's level: the lowest that a node has reached.
-fn level(status: &ClusterStatus) -> Level {
+pub(super) fn level(status: &ClusterStatus) -> Level {
     status.nodes.iter().map(|node| program(node).written).min().unwrap_or(Level::FIRST)
 }
 

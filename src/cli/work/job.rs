@@ -77,6 +77,7 @@ pub(super) async fn run(mut job: Job, slot: OwnedSemaphorePermit, args: &WorkArg
             None => "it is dropped; use --dead-letters to keep such records".to_owned(),
         };
         let reason = process::reason(&stderr, &problem);
+        job.set_reason(&reason);
         // The command has printed the other lines itself.
         let problem = reason.lines().last().unwrap_or_default();
         report(&format!("{name}, delivery {} of {}: {problem}; {next}", job.delivery_count, job.delivery_limit));

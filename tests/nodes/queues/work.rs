@@ -197,6 +197,17 @@ async fn a_failed_record_waits_for_its_dead_letter_topic_and_the_status_says_so(
 }
 
 #[tokio::test]
+async fn a_dead_letter_has_the_exit_code_and_the_standard_error_of_the_last_delivery() {
+    let cluster = cluster_with("reason", 1, "3\n65\n").await;
+    let options = "--dead-letters failed --delivery-limit 2 --retry-delay 1ms --until-empty";
+    Work::start(&cluster, "reason", options, "echo attempt $BALSA_DELIVERY >&2; exit $(cat)").lines();
+    let letters = printed(&cluster.balsa(&["read", "failed", "-o", "json"]));
+    for (attempt, code) in [("attempt 2", "status: 3)"), ("attempt 1", "status: 65)")] {
+        assert!(letters.lines().any(|letter| letter.contains(attempt) && letter.contains(code)), "{letters}");
+    }
+}
+
+#[tokio::test]
 async fn a_worker_restores_its_dead_letter_setting() {
     let cluster = cluster_with("unset", 1, "a\n").await;
     let work = Work::start(&cluster, "unset", "--dead-letters failed", "grep -q a || exit 65");
