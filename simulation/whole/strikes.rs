@@ -119,7 +119,7 @@ pub struct Strikes {
     slept_ms: u64,
     /// Nodes that lost synced bytes.
     damaged: BTreeSet<u32>,
-    /// Those that may have lost a large state, within the budget. It has three replicas, however many nodes there are.
+    /// Those that may have lost a large state, within the budget. It may have only three replicas on five nodes.
     without_state: BTreeSet<u32>,
     /// Nodes whose disk was told to fail, fill up or hang in this life: they may end.
     may_end: BTreeSet<u32>,

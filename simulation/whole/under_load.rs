@@ -112,7 +112,7 @@ fn held_by(shared: &Shared, node: NodeId) -> Option<GroupId> {
 }
 
 async fn group_settles(shared: &Arc<Shared>, seed: u64) -> Result<(), String> {
-    // The committed offsets have three replicas: among more nodes, two of these may have been damaged.
+    // The committed offsets have three replicas while one of five nodes is drained, and two may have been damaged.
     let options = &shared.options;
     if !options.members || (options.nodes > 3 && options.damages()) {
         return Ok(());

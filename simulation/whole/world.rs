@@ -174,7 +174,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
             let client = clients::Client::new(ending::DESK, seed, &shared);
             wait(&mut strikes, &mut told, desk.spawn(queues::native::drain(client))).await;
         }
-        // The keys have three replicas: on more nodes than that a minority of them may have held two.
+        // The keys have three replicas while one of five nodes is drained, so a minority of the nodes may have had two.
         if options.keys && options.nodes == 3 {
             let ending = desk.spawn(clients::locks::ends(options.machines(), LIVENESS_BOUND));
             let ended = wait(&mut strikes, &mut told, ending).await;

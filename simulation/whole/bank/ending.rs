@@ -38,7 +38,7 @@ pub async fn check(shared: Arc<Shared>, client: Client) -> Result<(), (Rule, Str
     Ok(())
 }
 
-/// The coordinator has three replicas, so a minority of five nodes may have had two.
+/// The coordinator has three replicas while one of five nodes is drained, so a minority of the nodes may have had two.
 async fn is_coordinator_lost(shared: &Shared, client: &Client) -> bool {
     shared.options.nodes > 3 && client.consumer_group(&name_of(0)).await.is_err()
 }

@@ -19,12 +19,12 @@ pub enum TopicKind {
     Schemas = 3,
 }
 
-/// Replicas of a topic that is not a user's, at most.
-const REPLICATION: usize = 3;
-/// The same of the keys: five outlive the loss of two, as five members of etcd do.
-const REPLICATION_OF_KEYS: usize = 5;
-/// Since when: until then a leader of an older program would take the others away again.
-const LEVEL_OF_FIVE: Level = Level(3);
+/// The most replicas of an internal topic. Five tolerate two failures.
+const REPLICATION: usize = 5;
+/// The same below the kind's feature level, where an older balancer would remove the other two again.
+const EARLIER_REPLICATION: usize = 3;
+const LEVEL_OF_FIVE_FOR_KEYS: Level = Level(3);
+const LEVEL_OF_FIVE_FOR_ALL: Level = Level(5);
 
 impl TopicKind {
     /// All but the users' own.
@@ -63,10 +63,8 @@ impl TopicKind {
     /// would outlive no further loss.
     #[must_use]
     pub fn replication(self, level: Level, nodes: impl IntoIterator<Item = NodeId>) -> u32 {
-        let most = match self {
-            TopicKind::Keys if level >= LEVEL_OF_FIVE => REPLICATION_OF_KEYS,
-            _ => REPLICATION,
-        };
+        let level_of_five = if self == TopicKind::Keys { LEVEL_OF_FIVE_FOR_KEYS } else { LEVEL_OF_FIVE_FOR_ALL };
+        let most = if level >= level_of_five { REPLICATION } else { EARLIER_REPLICATION };
         (nodes.into_iter().count().clamp(1, most) as u32 - 1) / 2 * 2 + 1
     }
 }
@@ -77,11 +75,12 @@ mod tests {
     use crate::catalog::validate_topic_name;
 
     #[test]
-    fn keys_have_the_largest_odd_number_of_replicas_up_to_five() {
-        let on = |kind: TopicKind, level, nodes| kind.replication(Level(level), (0..nodes).map(NodeId));
-        assert_eq!([0, 1, 2, 3, 4, 5, 6].map(|nodes| on(TopicKind::Keys, 3, nodes)), [1, 1, 1, 3, 3, 5, 5]);
-        assert_eq!([2, 3, 5].map(|nodes| on(TopicKind::Keys, 2, nodes)), [1, 3, 3], "as older programs place them");
-        assert_eq!(on(TopicKind::Consumers, 3, 5), 3);
+    fn internal_topics_have_the_largest_odd_number_of_replicas_up_to_five() {
+        for (kind, level) in [(TopicKind::Keys, 3), (TopicKind::Consumers, 5), (TopicKind::Schemas, 5)] {
+            let on = |level, nodes| kind.replication(Level(level), (0..nodes).map(NodeId));
+            assert_eq!([0, 1, 2, 3, 4, 5, 7].map(|nodes| on(level, nodes)), [1, 1, 1, 3, 3, 5, 5]);
+            assert_eq!([2, 3, 5].map(|nodes| on(level - 1, nodes)), [1, 3, 3], "as older programs place them");
+        }
     }
 
     #[test]

@@ -2,12 +2,11 @@
 
 use super::{alone, append, done, files_below, found, found_and_start, run};
 use crate::support::large_keys::{check, put, wait_for_snapshots, KEYS};
-use crate::support::{admit_heavy, expect, json_lines, printed, said, wait_for, Cluster};
+use crate::support::{admit_heavy, expect, printed, said, wait_for, Cluster};
 use balsa::client::GroupPosition;
 use balsa::common::wire::{cluster_client::ClusterClient, CopyLogRequest};
 use balsa::ids::Offset;
 use futures::future::try_join_all;
-use serde_json::Value;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -130,26 +129,23 @@ async fn a_cluster_is_recovered_with_all_keys_and_never_with_none_because_of_a_d
 #[ignore = "is slow; run: cargo test --test nodes -- --ignored recovery::"]
 async fn large_consumer_groups_are_recovered_in_a_running_cluster_and_rewound_through_any_node() {
     let _heavy = admit_heavy();
-    let mut cluster = Cluster::start("large-partition", 5).await;
+    let mut cluster = Cluster::start("large-partition", 6).await;
     done(&cluster, "topic create orders --replication 1");
+    // This keeps `:consumers` off node 1. Nodes 4 to 6 are then a majority of its voters, and not of the metadata's.
+    done(&cluster, "partition move orders --to 1");
     enlarge_consumers(&cluster).await;
-    let hosts: Vec<u64> = wait_for("the replicas", || {
-        let status = json_lines(&run(&cluster, "status -o json")).pop()?;
-        let consumers = status["partitions"].as_array()?.iter().find(|it| it["topic"] == ":consumers")?;
-        consumers["replicas"].as_array().filter(|nodes| nodes.len() == 3)?.iter().map(Value::as_u64).collect()
-    });
-    done(&cluster, &format!("partition move orders --to {}", hosts[0]));
+    done(&cluster, "partition move orders --to 6");
     cluster.wait_until_up().await;
     append(&cluster, "orders", 0..10);
     done(&cluster, "read orders --as billing");
-    done(&cluster, "verify"); // it waits until the survivor has that commit
-    hosts[..2].iter().for_each(|node| cluster.nodes[*node as usize - 1].kill());
+    done(&cluster, "verify"); // it waits until the survivors have that commit
+    cluster.nodes[3..].iter_mut().for_each(|node| node.kill());
     let succeeds = |line: String| wait_for(&line, || Some(run(&cluster, &line)).filter(|it| it.status.success()));
-    for node in &hosts[..2] {
+    for node in 4..=6 {
         succeeds(format!("node replace {node} --force"));
     }
     succeeds("partition recover :consumers --force".to_owned());
-    for node in cluster.nodes.iter().filter(|node| !hosts[..2].contains(&node.id.into())) {
+    for node in &cluster.nodes[..3] {
         let plan = || printed(&run(&cluster, &format!("partition recover orders --servers {}", node.client)));
         wait_for("the plan to name the consumer group", || plan().contains("\"billing\" had read to").then_some(()));
     }

@@ -154,12 +154,9 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     expect(&cluster.balsa_fed(&["append", "orders"], long.as_bytes()), 0, &[]);
     done(&cluster, "kv put colour green");
     done(&cluster, "read orders --as billing");
-    let status = cluster.client().status(false).await.expect("the status");
-    let of_consumers = status.partitions.iter().find(|it| it.topic == ":consumers").expect("they are there");
-    let hosts: Vec<usize> = of_consumers.replicas.iter().map(|node| node.0 as usize - 1).collect();
-    // The survivor lags, and the committed offsets keep their majority without it and without the dead.
-    let dead: Vec<usize> = (0..5).filter(|node| !hosts.contains(node)).collect();
-    let (survivor, [one, two]) = (hosts[0], [dead[0] + 1, dead[1] + 1]);
+    // The survivor lags.
+    let (survivor, dead) = (0_usize, [3_usize, 4]);
+    let [one, two] = [dead[0] + 1, dead[1] + 1];
     done(&cluster, &format!("partition move orders --to {one},{two},{}", survivor + 1));
     cluster.wait_until_up().await;
     expect(&run(&cluster, "partition recover orders/0"), 2, &["has a majority"]);
@@ -173,7 +170,7 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     let still = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let mut reader = block_in_place(|| still.block_on(reader_at(150, &cluster)));
     // A stream over HTTP that stands at the same place.
-    let (entrance, path) = (cluster.nodes[hosts[1]].client, "/topics/orders/records?from=150");
+    let (entrance, path) = (cluster.nodes[1].client, "/topics/orders/records?from=150");
     let mut events = Stream::open(entrance, path, EVENTS);
     events.expect("start");
     done(&cluster, "read orders --as billing");
@@ -233,7 +230,8 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_recovered_together() {
-    let mut cluster = Cluster::start("lost-internal", 5).await;
+    // At this feature level, two nodes are a majority of the committed offsets.
+    let mut cluster = Cluster::start_with("lost-internal", 5, "level_max = 4").await;
     let topics = ["a", "b", "c", "d", "e", "f", "g", "h"];
     done(&cluster, "kv put colour green");
     for topic in topics {

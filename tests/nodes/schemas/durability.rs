@@ -163,18 +163,19 @@ async fn a_backup_under_load_has_the_schema_of_every_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_replica_serves_the_registry_and_forgets_what_a_recovery_has_lost() {
-    let mut cluster = Cluster::start("schemas-lost", 5).await;
+    let mut cluster = Cluster::start("schemas-lost", 6).await;
+    // This keeps `:schemas` off node 1. Nodes 4 to 6 are then a majority of its voters, and not of the metadata's.
+    done(&cluster, "topic create load --replication 1");
+    done(&cluster, "partition move load --to 1");
     add(&cluster, "kept");
-    let hosts = hosts(&cluster).await;
-    let (dead, survivor) = (&hosts[..2], hosts[2]);
-    let outsider = cluster.nodes[(0..5).find(|node| !hosts.contains(node)).expect("two are left")].client;
-    assert_eq!(subjects(cluster.nodes[survivor].client), json!(["kept"]));
-    cluster.nodes[survivor].stop();
+    let (outsider, survivors, dead) = (cluster.nodes[0].client, [1_usize, 2], [3_usize, 4, 5]);
+    survivors.iter().for_each(|node| assert_eq!(subjects(cluster.nodes[*node].client), json!(["kept"])));
+    survivors.iter().for_each(|node| assert!(cluster.nodes[*node].stop().success()));
     let lost = try_add(outsider, "lost", 1).expect("an id");
     assert_eq!(get(outsider, &format!("/schemas/ids/{lost}")).0, 200);
 
     dead.iter().for_each(|node| cluster.nodes[*node].kill());
-    cluster.nodes[survivor].start();
+    survivors.iter().for_each(|node| cluster.nodes[*node].start());
     let replacements = dead.iter().map(|node| format!("node replace {} --force", node + 1));
     for line in replacements.chain(["partition recover :schemas --force".to_owned()]) {
         wait_for(&line, || run(&cluster, &line).status.success().then_some(()));
