@@ -10,7 +10,8 @@ use balsa_common::access::Operation;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, TRANSACTION_TIMEOUT_MS_MAX};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
-    list_items, ConfigureTopic, KeptSettings, KeptType, SettingType, TopicSettingType, GROUP_SETTINGS, TOPIC_SETTINGS,
+    check_in_sync_min, list_items, ConfigureTopic, KeptSettings, KeptType, SettingType, TopicSettingType,
+    GROUP_SETTINGS, IN_SYNC_MIN, TOPIC_SETTINGS,
 };
 
 const OF_TOPIC: i8 = 2;
@@ -187,7 +188,15 @@ impl Handlers {
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
     }
 
-    pub(super) async fn check_settings(&self, present: &KeptSettings, change: &ConfigureTopic) -> Result<(), Refusal> {
+    pub(super) async fn check_settings(
+        &self,
+        present: &KeptSettings,
+        change: &ConfigureTopic,
+        replication: u32,
+    ) -> Result<(), Refusal> {
+        if let Some(Some(value)) = change.kept.get(IN_SYNC_MIN) {
+            check_in_sync_min(value, replication).map_err(|why| (errors::INVALID_CONFIG, why))?;
+        }
         let invalid = |error: ServiceError| (errors::INVALID_CONFIG, error.to_string());
         self.service.topics().check_batch_limit(change.batch_bytes_max).await.map_err(invalid)?;
         self.service.topics().check_cleanup(present, change).await.map_err(invalid)
@@ -226,8 +235,8 @@ impl Handlers {
             return Err((errors::INVALID_REQUEST, text));
         }
         let configure = ConfigureTopic { name: name.into(), ..change? };
-        self.service.topics().topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
-        self.check_settings(&self.service.topics().kept_settings(name), &configure).await?;
+        let topic = self.service.topics().topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
+        self.check_settings(&self.service.topics().kept_settings(name), &configure, topic.replication).await?;
         if validate_only {
             return Ok(());
         }

@@ -81,7 +81,7 @@ impl Handlers {
         for ConfigValue { name, value } in configs {
             change_of(&name, value.as_deref(), &mut configure)?;
         }
-        self.check_settings(&Default::default(), &configure).await?;
+        self.check_settings(&Default::default(), &configure, replication.unwrap_or(REPLICATION_DEFAULT)).await?;
         let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {

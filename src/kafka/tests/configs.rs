@@ -143,6 +143,7 @@ async fn a_value_is_taken_or_refused_with_all_others_of_its_request() {
         ("min.insync.replicas=1", Some(&["min.insync.replicas=1"])),
         ("min.insync.replicas=2", Some(&["min.insync.replicas=2"])),
         ("min.insync.replicas=3", None),
+        ("min.insync.replicas=0", None),
         ("preallocate=true", Some(&["preallocate=true"])),
         ("preallocate=True", Some(&["preallocate=true"])),
         ("cleanup.policy=", Some(&["cleanup.policy="])),
@@ -285,7 +286,10 @@ async fn a_refused_setting_is_told_what_would_be_taken() {
         ("cleanup.policy=shred", r#"cleanup.policy cannot be "shred": use compact, delete, or both with a comma"#),
         ("flush.ms+1", "cannot append to or subtract from flush.ms: it is not a list"),
         ("remote.storage.enable=true", "Balsa does not support remote storage"),
-        ("min.insync.replicas=3", "Balsa waits for a majority: min.insync.replicas can be 1 or 2"),
+        (
+            "min.insync.replicas=3",
+            "min.insync.replicas=3 needs a replication factor of at least 4, not 1: a write waits for a majority of the replicas",
+        ),
         ("preallocate=1", r#"preallocate cannot be "1""#),
         ("no.such.setting=1", r#"there is no setting "no.such.setting""#),
     ] {
@@ -293,6 +297,40 @@ async fn a_refused_setting_is_told_what_would_be_taken() {
             IncrementalAlterConfigsRequest { resources: vec![changing("t", &[wanted])], validate_only: false };
         assert_eq!(client.ask(request).await.responses[0].error_message.as_deref(), Some(why));
     }
+}
+
+#[tokio::test]
+async fn min_insync_replicas_is_at_most_a_majority_and_keeps_the_replication_factor_from_falling() {
+    let node = ServingNode::among(7).await;
+    node.lead_new_partitions();
+    let mut client = Client::of(&node);
+    for (replication_factor, most) in [(-1, 2), (3, 2), (4, 3), (5, 3), (7, 4)] {
+        let name = format!("t{replication_factor}");
+        for (wanted, validate_only, code) in
+            [(most + 1, true, INVALID_CONFIG), (most + 1, false, INVALID_CONFIG), (most, false, NONE)]
+        {
+            let configs = vec![ConfigValue { name: "min.insync.replicas".into(), value: Some(wanted.to_string()) }];
+            let topic = CreatableTopic {
+                name: name.clone(),
+                num_partitions: 1,
+                replication_factor,
+                configs,
+                ..Default::default()
+            };
+            let request = CreateTopicsRequest { topics: vec![topic], validate_only, ..Default::default() };
+            assert_eq!(client.ask(request).await.topics[0].error_code, code, "{wanted} in {name}");
+        }
+        for (wanted, code) in [(1, NONE), (most, NONE), (most + 1, INVALID_CONFIG)] {
+            assert_eq!(change(&mut client, &name, &[&format!("min.insync.replicas={wanted}")]).await, code, "{name}");
+        }
+        assert_eq!(set_on(&mut client, &name).await, [format!("min.insync.replicas={most}")]);
+    }
+    let nodes = node.service.nodes();
+    nodes.set_replication("t5", 4, false).await.expect("three are a majority of four");
+    let refused = nodes.set_replication("t5", 3, false).await.expect_err("a write would wait for two");
+    assert!(refused.to_string().contains("min.insync.replicas=3"), "{refused}");
+    assert_eq!(change(&mut client, "t5", &["min.insync.replicas"]).await, NONE);
+    nodes.set_replication("t5", 1, false).await.expect("the setting is gone");
 }
 
 const TIMES: [&str; 2] = ["consumer.heartbeat.interval.ms=7000", "consumer.session.timeout.ms=8000"];

@@ -84,7 +84,9 @@ pub use sections::LEVEL_OF_SECTIONS;
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tls::LEVEL_OF_TLS;
-pub use topic_settings::{KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, TOPIC_SETTINGS};
+pub use topic_settings::{
+    check_in_sync_min, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, TOPIC_SETTINGS,
+};
 pub use view::{
     Catalog, CatalogEvent, CatalogGroup, CatalogPartition, Change, Cluster, Compacted, GroupStanding, Leader, Members,
     Node, NodeMark, Topic,

@@ -13,7 +13,9 @@ use TopicSettingType::{BatchBytes, Kept, RetentionBytes, RetentionMs, TimestampT
 
 /// The setting that limits the size of a record in a compressed batch.
 pub const DECOMPRESSED_BYTES_MAX: &str = "max.decompressed.message.bytes";
-const IN_SYNC_MIN: &str = "min.insync.replicas";
+/// The setting that asks for a number of copies before an acknowledgement. See [`check_in_sync_min`].
+pub const IN_SYNC_MIN: &str = "min.insync.replicas";
+const IN_SYNC_MIN_DEFAULT: u32 = 2;
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Kafka's default for the largest batch, which includes the header that once preceded a message.
@@ -68,7 +70,7 @@ pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     ("message.timestamp.before.max.ms", Kept(Long { default: i64::MAX })),
     (Cleanup::DIRTY_RATIO, Kept(Double { default: Cleanup::DEFAULT.dirty_ratio_min })),
     (Cleanup::LAG_MIN, Kept(Long { default: Cleanup::DEFAULT.lag_ms_min as i64 })),
-    (IN_SYNC_MIN, Kept(Int { default: 2 })),
+    (IN_SYNC_MIN, Kept(Int { default: IN_SYNC_MIN_DEFAULT as i32 })),
     ("preallocate", Kept(Flag { default: false })),
     ("remote.copy.lag.bytes", Kept(Long { default: -1 })),
     ("remote.copy.lag.ms", Kept(Long { default: 0 })),
@@ -140,11 +142,26 @@ impl KeptType {
                 "{name} cannot be below {BATCH_BYTES_DEFAULT}: Balsa accepts compressed records of that size in all topics"
             )),
             REMOTE_STORAGE if value != "false" => Err("Balsa does not support remote storage".into()),
-            IN_SYNC_MIN if !matches!(&*value, "1" | "2") => {
-                Err("Balsa waits for a majority: min.insync.replicas can be 1 or 2".into())
-            }
+            IN_SYNC_MIN if !value.parse::<u32>().is_ok_and(|count| count >= 1) => Err(format!("{name} must be at least 1")),
             _ => Ok(value),
         }
+    }
+}
+
+/// Checks a value of [`IN_SYNC_MIN`] for a topic with this replication factor. The default passes even with one replica,
+/// because tools copy the values that they are shown.
+///
+/// # Errors
+/// If it asks for more than a majority, which is all that a write waits for.
+pub fn check_in_sync_min(value: &str, replication: u32) -> Result<(), String> {
+    let majority = replication / 2 + 1;
+    match value.parse::<u32>() {
+        Ok(wanted) if wanted > majority.max(IN_SYNC_MIN_DEFAULT) => Err(format!(
+            "{IN_SYNC_MIN}={wanted} needs a replication factor of at least {}, not {replication}: a write waits for a \
+             majority of the replicas",
+            2 * u64::from(wanted - 1)
+        )),
+        _ => Ok(()),
     }
 }
 

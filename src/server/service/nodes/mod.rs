@@ -21,8 +21,8 @@ use balsa_common::telemetry::{listed, listed_up_to};
 use balsa_common::tls::TlsMode;
 use balsa_peers::is_address;
 use balsa_state::catalog::{
-    balance, Catalog, CatalogCommand, CatalogPartition, Node, NodeMark, NodeRegistration, RecoveryCommand,
-    LEVEL_OF_PLANS, LEVEL_OF_SECTIONS,
+    balance, check_in_sync_min, Catalog, CatalogCommand, CatalogPartition, Node, NodeMark, NodeRegistration,
+    RecoveryCommand, IN_SYNC_MIN, LEVEL_OF_PLANS, LEVEL_OF_SECTIONS,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -409,7 +409,7 @@ impl Nodes<'_> {
     /// Changes how many replicas each partition of a topic has.
     ///
     /// # Errors
-    /// If there is no such topic, or there are too few nodes.
+    /// If there is no such topic, there are too few nodes, or a majority would be below its `min.insync.replicas`.
     pub async fn set_replication(
         self,
         name: &str,
@@ -427,6 +427,11 @@ impl Nodes<'_> {
         if u64::from(replication) > open {
             let (topic, wanted) = (name.to_owned(), replication.into());
             return Err(Cause::TooFewNodes { topic, wanted, nodes: open }.into());
+        }
+        let kept = catalog.topic(name).and_then(|topic| catalog.kept_settings(topic.id));
+        if let Some(value) = kept.and_then(|kept| kept.get(IN_SYNC_MIN)) {
+            let invalid = |why| Cause::Invalid(format!("{why}; lower that setting first, with kafka-configs"));
+            check_in_sync_min(value, replication).map_err(invalid)?;
         }
         let planned = self.planned(&catalog.with_replication(name, replication));
         if !dry_run {
