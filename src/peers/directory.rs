@@ -12,7 +12,7 @@ use balsa_common::level::Level;
 use balsa_common::limits;
 use balsa_common::watch;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{mpsc, Notify, Semaphore};
 
@@ -35,6 +35,8 @@ pub(super) struct Peer {
     pub up: watch::Sender<Option<Arc<str>>>,
     /// The first attempt to reach it has ended.
     pub tried: watch::Sender<bool>,
+    /// The last attempt to connect found that nobody listens.
+    pub is_stopped: AtomicBool,
     /// The level that its program said it knows when the link came up.
     pub level: AtomicU32,
     /// It was just heard of: a link that waits before its next attempt tries at once.
@@ -159,6 +161,7 @@ impl Peer {
             known: watch::Sender::new(Whereabouts { configured, ..Whereabouts::default() }),
             up: watch::Sender::new(None),
             tried: watch::Sender::new(false),
+            is_stopped: AtomicBool::new(false),
             level: AtomicU32::new(0),
             dial_now: Notify::new(),
             delivery: Arc::default(),
@@ -244,6 +247,11 @@ impl Peer {
     /// Whether the link stands.
     pub fn is_up(&self) -> bool {
         self.up.borrow().is_some()
+    }
+
+    /// Whether it is in the catalog, and neither responds nor refuses connections.
+    pub fn is_silent(&self) -> bool {
+        self.known.borrow().catalog.is_some() && !self.is_up() && !self.is_stopped.load(Ordering::Relaxed)
     }
 
     /// How its link is, if it is in the catalog.

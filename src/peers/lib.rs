@@ -332,6 +332,13 @@ impl Peers {
         self.shared.directory.all().iter().filter_map(|peer| peer.status()).collect()
     }
 
+    /// Whether some node neither responds nor refuses connections: it is frozen, cut off or without power. Its clients
+    /// wait until they time out, whereas those of a process that has exited notice at once.
+    #[must_use]
+    pub fn is_any_silent(&self) -> bool {
+        self.shared.directory.all().iter().any(|peer| peer.is_silent())
+    }
+
     /// Sends what is queued, for at most [`FLUSH_TIMEOUT`], then closes all streams and the server. Later messages are
     /// dropped.
     pub async fn shutdown(&self) {

@@ -157,6 +157,8 @@ impl Link {
     async fn run(&mut self) {
         while let Some(target) = self.target().await {
             let attempted = self.attempt(&target).await;
+            let is_stopped = attempted.as_ref().is_err_and(|errors| errors.iter().all(|error| nobody_listens(error)));
+            self.peer.is_stopped.store(is_stopped, Ordering::Relaxed);
             self.peer.tried.send_replace(true);
             match attempted {
                 Ok(connection) => match self.carry(connection).await {

@@ -323,6 +323,22 @@ async fn a_link_that_finds_nobody_drops_what_is_sent_and_tries_again_when_it_is_
 }
 
 #[tokio::test]
+async fn a_peer_is_silent_if_it_accepts_connections_without_responding_and_not_if_it_refuses_them() {
+    let ((_socket, stopped), frozen) = (deaf(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let (node, mut link) = link();
+    for (address, is_silent) in [(stopped, false), (frozen.local_addr().unwrap().to_string(), true)] {
+        node.learn(Some(at(2, &address)));
+        let mut tried = node.other.tried.subscribe();
+        run_until(&mut link, async {
+            while tried.changed().await.is_ok() && node.peers.is_any_silent() != is_silent {}
+        })
+        .await;
+    }
+    node.learn(None);
+    assert!(!node.peers.is_any_silent(), "it has left the cluster");
+}
+
+#[tokio::test]
 async fn a_peer_that_left_the_catalog_is_not_dialled_and_is_new_to_the_driver_when_it_is_back() {
     let (mut node, mut link) = link();
     link.connected(1, &NO_URL.into()).await;

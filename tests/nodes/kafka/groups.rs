@@ -2,13 +2,14 @@
 
 use super::connections::{ask, connect};
 use crate::support::large_keys::wait_for_snapshots;
-use crate::support::{expect, json_lines, printed, wait_for, Cluster, Signal};
+use crate::support::{expect, json_lines, printed, wait_for, wait_until, Cluster, Signal};
 use balsa::client::NewTopic;
 use balsa::kafka::apis;
 use balsa::kafka::errors;
 use balsa::kafka::messages::*;
 use bytes::Bytes;
 use std::net::TcpStream;
+use std::time::Duration;
 
 const GROUP: &str = "readers";
 const NO_GENERATION: i32 = -1;
@@ -184,6 +185,20 @@ async fn a_consumer_that_dies_with_its_coordinator_is_missed() {
     let (mut cluster, node) = with_a_member("kafka-both-die", SHORT_MS).await;
     cluster.nodes[node].kill();
     wait_for("the member's end", || listed(&cluster).contains("Empty").then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored kafka::groups::"]
+async fn a_member_outlasts_its_session_while_the_old_coordinator_is_frozen() {
+    let (cluster, node) = with_a_member("kafka-frozen", 2 * SHORT_MS).await;
+    cluster.nodes[node].signal(Signal::Stop);
+    let successor = cluster.client_of((node + 1) % 3);
+    let members = || async { Some(successor.consumer_group(GROUP).await.ok()??.members.len()) };
+    assert_eq!(wait_until("a new coordinator", members).await, 1);
+    tokio::time::sleep(Duration::from_millis(3 * SHORT_MS as u64)).await; // nothing must happen in this time
+    assert_eq!(wait_until("the group", members).await, 1);
+    cluster.nodes[node].signal(Signal::Continue);
+    wait_for("the silent member to expire", || listed(&cluster).contains("Empty").then_some(()));
 }
 
 /// Its client would wait for as long as a rebalance may take: five minutes, if it is Java's.

@@ -28,8 +28,9 @@ const LEAVE: i32 = -1;
 const LEAVE_FOR_RESTART: i32 = -2;
 /// The first version of OffsetCommit with a member epoch.
 const COMMIT_VERSION_MIN: i16 = 9;
-/// Allows for an election, and for the sessions of dead members of both protocols.
-const SETTLED_BOUND: Duration = Duration::from_secs(40);
+/// Allows for an election, and for the sessions of dead members of both protocols. Those begin up to 75 s after the
+/// election if a node stays silent, as one does that was replaced.
+const SETTLED_BOUND: Duration = Duration::from_secs(40 + 75);
 
 /// One member id, from its join until it leaves, dies or is removed.
 #[derive(Debug, Default)]

@@ -115,6 +115,8 @@ struct Member {
     assignment: Bytes,
     /// When it last said something.
     heard_ms: u64,
+    /// It joined under an earlier coordinator, and has not reached this one yet.
+    is_inherited: bool,
     joining: Option<Reply<Joined>>,
     syncing: Option<Reply<Synced>>,
 }
@@ -134,6 +136,8 @@ pub(super) struct Rebalance {
     /// The deadline at which the join or sync phase proceeds without the missing members.
     deadline_ms: u64,
     next_number: u64,
+    /// See [`Rebalance::excuse_until`].
+    grace_ms: u64,
     /// To be agreed on.
     to_store: Option<Generation>,
     /// Something is being agreed on. The next one waits: two of them could change places.
@@ -164,6 +168,7 @@ impl Rebalance {
                 led_by,
                 assignment,
                 heard_ms,
+                is_inherited: true,
                 joining,
                 syncing,
             };
@@ -180,6 +185,7 @@ impl Rebalance {
             members: members.collect(),
             expected: BTreeMap::new(),
             deadline_ms: 0,
+            grace_ms: 0,
             to_store: None,
             is_storing: false,
             events: Vec::new(),
@@ -535,7 +541,7 @@ impl Rebalance {
         if claim.generation != self.generation {
             return Err(GroupError::OtherGeneration);
         }
-        known.heard_ms = now;
+        (known.heard_ms, known.is_inherited) = (now, false);
         Ok(())
     }
 
@@ -599,13 +605,20 @@ impl Rebalance {
         }
     }
 
+    /// Postpones the sessions of inherited members, while the group is stable. A rebalance would stop all other members
+    /// for as long, often in vain: librdkafka gives up its member id after a session without a response, and joins again.
+    pub fn excuse_until(&mut self, grace_ms: u64) {
+        self.grace_ms = grace_ms;
+    }
+
     /// Advances time, and removes members that have timed out.
     pub fn tick(&mut self, now: u64) {
         self.expected.retain(|_, until| *until > now);
         let is_silent = |member: &Member| {
+            let grace_ms = if member.is_inherited && self.phase == Phase::Stable { self.grace_ms } else { 0 };
             member.joining.is_none()
                 && member.syncing.is_none()
-                && now > member.heard_ms.saturating_add(member.session_ms.into())
+                && now > member.heard_ms.max(grace_ms).saturating_add(member.session_ms.into())
         };
         let is_late =
             |member: &Member| self.phase == Phase::Syncing && now > self.deadline_ms && member.syncing.is_none();
@@ -640,6 +653,7 @@ impl Member {
             led_by,
             assignment: Bytes::new(),
             heard_ms: now,
+            is_inherited: false,
             joining: None,
             syncing: None,
         }

@@ -2,12 +2,16 @@
 //!
 //! It lives for one leader term (`server::coordinator`). When it is unloaded, members waiting for a rebalance are told
 //! to find the new coordinator.
+//!
+//! A frozen node must not cost healthy members their partitions. Time is therefore counted in ticks, which a frozen
+//! coordinator does not get. Its successor allows for clients that still wait for it: the sessions of members that have not
+//! arrived yet begin once no node is silent, or after [`GRACE_TICKS`].
 
 use super::events::Event;
 use super::rebalance::{Phase, Rebalance, Reply};
 use super::subscribers::LiveGroup;
 use super::{assigned, is_since, ConsumerGroups, GroupDescription, GroupError, CONSUMERS};
-use crate::coordinator::{Loaded, Shard};
+use crate::coordinator::{Loaded, Shard, TICK};
 use crate::router::CommitMark;
 use crate::service::{Cause, ServiceError};
 use balsa_common::background;
@@ -25,7 +29,6 @@ use slog::{warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// How often it looks for offsets in deleted topics, and for unused groups.
 const CLEAR_TICKS: u64 = 600;
@@ -35,6 +38,8 @@ const WARN_TICKS: u64 = 600;
 const LOOK_TICKS: u64 = 10;
 /// How often it checks the timeouts of subscribers.
 const EXPIRE_TICKS: u64 = 5;
+/// librdkafka waits 60 s for a response, and Java 30 s. The rest is for finding the new coordinator.
+const GRACE_TICKS: u64 = 750;
 
 /// Events that wait for the next tick to be logged. More are dropped: clients decide how many there are.
 const EVENTS_MAX: usize = 1_024;
@@ -51,8 +56,9 @@ pub(in crate::service) struct GroupShard {
     groups: BTreeMap<Arc<str>, Rebalance>,
     /// The groups with subscribers. Any other is dropped at the next tick.
     live: BTreeMap<Arc<str>, LiveGroup>,
-    loaded_at: Instant,
     ticks: u64,
+    /// The timeouts of a member that has not reached this coordinator begin no earlier.
+    pub(super) grace_ms: u64,
     /// Topics whose Raft groups are below this one were held against what members read.
     looked_below: GroupId,
     /// A command was refused for want of room, and the log has yet to say so.
@@ -75,13 +81,12 @@ impl Shard for GroupShard {
     fn loaded(_: Leadership, consumers: &Consumers) -> GroupShard {
         let groups = consumers.groups().filter(|(_, group)| !group.generation.members.is_empty());
         let groups = groups.map(|(name, group)| (name.clone(), Rebalance::of(&group.generation, 0))).collect();
-        let (loaded_at, looked_below) = (Instant::now(), GroupId::default());
         GroupShard {
             groups,
             live: BTreeMap::new(),
-            loaded_at,
             ticks: 0,
-            looked_below,
+            grace_ms: 0,
+            looked_below: GroupId::default(),
             is_full: false,
             quiet_until: 0,
             events: Vec::new(),
@@ -142,7 +147,7 @@ impl GroupShard {
     }
 
     pub(super) fn now_ms(&self) -> u64 {
-        self.loaded_at.elapsed().as_millis() as u64
+        self.ticks * TICK.as_millis() as u64
     }
 
     /// Does something in a group, and also returns a generation that is to be agreed on. A group without members is not
@@ -184,6 +189,7 @@ impl GroupShard {
                 return false;
             }
             let agreed = consumers.group(name).map(|group| &*group.generation);
+            group.excuse_until(self.grace_ms);
             group.tick(now);
             group.store_again_if_emptied(agreed);
             group.take_events().iter().for_each(|event| event.tell(name, log));
@@ -236,7 +242,12 @@ impl ConsumerGroups<'_> {
 
     async fn tick_consumer_groups(self, here: Here, log: &Logger) {
         let catalog = self.router.catalog();
-        let ticked = self.in_shard(&here, |shard, consumers| (shard.tick(consumers, &catalog, log), shard.ticks));
+        let ticked = self.in_shard(&here, |shard, consumers| {
+            if shard.ticks <= GRACE_TICKS && self.router.peers().is_any_silent() {
+                shard.grace_ms = shard.now_ms();
+            }
+            (shard.tick(consumers, &catalog, log), shard.ticks)
+        });
         let Ok((to_store, ticks)) = ticked else { return };
         to_store.into_iter().for_each(|(name, generation)| self.store(here.leadership, name, generation));
         if ticks.is_multiple_of(EXPIRE_TICKS) {

@@ -33,7 +33,11 @@ impl Story {
     }
 
     pub async fn at(level: Level) -> Story {
-        let node = StubNode::among(1, level).await;
+        Story::among(1, level).await
+    }
+
+    pub async fn among(nodes: u32, level: Level) -> Story {
+        let node = StubNode::among(nodes, level).await;
         let (topic, kind) = (TopicId([99; 16]), TopicKind::Consumers);
         node.change(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
         node.host(OFFSETS, kind);

@@ -1,5 +1,7 @@
 //! What a coordinator does by itself as time passes, what it has agreed on, and what it lets go.
 
+mod frozen;
+
 use super::super::tests::{claim, offset, request, Story, OFFSETS, READS_T};
 use super::*;
 use crate::service::consumers::{Claim, Committed, JoinRequest, ShareHeartbeat};
@@ -29,7 +31,7 @@ impl Story {
 
     /// The members say nothing for longer than their sessions last.
     async fn silence(&self) {
-        self.shard(|shard| shard.loaded_at -= Duration::from_secs(7)).await;
+        self.shard(|shard| shard.ticks += 70).await;
     }
 
     fn agreed_members(&self) -> usize {

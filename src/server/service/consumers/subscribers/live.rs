@@ -21,7 +21,9 @@ pub(super) fn topics_version(catalog: &Catalog) -> TopicsVersion {
 /// Times are in milliseconds since the coordinator was loaded.
 #[derive(Default)]
 pub(super) struct MemberSession {
-    pub heard_ms: u64,
+    heard_ms: u64,
+    /// Whether it has sent this coordinator a heartbeat.
+    has_arrived: bool,
     /// The heartbeat interval in its last response.
     pub interval_ms: u32,
     /// Its assignment stays until then, unless it confirms it earlier.
@@ -32,6 +34,12 @@ pub(super) struct MemberSession {
     pub matched_at: Option<(TopicsVersion, u64)>,
     /// The epoch at which it was asked to give up partitions, and when.
     revoking: Option<(u32, u64)>,
+}
+
+impl MemberSession {
+    pub(super) fn hear(&mut self, now: u64) {
+        (self.heard_ms, self.has_arrived) = (now, true);
+    }
 }
 
 #[derive(Default)]
@@ -50,8 +58,9 @@ impl LiveGroup {
         })
     }
 
-    pub(super) fn restart_session(&mut self, id: &str) {
+    pub(super) fn restart_session(&mut self, id: &Arc<str>, now: u64) {
         self.sessions.remove(id);
+        self.session(id, now).hear(now);
     }
 
     /// The partitions that each member should end up with.
@@ -100,6 +109,14 @@ impl LiveGroup {
             matched_at.map_or(member.topics_below, |((below, _), _)| below)
         });
         bounds.min().unwrap_or(GroupId(u64::MAX))
+    }
+
+    /// Postpones the timeouts of the members that have not reached this coordinator yet.
+    pub(super) fn excuse_until(&mut self, grace_ms: u64) {
+        for session in self.sessions.values_mut().filter(|session| !session.has_arrived) {
+            session.heard_ms = session.heard_ms.max(grace_ms);
+            session.revoking = session.revoking.map(|(epoch, since)| (epoch, since.max(grace_ms)));
+        }
     }
 
     /// The removals of members that are silent, or too slow to give up partitions. They recur until they are applied.

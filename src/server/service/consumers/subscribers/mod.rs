@@ -124,7 +124,7 @@ impl ConsumerGroups<'_> {
             if !is_join && session.expired == group.subscribers.get(id).map(|member| member.version) {
                 return Err(GroupError::UnknownMember);
             }
-            session.heard_ms = now;
+            session.hear(now);
             Ok(change)
         })?;
         if let Some(change) = change {
@@ -138,7 +138,7 @@ impl ConsumerGroups<'_> {
         }
         self.in_live_group(here, name, |live, _, now| {
             if is_join {
-                live.restart_session(id);
+                live.restart_session(id, now);
             }
             live.session(id, now).matched_at = matched_at;
             Ok(())
@@ -232,13 +232,15 @@ impl ConsumerGroups<'_> {
     pub(super) async fn expire_subscribers(self, here: &Here) {
         let (catalog, mut removals) = (self.router.catalog(), Vec::new());
         let _ = self.in_shard(here, |shard, consumers| {
-            let now = shard.now_ms();
+            let (now, grace_ms) = (shard.now_ms(), shard.grace_ms);
             for (name, group) in consumers.subscribed_groups() {
                 let session_ms = match group.is_share() {
                     true => self.service.queues().queue_settings(name).session_ms,
                     false => catalog.group_settings(name).session_ms(),
                 };
-                for (change, event) in shard.live(name).expire(&group.subscribers, session_ms, now) {
+                let live = shard.live(name);
+                live.excuse_until(grace_ms);
+                for (change, event) in live.expire(&group.subscribers, session_ms, now) {
                     let command = match group.is_share() {
                         true => ConsumersCommand::Share { group: name.clone(), change: Some(change) },
                         false => ConsumersCommand::Subscriber { group: name.clone(), change },

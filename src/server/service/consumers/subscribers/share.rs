@@ -90,7 +90,8 @@ impl ConsumerGroups<'_> {
         }
         let is_expiring = self.in_live_group(here, name, |live, _, now| {
             let session = live.session(id, now);
-            (session.heard_ms, session.interval_ms) = (now, interval_ms);
+            session.hear(now);
+            session.interval_ms = interval_ms;
             Ok(session.expired == Some(member.version))
         })?;
         let (epoch, partitions) = (member.epoch, assigned(&member, &catalog));

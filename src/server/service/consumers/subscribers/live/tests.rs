@@ -31,7 +31,7 @@ fn a_silent_member_expires_after_a_full_session_and_its_removal_recurs() {
         assert!(matches!(removals[..], [(SubscriberChange::Remove { version: 1, .. }, Event::FellSilent(_, 100))]));
     }
     assert_eq!(live.sessions["a"].expired, Some(1));
-    live.restart_session("a");
+    live.restart_session(&"a".into(), 703);
     assert!(live.expire(&group, 100, 703).is_empty());
     assert!(live.expire(&Subscribers::default(), 100, 704).is_empty() && live.sessions.is_empty());
 }
@@ -51,4 +51,13 @@ fn a_lowered_timeout_expires_no_member_before_its_heartbeat_is_due() {
     live.session(group.iter().next().unwrap().0, 0).interval_ms = 300;
     assert!(live.expire(&group, 100, 400).is_empty());
     assert_eq!(live.expire(&group, 100, 401).len(), 1);
+}
+
+#[test]
+fn a_member_that_has_not_arrived_is_not_late_with_a_revocation_that_it_may_not_know_of() {
+    let (mut live, group) = (LiveGroup::default(), group(2, true));
+    assert!(live.expire(&group, 1_000, 0).is_empty());
+    live.excuse_until(500);
+    assert!(live.expire(&group, 1_000, 530).is_empty());
+    assert!(matches!(live.expire(&group, 1_000, 531)[..], [(_, Event::WasLate(_))]));
 }
