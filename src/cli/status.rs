@@ -90,6 +90,7 @@ struct Report {
     notes: Vec<String>,
     details: Vec<wire::Problem>,
     keys: Option<wire::KeysUsage>,
+    tolerance: Option<wire::FailureTolerance>,
     /// By node id.
     zones: BTreeMap<u32, String>,
 }
@@ -98,7 +99,14 @@ async fn fetch(client: &Client, local_only: bool) -> Result<Report, ClientError>
     let response = client.ask_status(wire::StatusRequest { local_only, ..Default::default() }).await?;
     let (notes, details) = (response.notes.clone(), response.problem_details.clone());
     let zones = response.nodes.iter().filter_map(|node| Some((node.id, node.zone.clone()?))).collect();
-    Ok(Report { notes, details, zones, keys: response.keys, status: response.into() })
+    Ok(Report {
+        notes,
+        details,
+        zones,
+        keys: response.keys,
+        tolerance: response.tolerance.clone(),
+        status: response.into(),
+    })
 }
 
 fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
@@ -108,7 +116,7 @@ fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
     Ok(draw(report, rows).iter().try_for_each(|line| out.line(line))?)
 }
 
-fn draw(Report { status, notes, keys, zones, .. }: &Report, rows: usize) -> Vec<String> {
+fn draw(Report { status, notes, keys, tolerance, zones, .. }: &Report, rows: usize) -> Vec<String> {
     let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).count();
     let mut lines = vec![format!(
         "cluster {}: {} of {} up, {}, level {}; as node {} sees it",
@@ -125,6 +133,7 @@ fn draw(Report { status, notes, keys, zones, .. }: &Report, rows: usize) -> Vec<
     }
     lines.extend(problems.iter().map(|problem| format!("! {problem}")));
     lines.extend(notes.iter().map(|note| format!("note: {note}")));
+    lines.extend(tolerance.as_ref().map(tolerance_text));
     lines.extend(keys.map(kv::usage_text));
     lines.push(String::new());
     lines.extend(nodes_table(status, zones).lines());
@@ -141,6 +150,16 @@ fn draw(Report { status, notes, keys, zones, .. }: &Report, rows: usize) -> Vec<
         lines.push(format!("... and {} more; without --watch all are shown", counted(hidden as u64, "partition")));
     }
     lines
+}
+
+fn tolerance_text(tolerance: &wire::FailureTolerance) -> String {
+    let limits = Vec::from_iter(tolerance.limits.iter().map(|limit| &*limit.text)).join(", and by ");
+    format!("tolerates {}, limited by {limits}", counted(tolerance.node_failures.into(), "node failure"))
+}
+
+fn tolerance_json(tolerance: &wire::FailureTolerance) -> Value {
+    let limits = tolerance.limits.iter().map(|it| json!({"kind": it.kind, "text": it.text, "topics": it.topics}));
+    json!({"node_failures": tolerance.node_failures, "limits": Vec::from_iter(limits)})
 }
 
 /// What is wrong, in words: as the node says, or else as can be seen from here. Empty when all is well.
@@ -217,6 +236,8 @@ struct StatusJson<'a> {
     notes: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     keys: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tolerance: Option<Value>,
     cluster_id: &'a str,
     level: u32,
     answered_by: u32,
@@ -254,7 +275,7 @@ struct LagJson {
     entries: u64,
 }
 
-fn status_json(Report { status, notes, details, keys, zones }: &Report) -> StatusJson<'_> {
+fn status_json(Report { status, notes, details, keys, tolerance, zones }: &Report) -> StatusJson<'_> {
     let nodes = status.nodes.iter().map(|node| NodeJson {
         id: node.id.0,
         address: &node.address,
@@ -289,6 +310,7 @@ fn status_json(Report { status, notes, details, keys, zones }: &Report) -> Statu
         },
         notes,
         keys: keys.map(kv::usage_json),
+        tolerance: tolerance.as_ref().map(tolerance_json),
         cluster_id: &status.cluster_id,
         level: level(status).0,
         answered_by: status.answered_by.0,
@@ -328,7 +350,14 @@ mod tests {
     use balsa_common::ids::{NodeId, Revision};
 
     fn report(status: &ClusterStatus) -> Report {
-        Report { status: status.clone(), notes: Vec::new(), details: Vec::new(), keys: None, zones: BTreeMap::new() }
+        Report {
+            status: status.clone(),
+            notes: Vec::new(),
+            details: Vec::new(),
+            keys: None,
+            tolerance: None,
+            zones: BTreeMap::new(),
+        }
     }
 
     #[test]

@@ -130,7 +130,8 @@ impl wire::cluster_server::Cluster for GrpcService {
     }
 }
 
-fn status(Survey { status, problems, notes, tls, work, keys }: Survey, local_only: bool) -> wire::StatusResponse {
+fn status(survey: Survey, local_only: bool) -> wire::StatusResponse {
+    let Survey { status, problems, notes, tls, work, keys, tolerance } = survey;
     // Peers ask with `local_only`, and those of 0.3.0 recognize only their own sentences.
     let text = if local_only { Problem::to_legacy } else { Problem::to_string };
     wire::StatusResponse {
@@ -145,6 +146,7 @@ fn status(Survey { status, problems, notes, tls, work, keys }: Survey, local_onl
         tls,
         work,
         keys,
+        tolerance,
     }
 }
 

@@ -278,6 +278,8 @@ impl Table {
         let help = "Partitions that would have no majority without this zone; the cluster metadata counts as one";
         let dependents = figures.zone_dependents.iter().map(|(zone, count)| (vec![("zone", zone.clone())], *count));
         self.gauges("balsa_zone_dependent_partitions", help, dependents);
+        let help = "How many more nodes may fail before a partition or the cluster metadata has no majority";
+        self.gauge("balsa_tolerated_node_failures", help, figures.tolerated_failures);
         self.gauge(
             "balsa_partitions_under_replicated",
             "Partitions with a replica that this node cannot reach",

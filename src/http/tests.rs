@@ -201,6 +201,7 @@ fn figures() -> Figures {
         partitions: PartitionFigures {
             compaction_stuck: 77,
             zone_dependents: vec![("a".into(), 86)],
+            tolerated_failures: 5,
             oldest_transaction_ms: 78_500,
             all: 21,
             without_leader: 22,
@@ -280,7 +281,7 @@ fn each_number_stands_under_its_own_name() {
         leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
         key_duration_seconds_count 68, compaction_passes_total 74, compaction_read_bytes_total 75,
         compaction_written_bytes_total 76, compaction_stuck_partitions 77, oldest_transaction_age_seconds 78.5,
-        zone_dependent_partitions{zone="a"} 86,
+        zone_dependent_partitions{zone="a"} 86, tolerated_node_failures 5,
         transactions_committed_total 79, transactions_aborted_total 80, transactions_timed_out_total 81"#;
     for series in expected.replace('\n', " ").split(", ") {
         assert!(text.contains(&format!("\nbalsa_{}\n", series.trim())), "{series} is not in {text}");

@@ -7,7 +7,7 @@ use super::service::consumers::{assigned, check_name, GroupDescription, GroupErr
 use super::service::queues::{GroupQueues, QueueStatus};
 use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
-use balsa_client::ClusterStatus;
+use balsa_client::{ClusterStatus, NodeState};
 use balsa_common::access::Operation;
 use balsa_common::metrics::Failure;
 use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
@@ -24,6 +24,7 @@ pub struct Survey {
     pub tls: Vec<wire::NodeTls>,
     pub work: Vec<wire::NodeWork>,
     pub keys: Option<wire::KeysUsage>,
+    pub tolerance: Option<wire::FailureTolerance>,
 }
 
 /// What the nodes add to their statuses.
@@ -66,6 +67,11 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     // A peer collects notes along with the problems, so they are separated only in a merged status.
     let is_note = |problem: &mut Problem| !local_only && problem.kind.definition().severity == Severity::Note;
     let gathered = problems.extract_if(.., is_note).map(|note| note.to_string()).collect();
+    let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| node.id).collect();
+    let tolerance = match nodes_only || status.nodes.is_empty() {
+        true => None,
+        false => Some(service.monitoring().tolerance(&up).await.into()),
+    };
     Ok(Survey {
         status,
         problems,
@@ -73,6 +79,7 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
         tls,
         work,
         keys,
+        tolerance,
     })
 }
 

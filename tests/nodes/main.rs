@@ -15,6 +15,7 @@ mod documents;
 mod etcd;
 mod failover;
 mod fairness;
+mod five_nodes;
 mod kafka;
 mod key_import;
 mod large_keys;

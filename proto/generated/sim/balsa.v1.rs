@@ -1180,6 +1180,30 @@ pub struct StatusResponse {
     /// absent with `nodes_only`, and if no replica of the keys responded
     #[prost(message, optional, tag = "11")]
     pub keys: ::core::option::Option<KeysUsage>,
+    /// absent with `nodes_only`, and from releases up to 0.4.0
+    #[prost(message, optional, tag = "12")]
+    pub tolerance: ::core::option::Option<FailureTolerance>,
+}
+/// How many more nodes may fail, whichever they are, before a partition or the cluster metadata has no majority.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FailureTolerance {
+    #[prost(uint32, tag = "1")]
+    pub node_failures: u32,
+    /// all of these must be lifted to tolerate one more
+    #[prost(message, repeated, tag = "2")]
+    pub limits: ::prost::alloc::vec::Vec<ToleranceLimit>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ToleranceLimit {
+    /// such as "replication"; see docs/troubleshooting.md. Later releases add kinds
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// may change
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// the first ten topics that it applies to
+    #[prost(string, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Set exactly one field.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -107,7 +107,8 @@ impl Zones {
     }
 
     /// Reduces a number of voters to three if only then these nodes could survive the loss of a zone.
-    pub(super) fn voter_count(&self, nodes: &[NodeId], wanted: usize) -> usize {
+    #[must_use]
+    pub fn voter_count(&self, nodes: &[NodeId], wanted: usize) -> usize {
         let can_survive = |voters: usize| {
             let usable = (0..nodes.len()).filter(|at| self.neighbors(nodes[*at], &nodes[..*at]) < voters / 2);
             usable.count() >= voters

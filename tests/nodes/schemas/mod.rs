@@ -13,7 +13,7 @@ use serde_json::{json, Value};
 use std::net::SocketAddr;
 
 /// The status and body of a REST call. A `null` body is not sent.
-fn call(node: SocketAddr, method: &str, path: &str, body: &Value) -> (u16, Value) {
+pub fn call(node: SocketAddr, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let headers = format!("connection: close\r\ncontent-length: {}\r\n", body.len());
     let (status, _, body) = whole_answer(node, method, path, &headers, &body).expect("a response");

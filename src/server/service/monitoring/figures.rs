@@ -75,6 +75,8 @@ pub struct PartitionFigures {
     pub oldest_transaction_ms: u64,
     /// For each zone, those that have no majority without it. The catalog counts as one.
     pub zone_dependents: Vec<(String, u64)>,
+    /// How many more nodes may fail before one of them, or the catalog, has no majority.
+    pub tolerated_failures: u64,
 }
 
 /// Partitions of a topic that have a replica on this node, with their bytes on its disk.
@@ -163,6 +165,7 @@ impl Monitoring<'_> {
         let dependents = zones::dependents(catalog).await;
         let mut figures = PartitionFigures {
             zone_dependents: dependents.iter().map(|(zone, all)| (zone.to_string(), all.len() as u64)).collect(),
+            tolerated_failures: self.tolerance(reachable).await.node_failures.into(),
             moving: catalog.moving().count() as u64,
             compaction_stuck: self.service.topics().stuck_compactions().len() as u64,
             ..PartitionFigures::default()
@@ -334,6 +337,7 @@ mod tests {
         let stub = ServingNode::among(1).await;
         stub.leaderless_topic("t", 2 * 512 - 1, 1);
         let (catalog, up) = (stub.catalog(), stub.service.up());
-        assert_eq!(turns_given(stub.service.monitoring().partition_figures(&catalog, &up, &up)), 1);
+        // One while they are counted, and one while the tolerated failures are.
+        assert_eq!(turns_given(stub.service.monitoring().partition_figures(&catalog, &up, &up)), 2);
     }
 }

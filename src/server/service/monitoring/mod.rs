@@ -1,6 +1,6 @@
 //! Reports on the node and the cluster, and changes nothing that is replicated.
 //!
-//! - `status` and `problem`: nodes, partitions, and what is wrong.
+//! - `status` and `problem`: nodes, partitions, and what is wrong; `tolerance`: how many nodes may fail.
 //! - `figures`, `named_figures` and `peer_figures`: this node's metrics; `cluster_figures`: those of all nodes.
 //! - `placement` and `recent_events`: for the web page.
 //!
@@ -15,6 +15,7 @@ mod placement;
 mod problem;
 mod recent_events;
 mod status;
+mod tolerance;
 
 pub use cluster_figures::{ClusterFigures, ConsumerLag, TopicFigures};
 pub use figures::{Figures, PartitionFigures, StoredTopic};

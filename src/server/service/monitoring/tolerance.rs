@@ -1,0 +1,205 @@
+//! Counts how many more nodes may fail before some Raft group has no majority, and finds out what limits that.
+//!
+//! It assumes the worst choice of nodes. Unlike the checks of zones, it counts nodes that are down, and topics with one replica.
+
+use super::Monitoring;
+use balsa_common::ids::{NodeId, ReplicaId};
+use balsa_common::level::Level;
+use balsa_common::limits::CATALOG_VOTERS_MAX;
+use balsa_common::telemetry::listed_up_to;
+use balsa_common::wire;
+use balsa_state::catalog::balance::open_nodes;
+use balsa_state::catalog::{Catalog, Members, ReplicaPlan, TopicKind};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Partitions that are checked before appends get a turn.
+const PARTITIONS_PER_TURN: usize = 512;
+/// The most topics in a limit's list, and in its text.
+const LISTED_MAX: usize = 10;
+const NAMED_MAX: usize = 3;
+
+/// Why a Raft group tolerates no more failures than it does.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Limit {
+    NodesDown,
+    NodeCount,
+    Replication,
+    FeatureLevel,
+    Zones,
+    Moving,
+    Maximum,
+}
+
+/// The weakest Raft groups.
+pub struct Tolerance {
+    pub node_failures: u32,
+    /// Each with its topics. The cluster metadata has no entry among those.
+    limits: BTreeMap<Limit, BTreeSet<Arc<str>>>,
+}
+
+/// The catalog, with the nodes that count.
+struct Nodes<'a> {
+    catalog: &'a Catalog,
+    up: &'a BTreeSet<NodeId>,
+    /// Those that may be given replicas.
+    open: Vec<NodeId>,
+}
+
+impl Monitoring<'_> {
+    /// By this node's catalog, if only the nodes in `up` are running.
+    pub async fn tolerance(self, up: &BTreeSet<NodeId>) -> Tolerance {
+        let catalog = &*self.router.catalog();
+        let (nodes, own) = (Nodes { catalog, up, open: open_nodes(catalog).collect() }, catalog.catalog_group());
+        let mut node_failures = nodes.spare_voters(&own.members, &own.plan);
+        // The cluster metadata has as many voters as the keys.
+        let limit = nodes.limit(TopicKind::Keys, &own.members, &own.plan);
+        let mut limits = BTreeMap::from([(limit, BTreeSet::new())]);
+        for (count, partition) in (1_usize..).zip(catalog.partitions()) {
+            let spare = nodes.spare_voters(&partition.members, &partition.plan);
+            if spare < node_failures {
+                (node_failures, limits) = (spare, BTreeMap::new());
+            }
+            if spare == node_failures {
+                let limit = nodes.limit(partition.kind(), &partition.members, &partition.plan);
+                limits.entry(limit).or_default().insert(partition.topic_name.clone());
+            }
+            if count.is_multiple_of(PARTITIONS_PER_TURN) {
+                tokio::task::yield_now().await;
+            }
+        }
+        Tolerance { node_failures, limits }
+    }
+}
+
+impl Nodes<'_> {
+    fn is_running(&self, voter: ReplicaId, plan: &ReplicaPlan) -> bool {
+        self.up.contains(&voter.node()) && !plan.is_lost(voter)
+    }
+
+    /// The running voters beyond a majority. A joint configuration needs a majority of both its halves.
+    fn spare_voters(&self, members: &Members, plan: &ReplicaPlan) -> u32 {
+        let halves = [&members.voters, &members.outgoing].into_iter().filter(|voters| !voters.is_empty());
+        let spare = halves.map(|voters| {
+            voters.iter().filter(|voter| self.is_running(**voter, plan)).count().saturating_sub(voters.len() / 2 + 1)
+        });
+        spare.min().unwrap_or(0) as u32
+    }
+
+    fn limit(&self, kind: TopicKind, members: &Members, plan: &ReplicaPlan) -> Limit {
+        if members.voters.iter().chain(&members.outgoing).any(|voter| !self.is_running(*voter, plan)) {
+            return Limit::NodesDown;
+        }
+        // The voters that it takes to tolerate one more failure.
+        let needed = 2 * (self.spare_voters(members, plan) as usize + 1) + 1;
+        let replication = |level| kind.replication(level, self.open.iter().copied()) as usize;
+        match kind {
+            _ if self.open.len() < needed => Limit::NodeCount,
+            TopicKind::Records if plan.wanted.as_ref().is_some_and(|it| it.voters.len() >= needed) => Limit::Moving,
+            TopicKind::Records => Limit::Replication,
+            _ if needed > CATALOG_VOTERS_MAX => Limit::Maximum,
+            _ if self.catalog.zones().voter_count(&self.open, replication(Level::NEWEST)) < needed => Limit::Zones,
+            _ if replication(self.catalog.level()) < needed => Limit::FeatureLevel,
+            _ => Limit::Moving,
+        }
+    }
+}
+
+impl From<Tolerance> for wire::FailureTolerance {
+    fn from(tolerance: Tolerance) -> wire::FailureTolerance {
+        let limits = tolerance.limits.into_iter().map(|(limit, topics)| {
+            let names = listed_up_to(NAMED_MAX, topics.iter());
+            let (kind, text) = match limit {
+                Limit::NodesDown => ("nodes_down", "replicas that are down or lost".to_owned()),
+                Limit::NodeCount => ("node_count", "the number of nodes".to_owned()),
+                Limit::Replication => ("replication", format!("the replication factor of {names}")),
+                Limit::FeatureLevel => {
+                    ("feature_level", format!("the feature level, which keeps {names} at three replicas"))
+                }
+                Limit::Zones => ("zones", "zones of uneven size".to_owned()),
+                Limit::Moving => ("moving", "replicas that are still being added".to_owned()),
+                Limit::Maximum => ("maximum", "the five voters of the cluster metadata".to_owned()),
+            };
+            let topics = topics.iter().take(LISTED_MAX).map(ToString::to_string).collect();
+            wire::ToleranceLimit { kind: kind.to_owned(), text, topics }
+        });
+        wire::FailureTolerance { node_failures: tolerance.node_failures, limits: limits.collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stub::serving::ServingNode;
+    use crate::stub::{registration, replica, StubNode};
+    use balsa_common::ids::{GroupId, TopicId};
+    use balsa_state::catalog::{CatalogCommand, SetZone};
+
+    async fn cluster(nodes: u32, level: Level) -> ServingNode {
+        ServingNode::of(StubNode::among(nodes, level).await)
+    }
+
+    fn create_consumers(node: &ServingNode, replication: u32) {
+        let (topic, kind) = (TopicId([99; 16]), TopicKind::Consumers);
+        node.change(CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted: false });
+    }
+
+    /// The number, and then each limit's kind and topics.
+    async fn summary(node: &ServingNode, down: &[u32]) -> String {
+        let up = node.catalog().nodes().map(|node| node.id).filter(|node| !down.contains(&node.0)).collect();
+        let tolerance = wire::FailureTolerance::from(node.service.monitoring().tolerance(&up).await);
+        let limits = tolerance.limits.into_iter().flat_map(|limit| [vec![limit.kind], limit.topics].concat());
+        format!("{} {}", tolerance.node_failures, Vec::from_iter(limits).join(" "))
+    }
+
+    #[tokio::test]
+    async fn the_cluster_metadata_tolerates_a_minority_of_its_voters() {
+        for (nodes, expected) in [(1, "0 node_count"), (3, "1 node_count"), (5, "2 node_count"), (7, "2 maximum")] {
+            assert_eq!(summary(&cluster(nodes, Level::NEWEST).await, &[]).await, expected);
+        }
+        let five = cluster(5, Level::NEWEST).await;
+        assert_eq!(summary(&five, &[4]).await, "1 nodes_down");
+        assert_eq!(summary(&five, &[3, 4]).await, "0 nodes_down");
+        assert_eq!(summary(&five, &[2, 3, 4]).await, "0 nodes_down");
+    }
+
+    #[tokio::test]
+    async fn only_the_weakest_topics_are_named() {
+        let node = cluster(5, Level::NEWEST).await;
+        for (name, replication, expected) in [
+            ("five", 5, "2 node_count five"),
+            ("three", 3, "1 replication three"),
+            ("four", 4, "1 replication four three"),
+            ("one", 1, "0 replication one"),
+        ] {
+            node.create_topic(name, replication);
+            assert_eq!(summary(&node, &[]).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn three_replicas_of_an_internal_topic_on_five_nodes_are_explained() {
+        let node = cluster(5, Level(4)).await;
+        create_consumers(&node, 3);
+        assert_eq!(summary(&node, &[]).await, "1 feature_level :consumers");
+        (1..=5).for_each(|id| node.change(CatalogCommand::RegisterNode(registration(id, Level::NEWEST))));
+        assert_eq!(summary(&node, &[]).await, "1 moving :consumers");
+        for (id, zone) in (1..).map(NodeId).zip(["a", "a", "a", "b", "c"]) {
+            let incarnation = node.catalog().node(id).unwrap().incarnation;
+            node.agree(GroupId::CATALOG, &SetZone { node: id, incarnation, zone: Some(zone.into()) }.change().command);
+        }
+        assert_eq!(summary(&node, &[]).await, "1 zones :consumers");
+    }
+
+    #[tokio::test]
+    async fn learners_and_lost_replicas_do_not_count_and_outgoing_voters_need_their_own_majority() {
+        let (catalog, up) = (StubNode::among(5, Level::NEWEST).await.catalog(), (1..=5).map(NodeId).collect());
+        let (nodes, plan) = (Nodes { catalog: &catalog, up: &up, open: Vec::new() }, ReplicaPlan::default());
+        let replicas = |nodes: std::ops::RangeInclusive<u32>| Vec::from_iter(nodes.map(|node| replica(node, 1)));
+        let five = Members { voters: replicas(1..=5), ..Members::default() };
+        let learning = Members { voters: replicas(1..=3), learners: replicas(4..=5), ..Members::default() };
+        let joint = Members { outgoing: replicas(1..=3), ..five.clone() };
+        assert_eq!([&five, &learning, &joint].map(|members| nodes.spare_voters(members, &plan)), [2, 1, 1]);
+        assert_eq!(nodes.spare_voters(&five, &ReplicaPlan { lost: replicas(5..=5), ..plan }), 1);
+    }
+}
