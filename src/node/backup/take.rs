@@ -104,9 +104,11 @@ pub async fn take(
     let (large, consumers) = Default::default();
     let mut taking = Taking { client, copier, dir, up: up.collect(), previous, overtaken, large, consumers };
     // Without the last manifest it is unknown which files earlier backups need.
-    if disk.is_remote(folder) && (is_first || taking.previous.is_some()) {
+    let discards = disk.is_remote(folder) && (is_first || taking.previous.is_some());
+    if discards {
         taking.discard_broken_uploads(&catalog).await?;
     }
+    taking.check_kept_files(&catalog, discards).await?;
     let (mut catalog, mut states) = taking.states(catalog).await?;
     if !taking.large.is_empty() {
         // That may have taken minutes. A second pass copies only what is new, so all states are close to the backup's time.

@@ -76,7 +76,14 @@ async fn backups_share_a_snapshot_restore_all_keys_and_name_a_damaged_or_missing
     let forced = printed(&alone(&format!("restore {folder} --force --dir {folder}-forced")));
     assert!(forced.contains("ends at its last known change") && forced.contains(&name), "{forced}");
 
-    // The next backup is complete again, and pruning keeps its snapshot.
+    // The next backup is complete again, even after a truncation, and pruning keeps its snapshot.
+    done(&old, &format!("backup {folder}"));
+    for snapshot in snapshots_in(&path) {
+        fs::File::options().write(true).open(snapshot).and_then(|file| file.set_len(1 << 20)).expect("it is truncated");
+    }
+    done(&old, &format!("backup {folder}"));
+    let newest = json_lines(&alone(&format!("backup verify {folder} -o json"))).pop().expect("a backup");
+    assert_eq!(newest["damage"], Value::Array(Vec::new()));
     wait_for("the damaged backups to be pruned", || {
         done(&old, &format!("backup {folder} --keep 1s"));
         alone(&format!("backup verify {folder}")).status.success().then_some(())

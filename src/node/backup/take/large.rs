@@ -61,13 +61,16 @@ impl Taking<'_> {
         backup_file(&group_dir(&self.dir, group), file)
     }
 
-    /// The copy of an earlier round or backup, if all its files exist and it is worth continuing.
+    /// The copy of an earlier round or backup, if all its files have their size and it is worth continuing.
     async fn reusable(&self, source: &mut Source<'_>) -> Result<Option<Copied>, RecoveryError> {
         let group = source.group;
         let before = self.large.get(&group).or_else(|| self.previous.as_ref()?.log(group));
         let Some(before) = before.filter(|log| (1..FILES_MAX).contains(&log.files.len())) else { return Ok(None) };
         let files = Files::from_iter(before.files.iter().map(|(first, last)| (LogIndex(*first), LogIndex(*last))));
         let Ok((_, snapshot_bytes, log_bytes)) = self.measure(group, &files).await else { return Ok(None) };
+        if snapshot_bytes + log_bytes != before.bytes {
+            return Ok(None); // a file is truncated
+        }
         // Later passes of one backup must be short, so only the first may start again.
         let is_outdated = log_bytes > snapshot_bytes
             && !self.large.contains_key(&group)

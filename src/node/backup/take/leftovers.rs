@@ -1,9 +1,9 @@
-//! Verifies the segments that an interrupted backup left in a bucket, before this one reuses them.
+//! Verifies existing segments before a backup reuses them, unless they have the size that the last manifest states.
 //!
-//! A local file gets its name only when it is complete. Some object stores keep the beginning of a broken upload.
+//! Some object stores keep the beginning of a broken upload, and so does a tool that copies a directory.
 
 use super::Taking;
-use crate::backup::list::{check_store, group_dir};
+use crate::backup::list::{check_store, group_dir, ListedLog};
 use crate::recovery::copy::backup_file;
 use crate::recovery::{Copier, RecoveryError};
 use balsa_common::ids::{GroupId, LogIndex};
@@ -21,7 +21,7 @@ impl Taking<'_> {
             let dir = group_dir(&self.dir, group);
             for file @ (_, last) in self.files_in(&dir).await {
                 let path = backup_file(&dir, file);
-                if Some(last.0) <= listed_end || is_intact(&reader, group, &path, last).await {
+                if Some(last.0) <= listed_end || verify(&reader, group, &path, last).await.is_ok() {
                     continue;
                 }
                 check_store(disk, &dir)?;
@@ -35,11 +35,44 @@ impl Taking<'_> {
         }
         Ok(())
     }
+
+    /// Fails if a partition's copy would build on a damaged file. That is not deleted, because its intact beginning may
+    /// be the only copy of trimmed records. `has_discarded` says that the files after the previous backup are verified.
+    pub(super) async fn check_kept_files(&self, catalog: &Catalog, has_discarded: bool) -> Result<(), RecoveryError> {
+        let reader = Copier::new(self.copier.disk.clone(), self.copier.sizes);
+        for group in Vec::from_iter(catalog.partitions().filter(|it| it.kind().has_records()).map(|it| it.group)) {
+            let (before, dir) = (self.previous.as_ref().and_then(|list| list.log(group)), group_dir(&self.dir, group));
+            let has_listed_size = match before {
+                Some(log) => self.present_bytes(log).await == Some(log.bytes),
+                None => false,
+            };
+            let is_doubtful = |(_, last): &(LogIndex, LogIndex)| match before {
+                Some(log) if last.0 <= log.ends.index => !has_listed_size,
+                _ => !has_discarded,
+            };
+            if !self.files_in(&dir).await.iter().any(is_doubtful) {
+                continue;
+            }
+            for file in self.kept_files(group, before).await? {
+                if is_doubtful(&file) {
+                    verify(&reader, group, &backup_file(&dir, file), file.1).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of a log's files; `None` if one is missing. In a bucket, it takes no request beyond the listing.
+    async fn present_bytes(&self, log: &ListedLog) -> Option<u64> {
+        let mut bytes = 0;
+        for (path, _) in log.paths(&self.dir) {
+            bytes += self.bytes_of(&path).await.ok()?;
+        }
+        Some(bytes)
+    }
 }
 
-async fn is_intact(reader: &Copier, group: GroupId, path: &Path, last: LogIndex) -> bool {
-    match SegmentSource::open(&*reader.disk, path, group).await {
-        Ok(source) => reader.check_chain(group, source, last).await.is_ok(),
-        Err(_) => false,
-    }
+async fn verify(reader: &Copier, group: GroupId, path: &Path, last: LogIndex) -> Result<(), RecoveryError> {
+    let source = SegmentSource::open(&*reader.disk, path, group).await?;
+    reader.check_chain(group, source, last).await.map(drop)
 }

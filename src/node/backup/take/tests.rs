@@ -383,3 +383,23 @@ async fn a_backup_settles_queues_and_copies_their_entries_though_they_take_no_of
         );
     }
 }
+
+#[tokio::test]
+async fn no_backup_builds_on_a_truncated_file_and_one_follows_once_that_is_deleted() {
+    for (has_manifest, records) in [(true, 5), (true, 6), (false, 6)] {
+        let story = Story::new(5).await;
+        story.take().await.unwrap();
+        let backup = backups_in(&story.disk, Path::new(FOLDER)).await.unwrap().remove(0);
+        let file = backup_file(&group_dir(backup.cluster_dir(), ORDERS), (LogIndex(2), LogIndex(4)));
+        let beginning = story.disk.content(&file).unwrap().slice(..15_000);
+        balsa_storage::disk::replace_file(&story.disk, &file, beginning.clone()).await.unwrap();
+        assert!(has_manifest || story.disk.lose_file(&backup.path));
+        story.offered().logs.insert(ORDERS, Log::of_records(ORDERS, records));
+
+        let refused = story.take().await;
+        assert!(matches!(&refused, Err(RecoveryError::Damaged { path, .. }) if *path == file), "{refused:?}");
+        assert_eq!(story.disk.content(&file), Some(beginning), "it may have the only copy of trimmed records");
+        assert!(story.disk.lose_file(&file));
+        assert_eq!(story.take_orders().await.records(), records);
+    }
+}
