@@ -66,7 +66,7 @@ backup:
   suspend: false
   # As `balsa backup --keep`, such as 30d. By default, all backups are kept.
   keep: ""
-  # With permissions on: a secret with `username` and `password` of an administrator.
+  # With permissions on: a secret with `username` and `password` of a user who has `backup cluster`.
   userSecret: ""
 
   # The rest applies to a restore too.
@@ -78,6 +78,8 @@ backup:
   # For stores other than Amazon's: the URL, and a secret with ca.crt if the store has a private CA.
   endpoint: ""
   caSecret: ""
+  # More variables, such as {BALSA_S3_STORAGE_CLASS: STANDARD_IA}.
+  env: {}
   # By default, those of a node.
   resources: {}
 

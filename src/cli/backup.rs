@@ -36,7 +36,8 @@ Its files are immutable, so any tool can copy the directory elsewhere. `balsa
 restore` creates a new cluster from it.
 
 For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or
-AWS_ENDPOINT_URL.
+AWS_ENDPOINT_URL. BALSA_S3_ADDRESSING, BALSA_S3_ENCRYPTION and
+BALSA_S3_STORAGE_CLASS are optional. --keep frees nothing in a versioned bucket.
 
 Examples:
   balsa backup /mnt/backups --keep 30d
@@ -126,7 +127,13 @@ async fn lock_and_take(
                  resume sooner, delete the objects in locks/ while no backup runs"
             );
         }
-        Box::pin(take(common, copier, folder, keep.filter(|_| bucket.may_prune()))).await
+        Box::pin(take(common, copier, folder, keep.filter(|_| bucket.may_prune()))).await?;
+        if keep.is_some() && bucket.is_versioned() {
+            eprintln!(
+                "the bucket is versioned, so --keep frees no space unless a lifecycle rule expires noncurrent versions"
+            );
+        }
+        Ok(())
     })
     .await;
     bucket.release().await;
@@ -185,6 +192,9 @@ async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Durat
 /// Estimates the size of the next backup: the records that the previous one lacks, at their topic's average size.
 async fn estimate_bytes(client: &Client, copier: &Copier, folder: &Path) -> Option<u64> {
     let (status, sizes) = futures::future::try_join(client.status(false), client.topic_sizes()).await.ok()?;
+    if sizes.is_empty() {
+        return None; // the permission for backups does not show the sizes of topics
+    }
     let backups = backup::backups_in(&*copier.disk, folder).await.ok()?;
     let previous = match backups.iter().rfind(|backup| backup.cluster == status.cluster_id) {
         Some(backup) => backup.list(&*copier.disk).await.ok()?.logs,

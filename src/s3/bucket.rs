@@ -1,12 +1,13 @@
 //! Requests to a bucket, retried through an outage. Once one has failed for good, all later ones fail in the same way.
 
-use super::transport::{RequestError, Transport};
+use super::transport::{is_upload_gone, RequestError, Transport};
 use super::{locked, Settings};
 use balsa_common::backoff::Backoff;
 use bytes::Bytes;
 use object_store::aws::AmazonS3;
+use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
-use object_store::{ListResult, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+use object_store::{Attribute, Attributes, ListResult, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use std::future::Future;
 use std::io;
 use std::ops::Range;
@@ -22,8 +23,10 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Bucket {
     pub store: AmazonS3,
+    pub transport: Transport,
     pub notify: fn(&str),
     pub uploaded_bytes: AtomicU64,
+    storage_class: Option<String>,
     has_responded: AtomicBool,
     last_notice: Mutex<Option<Instant>>,
     failure: OnceLock<String>,
@@ -31,12 +34,13 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub fn new(settings: Settings, notify: fn(&str)) -> Result<Bucket, String> {
-        let builder = settings.builder.with_http_connector(Transport::new(settings.ca_bundle.as_deref())?);
+        let (transport, storage_class) = (Transport::new(settings.ca_bundle.as_deref())?, settings.storage_class);
+        let builder = settings.builder.with_http_connector(transport.clone());
         // The crate's own retries are silent. Some stores have no bulk deletion.
         let builder = builder.with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let store = builder.with_disable_bulk_delete(true).build().map_err(|error| error.to_string())?;
         let (uploaded_bytes, has_responded, last_notice, failure) = Default::default();
-        Ok(Bucket { store, notify, uploaded_bytes, has_responded, last_notice, failure })
+        Ok(Bucket { store, transport, notify, uploaded_bytes, storage_class, has_responded, last_notice, failure })
     }
 
     pub fn check(&self) -> io::Result<()> {
@@ -99,10 +103,39 @@ impl Bucket {
         }
     }
 
+    /// Only segments get the storage class. Locks are rewritten every few seconds, and cold classes charge for weeks.
+    fn attributes(&self, key: &Key) -> Attributes {
+        let class = self.storage_class.clone().filter(|_| key.extension() == Some("seg"));
+        class.into_iter().map(|class| (Attribute::StorageClass, class)).collect()
+    }
+
     pub async fn put(&self, key: &Key, payload: PutPayload) -> io::Result<()> {
-        self.retried(|| self.store.put(key, payload.clone())).await?;
+        self.retried(|| self.store.put_opts(key, payload.clone(), self.attributes(key).into())).await?;
         self.uploaded_bytes.fetch_add(payload.content_length() as u64, Relaxed);
         Ok(())
+    }
+
+    /// Returns the id of the new multipart upload.
+    pub async fn begin_upload(&self, key: &Key) -> io::Result<String> {
+        self.retried(|| self.store.create_multipart_opts(key, self.attributes(key).into())).await
+    }
+
+    /// If the response to a completion is lost, the store no longer knows the upload. The object then shows the outcome.
+    pub async fn complete_upload(&self, key: &Key, id: &String, parts: &[PartId], bytes: u64) -> io::Result<()> {
+        let was_sent = &AtomicBool::new(false);
+        let complete = || async move {
+            let is_repeated = was_sent.swap(true, Relaxed);
+            match self.store.complete_multipart(key, id, parts.to_vec()).await {
+                Err(error) if is_repeated && is_upload_gone(&error) => Ok(Some(error)),
+                response => response.map(|_| None),
+            }
+        };
+        let Some(error) = self.retried(complete).await? else { return Ok(()) };
+        let objects = self.list(&key.parent().unwrap_or_default()).await?.objects;
+        match objects.iter().any(|object| object.location == *key && object.size == bytes) {
+            true => Ok(()),
+            false => Err(self.fail(RequestError::from(error).text)),
+        }
     }
 
     pub async fn delete(&self, key: &Key) -> io::Result<()> {

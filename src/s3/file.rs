@@ -87,7 +87,7 @@ impl Upload {
         let (bucket, number) = (&self.bucket, self.parts.len());
         let id = match &self.id {
             Some(id) => id,
-            None => &*self.id.insert(bucket.retried(|| bucket.store.create_multipart(key)).await?),
+            None => &*self.id.insert(bucket.begin_upload(key).await?),
         };
         let rest = self.buffer.split_off(PART_BYTES.min(self.buffer.len()));
         let part = PutPayload::from(std::mem::replace(&mut self.buffer, rest));
@@ -101,8 +101,9 @@ impl Upload {
         let Some(id) = self.id.clone() else {
             return self.bucket.put(key, std::mem::take(&mut self.buffer).into()).await;
         };
+        let bytes = self.bytes();
         self.send_part(key).await?;
-        self.bucket.retried(|| self.bucket.store.complete_multipart(key, &id, self.parts.clone())).await.map(drop)
+        self.bucket.complete_upload(key, &id, &self.parts, bytes).await
     }
 }
 

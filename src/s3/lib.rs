@@ -11,6 +11,8 @@ mod bucket;
 mod file;
 mod lock;
 mod settings;
+#[cfg(test)]
+mod tests;
 mod transport;
 
 pub use settings::{bucket_of, Settings};
@@ -98,6 +100,12 @@ impl S3Disk {
     #[must_use]
     pub fn may_prune(&self) -> bool {
         self.lock.get().is_some_and(|lock| lock.unsettled.is_none())
+    }
+
+    /// Whether the store has answered a deletion with a delete marker, and so keeps the data.
+    #[must_use]
+    pub fn is_versioned(&self) -> bool {
+        self.bucket.transport.has_seen_delete_marker()
     }
 
     fn held(&self) -> io::Result<&Lock> {

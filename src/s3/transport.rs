@@ -16,6 +16,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::CertificateDer;
 use std::error::Error;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -29,10 +31,15 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(super) struct RequestError {
     pub text: String,
     pub is_transient: bool,
+    /// The multipart upload has been completed or aborted.
+    pub is_upload_gone: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Transport(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
+pub(super) struct Transport {
+    client: Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>,
+    has_seen_delete_marker: Arc<AtomicBool>,
+}
 
 impl Transport {
     /// Trusts the CAs in `ca_bundle`, or else the built-in public ones.
@@ -50,12 +57,17 @@ impl Transport {
         let tls = tls.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let tls = tls.with_root_certificates(roots).with_no_client_auth();
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
-        Ok(Transport(Client::builder(TokioExecutor::new()).build(connector)))
+        let client = Client::builder(TokioExecutor::new()).build(connector);
+        Ok(Transport { client, has_seen_delete_marker: Arc::default() })
+    }
+
+    pub fn has_seen_delete_marker(&self) -> bool {
+        self.has_seen_delete_marker.load(Relaxed)
     }
 
     async fn exchange(&self, request: HttpRequest) -> Result<http::Response<Bytes>, Box<dyn Error + Send + Sync>> {
         let upload = Duration::from_secs(request.body().content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
-        let response = timeout(SILENCE_MAX + upload, self.0.request(request)).await.map_err(|_| "timed out")??;
+        let response = timeout(SILENCE_MAX + upload, self.client.request(request)).await.map_err(|_| "timed out")??;
         let (mut head, body) = response.into_parts();
         // rclone sends a range with status 200, which `object_store` would reject.
         if head.status == http::StatusCode::OK && head.headers.contains_key(http::header::CONTENT_RANGE) {
@@ -70,13 +82,17 @@ impl Transport {
 
     async fn send(&self, request: HttpRequest) -> Result<http::Response<Bytes>, RequestError> {
         let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let deletes = request.method() == http::Method::DELETE;
+        let (deletes, posts) = (request.method() == http::Method::DELETE, request.method() == http::Method::POST);
         let lists = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let response = self.exchange(request).await.map_err(|error| RequestError::of_network(&host, &*error))?;
         let body = || String::from_utf8_lossy(response.body());
+        if deletes && response.headers().get("x-amz-delete-marker").is_some_and(|value| value == "true") {
+            self.has_seen_delete_marker.store(true, Relaxed);
+        }
+        // A gateway's maintenance page would parse as an empty directory. CompleteMultipartUpload may fail with status 200.
+        let is_failure = (lists && !body().contains("</ListBucketResult>")) || (posts && body().contains("<Error>"));
         match response.status().as_u16() {
-            // A gateway's maintenance page would parse as an empty directory.
-            200..300 if !lists || body().contains("</ListBucketResult>") => Ok(response),
+            200..300 if !is_failure => Ok(response),
             404 if deletes && element(&body(), "Code") == Some("NoSuchKey") => Ok(http::Response::default()),
             status => {
                 let region = response.headers().get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
@@ -118,8 +134,14 @@ impl From<object_store::Error> for RequestError {
             object_store::Error::InvalidPath { .. } => "the location contains an object with an unsupported name",
             _ => "the store or the source of credentials gave an invalid response",
         };
-        cause(&error).cloned().unwrap_or_else(|| RequestError { text: text.to_owned(), is_transient: true })
+        let unexplained = || RequestError { text: text.to_owned(), is_transient: true, is_upload_gone: false };
+        cause(&error).cloned().unwrap_or_else(unexplained)
     }
+}
+
+/// Whether a request has failed with `NoSuchUpload`.
+pub(super) fn is_upload_gone(error: &object_store::Error) -> bool {
+    cause::<RequestError>(error).is_some_and(|error| error.is_upload_gone)
 }
 
 impl RequestError {
@@ -131,7 +153,7 @@ impl RequestError {
             Some(error) => (format!("TLS with {host} failed: {error}; check AWS_ENDPOINT_URL"), true),
             None => (format!("network error with {host}: {}", chain(error)), true),
         };
-        RequestError { text, is_transient }
+        RequestError { text, is_transient, is_upload_gone: false }
     }
 
     fn of_response(host: &str, status: u16, body: &str, region: Option<&str>) -> RequestError {
@@ -141,6 +163,13 @@ impl RequestError {
         let (cause, is_transient) = match (status, code) {
             (_, "NoSuchBucket") => ("the bucket does not exist", false),
             (_, "NoSuchKey") => ("a file was deleted while it was being read, perhaps by --keep; try again", false),
+            (_, "NoSuchUpload") => ("an upload was aborted, perhaps by a lifecycle rule; try again", false),
+            (_, "InvalidStorageClass") => ("the store does not have the class in BALSA_S3_STORAGE_CLASS", false),
+            (501, _) | (_, "NotImplemented") => (
+                "the store lacks a feature; try AWS_REQUEST_CHECKSUM_CALCULATION=when_required, and check the \
+                 BALSA_S3_* variables",
+                false,
+            ),
             (_, "RequestTimeTooSkewed") => ("this machine's clock differs too much from the store's", true),
             (301, _) | (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException" | "InvalidRegion") => {
                 (wrong_region.as_str(), false)
@@ -154,13 +183,14 @@ impl RequestError {
             (403, _) => ("access is denied; check the credentials and their permissions on the bucket", false),
             (429, _) | (_, "SlowDown") => ("the store is throttling requests", true),
             (_, "BadDigest" | "XAmzContentSHA256Mismatch") => ("an upload failed the store's checksum", true),
-            (408 | 409 | 500 | 502.., _) | (_, "RequestTimeout" | "IncompleteBody") => {
+            (408 | 409 | 500 | 502.., _) | (_, "RequestTimeout" | "IncompleteBody" | "InternalError") => {
                 ("the store is unavailable", true)
             }
             (_, "") => ("the response is not from an S3 store; check AWS_ENDPOINT_URL", true),
             _ => ("the store refused the request", false),
         };
-        RequestError { text: format!("{cause} ({host}: HTTP {})", format!("{status} {code}").trim_end()), is_transient }
+        let text = format!("{cause} ({host}: HTTP {})", format!("{status} {code}").trim_end());
+        RequestError { text, is_transient, is_upload_gone: code == "NoSuchUpload" }
     }
 }
 
@@ -175,6 +205,7 @@ mod tests {
             (400, "AuthorizationHeaderMalformed", "AWS_REGION to eu-west-1", false),
             (403, "RequestTimeTooSkewed", "clock", true),
             (503, "SlowDown", "throttling", true),
+            (501, "NotImplemented", "AWS_REQUEST_CHECKSUM_CALCULATION", false),
             (404, "", "not from an S3 store", true),
         ] {
             let body = format!("<Code>{code}</Code><Message>hush</Message><Region>eu-west-1</Region>");

@@ -38,6 +38,9 @@ spec:
         {{- if $backup.caSecret }}
         - {name: AWS_CA_BUNDLE, value: /etc/balsa/store/ca.crt}
         {{- end }}
+        {{- range $name, $value := $backup.env }}
+        - {name: {{ quote $name }}, value: {{ quote $value }}}
+        {{- end }}
         {{- if not .restores }}
         - name: BALSA_SERVERS
           value: {{ include "balsa.servers" .root | quote }}
