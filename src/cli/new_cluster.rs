@@ -15,7 +15,7 @@ use balsa_common::limits::NODES_MAX;
 use balsa_node::config::{ConfigFile, NodeConfig};
 use balsa_node::recovery::{self, Copier, CreatedCluster, NewNode, SurvivingData};
 use balsa_server::tls::TlsMode;
-use balsa_state::loss::Ending;
+use balsa_state::loss::{Absent, Ending};
 use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeSet;
@@ -149,11 +149,11 @@ impl NewClusterArgs {
     pub(super) fn tell(
         &self,
         common: &Common,
-        head: &str,
+        old: &SurvivingData,
         (founded, nodes): &(CreatedCluster, Vec<NewNode>),
     ) -> Result<(), Failure> {
         let mut out = common.out();
-        tell_endings(&mut out, head, &founded.endings)?;
+        tell_endings(&mut out, old, &founded.endings)?;
         let config = |node: &NewNode| config_file(&self.dir, node.id.0);
         if out.is_json() {
             let node =
@@ -182,9 +182,20 @@ impl NewClusterArgs {
     }
 }
 
-/// The first line of an account, and a line for each partition.
-pub(super) fn tell_endings(out: &mut Out, head: &str, endings: &[Ending]) -> Result<(), Failure> {
-    out.print(json!({"what": "account", "text": head}), head)?;
+/// The first line of a data-loss report, and a line for each absent thing.
+pub(super) fn tell_head(out: &mut Out, head: &str, absent: &[Absent]) -> Result<(), Failure> {
+    let (mut json, mut text) = (json!({"what": "account", "text": head}), head.to_owned());
+    if !absent.is_empty() {
+        json["absent"] = absent.iter().map(|one| json!({"kind": one.kind.name(), "name": one.name})).collect();
+    }
+    text.extend(absent.iter().map(|one| format!("\n  {one}")));
+    out.print(json, &text)?;
+    Ok(())
+}
+
+/// The same, and a line for each partition.
+pub(super) fn tell_endings(out: &mut Out, old: &SurvivingData, endings: &[Ending]) -> Result<(), Failure> {
+    tell_head(out, &old.head, &old.absent)?;
     for ending in endings {
         out.print(ending_json(ending), &format!("  {ending}"))?;
     }
@@ -192,7 +203,8 @@ pub(super) fn tell_endings(out: &mut Out, head: &str, endings: &[Ending]) -> Res
 }
 
 pub(super) fn ending_json(ending: &Ending) -> Value {
-    let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage, stable, is_cut } = ending;
+    let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage, stable, is_cut, absent_queues } =
+        ending;
     let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
     let mut json = json!({
         "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "agreed": agreed.0,
@@ -205,6 +217,9 @@ pub(super) fn ending_json(ending: &Ending) -> Value {
     }
     if *is_cut {
         json["is_cut"] = true.into();
+    }
+    if !absent_queues.is_empty() {
+        json["absent_queues"] = absent_queues.iter().map(|group| &**group).collect();
     }
     json
 }
@@ -278,6 +293,7 @@ mod tests {
         let expected = json!({
             "what": "partition", "topic": "t", "partition": 1, "tail": 9, "agreed": 7, "time_ms": 70, "lacking": [2, 4],
             "set_back": [{"group": "g", "was": 12}], "damage": "rot", "stable": 5, "is_cut": true,
+            "absent_queues": ["w"],
         });
         let (damage, stable, is_cut) = (Some("rot".into()), Some(Offset(5)), true);
         assert_eq!(
@@ -291,7 +307,8 @@ mod tests {
                 set_back,
                 damage,
                 stable,
-                is_cut
+                is_cut,
+                absent_queues: vec!["w".into()],
             }),
             expected
         );

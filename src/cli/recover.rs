@@ -81,7 +81,7 @@ pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failur
     match args.verb {
         Verb::Plan { dirs } => {
             let (survivors, mut out) = (read(&copier()?, &dirs).await?, common.out());
-            tell_endings(&mut out, &survivors.surviving_data.head, &survivors.endings)?;
+            tell_endings(&mut out, &survivors.surviving_data, &survivors.endings)?;
             out.flush()?;
             let next =
                 if survivors.has_majority { HAS_MAJORITY } else { "run `balsa recover apply` with --dir to recover" };
@@ -115,7 +115,7 @@ async fn apply(common: &Common, dirs: &[PathBuf], new: &NewClusterArgs, force: b
     for (dir, error) in survivors.give_up(&*copier.disk, founded.0.cluster).await {
         eprintln!("cannot mark {} as retired ({error}): never start a node with it", dir.display());
     }
-    new.tell(common, &survivors.surviving_data.head, &founded)
+    new.tell(common, &survivors.surviving_data, &founded)
 }
 
 async fn show(common: &Common) -> Result<(), Failure> {

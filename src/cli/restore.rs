@@ -95,7 +95,7 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     let surviving_data = surviving_data.map_err(|error| advised(&choice, copy_failed(error)))?;
     let copier = Copier::new(copier.disk, copier.sizes); // the next bar starts at zero
     let founded = new.found(&copier, &surviving_data).await.map_err(|failure| advised(&choice, failure))?;
-    new.tell(common, &surviving_data.head, &founded)
+    new.tell(common, &surviving_data, &founded)
 }
 
 fn advised(choice: &Choice, failure: Failure) -> Failure {

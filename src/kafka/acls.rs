@@ -102,6 +102,7 @@ fn acls(access: &Access) -> impl Iterator<Item = (&Right, MatchingAcl)> {
     access
         .rights()
         .filter(|right| !matches!(right.permission.kind, Kind::Keys | Kind::Subject))
+        .filter(|right| right.permission.operation != Operation::Backup)
         .map(|right| (right, to_acl(right)))
 }
 
@@ -141,7 +142,8 @@ fn to_right(acl: AclCreation) -> Result<Right, String> {
         (PREFIXED, prefix) if !prefix.is_empty() => Names::Prefix(prefix.to_owned().into()),
         _ => return Err("an ACL needs a literal name or a non-empty prefix".into()),
     };
-    let operation = Operation::try_from(i32::from(acl.operation)).unwrap_or_default();
+    let operation = Operation::try_from(i32::from(acl.operation)).ok();
+    let operation = operation.filter(|it| *it != Operation::Backup).unwrap_or_default();
     let permission = Permission { kind, names, operation };
     permission.check()?;
     if kind == Kind::Topic {

@@ -35,6 +35,57 @@ pub struct Ending {
     pub stable: Option<Offset>,
     /// The backup had more, but the log ends before a commit that followed the restored committed offsets.
     pub is_cut: bool,
+    /// The share groups whose queues existed at the time of the restore, and are not restored.
+    pub absent_queues: Vec<Arc<str>>,
+}
+
+/// Something that the old cluster had at the time of a restore, and that no [`Ending`] shows to be missing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Absent {
+    pub kind: AbsentKind,
+    /// Of the topic or partition; empty for the signing key.
+    pub name: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AbsentKind {
+    SigningKey,
+    Topic,
+    /// One that was added after the backup, and had no records by the time.
+    Partition,
+    /// Those between a partition's end and the time.
+    Records,
+    /// Those in a partition that was added after the backup.
+    CommittedOffsets,
+}
+
+impl AbsentKind {
+    /// Programs rely on these names.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            AbsentKind::SigningKey => "signing_key",
+            AbsentKind::Topic => "topic",
+            AbsentKind::Partition => "partition",
+            AbsentKind::Records => "records",
+            AbsentKind::CommittedOffsets => "committed_offsets",
+        }
+    }
+}
+
+impl fmt::Display for Absent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = &self.name;
+        match self.kind {
+            AbsentKind::SigningKey => write!(f, "the backup omits the token signing key, so all tokens are invalid"),
+            AbsentKind::Topic => write!(f, "the topic {name} that was created after that backup is absent"),
+            AbsentKind::Partition => write!(f, "{name} is absent: it was added later, and had no records by that time"),
+            AbsentKind::Records => write!(f, "{name} may lack records: no usable backup has it up to that time"),
+            AbsentKind::CommittedOffsets => {
+                write!(f, "{name} has no committed offsets: it was added after that backup")
+            }
+        }
+    }
 }
 
 impl Ending {
@@ -54,6 +105,7 @@ impl Ending {
             damage: None,
             stable: None,
             is_cut: false,
+            absent_queues: Vec::new(),
         }
     }
 
@@ -65,12 +117,14 @@ impl Ending {
             || !self.set_back.is_empty()
             || self.damage.is_some()
             || self.is_cut
+            || !self.absent_queues.is_empty()
     }
 }
 
 impl fmt::Display for Ending {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage, stable, is_cut } = self;
+        let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage, stable, is_cut, absent_queues } =
+            self;
         let when = |time: TimestampMs| match time {
             TimestampMs::ZERO => String::new(),
             time => format!(", written {}", utc_text(time)),
@@ -102,6 +156,9 @@ impl fmt::Display for Ending {
         if *is_cut {
             write!(f, "; later records are omitted to keep transactions whole")?;
         }
+        for group in absent_queues {
+            write!(f, "; the queue of share group {group:?} is absent")?;
+        }
         if !lacking.is_empty() {
             write!(f, "; it lacks offsets {} to {}", lacking.start, lacking.end.0 - 1)?;
         }
@@ -125,6 +182,19 @@ pub fn with_torn_transactions(head: &str) -> String {
         "{}. Transactions may be torn, so that only some of their records and committed offsets remain:",
         head.trim_end_matches(':')
     )
+}
+
+/// The first line of a report, and a line for each absent thing. They leave half of the report to the endings.
+#[must_use]
+pub fn with_absent(head: &str, absent: &[Absent]) -> String {
+    let mut text = head.to_owned();
+    for (written, one) in absent.iter().enumerate() {
+        if text.len() > ACCOUNT_BYTES_MAX / 2 {
+            return format!("{text}\nand {} more are absent", absent.len() - written);
+        }
+        text += &format!("\n{one}");
+    }
+    text
 }
 
 /// The account that the catalog keeps: `head`, then a line for each ending. Certain losses come first, since the last

@@ -180,7 +180,20 @@ fn whole(topic: &str, partition: u32) -> Ending {
         damage: None,
         stable: None,
         is_cut: false,
+        absent_queues: Vec::new(),
     }
+}
+
+#[test]
+fn absent_things_are_named_as_far_as_they_leave_room_for_the_endings() {
+    use crate::loss::{with_absent, Absent, AbsentKind};
+    let absent =
+        Vec::from_iter((0..10_000).map(|number| Absent { kind: AbsentKind::Topic, name: format!("t{number}") }));
+    assert_eq!(with_absent("head", &absent[..2]), format!("head\n{}\n{}", absent[0], absent[1]));
+    let text = account(&with_absent("head", &absent), &[whole("orders", 0)]);
+    let named = text.lines().count() - 3;
+    assert!(text.contains(&format!("and {} more", absent.len() - named)) && text.contains("orders/0"));
+    assert!(text.len() <= balsa_common::limits::ACCOUNT_BYTES_MAX);
 }
 
 #[test]

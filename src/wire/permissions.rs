@@ -8,6 +8,9 @@ impl Operation {
     #[must_use]
     pub fn implies(self, wanted: Operation) -> bool {
         match (self, wanted) {
+            // A user with `all cluster` who is denied `alter` must not gain all data by an upgrade.
+            (Operation::All, Operation::Backup) => false,
+            (Operation::Backup, Operation::Describe) => true,
             (Operation::All, _) | (Operation::AlterConfigs, Operation::DescribeConfigs) => true,
             (Operation::Read | Operation::Write | Operation::Delete | Operation::Alter, Operation::Describe) => true,
             _ => self == wanted,

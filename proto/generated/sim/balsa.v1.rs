@@ -1936,7 +1936,7 @@ pub mod permission {
             }
         }
     }
-    /// Numbered as in Kafka's ACLs.
+    /// Numbered as in Kafka's ACLs, except for backups.
     #[derive(
         Clone,
         Copy,
@@ -1962,6 +1962,8 @@ pub mod permission {
         DescribeConfigs = 10,
         AlterConfigs = 11,
         IdempotentWrite = 12,
+        /// of the cluster, from feature level 5; ALL does not allow it
+        Backup = 100,
     }
     impl Operation {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1982,6 +1984,7 @@ pub mod permission {
                 Self::DescribeConfigs => "DESCRIBE_CONFIGS",
                 Self::AlterConfigs => "ALTER_CONFIGS",
                 Self::IdempotentWrite => "IDEMPOTENT_WRITE",
+                Self::Backup => "BACKUP",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1999,6 +2002,7 @@ pub mod permission {
                 "DESCRIBE_CONFIGS" => Some(Self::DescribeConfigs),
                 "ALTER_CONFIGS" => Some(Self::AlterConfigs),
                 "IDEMPOTENT_WRITE" => Some(Self::IdempotentWrite),
+                "BACKUP" => Some(Self::Backup),
                 _ => None,
             }
         }

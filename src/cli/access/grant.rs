@@ -22,7 +22,7 @@ pub struct GrantArgs {
     /// A user, role:NAME, or '*' for all users
     #[arg(value_parser = subject)]
     who: Subject,
-    /// Comma-separated: read, write, create, delete, alter, describe, describe-configs, alter-configs, all
+    /// Comma-separated: read, write, create, delete, alter, describe, describe-configs, alter-configs, backup, all
     operations: String,
     /// One or more of: topic NAME, group NAME, transactional-id NAME, subject NAME, keys NAME, cluster
     #[arg(required = true)]
@@ -108,7 +108,7 @@ fn subject(text: &str) -> Result<Subject, String> {
 }
 
 fn operation(word: &str) -> Result<Operation, String> {
-    let known = "read, write, create, delete, alter, describe, describe-configs, alter-configs and all";
+    let known = "read, write, create, delete, alter, describe, describe-configs, alter-configs, backup and all";
     Operation::from_str_name(&word.trim().to_uppercase().replace('-', "_"))
         .ok_or_else(|| format!("unknown operation {word:?}; the operations are {known}"))
 }
@@ -162,6 +162,7 @@ mod tests {
             ("a consume topic t", "unknown operation"),
             ("a delete keys k", "read and write"),
             ("a read keys [b,a)", "is empty"),
+            ("a backup topic t", "only the cluster"),
         ] {
             assert!(read(line).unwrap_err().contains(why), "{line}");
         }

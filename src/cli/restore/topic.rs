@@ -8,7 +8,7 @@
 
 use crate::copying::{copy_failed, shown, with_bar};
 use crate::exit::Failure;
-use crate::new_cluster::ending_json;
+use crate::new_cluster::{ending_json, tell_head};
 use crate::output::counted;
 use crate::signals::unless_stopped;
 use crate::Common;
@@ -20,6 +20,7 @@ use balsa_common::clock::utc_text;
 use balsa_common::ids::ProducerId;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_common::moment::duration_text;
+use balsa_common::telemetry::listed;
 use balsa_node::backup::{round_starts, BackedUpTopic, Choice, PartitionReader, Rank};
 use balsa_node::recovery::Copier;
 use balsa_state::catalog::{validate_topic_name, Cleanup, TopicKind};
@@ -377,7 +378,7 @@ impl Restore<'_> {
 
     fn report(&self, common: &Common, copied: &BTreeMap<u32, Copied>, warnings: Vec<String>) -> Result<(), Failure> {
         let (source, new, mut out) = (self.source, &self.target.name, common.out());
-        out.print(json!({"what": "account", "text": source.head}), &source.head)?;
+        tell_head(&mut out, &source.head, &source.absent)?;
         for (partition, (number, Copied { records, old_offsets, .. })) in source.partitions.iter().zip(copied) {
             let Range { start, end } = *old_offsets;
             let shift = (end - start == *records).then_some(start);
@@ -396,12 +397,13 @@ impl Restore<'_> {
         let records: u64 = copied.values().map(|it| it.records).sum();
         let mut notes = self.notes(copied.values().map(|it| it.escaped_headers).sum());
         notes.extend(warnings);
+        let groups = source.consumer_groups.as_ref().map(|all| Vec::from_iter(all.iter().map(|group| &**group)));
         let summary = json!({
             "what": "topic", "topic": new, "source": &*source.topic.name, "records": records, "notes": notes,
-            "backup_time_ms": source.backup.time.0,
+            "backup_time_ms": source.backup.time.0, "absent_consumer_groups": groups,
             "earlier_topic_backup_time_ms": source.namesake.as_ref().map(|backup| backup.time.0),
         });
-        out.print(summary, &format!("topic {new} is complete, with {}", counted(records, "record")))?;
+        out.print(summary, &format!("topic {new} is ready, with {}", counted(records, "record")))?;
         out.flush()?;
         notes.iter().for_each(|note| eprintln!("{note}"));
         Ok(())
@@ -410,7 +412,12 @@ impl Restore<'_> {
     /// How the new topic differs from the old one.
     fn notes(&self, escaped_headers: u64) -> Vec<String> {
         let (BackedUpTopic { topic: old, kept_settings, .. }, new) = (self.source, &self.target.name);
-        let mut notes = Vec::new();
+        let groups = match self.source.consumer_groups.as_deref() {
+            Some([]) => String::new(),
+            Some(groups) => format!("; the backup has offsets of these consumer groups: {}", listed(groups)),
+            None => "; the backup's consumer groups cannot be read, so run `balsa backup verify`".to_owned(),
+        };
+        let mut notes = vec![format!("committed offsets, queues and permissions were not restored{groups}")];
         let age = old.settings.retention_ms.map(|ms| format!(" --retention {}", duration_text(ms)));
         let size = old.settings.retention_bytes.map(|bytes| format!(" --retention-bytes {bytes}B"));
         let limits = String::from_iter(age.into_iter().chain(size));

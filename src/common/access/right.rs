@@ -119,6 +119,7 @@ impl Permission {
             (_, Names::Range(start, Some(end)), _) if end <= start => "the key range in a permission is empty",
             (Kind::Keys, _, Operation::Read | Operation::Write) => return Ok(()),
             (Kind::Keys, ..) => "keys support only the operations read and write",
+            (kind, _, Operation::Backup) if kind != Kind::Cluster => "only the cluster supports the operation backup",
             (_, Names::Range(..), _) => "only permissions on keys can have a range",
             _ if std::str::from_utf8(&start).is_err() => "the resource name is not valid UTF-8",
             _ => return Ok(()),

@@ -7,11 +7,13 @@ use balsa_common::ids::{GroupId, LogIndex, TimestampMs};
 use balsa_group::machine::StateMachine;
 use balsa_storage::segments::SegmentSource;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Files that follow each other, each with its last entry.
 pub(super) type Files = Vec<(PathBuf, LogIndex)>;
 
 /// The intact beginning of a log.
+#[derive(Default)]
 pub(super) struct Intact {
     /// The last one may be cut short.
     pub files: Files,
@@ -23,6 +25,8 @@ pub(super) struct Intact {
     pub is_complete: bool,
     /// Whether the log passes through the place that was asked for.
     pub passes: bool,
+    /// The share groups that have a queue at `end`.
+    pub queues: Vec<Arc<str>>,
     /// Why it ends early. The path is that of the damaged file.
     pub damage: Option<(PathBuf, RecoveryError)>,
 }
@@ -61,9 +65,7 @@ pub(super) async fn is_complete_at(
 impl Reading<'_> {
     /// Damage is no error, nor is a file that the disk can't read.
     pub async fn intact(self, files: &[(PathBuf, LogIndex)]) -> Intact {
-        let mut found =
-            Intact { files: Vec::new(), end: None, start: 0, is_complete: false, passes: false, damage: None };
-        let mut log = None;
+        let (mut found, mut log) = (Intact::default(), None);
         for (path, last) in files {
             let followed = self.follow((path, *last), &mut log, &mut found).await;
             match followed {
@@ -74,6 +76,9 @@ impl Reading<'_> {
                     break;
                 }
             }
+        }
+        if let Some(view) = log.and_then(|log| log.machine().view().partition()) {
+            found.queues = view.all_queues().map(|(group, _)| group.clone()).collect();
         }
         found
     }

@@ -2,12 +2,14 @@
 //!
 //! One backup is the *floor*: the one that the operator names, or the last one before the time. Topics, keys, committed
 //! offsets and users come from it, and at least its records. Later backups only add records up to the time, as far as they
-//! are intact and continue the same log.
+//! are intact and continue the same log. `added` finds the partitions and topics that only they have.
 //!
 //! A copy of a compacted log counts only where it is complete: an older table is better than part of a newer one.
 //!
 //! Transactions are restored as the floor's `:consumers` has decided them. Each log gets a [`Boundary`] for that, which
 //! also takes its queues back to the floor.
+
+mod added;
 
 use super::check::{damage_in, Known};
 use super::intact::{is_complete_at, Intact, Reading};
@@ -18,7 +20,7 @@ use balsa_common::ids::{GroupId, LogIndex, TimestampMs};
 use balsa_common::telemetry::{chain, listed, listed_up_to};
 use balsa_group::machine::StateMachine;
 use balsa_state::catalog::{Catalog, TopicKind};
-use balsa_state::loss::with_torn_transactions;
+use balsa_state::loss::{with_torn_transactions, Absent, AbsentKind};
 use balsa_state::partition::Decision;
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
@@ -83,9 +85,9 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
     let list = floor.list(disk).await?;
     let (catalog, base) = catalog_of(disk, floor, &list).await?;
     let (states, logs, damage) = (BTreeMap::from([(GroupId::CATALOG, base)]), BTreeMap::new(), BTreeMap::new());
-    let (head, large_states) = (String::new(), BTreeMap::new());
+    let (head, absent, large_states) = Default::default();
     let mut surviving_data =
-        SurvivingData { catalog, states, large_states, logs, damage, head, time: floor.time, gives_up: false };
+        SurvivingData { catalog, states, large_states, logs, damage, head, absent, time: floor.time, gives_up: false };
     let (before, after) = later.split_at(later.partition_point(|backup| Some(backup.time) <= at));
     let (earlier, extending) = (Lists::of(earlier.iter().rev()), Lists::of(after.iter().chain(before.iter().rev())));
     let coordinator = surviving_data.catalog.internal_group(TopicKind::Consumers).and_then(|group| list.log(group));
@@ -113,9 +115,14 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
         } else if !restoring.take_records(log, &mut surviving_data).await? {
             // Without a later backup all partitions end early. Only those that end before the floor stand out.
             let is_before_floor = at.is_some_and(|at| log.ends.time_ms > at.0);
-            short.extend((is_before_floor || !later.is_empty()).then_some(&log.name));
+            short.extend((is_before_floor || !later.is_empty()).then(|| log.name.clone()));
         }
     }
+    if choice.topic.is_none() && catalog.access().lacks_secret() {
+        surviving_data.absent.push(Absent { kind: AbsentKind::SigningKey, name: String::new() });
+    }
+    short.extend(restoring.take_added(&mut surviving_data).await);
+    surviving_data.absent.extend(short.iter().map(|name| Absent { kind: AbsentKind::Records, name: name.clone() }));
     surviving_data.head = head_of(floor, &list, choice, !later.is_empty(), &short);
     if restoring.has_transactions && (choice.tears_transactions || !surviving_data.damage.is_empty()) {
         surviving_data.head = with_torn_transactions(&surviving_data.head);
@@ -278,7 +285,7 @@ impl Restoring<'_> {
             if files.iter().any(|(path, _)| useless.contains(path)) {
                 continue;
             }
-            let Intact { files: added, end, start, is_complete, passes, damage } = reading.intact(files).await;
+            let Intact { files: added, end, start, is_complete, passes, queues, damage } = reading.intact(files).await;
             useless.extend(damage.as_ref().map(|(path, _)| path.clone()));
             let Some(end) = end else { continue };
             // A log that begins after the floor's end may stand in for it if all of the floor was trimmed or
@@ -296,7 +303,7 @@ impl Restoring<'_> {
                 let first = later.files[beyond].0;
                 let kept = if passes { floor.files.partition_point(|(own, _)| *own < first) } else { 0 };
                 let before = own[..kept].iter().map(|(path, last)| (path.clone(), LogIndex(last.0.min(first - 1))));
-                stored.files = before.chain(added).collect();
+                (stored.files, stored.queues) = (before.chain(added).collect(), queues);
                 (stored.chain, stored.term, reached) = (end.link(), later.ends.term.into(), end.index);
                 stored.boundary.iter_mut().for_each(|it| it.undoes_trims |= later.transactions.is_consumed);
                 self.has_transactions |= later.transactions.is_written;
@@ -377,7 +384,7 @@ impl<'a> Lists<'a> {
 }
 
 /// The first line of the data-loss report. `short` are the partitions that end early.
-fn head_of(floor: &Backup, list: &List, choice: &Choice, has_later: bool, short: &[&String]) -> String {
+fn head_of(floor: &Backup, list: &List, choice: &Choice, has_later: bool, short: &[String]) -> String {
     let (cluster, mut taken) = (&floor.cluster, floor.taken());
     if !list.deleted.is_empty() {
         taken += &format!(" (without the topics that were deleted while it was taken: {})", named(&list.deleted));
@@ -385,7 +392,8 @@ fn head_of(floor: &Backup, list: &List, choice: &Choice, has_later: bool, short:
     if !has_later && !short.is_empty() {
         taken += &format!(" (but {} from an earlier backup, because of compaction)", named(short));
     }
-    let rest = if choice.topic.is_some() { "settings" } else { "topics, keys, committed offsets and users" };
+    let rest =
+        if choice.topic.is_some() { "settings" } else { "topics, settings, keys, committed offsets, queues and users" };
     match (choice.at.map(utc_text), has_later) {
         (Some(at), true) => {
             let but = match short.is_empty() {
@@ -471,12 +479,12 @@ pub(super) async fn catalog_of(
     Ok((catalog, base))
 }
 
-fn log_of<'a>(backup: &Backup, list: &'a List, group: GroupId) -> Result<&'a ListedLog, RecoveryError> {
+pub(super) fn log_of<'a>(backup: &Backup, list: &'a List, group: GroupId) -> Result<&'a ListedLog, RecoveryError> {
     let log = list.log(group).filter(|log| !log.files.is_empty());
     log.ok_or_else(|| RecoveryError::damaged(&backup.path, format!("it lists no file for group {group}")))
 }
 
-async fn add_state(
+pub(super) async fn add_state(
     disk: &dyn Disk,
     backup: &Backup,
     log: &ListedLog,

@@ -1,6 +1,7 @@
 //! Which backups a restore takes for a time, which ones are thinned out, and what a check calls damaged.
 //! `tests/in_process` takes backups of a node.
 
+mod added;
 mod compacted;
 mod transactions;
 
@@ -21,6 +22,8 @@ const OTHER: &str = "abbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 struct Story {
     disk: SimDisk,
     logs: Logs,
+    /// `orders/2` and so on.
+    added: Vec<Log>,
 }
 
 fn folder() -> &'static Path {
@@ -30,7 +33,7 @@ fn folder() -> &'static Path {
 impl Story {
     /// Backups at these seconds, each with `orders/0` behind one entry through another. The keys change after each.
     async fn of(backups: &[(u64, (u64, u64))]) -> Story {
-        let mut story = Story { disk: SimDisk::new(), logs: Logs::default() };
+        let mut story = Story { disk: SimDisk::new(), logs: Logs::default(), added: Vec::new() };
         for (second, entries) in backups {
             story.back_up(CLUSTER, *second, *entries).await;
             story.logs.keys.add(*second, KeysCommand::RenewLease { id: 7 }.encode());
@@ -42,13 +45,16 @@ impl Story {
         let (Logs { catalog, orders, keys, consumers }, dir) = (&self.logs, folder().join(cluster));
         let state = |log: &Log| (log.last(), log.last());
         let mut list = List::new(cluster.into(), TimestampMs(second * 1_000));
-        for (log, name, (after, through)) in [
+        let first = [
             (catalog, "the catalog", state(catalog)),
             (&orders[0], "orders/0", entries),
             (&orders[1], "orders/1", (1, 3)),
             (keys, ":keys", state(keys)),
             (consumers, ":consumers", state(consumers)),
-        ] {
+        ];
+        let added =
+            self.added.iter().zip(["orders/2", "orders/3", "later/0"]).map(|(log, name)| (log, name, (1, log.last())));
+        for (log, name, (after, through)) in first.into_iter().chain(added) {
             let files = log.write(&self.disk, (Layout::Backup, group_dir(&dir, log.group)), (after, through)).await;
             let files = files.into_iter().map(|(first, last)| (first.0, last.0)).collect();
             let (group, name, [begins, ends]) =
@@ -56,11 +62,12 @@ impl Story {
             let to = (log.group, Layout::Backup, Vec::new());
             let end = copier(&self.disk).begin(to, log.base(through), folder()).await.unwrap();
             let (start, compaction, transactions) = super::take::contents_of(&end);
+            let since_ms = log.bases.iter().find(|base| base.tail.0 > 0).map(|base| base.timestamp.0);
             list.logs.push(ListedLog {
                 group,
                 name,
                 start,
-                since_ms: None,
+                since_ms,
                 begins,
                 ends,
                 files,
@@ -143,7 +150,7 @@ async fn states_come_from_the_last_backup_before_a_time_and_records_from_the_fir
 #[tokio::test]
 async fn the_account_says_which_backup_was_taken_and_where_records_end_early() {
     let story = Story::of(&[(35, (1, 5)), (65, (6, 8))]).await;
-    let rest = "topics, keys, committed offsets and users as in the backup of 00:00:35:";
+    let rest = "topics, settings, keys, committed offsets, queues and users as in the backup of 00:00:35:";
     for (at, records, head) in [
         (
             Some(39_999),

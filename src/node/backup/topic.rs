@@ -2,14 +2,14 @@
 //!
 //! Each partition ends where it would in a full restore. `topic_reader` then reads its records.
 
-use super::list::{backups_in, Backup};
-use super::restore::{catalog_of, floor_among, of_one_cluster, remnant_of, Choice};
+use super::list::{backups_in, check_store, Backup};
+use super::restore::{add_state, catalog_of, floor_among, log_of, of_one_cluster, remnant_of, Choice};
 use crate::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
 use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
 use balsa_group::machine::StateMachine;
 use balsa_state::catalog::{CatalogPartition, KeptSettings, Topic, TopicKind};
 use balsa_state::consumers::Phase;
-use balsa_state::loss::Ending;
+use balsa_state::loss::{Absent, Ending};
 use balsa_state::partition::{Abort, PartitionView};
 use balsa_storage::disk::Disk;
 use balsa_storage::segments::SegmentSource;
@@ -31,6 +31,9 @@ pub struct BackedUpTopic {
     pub topic_names: Vec<String>,
     /// The first line of the data-loss report.
     pub head: String,
+    pub absent: Vec<Absent>,
+    /// Those with a committed offset in the topic; `None` if the backup's committed offsets cannot be read.
+    pub consumer_groups: Option<Vec<Arc<str>>>,
     /// By number.
     pub partitions: Vec<BackedUpPartition>,
 }
@@ -73,7 +76,9 @@ impl BackedUpTopic {
 
         let (cluster, floor) = (backup.cluster.clone(), Some(backup.time.0.to_string()));
         let choice = Choice { cluster, backup: floor, topic: Some(name.to_owned()), ..choice.clone() };
-        let data = remnant_of(copier, folder, &choice).await?;
+        let mut data = remnant_of(copier, folder, &choice).await?;
+        // With the partitions that were added by the time.
+        let topic = data.catalog.topic_by_id(topic.id).cloned().unwrap_or(topic);
         let mut partitions = Vec::new();
         for partition in data.catalog.partitions_of(&topic) {
             partitions.push(BackedUpPartition::verify(copier, &data, partition).await?);
@@ -84,7 +89,20 @@ impl BackedUpTopic {
         }
         let kept_settings = data.catalog.kept_settings(topic.id).cloned().unwrap_or_default();
         let topic_names = data.catalog.topics().map(|topic| topic.name.to_string()).collect();
-        Ok(BackedUpTopic { backup, namesake, topic, kept_settings, topic_names, head: data.head, partitions })
+        let consumer_groups = consumer_groups(disk, &backup, &topic, &mut data).await.ok();
+        check_store(disk, folder)?;
+        let SurvivingData { head, absent, .. } = data;
+        Ok(BackedUpTopic {
+            backup,
+            namesake,
+            topic,
+            kept_settings,
+            topic_names,
+            head,
+            absent,
+            consumer_groups,
+            partitions,
+        })
     }
 
     /// The log of `:schemas` as a full restore to the same point would have it, if there is one.
@@ -132,11 +150,15 @@ impl BackedUpPartition {
         let log = copier.of_stored((of.group, Vec::new()), &stored).await?;
         let (tail, time) = (log.at().tail, Some(log.at().timestamp));
         let lacking = log.machine().lacking(begins.index, begins.tail);
+        let view = log.machine().view().partition();
+        // A new topic gets no queues at all.
+        let queues = view.iter().flat_map(PartitionView::all_queues).map(|(group, _)| group).chain(&stored.queues);
+        let absent_queues = Vec::from_iter(BTreeSet::from_iter(queues.cloned()));
         Ok(BackedUpPartition {
-            ending: Ending { tail, agreed: tail, time, lacking, is_cut: log.is_cut(), ..ending },
+            ending: Ending { tail, agreed: tail, time, lacking, is_cut: log.is_cut(), absent_queues, ..ending },
             stored,
             entries: (begins.index, log.at().index),
-            view: log.machine().view().partition(),
+            view,
             interrupted,
             bytes: copier.bytes() - before + log.compaction().map_or(0, |compaction| compaction.bytes()),
         })
@@ -159,6 +181,23 @@ async fn committing(disk: &dyn Disk, data: &SurvivingData) -> Result<BTreeSet<(P
     let active = view.consumers().into_iter().flat_map(|consumers| consumers.transactions.active());
     let committed = active.filter(|(_, it)| matches!(it.phase, Phase::Ending { commit: Some(_) }));
     Ok(committed.map(|(_, it)| (it.producer, it.number)).collect())
+}
+
+async fn consumer_groups(
+    disk: &dyn Disk,
+    backup: &Backup,
+    topic: &Topic,
+    data: &mut SurvivingData,
+) -> Result<Vec<Arc<str>>, RecoveryError> {
+    let coordinator = data.catalog.internal_group(TopicKind::Consumers).and_then(|it| data.catalog.partition(it));
+    let Some(coordinator) = coordinator.cloned() else { return Ok(Vec::new()) };
+    if !data.states.contains_key(&coordinator.group) {
+        add_state(disk, backup, log_of(backup, &backup.list(disk).await?, coordinator.group)?, data).await?;
+    }
+    let (view, numbers) = (data.state_of(disk, &coordinator).await?.1.view(), 0..topic.groups.len() as u32);
+    let groups = view.consumers().into_iter().flat_map(|consumers| consumers.groups());
+    let readers = groups.filter(|(_, group)| numbers.clone().any(|it| group.committed_offset(topic.id, it).is_some()));
+    Ok(readers.map(|(name, _)| name.clone()).collect())
 }
 
 async fn newest_with(

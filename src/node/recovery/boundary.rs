@@ -9,12 +9,19 @@
 //!
 //! Queues go back to the settled entry, which precedes every copy and every cut. So a finished record has its dead letter
 //! and its worker's output. No order of copying could ensure that, because workers may write to each other's topics.
+//! A queue that was created later is kept, at the earliest offset at which it was created or to which it was reset.
 
 use balsa_common::ids::{LogIndex, Offset};
 use balsa_group::entry::{self, Commands, Payload};
-use balsa_state::partition::{CompactionCommand, Decision, PartitionCommand, QueueChange, TransactionCommand};
+use balsa_group::machine::StateMachine;
+use balsa_state::partition::{
+    CompactionCommand, Decision, PartitionCommand, QueueChange, QueueCommand, TransactionCommand,
+};
+use balsa_state::Machine;
 use balsa_storage::segments::{EntryKind, Frame};
 use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Boundary {
@@ -24,6 +31,10 @@ pub struct Boundary {
     pub settled: LogIndex,
     pub undoes_trims: bool,
 }
+
+/// Where the queues start that were created after the settled entry, by share group.
+#[derive(Default)]
+pub(super) struct NewQueues(BTreeMap<Arc<str>, Offset>);
 
 impl Boundary {
     /// Whether the log must end before this entry.
@@ -35,24 +46,55 @@ impl Boundary {
         self.unsettled(frame).is_some_and(|payload| payload.commands.iter().any(is_later_commit))
     }
 
-    /// The entry's data, if it has commands to undo. A trim that deletes nothing replaces each of them.
-    pub(super) fn undone(&self, frame: &Frame, has_undone_trim: bool) -> Option<Bytes> {
-        let is_undone = |command: &entry::Command| match PartitionCommand::decode(&command.bytes) {
-            // A queue that is opened again at the latest offset would skip records.
-            Ok(PartitionCommand::Queue(queue)) => !matches!(queue.change, QueueChange::Open { .. }),
+    /// The entry's data, if it has commands to undo. `restored` is the state before it.
+    pub(super) fn undone(
+        &self,
+        frame: &Frame,
+        has_undone_trim: bool,
+        (restored, new_queues): (&Machine, &mut NewQueues),
+    ) -> Option<Bytes> {
+        let payload = self.unsettled(frame)?;
+        let replace = |command: &entry::Command| match PartitionCommand::decode(&command.bytes) {
+            Ok(PartitionCommand::Queue(queue)) => new_queues.replace(queue, restored),
             // A pass omits trimmed records, so its piece would delete them again.
-            Ok(PartitionCommand::Compaction(CompactionCommand::Keep(_))) => has_undone_trim,
-            other => self.undoes_trims && matches!(other, Ok(PartitionCommand::TrimTo { .. })),
+            Ok(PartitionCommand::Compaction(CompactionCommand::Keep(_))) => has_undone_trim.then(no_op),
+            other => (self.undoes_trims && matches!(other, Ok(PartitionCommand::TrimTo { .. }))).then(no_op),
         };
-        let payload = self.unsettled(frame).filter(|it| it.commands.iter().any(is_undone))?;
-        let undone = payload.commands.iter().map(|command| match is_undone(command) {
-            true => PartitionCommand::TrimTo { offset: Offset::ZERO }.encode(),
-            false => command.bytes.clone(),
-        });
+        let replacements = Vec::from_iter(payload.commands.iter().map(replace));
+        if replacements.iter().all(Option::is_none) {
+            return None;
+        }
+        let undone = replacements.into_iter().zip(&payload.commands);
+        let undone = undone.map(|(replacement, command)| replacement.unwrap_or_else(|| command.bytes.clone()));
         Some(entry::encode(payload.timestamp, &Vec::from_iter(undone.map(Commands::from))))
     }
 
     fn unsettled(&self, frame: &Frame) -> Option<Payload> {
         (frame.index > self.settled && frame.kind == EntryKind::Commands).then(|| entry::decode(&frame.data))?
     }
+}
+
+impl NewQueues {
+    /// What takes the place of a command after the settled entry; `None` if it stays.
+    fn replace(&mut self, QueueCommand { group, change }: QueueCommand, restored: &Machine) -> Option<Bytes> {
+        let (QueueChange::Open { start } | QueueChange::Reset { start }) = change else { return Some(no_op()) };
+        let view = restored.view().partition()?;
+        let (is_reset, next) = (matches!(change, QueueChange::Reset { .. }), start.min(view.tail));
+        match self.0.get_mut(&group) {
+            // Any other reset could skip records whose results are not restored.
+            Some(earlier) if is_reset && next < *earlier => {
+                *earlier = next;
+                return None;
+            }
+            None if view.queue(&group).is_none() => drop(self.0.insert(group.clone(), next)),
+            _ => {}
+        }
+        // A missing queue would be opened at the latest offset, and skip records. An existing one ignores this.
+        is_reset.then(|| QueueCommand { group, change: QueueChange::Open { start } }.encode())
+    }
+}
+
+/// A trim that deletes nothing.
+fn no_op() -> Bytes {
+    PartitionCommand::TrimTo { offset: Offset::ZERO }.encode()
 }

@@ -3,6 +3,7 @@
 //! Each entry is applied as it is copied. This verifies it against the hash chain and its recorded results, and yields
 //! the state with which each new file starts. Only one chunk of the log is in memory at a time.
 
+use super::boundary::NewQueues;
 use super::{Boundary, RecoveryError};
 use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
 use balsa_common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
@@ -10,7 +11,7 @@ use balsa_group::leftover::LeftoverLog;
 use balsa_group::machine::StateMachine;
 use balsa_group::rebuild::Rebuilding;
 use balsa_group::snapshot_file;
-use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand};
+use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand, Queue};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
@@ -73,6 +74,8 @@ pub struct StoredLog {
     pub agreed: Option<Offset>,
     /// The last term that is known, if it is beyond the last entry's.
     pub term: Term,
+    /// The share groups that have a queue at `until`, if a later backup was read that far. The boundary may cut some off.
+    pub queues: Vec<Arc<str>>,
 }
 
 impl StoredLog {
@@ -90,6 +93,7 @@ impl StoredLog {
             rest,
             agreed: Some(agreed),
             term: ends.term,
+            queues: Vec::new(),
         }
     }
 }
@@ -127,6 +131,7 @@ pub(crate) struct LogCopy {
     layout: Layout,
     log: Rebuilding<Machine>,
     boundary: Option<Boundary>,
+    new_queues: NewQueues,
     /// Whether the boundary has ended the copy.
     is_cut: bool,
     /// The source log, once the copy differs from it by an undone command. The source's frames are verified against it.
@@ -188,7 +193,8 @@ impl Copier {
         }
         let (copier, open, files) = (self.clone(), Vec::new(), Vec::new());
         let (boundary, original, begins) = (None, None, (log.at().index, log.at().tail));
-        Ok(LogCopy { copier, group, dirs, layout, log, boundary, is_cut: false, original, begins, open, files })
+        let (new_queues, is_cut) = (NewQueues::default(), false);
+        Ok(LogCopy { copier, group, dirs, layout, log, boundary, new_queues, is_cut, original, begins, open, files })
     }
 
     /// Copies a stored log for the replicas of `group`.
@@ -280,6 +286,10 @@ impl LogCopy {
         self.machine().view().partition()?.compaction.clone()
     }
 
+    pub fn queue(&self, group: &str) -> Option<Arc<Queue>> {
+        self.machine().view().partition()?.queue(group).cloned()
+    }
+
     /// Whether the copy has every entry that its state needs. Once it does, later entries do not change that.
     pub fn is_complete(&self) -> bool {
         self.machine().needed().is_after(self.begins.0, self.begins.1)
@@ -353,7 +363,8 @@ impl LogCopy {
         let damaged = |what: String| RecoveryError::damaged(origin, what);
         let start = |log: &Rebuilding<Machine>| log.machine().view().partition().map(|partition| partition.start);
         let has_undone_trim = self.original.as_deref().is_some_and(|original| start(original) != start(&self.log));
-        let undone = self.boundary.and_then(|boundary| boundary.undone(frame, has_undone_trim));
+        let queues = (self.log.machine(), &mut self.new_queues);
+        let undone = self.boundary.and_then(|boundary| boundary.undone(frame, has_undone_trim, queues));
         if undone.is_some() && self.original.is_none() {
             self.original = Some(Box::new(Rebuilding::begin(&self.base()).map_err(damaged)?));
         }

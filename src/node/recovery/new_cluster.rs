@@ -18,7 +18,7 @@ use balsa_group::host::dir_name;
 use balsa_group::machine::StateMachine;
 use balsa_state::catalog::{Catalog, CatalogPartition, Members, Restart};
 use balsa_state::consumers::Consumers;
-use balsa_state::loss::{account, Ending};
+use balsa_state::loss::{account, with_absent, Absent, Ending};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
@@ -48,6 +48,8 @@ pub struct SurvivingData {
     pub damage: BTreeMap<GroupId, String>,
     /// The first line of the account.
     pub head: String,
+    /// What later backups show to be missing.
+    pub absent: Vec<Absent>,
     /// When the old cluster was like this.
     pub time: TimestampMs,
     /// Its nodes are told to end when they meet one of the new cluster. Not so after a restore, which may be a drill.
@@ -83,7 +85,7 @@ struct ClusterWriter<'a> {
     restart: Restart,
 }
 
-/// Creates the cluster. Its incarnations and ids are generated from `seed`.
+/// Creates the cluster. Its incarnations and ids are generated from `seed`, and so is a signing key if the backup has none.
 ///
 /// # Errors
 /// If the surviving data is damaged, or a directory cannot be written. No node can be started then.
@@ -105,6 +107,7 @@ pub async fn found(
         }
     }
     let mut catalog = surviving_data.catalog.for_new_cluster(&registered(&genesis), &restart, keys_revision);
+    catalog.supply_secret(random.gen());
     nodes.iter().filter(|node| node.is_tls_only).for_each(|node| catalog.require_tls_of(node.id));
     let founding = ClusterWriter { copier, surviving_data, nodes, restart };
     let mut journals = Journals::create(copier, nodes, &genesis).await?;
@@ -121,7 +124,8 @@ pub async fn found(
     let endings = in_order(endings);
 
     let given_up = surviving_data.catalog.cluster().map(|old| old.id).filter(|_| surviving_data.gives_up);
-    catalog.note_founding((now, &account(&surviving_data.head, &endings)), given_up);
+    let head = with_absent(&surviving_data.head, &surviving_data.absent);
+    catalog.note_founding((now, &account(&head, &endings)), given_up);
     // Every node has a replica of the catalog, though not all vote.
     let members = catalog.catalog_group().members.clone();
     let old = surviving_data.states.get(&GroupId::CATALOG).cloned().unwrap_or_default();
@@ -223,13 +227,24 @@ impl ClusterWriter<'_> {
         let tail: Offset = copy.at().tail;
         let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
         let (is_cut, stable) = (copy.is_cut(), copy.machine().unstable_from());
+        let mut absent_queues = stored.map(|stored| stored.queues.clone()).unwrap_or_default();
+        absent_queues.retain(|group| copy.queue(group).is_none());
         let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
         let (time, lacking) = (stored.map(|_| handed.base.timestamp), handed.lacking);
         let agreed = stored.and_then(|stored| stored.agreed).unwrap_or(tail);
         Ok((
             partition,
             handed.base,
-            Ending { tail, agreed, time, lacking, stable, is_cut, ..self.surviving_data.ending_of(partition) },
+            Ending {
+                tail,
+                agreed,
+                time,
+                lacking,
+                stable,
+                is_cut,
+                absent_queues,
+                ..self.surviving_data.ending_of(partition)
+            },
         ))
     }
 

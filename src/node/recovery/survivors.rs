@@ -187,6 +187,7 @@ impl Survivors {
             logs: BTreeMap::new(),
             damage: BTreeMap::new(),
             head: head(cluster, &nodes, &given_up),
+            absent: Vec::new(),
             time: catalog.timestamp(),
             gives_up: true,
             catalog,
@@ -385,6 +386,7 @@ impl SurvivingData {
             rest,
             agreed: Some(agreed),
             term: best.term,
+            queues: Vec::new(),
         };
         self.logs.insert(partition.group, stored);
         let (tail, stable) = (end.at().tail, end.machine().unstable_from());

@@ -10,12 +10,13 @@
 //!
 //! A snapshot contains the changes that rebuild the state from scratch. The rest of the catalog's snapshot follows it.
 //! A permission on transactional ids or subjects needs level 4, in a command and in a snapshot, which then begins with 108.
+//! A permission for backups needs level 5, and so does a snapshot without the secret. See [`BACKUP_MARK`].
 
 use super::Access;
 use crate::codec::{put_bytes, DecodeError, Reader};
 use crate::partition::LEVEL_OF_TRANSACTIONS;
 use crate::proposal::Proposal;
-use balsa_common::access::{AccessChange, Kind, Right};
+use balsa_common::access::{AccessChange, Kind, Operation, Right};
 use balsa_common::ids::Revision;
 use balsa_common::level::Level;
 use balsa_common::limits::ACCESS_BYTES_MAX;
@@ -32,6 +33,11 @@ pub const LEVEL_OF_ORDER: Level = Level(4);
 /// The first byte of a snapshot in which some user's SHA-512 verifier is newer than the other, or which has a permission on
 /// transactional ids or subjects.
 pub const KIND_WITH_ORDER: u8 = 108;
+/// Since when backups have a permission of their own.
+pub const LEVEL_OF_BACKUPS: Level = Level(5);
+/// Precedes a catalog's snapshot that has such a permission, or lacks the secret. An older program rejects it, where it
+/// would otherwise restore a cluster that signs tokens with zeros.
+pub const BACKUP_MARK: u8 = 120;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessCommand {
@@ -40,22 +46,24 @@ pub struct AccessCommand {
     pub changes: Vec<AccessChange>,
 }
 
-fn needs_level_4(right: &Right) -> bool {
-    matches!(right.permission.kind, Kind::TransactionalId | Kind::Subject)
+fn level_of(right: &Right) -> Level {
+    match (right.permission.kind, right.permission.operation) {
+        (_, Operation::Backup) => LEVEL_OF_BACKUPS,
+        (Kind::TransactionalId | Kind::Subject, _) => LEVEL_OF_TRANSACTIONS,
+        _ => LEVEL_OF_ACCESS,
+    }
 }
 
 impl AccessCommand {
     /// The feature level that a command of this kind needs. An older node would reject it while the others apply it.
     #[must_use]
     pub fn level(command: &Bytes) -> Level {
-        let is_new = |change: &AccessChange| match change {
-            AccessChange::Grant(right) | AccessChange::Revoke(right) => needs_level_4(right),
-            _ => false,
-        };
-        match AccessCommand::decode(command) {
-            Ok(command) if command.changes.iter().any(is_new) => LEVEL_OF_TRANSACTIONS,
-            _ => LEVEL_OF_ACCESS,
-        }
+        let changes = AccessCommand::decode(command).map(|command| command.changes).unwrap_or_default();
+        let levels = changes.iter().filter_map(|change| match change {
+            AccessChange::Grant(right) | AccessChange::Revoke(right) => Some(level_of(right)),
+            _ => None,
+        });
+        levels.max().unwrap_or(LEVEL_OF_ACCESS)
     }
 
     /// The reply is the revision of a catalog that has the changes.
@@ -122,7 +130,12 @@ impl Access {
         }
     }
 
+    pub(crate) fn needs_backup_mark(&self) -> bool {
+        self.lacks_secret() || self.rights().any(|right| level_of(right) == LEVEL_OF_BACKUPS)
+    }
+
     fn kind(&self) -> u8 {
+        let needs_level_4 = |right: &Right| level_of(right) == LEVEL_OF_TRANSACTIONS;
         match self.users.values().any(|user| user.is_sha512_newer) || self.rights().any(needs_level_4) {
             true => KIND_WITH_ORDER,
             false => KIND,

@@ -10,7 +10,9 @@ mod format;
 mod tests;
 
 pub use apply::AccessFault;
-pub use format::{AccessCommand, KIND, KIND_WITH_ORDER, LEVEL_OF_ACCESS, LEVEL_OF_ORDER};
+pub use format::{
+    AccessCommand, BACKUP_MARK, KIND, KIND_WITH_ORDER, LEVEL_OF_ACCESS, LEVEL_OF_BACKUPS, LEVEL_OF_ORDER,
+};
 
 use crate::catalog::validate_topic_name;
 use balsa_common::access::{Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
@@ -22,7 +24,7 @@ use std::sync::Arc;
 pub struct Access {
     /// The catalog's, when this last changed. Zero: never.
     revision: Revision,
-    /// Signs tokens. It comes with the first change.
+    /// Signs tokens. It comes with the first change. Zeros in a backup that omits it.
     secret: [u8; 32],
     /// Invariant: while one of the two is on, some user has the role `root`.
     is_on_for_keys: bool,
@@ -88,6 +90,16 @@ impl Access {
     #[must_use]
     pub fn secret(&self) -> Option<&[u8; 32]> {
         self.is_in_use().then_some(&self.secret)
+    }
+
+    /// Whether this comes from a backup that omits the secret. No cluster may run with it.
+    #[must_use]
+    pub fn lacks_secret(&self) -> bool {
+        self.secret() == Some(&[0; 32])
+    }
+
+    pub(crate) fn set_secret(&mut self, secret: [u8; 32]) {
+        self.secret = secret;
     }
 
     /// Whether any rights are on.

@@ -1,10 +1,10 @@
 //! Users and permissions in the catalog. The catalog's revision orders all changes to them.
 
 use super::view::{Catalog, Change};
-use crate::access::{Access, AccessCommand};
-use crate::codec::{DecodeError, Reader};
+use crate::access::{Access, AccessCommand, BACKUP_MARK};
+use crate::codec::{ensure, DecodeError, Reader};
 use balsa_common::results::Rejection;
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 
 impl Catalog {
@@ -22,8 +22,77 @@ impl Catalog {
         Ok(0)
     }
 
-    pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    /// The catalog for a backup by a user who must not be able to sign tokens.
+    #[must_use]
+    pub fn without_secret(&self) -> Catalog {
+        let mut catalog = self.clone();
+        Arc::make_mut(&mut catalog.access).set_secret([0; 32]);
+        catalog
+    }
+
+    /// Gives a catalog from such a backup a new secret. Any other keeps its own, so that tokens stay valid.
+    pub fn supply_secret(&mut self, secret: [u8; 32]) {
+        if self.access.lacks_secret() {
+            Arc::make_mut(&mut self.access).set_secret(secret);
+        }
+    }
+
+    pub(super) fn encode_backup_mark(&self, into: &mut BytesMut) {
+        if self.access.needs_backup_mark() {
+            into.put_u8(BACKUP_MARK);
+        }
+    }
+
+    /// Returns whether the snapshot has the mark.
+    pub(super) fn decode_backup_mark(reader: &mut Reader<'_>) -> bool {
+        reader.peek() == Some(BACKUP_MARK) && reader.u8("mark").is_ok()
+    }
+
+    pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>, is_marked: bool) -> Result<(), DecodeError> {
         self.access = Arc::new(Access::decode(reader)?);
-        Ok(())
+        ensure(self.access.needs_backup_mark() == is_marked, || "the mark of backups is missing or needless".into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::Story;
+    use super::super::{CatalogCommand, CatalogMachine};
+    use super::*;
+    use balsa_common::access::{AccessChange, Operation, Permission, Right, Subject};
+    use balsa_common::level::Level;
+    use balsa_group::machine::{Command, StateMachine};
+
+    fn granting(operation: Operation) -> Bytes {
+        let right = Right { subject: Subject::AllUsers, permission: Permission::cluster(operation), denies: false };
+        AccessCommand { secret: [5; 32], changes: vec![AccessChange::Grant(right)] }.change().command
+    }
+
+    #[test]
+    fn the_permission_for_backups_has_its_golden_bytes_and_needs_level_5() {
+        let (mut story, command) = (Story::of(1), granting(Operation::Backup));
+        assert!(command.windows(4).any(|fields| fields == [8, 4, 16, 100]), "kind 4, operation 100");
+        assert_eq!(CatalogCommand::level_of(&command), Some(Level(5)));
+        story.apply(&command);
+        let snapshot = story.machine.snapshot();
+        assert!(snapshot.starts_with(&[&[120, 100][..], &[5; 32]].concat()));
+        assert_eq!(CatalogMachine::level_of_snapshot(&snapshot), Level(5));
+        assert_eq!(CatalogMachine::restore(&snapshot).unwrap().snapshot(), snapshot);
+        assert!(CatalogMachine::restore(&snapshot.slice(1..)).is_err());
+    }
+
+    #[test]
+    fn only_a_catalog_without_its_secret_gets_a_new_one() {
+        let mut story = Story::of(1);
+        story.apply(&granting(Operation::Describe));
+        let stripped = CatalogMachine::from(story.machine.catalog().without_secret()).snapshot();
+        let whole = story.machine.snapshot();
+        assert_eq!(stripped, [&[120, 100][..], &[0; 32], &whole[33..]].concat());
+        assert!(CatalogMachine::restore(&[&[120][..], &whole].concat().into()).is_err());
+        for (snapshot, secret) in [(whole, [5; 32]), (stripped, [9; 32])] {
+            let mut catalog = Catalog::clone(CatalogMachine::restore(&snapshot).unwrap().catalog());
+            catalog.supply_secret([9; 32]);
+            assert_eq!(catalog.access().secret(), Some(&secret));
+        }
     }
 }

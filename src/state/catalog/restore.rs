@@ -8,9 +8,10 @@ use super::counters::{Restart, SMALL_LEAP};
 use super::placement::{self, Load, Machines};
 use super::plan::ReplicaPlan;
 use super::sections::Sections;
-use super::view::{Catalog, CatalogGroup, CatalogPartition, Cluster, Members, Node};
+use super::view::{Catalog, CatalogGroup, CatalogPartition, Cluster, Members, Node, Topic};
 use super::{TopicKind, Zones};
 use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId, Revision, TimestampMs};
+use balsa_common::limits::PARTITIONS_MAX;
 use balsa_common::shared_map::SharedMap;
 use balsa_common::tls::TlsMode;
 use std::collections::BTreeMap;
@@ -96,6 +97,25 @@ impl Catalog {
     /// Leaves a topic out.
     pub fn leave_out(&mut self, topic: &str) {
         let _ = self.delete_topic(topic); // another of its partitions may have had it left out already
+    }
+
+    /// Takes the partitions that a topic has gained in a later catalog of this cluster. Returns whether they fit.
+    pub fn adopt_partitions(&mut self, topic: &Topic, later: &Catalog) -> bool {
+        let Some(grown) = later.topic_by_id(topic.id) else { return false };
+        let added = Vec::from_iter(later.partitions_of(grown).skip(topic.groups.len()));
+        if self.partitions.len() + added.len() > PARTITIONS_MAX {
+            return false;
+        }
+        let mut topic = topic.clone();
+        for partition in added {
+            Arc::make_mut(&mut topic.groups).push(partition.group);
+            self.partitions.insert(partition.group, partition.clone());
+        }
+        let topic = Arc::new(topic);
+        self.topics.insert(topic.name.clone(), topic.clone());
+        self.topics_by_id.insert(topic.id, topic);
+        self.next_group = self.next_group.max(later.next_group);
+        true
     }
 
     /// Makes an initial member require TLS for peers from its first start.

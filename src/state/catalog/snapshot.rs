@@ -94,6 +94,7 @@ const REVISIONS_LEN: usize = 3 * 8;
 const LEN_MAX: usize = 1
     + (1 + TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN))
     + ACCESS_BYTES_MAX
+    + 1 // the mark of backups
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
@@ -120,6 +121,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_backup_mark(into);
         self.encode_sections(into);
         self.access.encode(into);
         self.encode_defaults(into);
@@ -355,8 +357,9 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        let is_marked = Catalog::decode_backup_mark(&mut reader);
         catalog.decode_sections(&mut reader)?;
-        catalog.decode_access(&mut reader)?;
+        catalog.decode_access(&mut reader, is_marked)?;
         catalog.decode_defaults(&mut reader)?;
         catalog.decode_kept(&mut reader)?;
         catalog.decode_recreated_keys(&mut reader)?;

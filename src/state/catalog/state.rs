@@ -146,6 +146,7 @@ impl StateMachine for CatalogMachine {
             return super::rehearsal::LEVEL;
         }
         match _snapshot.first() {
+            Some(&access::BACKUP_MARK) => access::LEVEL_OF_BACKUPS,
             Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,
             Some(&access::KIND_WITH_ORDER) => access::LEVEL_OF_ORDER,
             Some(&access::KIND) => access::LEVEL_OF_ACCESS,

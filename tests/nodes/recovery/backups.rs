@@ -5,9 +5,15 @@ use crate::support::numbers::Numbers;
 use crate::support::secure::Secure;
 use crate::support::{expect, free_ports, json_lines, noise, printed, said, wait_for, Cluster};
 use balsa::client::KeyRange;
+use balsa::group::machine::StateMachine;
+use balsa::ids::GroupId;
+use balsa::state::Machine;
+use balsa::storage::disk::{replace_file, sim::SimDisk};
+use balsa::storage::segments::SegmentSource;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 fn now_ms() -> u128 {
@@ -245,14 +251,25 @@ async fn only_what_is_new_is_written_what_is_trimmed_is_thinned_out_and_damage_i
 }
 
 #[test]
-fn users_and_rights_come_back_and_only_an_administrator_takes_a_backup() {
+fn users_and_rights_come_back_and_only_an_administrators_backup_has_the_signing_key() {
     let old = Secure::start("backup-rights", 1, "");
     let folder = old.cluster.scratch.0.join("backups").display().to_string();
     old.administer("topic create orders");
     old.administer("append orders one");
     old.add_user("billing", &["read topic orders", "describe cluster"]);
-    expect(&old.balsa_as("billing", &format!("backup {folder}")), 9, &["alter"]);
+    expect(&old.balsa_as("billing", &format!("backup {folder}")), 9, &["backup cluster"]);
+    old.add_user("archive", &["backup cluster"]);
+    let token = old.cluster.scratch.0.join("token");
+    fs::write(&token, printed(&old.balsa_as("billing", "user token"))).expect("a file");
+    let read_by_token = format!("read orders --token-file {}", token.display());
     old.administer(&format!("backup {folder}"));
+    expect(&old.balsa_as("archive", &format!("backup {folder}-keyless --keep 1h")), 0, &[]);
+    expect(&old.balsa_as("archive", "role assign root archive"), 9, &[]);
+
+    let key = signing_key(&files_below(folder.as_ref())).expect("an administrator's backup has it");
+    for file in files_below(format!("{folder}-keyless").as_ref()) {
+        assert!(!fs::read(&file).expect("a file").windows(32).any(|bytes| bytes == key), "{}", file.display());
+    }
 
     let mut new = Secure { cluster: Cluster::laid_out("backup-rights-new", 1), certificates: old.certificates };
     expect(&found(&format!("restore {folder}"), &mut new.cluster), 2, &["access control is on"]);
@@ -263,4 +280,32 @@ fn users_and_rights_come_back_and_only_an_administrator_takes_a_backup() {
     assert_eq!(printed(&new.balsa_as("billing", "read orders")), "one\n");
     expect(&new.balsa_as("billing", "append orders two"), 9, &[]);
     expect(&new.balsa_as("", "read orders"), 9, &[]);
+    expect(&new.balsa_as("", &read_by_token), 0, &[]);
+
+    let mut new = Secure { cluster: Cluster::laid_out("backup-rights-keyless", 1), certificates: new.certificates };
+    new.cluster.nodes[0].set_tls(&new.certificates.settings_of_both("only", "only"));
+    let report = json_lines(&found(&format!("restore {folder}-keyless"), &mut new.cluster));
+    assert_eq!(report[0]["absent"][0]["kind"], "signing_key");
+    let new_key = signing_key(&files_below(&new.cluster.nodes[0].dir.join("groups/0"))).expect("it has one");
+    assert!(new_key != key && new_key != [0; 32]);
+    new.cluster.nodes[0].start();
+    new.wait_until_up();
+    expect(&new.balsa_as("", &read_by_token), 9, &[]);
+    fs::write(&token, printed(&new.balsa_as("billing", "user token"))).expect("a file");
+    assert_eq!(printed(&new.balsa_as("", &read_by_token)), "one\n");
+}
+
+/// From the segment with the cluster metadata, which is Raft group 0.
+fn signing_key(files: &[PathBuf]) -> Option<[u8; 32]> {
+    let is_catalog = |file: &&PathBuf| {
+        file.parent().is_some_and(|dir| dir.ends_with("0")) && file.extension().is_some_and(|it| it == "seg")
+    };
+    let (disk, path) = (SimDisk::new(), Path::new("/catalog.seg"));
+    let content = fs::read(files.iter().find(is_catalog)?).ok()?;
+    let base = futures::FutureExt::now_or_never(async {
+        replace_file(&disk, path, content.into()).await.ok()?;
+        SegmentSource::open(&disk, path, GroupId::CATALOG).await.ok()
+    })??
+    .base;
+    Machine::restore(&base.state).ok()?.view().catalog()?.access().secret().copied()
 }

@@ -156,3 +156,46 @@ async fn a_record_that_was_accepted_after_the_settled_entry_is_unfinished_again(
         assert_eq!((queue.start().0, queue.counts(view.tail).waiting), (finished, 4 - finished));
     }
 }
+
+fn queue_command(group: &str, change: QueueChange) -> Bytes {
+    QueueCommand { group: group.into(), change }.encode()
+}
+
+#[tokio::test]
+async fn a_queue_that_is_newer_than_the_backup_is_kept_at_its_earliest_start() {
+    let reset = |start| QueueChange::Reset { start: Offset(start) };
+    let open = |start| QueueChange::Open { start: Offset(start) };
+    for (group, changes, start) in [
+        ("new", vec![reset(1)], 1),
+        ("new", vec![reset(1), reset(3), QueueChange::Delete], 1),
+        ("new", vec![open(3), reset(1), reset(2)], 1),
+        ("new", vec![open(u64::MAX), reset(5)], 4),
+        ("old", vec![reset(0), reset(3)], 2),
+    ] {
+        let settled = [vec![one_record(); 4], vec![queue_command("old", open(2))]].concat();
+        let later = changes.iter().map(|change| vec![queue_command(group, change.clone()), one_record()]);
+        let story = story_of(&Vec::from_iter([settled].into_iter().chain(later))).await;
+        story.back_up(CLUSTER, 35, (1, 3)).await;
+        story.back_up(CLUSTER, 99, (1, story.logs.orders[0].last())).await;
+        let queue = restored(&story, at(90)).await.0.queue(group);
+        assert_eq!(queue.map(|queue| queue.start().0), Some(start), "{changes:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_report_names_a_queue_that_was_created_after_the_commit_before_which_its_partition_ends() {
+    let create = |group| vec![queue_command(group, QueueChange::Reset { start: Offset::ZERO })];
+    let story = story_of(&[write(1), create("kept"), vec![commit(1, 5)], create("cut"), create("after")]).await;
+    story.back_up(CLUSTER, 35, (1, 3)).await;
+    story.back_up(CLUSTER, 99, (1, 7)).await;
+    let (copier, data) = (copier(&story.disk), story.choose(at(65)).await.unwrap());
+    let (id, [client_address, peer_address]) = (data.catalog.first_successor(), ["new:1", "new:2"].map(String::from));
+    let node = crate::recovery::NewNode { id, dir: "/new".into(), client_address, peer_address, is_tls_only: false };
+    let endings =
+        crate::recovery::found(&copier, &data, &[node], (TimestampMs(100_000), [1; 32])).await.unwrap().endings;
+    let orders = endings.iter().find(|ending| &*ending.topic == "orders").unwrap();
+    assert_eq!(orders.absent_queues, ["cut".into()]);
+
+    let topic = BackedUpTopic::open(&copier, folder(), "orders", &at(65)).await.unwrap();
+    assert_eq!(topic.partitions[0].ending.absent_queues, ["cut".into(), "kept".into()]);
+}

@@ -159,6 +159,7 @@ fn catalog_alone(logs: &Logs, index: u64) -> SurvivingData {
         logs,
         damage: BTreeMap::new(),
         head,
+        absent: Vec::new(),
         time: NOW,
         gives_up: false,
     }

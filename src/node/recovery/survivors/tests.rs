@@ -86,6 +86,7 @@ async fn every_directory_is_given_up_and_those_are_named_that_can_not_be() {
             logs,
             damage: BTreeMap::new(),
             head,
+            absent: Vec::new(),
             time: TimestampMs::ZERO,
             gives_up: true,
         },

@@ -89,6 +89,16 @@ impl AccessControl<'_> {
         self.enforce(Access::is_on, || Permission::cluster(operation))
     }
 
+    /// The same for a backup. Returns whether it may contain the key that signs tokens, which would make its owner an
+    /// administrator.
+    pub(in crate::service) fn permit_backup(self) -> Result<bool, ServiceError> {
+        if self.has(&Permission::cluster(Operation::Alter)) {
+            return Ok(true);
+        }
+        self.permit_administration(Operation::Backup)?;
+        Ok(!self.applied_access().is_on())
+    }
+
     /// The same for what a node asks before it has a place. Its key counts: that opens the nodes' port anyway.
     pub(in crate::service) fn permit_node(self) -> Result<(), ServiceError> {
         match self.service.caller.identity {

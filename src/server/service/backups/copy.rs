@@ -12,8 +12,10 @@ use balsa_client::LogPiece;
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, LogIndex, TimestampMs};
 use balsa_group::driver::{CommandError, Frames};
+use balsa_group::machine::StateMachine;
 use balsa_group::quarantine::DivergenceKind;
 use balsa_state::catalog::GroupStanding;
+use balsa_state::Machine;
 use balsa_storage::journal::base::Base;
 use balsa_storage::segments::{SegmentsError, StoredFrame};
 use bytes::{Bytes, BytesMut};
@@ -47,8 +49,11 @@ impl Backups<'_> {
     /// # Errors
     /// If the replica is not here, lags or is damaged: another one may do. `Newest` needs a majority.
     pub async fn copy_log(self, group: GroupId, piece: LogPiece) -> Result<Bytes, ServiceError> {
-        // The logs hold every record and key, and the secret that signs tokens.
-        self.service.access().permit_administration(Operation::Alter)?;
+        let omits_secret = !self.service.access().permit_backup()? && group == GroupId::CATALOG;
+        // The catalog's entries and older bases have the secret too, and no backup needs them.
+        if omits_secret && !matches!(piece, LogPiece::Newest | LogPiece::State) {
+            self.service.access().permit_administration(Operation::Alter)?;
+        }
         let catalog = self.router.catalog();
         if catalog.standing(group) == GroupStanding::Removed {
             return Err(
@@ -80,7 +85,11 @@ impl Backups<'_> {
             LogPiece::Newest | LogPiece::State => {
                 let newest = async {
                     driver.tail(group).await.map_err(failed)?;
-                    let base = driver.agreed_base(group).await.map_err(failed)?;
+                    let mut base = driver.agreed_base(group).await.map_err(failed)?;
+                    if omits_secret {
+                        base.state =
+                            without_secret(&base.state).ok_or_else(|| Cause::Invalid(format!("{what} is invalid")))?;
+                    }
                     // An older client could list the base as if it contained the state.
                     match base.has_state() || piece == LogPiece::State {
                         true => Ok(encoded(&base)),
@@ -145,7 +154,7 @@ impl Backups<'_> {
     /// # Errors
     /// Without the permission to take backups.
     pub async fn cluster_time(self) -> Result<(TimestampMs, Duration), ServiceError> {
-        self.service.access().permit_administration(Operation::Alter)?;
+        self.service.access().permit_backup()?;
         Ok((
             self.router.driver().status().await.map_err(|_| Cause::ShuttingDown)?.time,
             self.service.started().elapsed(),
@@ -192,6 +201,12 @@ impl Backups<'_> {
 /// Whether these frames include the last entry before `end`.
 fn reaches(frames: &Bytes, end: LogIndex) -> bool {
     StoredFrame::all_in(frames.clone()).is_ok_and(|all| all.last().is_some_and(|last| last.index().next() >= end))
+}
+
+/// The catalog's state without the key that signs tokens.
+fn without_secret(state: &Bytes) -> Option<Bytes> {
+    let catalog = Machine::restore(state).ok()?.view().catalog()?.without_secret();
+    Some(Machine::Catalog(catalog.into()).snapshot())
 }
 
 fn encoded(base: &Base) -> Bytes {

@@ -6,7 +6,6 @@
 
 use super::Backups;
 use crate::service::ServiceError;
-use balsa_common::access::Operation;
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::TimestampMs;
 use balsa_common::watch;
@@ -68,7 +67,7 @@ impl Backups<'_> {
     /// # Errors
     /// Without the permission to take backups.
     pub async fn report_backup(self, time: TimestampMs) -> Result<(), ServiceError> {
-        self.service.access().permit_administration(Operation::Alter)?;
+        self.service.access().permit_backup()?;
         self.learn_of_backup(time.min(self.service.clock().now()));
         let (known, mut saved) = (*self.state.last_backup.known.borrow(), self.state.last_backup.saved.subscribe());
         let _ = timeout(SAVE_TIMEOUT, saved.wait_for(|saved| *saved == Some(known))).await;
@@ -107,7 +106,7 @@ impl Backups<'_> {
 mod tests {
     use super::*;
     use crate::stub::serving::ServingNode;
-    use balsa_common::access::Kind;
+    use balsa_common::access::{Kind, Operation};
     use balsa_storage::disk::sim::SimDisk;
 
     async fn started_on(disk: &SimDisk) -> ServingNode {

@@ -144,7 +144,7 @@ async fn the_cluster_is_looked_at_by_one_right_and_changed_by_another() {
     }
     needs(alter, ann.nodes().transfer_leader(&target, node));
     needs(alter, ann.recovery().recover_partition(("t", 0), None));
-    needs(alter, ann.backups().copy_log(target.group(), LogPiece::Oldest));
+    needs("backup cluster", ann.backups().copy_log(target.group(), LogPiece::Oldest));
     needs(alter, ann.recovery().accounts(1));
     needs(alter, ann.access().change_access(Vec::new()));
     needs(alter, ann.topics().delete_topic(":consumers", true));
@@ -248,4 +248,25 @@ async fn a_majority_is_asked_for_the_keys_of_a_lease_only_if_they_could_change_t
         let judged = keys_of(&stub.user(user).await).await.permit_transaction(&put_under(lease)).await;
         assert_eq!(judged.err().map(|error| error.is_denial()), asks.then_some(false), "{are_on} {user} {lease}");
     }
+}
+
+#[tokio::test]
+async fn the_permission_for_backups_reaches_neither_users_nor_the_entries_of_the_catalog() {
+    let (_stub, _, ann) = ann_with([grant("ann", Operation::Backup, Kind::Cluster, "*")]).await;
+    needs("alter cluster", ann.access().change_access(Vec::new()));
+    for piece in [
+        LogPiece::Oldest,
+        LogPiece::Frames { from: LogIndex(2), end: LogIndex(9) },
+        LogPiece::Snapshot { index: LogIndex(1), position: 0 },
+    ] {
+        needs("alter cluster", ann.backups().copy_log(balsa_common::ids::GroupId::CATALOG, piece));
+    }
+}
+
+#[tokio::test]
+async fn all_of_the_cluster_without_alter_allows_no_backup() {
+    let alter = crate::stub::callers::right("ann", Operation::Alter, Kind::Cluster, "*");
+    let denied = AccessChange::Grant(balsa_common::access::Right { denies: true, ..alter });
+    let (_stub, target, ann) = ann_with([grant("ann", Operation::All, Kind::Cluster, "*"), denied]).await;
+    needs("backup cluster", ann.backups().copy_log(target.group(), LogPiece::Oldest));
 }
