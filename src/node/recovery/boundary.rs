@@ -77,7 +77,7 @@ impl Boundary {
 impl NewQueues {
     /// What takes the place of a command after the settled entry; `None` if it stays.
     fn replace(&mut self, QueueCommand { group, change }: QueueCommand, restored: &Machine) -> Option<Bytes> {
-        let (QueueChange::Open { start } | QueueChange::Reset { start }) = change else { return Some(no_op()) };
+        let Some(start) = change.opens_at() else { return Some(no_op()) };
         let view = restored.view().partition()?;
         let (is_reset, next) = (matches!(change, QueueChange::Reset { .. }), start.min(view.tail));
         match self.0.get_mut(&group) {

@@ -56,8 +56,8 @@ pub enum QueueChange {
     Reset { start: Offset },
     /// `Conflict` while records are locked.
     Delete,
-    /// Gives the queue a [`Tally`](super::Tally) unless it has one, and raises its number of partitions. With `opens_at`, it
-    /// includes `Open`.
+    /// Gives the queue a [`Tally`](super::Tally) unless it has one. With `opens_at`, it includes `Open`; without, it
+    /// raises the tally's number of partitions.
     Tally { topic_partitions: u32, opens_at: Option<Offset> },
     /// The same, but it opens the queue as if it had existed since offset 0, so that what is gone by now counts.
     TallyAdded { topic_partitions: u32 },

@@ -79,7 +79,9 @@ impl PartitionMachine {
             QueueChange::Tally { topic_partitions, .. } | QueueChange::TallyAdded { topic_partitions } => {
                 let old_gaps = OldGaps::from(queue.next, self.compaction.as_deref());
                 let tally = queue.tally.get_or_insert(Tally { old_gaps, ..Tally::default() });
-                tally.topic_partitions = tally.topic_partitions.max(*topic_partitions);
+                if tally.topic_partitions == 0 || change.opens_at().is_none() {
+                    tally.topic_partitions = tally.topic_partitions.max(*topic_partitions);
+                }
                 queues.sizes.get_or_insert(RecordSizes::starting_at(self.tail));
             }
             QueueChange::Explain { holder, offsets, reason } => {

@@ -107,7 +107,10 @@ fn a_queue_in_an_added_partition_counts_what_was_deleted_before_it_opened() {
     }
     story.run(pass_gap(3..5)).unwrap();
     assert_eq!(story.unaccepted(), Unaccepted { trimmed: 3, compacted: 2, ..Unaccepted::default() });
-    assert_eq!(story.queue().tally().unwrap().topic_partitions, 5);
+    for (topic_partitions, expected) in [(2, 4), (5, 5)] {
+        story.run(QueueChange::Tally { topic_partitions, opens_at: None }).unwrap();
+        assert_eq!(story.queue().tally().unwrap().topic_partitions, expected);
+    }
 }
 
 #[test]
