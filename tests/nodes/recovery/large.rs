@@ -2,11 +2,12 @@
 
 use super::{alone, append, done, files_below, found, found_and_start, run};
 use crate::support::large_keys::{check, put, wait_for_snapshots, KEYS};
-use crate::support::{admit_heavy, expect, printed, said, wait_for, Cluster};
+use crate::support::{admit_heavy, expect, json_lines, printed, said, wait_for, Cluster};
 use balsa::client::GroupPosition;
 use balsa::common::wire::{cluster_client::ClusterClient, CopyLogRequest};
 use balsa::ids::Offset;
 use futures::future::try_join_all;
+use serde_json::Value;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
