@@ -48,7 +48,7 @@ pub const fn hash(name: &str) -> u64 {
 
 /// Whether it is switched on.
 #[must_use]
-pub(crate) fn is_planted(name: u64) -> bool {
+pub fn is_planted(name: u64) -> bool {
     PLANTED.load(Ordering::Relaxed) == name
 }
 
@@ -58,7 +58,7 @@ pub fn plant(name: Option<&str>) {
 }
 
 /// Counts a branch as taken, on this thread: a simulated run has one to itself.
-pub(crate) fn count_reached(name: &'static str) {
+pub fn count_reached(name: &'static str) {
     REACHED.with_borrow_mut(|reached| *reached.entry(name).or_default() += 1);
 }
 
