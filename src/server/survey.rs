@@ -70,7 +70,13 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| node.id).collect();
     let tolerance = match nodes_only || status.nodes.is_empty() {
         true => None,
-        false => Some(service.monitoring().tolerance(&up).await.into()),
+        false => {
+            let tolerance = service.monitoring().tolerance(&up).await;
+            let (node_failures, limits) = (tolerance.node_failures, tolerance.described_limits().into_iter());
+            let limits =
+                limits.map(|(kind, text, topics)| wire::ToleranceLimit { kind: kind.to_owned(), text, topics });
+            Some(wire::FailureTolerance { node_failures, limits: limits.collect() })
+        }
     };
     Ok(Survey {
         status,

@@ -234,7 +234,7 @@ const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
 fn what_became_one_stays_one() {
     let mut wrong = Vec::new();
     for (below, gone, instead) in BECAME_ONE {
-        let is_test = |name: &str| name.contains("/tests/") || name == "src/peers/stub.rs"; // it may listen by itself
+        let is_test = |name: &str| name.contains("/tests") || name == "src/peers/stub.rs"; // it may listen by itself
         let is_bound = |name: &str| !name.starts_with(instead) && !is_test(name);
         for (name, text) in below.iter().flat_map(|dir| sources_below(dir)).filter(|(name, _)| is_bound(name)) {
             let again = gone.iter().filter(|what| code(&text).contains(**what));

@@ -407,7 +407,18 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_before_the_timeout(
     let status = &json_lines(&cluster.balsa(&["status", "-o", "json"]))[0];
     assert_eq!(
         keys(status),
-        ["answered_by", "cluster_id", "level", "nodes", "notes", "partitions", "problem_details", "problems"].into()
+        [
+            "answered_by",
+            "cluster_id",
+            "level",
+            "nodes",
+            "notes",
+            "partitions",
+            "problem_details",
+            "problems",
+            "tolerance"
+        ]
+        .into()
     );
     assert_eq!(
         keys(&status["nodes"][0]),

@@ -195,7 +195,8 @@ async fn a_member_outlasts_its_session_while_the_old_coordinator_is_frozen() {
     let successor = cluster.client_of((node + 1) % 3);
     let members = || async { Some(successor.consumer_group(GROUP).await.ok()??.members.len()) };
     assert_eq!(wait_until("a new coordinator", members).await, 1);
-    tokio::time::sleep(Duration::from_millis(3 * SHORT_MS as u64)).await; // nothing must happen in this time
+    let thaw = tokio::time::Instant::now() + Duration::from_millis(3 * SHORT_MS as u64);
+    tokio::time::sleep_until(thaw).await;
     assert_eq!(wait_until("the group", members).await, 1);
     cluster.nodes[node].signal(Signal::Continue);
     wait_for("the silent member to expire", || listed(&cluster).contains("Empty").then_some(()));

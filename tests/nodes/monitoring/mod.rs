@@ -72,10 +72,13 @@ async fn the_page_names_every_metric() {
     cluster.client().create_topic("t", &NewTopic::default()).await.expect("a topic");
     expect(&cluster.balsa(&["append", "t", "hello"]), 0, &[]);
     expect(&cluster.balsa(&["consumers", "reset", "readers", "t", "--to", "earliest"]), 0, &[]);
+    let create = ["consumers", "reset", "workers", "t", "--to", "earliest", "--share-group"];
+    wait_for("a share group", || cluster.balsa(&create).status.success().then_some(()));
     let coordinates = |address: &SocketAddr| get(*address, "/metrics").1.contains("group=\"readers\"");
     let address = wait_for("the coordinator", || cluster.nodes.iter().map(|node| node.client).find(coordinates));
     wait_for("a zone", || get(address, "/metrics").1.contains("{zone=").then_some(()));
-    let text = wait_for("a ping", || Some(get(address, "/metrics").1).filter(|text| text.contains("skew_seconds{")));
+    let is_complete = |text: &String| text.contains("skew_seconds{") && text.contains("unaccepted_records_total{");
+    let text = wait_for("a ping and a queue", || Some(get(address, "/metrics").1).filter(is_complete));
     assert_eq!(told(&text), documented(), "what a node tells, and what docs/monitoring.md says");
     let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));
     assert!(open.ends_with("# EOF\n") && open.contains("# TYPE balsa_build info\n"), "{open}");

@@ -18,7 +18,15 @@ impl Restoring<'_> {
         let Some(until) = self.choice.at else { return Vec::new() };
         let (mut topics, mut omitted, mut short) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
         let wanted = self.choice.topic.as_deref();
-        for (later, list) in self.nearest_catalogs(until).await {
+        let (nearest, damaged) = self.nearest_catalogs(until).await;
+        // Without its catalog, a backup's partitions cannot be restored, but its manifest names them.
+        for log in damaged.iter().flat_map(|list| &list.logs).filter(|log| GroupId(log.group) != GroupId::CATALOG) {
+            if wanted.is_none_or(|name| log.name.rsplit_once('/').is_some_and(|(topic, _)| topic == name)) {
+                let kind = if may_have_records(log, until) { AbsentKind::Records } else { AbsentKind::Partition };
+                omitted.insert(GroupId(log.group), Absent { kind, name: log.name.clone() });
+            }
+        }
+        for (later, list) in nearest {
             for grown in Vec::from_iter(later.topics().filter(|it| wanted.is_none_or(|name| name == &*it.name))) {
                 let Some(topic) = data.catalog.topic_by_id(grown.id).cloned() else {
                     topics.extend((grown.created <= until).then(|| grown.name.to_string()));
@@ -52,9 +60,10 @@ impl Restoring<'_> {
         short
     }
 
-    /// Of the later backups that can be read, the first one after the time and the last one before it.
-    async fn nearest_catalogs(&mut self, until: TimestampMs) -> Vec<(Catalog, List)> {
-        let (disk, mut nearest) = (&*self.copier.disk, Vec::new());
+    /// Of the later backups that can be read, the first one after the time and the last one before it. Also returns
+    /// the manifests of nearer ones whose catalog is damaged.
+    async fn nearest_catalogs(&mut self, until: TimestampMs) -> (Vec<(Catalog, List)>, Vec<List>) {
+        let (disk, mut nearest, mut damaged) = (&*self.copier.disk, Vec::new(), Vec::new());
         let after = self.later.0.partition_point(|(backup, _)| backup.time > until);
         for side in [0..after, after..self.later.0.len()] {
             for at in side {
@@ -63,9 +72,10 @@ impl Restoring<'_> {
                     nearest.push((catalog, list.clone()));
                     break;
                 }
+                damaged.push(list.clone());
             }
         }
-        nearest
+        (nearest, damaged)
     }
 
     /// Takes the longest usable copy of an added partition. Returns whether it has all records up to the time.

@@ -76,3 +76,14 @@ async fn one_topic_has_its_added_partitions_and_names_the_groups_whose_offsets_i
     let topic = BackedUpTopic::open(&copier, folder(), "orders", &choice).await.unwrap();
     assert_eq!(topic.consumer_groups, None, "the records do not need them");
 }
+
+#[tokio::test]
+async fn added_partitions_are_named_if_the_catalog_that_has_them_is_lost() {
+    let story = grown().await;
+    let dir = folder().join(format!("{CLUSTER}/0"));
+    let newest =
+        story.disk.list(&dir).await.unwrap().into_iter().filter(|path| path.extension() == Some("seg".as_ref())).max();
+    assert!(story.disk.lose_file(&dir.join(newest.unwrap())));
+    let restored = story.restore("", Some(50_000)).await.unwrap();
+    assert!(absent(&restored, Records).contains(&"orders/2"), "{:?}", restored.absent);
+}

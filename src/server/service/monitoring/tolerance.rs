@@ -7,7 +7,6 @@ use balsa_common::ids::{NodeId, ReplicaId};
 use balsa_common::level::Level;
 use balsa_common::limits::CATALOG_VOTERS_MAX;
 use balsa_common::telemetry::listed_up_to;
-use balsa_common::wire;
 use balsa_state::catalog::balance::open_nodes;
 use balsa_state::catalog::{Catalog, Members, ReplicaPlan, TopicKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,9 +104,10 @@ impl Nodes<'_> {
     }
 }
 
-impl From<Tolerance> for wire::FailureTolerance {
-    fn from(tolerance: Tolerance) -> wire::FailureTolerance {
-        let limits = tolerance.limits.into_iter().map(|(limit, topics)| {
+impl Tolerance {
+    /// The kind, the text and the topics of each limit.
+    pub(crate) fn described_limits(self) -> Vec<(&'static str, String, Vec<String>)> {
+        let limits = self.limits.into_iter().map(|(limit, topics)| {
             let names = listed_up_to(NAMED_MAX, topics.iter());
             let (kind, text) = match limit {
                 Limit::NodesDown => ("nodes_down", "replicas that are down or lost".to_owned()),
@@ -121,9 +121,9 @@ impl From<Tolerance> for wire::FailureTolerance {
                 Limit::Maximum => ("maximum", "the five voters of the cluster metadata".to_owned()),
             };
             let topics = topics.iter().take(LISTED_MAX).map(ToString::to_string).collect();
-            wire::ToleranceLimit { kind: kind.to_owned(), text, topics }
+            (kind, text, topics)
         });
-        wire::FailureTolerance { node_failures: tolerance.node_failures, limits: limits.collect() }
+        limits.collect()
     }
 }
 
@@ -147,9 +147,13 @@ mod tests {
     /// The number, and then each limit's kind and topics.
     async fn summary(node: &ServingNode, down: &[u32]) -> String {
         let up = node.catalog().nodes().map(|node| node.id).filter(|node| !down.contains(&node.0)).collect();
-        let tolerance = wire::FailureTolerance::from(node.service.monitoring().tolerance(&up).await);
-        let limits = tolerance.limits.into_iter().flat_map(|limit| [vec![limit.kind], limit.topics].concat());
-        format!("{} {}", tolerance.node_failures, Vec::from_iter(limits).join(" "))
+        let tolerance = node.service.monitoring().tolerance(&up).await;
+        let node_failures = tolerance.node_failures;
+        let limits = tolerance
+            .described_limits()
+            .into_iter()
+            .flat_map(|(kind, _, topics)| [vec![kind.to_owned()], topics].concat());
+        format!("{node_failures} {}", Vec::from_iter(limits).join(" "))
     }
 
     #[tokio::test]

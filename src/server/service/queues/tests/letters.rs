@@ -81,5 +81,5 @@ async fn a_queue_of_level_4_gets_a_tally_and_then_keeps_the_end_of_a_reason_for_
     leader.archive_failed().await;
     let header = leader.letters(dead).await[0].headers.clone().last().unwrap();
     let end = Bytes::from(format!("{}!", "\u{e9}".repeat(511)));
-    assert_eq!((&*header.key_text(), header.value.as_ref()), ("__dlq.errors.reason", Some(&end)));
+    assert_eq!((header.key_text(), header.value.as_ref()), ("__dlq.errors.reason", Some(&end)));
 }
