@@ -133,8 +133,13 @@ async fn a_replica_that_missed_a_pass_keeps_its_old_table_for_a_recovery() {
     // The returning replica gets a snapshot, and then cannot get the pieces from key 100 on.
     old.nodes[..2].iter_mut().for_each(|node| assert!(node.stop().success()));
     old.nodes[..2].iter().for_each(|node| damage(&node.dir, "last0"));
+    let logged = old.nodes[2].logged().len();
     old.nodes[..3].iter_mut().for_each(|node| node.start());
-    wait_for("the snapshot", || (!has_replaced_values(&old.nodes[2].dir.join("groups"))).then_some(()));
+    // Its segments alone prove nothing: it may have been killed before it wrote them.
+    wait_for("the snapshot", || {
+        old.nodes[2].logged()[logged..].contains("snapshot installed, topic: users").then_some(())
+    });
+    wait_for("the old segments to go", || (!has_replaced_values(&old.nodes[2].dir.join("groups"))).then_some(()));
     old.nodes[..3].iter_mut().for_each(|node| node.kill());
 
     let copy = old.scratch.0.join("copy");
