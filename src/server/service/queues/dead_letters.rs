@@ -56,7 +56,7 @@ impl WorkQueues<'_> {
         tokio::time::sleep(RETRY).await;
     }
 
-    /// Checks that whoever set up a group's dead letters could copy the records from this topic personally.
+    /// Checks that each author of a group's dead-letter settings may read this topic and write the letters.
     pub(super) fn check_dead_letter_authors(self, group: &str, source: &str) -> Result<(), Cause> {
         let settings = self.router.catalog().group_settings(group);
         let Some(destination) = settings.dead_letter_topic() else { return Ok(()) };
