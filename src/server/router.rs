@@ -13,6 +13,7 @@ use balsa_group::driver::{forwarded, CommandError, Committed, DriverHandle, Grou
 use balsa_group::machine::Command;
 use balsa_peers::{ForwardError, Peers};
 use balsa_state::catalog::{Catalog, CatalogPartition};
+use balsa_state::proposal::Proposal;
 use balsa_state::stepped::SteppedState;
 use balsa_state::{Machine, MachineView};
 use bytes::Bytes;
@@ -233,6 +234,11 @@ impl Router {
     pub fn up(&self) -> BTreeSet<NodeId> {
         let peers = self.peers.status().into_iter().filter(|peer| peer.connected).map(|peer| peer.node);
         peers.chain([self.node]).collect()
+    }
+
+    /// Makes a proposal give each of its new partitions a majority on reachable nodes.
+    pub(crate) fn placed<R>(&self, proposal: Proposal<R>) -> Proposal<R> {
+        self.catalog().placed_among(&self.up(), proposal)
     }
 
     /// Another reachable node that hosts the partition, preferably its leader.

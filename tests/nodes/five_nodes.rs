@@ -33,6 +33,10 @@ fn partition<'a>(status: &'a Value, topic: &str) -> &'a Value {
 fn kill(cluster: &mut Cluster, pair: [usize; 2]) {
     pair.iter().for_each(|node| cluster.nodes[*node].kill());
     wait_for_tolerance(cluster, 0, "nodes_down");
+    wait_for_leaders_outside(cluster, pair);
+}
+
+fn wait_for_leaders_outside(cluster: &Cluster, pair: [usize; 2]) {
     let is_led = |it: &Value| it["leader"].as_u64().is_some_and(|leader| !pair.contains(&(leader as usize - 1)));
     wait_for("new leaders", || status(cluster)?["partitions"].as_array()?.iter().all(is_led).then_some(()));
 }
@@ -121,6 +125,8 @@ async fn an_upgraded_cluster_survives_the_loss_of_two_of_its_three_earlier_coord
     let pair = [0, 1].map(|at| partition(&pinned, ":consumers")["replicas"][at].as_u64().expect("an id") as usize - 1);
     kill(&mut cluster, pair);
     use_everything(&cluster, (0..5).find(|node| !pair.contains(node)).expect("three are left"), 1).await;
+    run(&cluster, "topic create later --partitions 10", "");
+    wait_for_leaders_outside(&cluster, pair);
     cluster.nobody_panicked();
 }
 

@@ -31,7 +31,7 @@ impl Service {
         self.router().require_level(&command(1, false).command).await.map_err(failed)?;
         let catalog = self.router().fresh_catalog().await.map_err(failed)?;
         let replication = kind.replication(catalog.level(), open_nodes(&catalog));
-        let create = command(replication, catalog.supports(LEVEL_OF_COUNTED));
+        let create = self.router().placed(command(replication, catalog.supports(LEVEL_OF_COUNTED)));
         let created = self.replicate(what, GroupId::CATALOG, create).await?;
         self.router().await_applied(created.mark).await; // if it takes longer, it is not known yet
         self.internal_partition(kind).ok_or_else(|| self.no_leader(what.into(), GroupId::CATALOG))

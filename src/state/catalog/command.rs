@@ -258,6 +258,7 @@ impl Command for CatalogCommand {
             &super::kept::KIND_CREATE => Some(super::kept::LEVEL_OF_CONFIGURED_CREATION),
             &(super::group_settings::KIND | super::quotas::KIND) => Some(super::LEVEL_OF_SECTIONS),
             &(super::zones::KIND | super::zones::KIND_LEADERS) => Some(super::LEVEL_OF_SECTIONS),
+            &super::unreachable::KIND => Some(super::unreachable::LEVEL),
             &access::KIND => Some(access::AccessCommand::level(command)),
             &(super::recovery::KIND | super::recovery::KIND_READ) => Some(super::recovery::LEVEL_OF_RECOVERY),
             &super::recovery::KIND_EMPTY_LOST => Some(super::LEVEL_OF_SECTIONS),
@@ -278,7 +279,8 @@ impl Command for CatalogCommand {
     fn adds_data(command: &Bytes) -> bool {
         let adding =
             [KIND_CREATE_TOPIC, KIND_ALTER_TOPIC, KIND_INTERNAL_TOPIC, KIND_SET_UP_TOPIC, KIND_INTERNAL_COUNTED];
-        command.first().is_some_and(|kind| adding.contains(kind) || *kind == super::kept::KIND_CREATE)
+        let wrapping = [super::kept::KIND_CREATE, super::unreachable::KIND];
+        command.first().is_some_and(|kind| adding.iter().chain(&wrapping).any(|one| one == kind))
     }
 
     /// What frees room, or reports to the catalog what is so.

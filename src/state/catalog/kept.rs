@@ -17,7 +17,7 @@ use super::settings::SettingsChange;
 use super::state::batch_bytes;
 use super::view::{Catalog, Topic};
 use crate::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};
-use balsa_common::ids::TopicId;
+use balsa_common::ids::{NodeId, TopicId};
 use balsa_common::level::Level;
 use balsa_common::limits::{KEPT_SETTINGS_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_common::results::Rejection;
@@ -112,9 +112,9 @@ impl Catalog {
     }
 
     /// Applies the command, if it is that.
-    pub(super) fn configure(&mut self, command: &Bytes) -> Option<Result<u64, Rejection>> {
+    pub(super) fn configure(&mut self, command: &Bytes, unreachable: &[NodeId]) -> Option<Result<u64, Rejection>> {
         if command.first() == Some(&KIND_CREATE) {
-            return Some(self.create_configured(command));
+            return Some(self.create_configured(command, unreachable));
         }
         (command.first() == Some(&KIND)).then(|| {
             let configure = ConfigureTopic::decode(command).map_err(|_| Rejection::Malformed)?;
@@ -123,14 +123,14 @@ impl Catalog {
     }
 
     /// A topic that was meant to be compacted must never exist without that policy: retention would delete its records.
-    fn create_configured(&mut self, command: &Bytes) -> Result<u64, Rejection> {
+    fn create_configured(&mut self, command: &Bytes, unreachable: &[NodeId]) -> Result<u64, Rejection> {
         let Ok((create @ CatalogCommand::CreateTopic { .. }, configure)) =
             ConfigureTopic::decode_with_creation(command)
         else {
             return Err(Rejection::Malformed);
         };
         let mut next = self.clone();
-        let created = next.decide(create)?;
+        let created = next.decide(create, unreachable)?;
         // A late duplicate must not undo changes that were made since.
         if self.topic(&configure.name).is_none() {
             next.configure_topic(configure)?;

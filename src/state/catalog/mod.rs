@@ -10,6 +10,7 @@
 //! - [`state`]: applies commands.
 //! - `nodes`: joins, removes and replaces nodes.
 //! - [`placement`]: chooses the nodes for a new partition.
+//! - `unreachable`: keeps new partitions available while nodes are down.
 //! - [`plan`]: a group's target replicas.
 //! - [`balance`]: decides which groups should move, and where.
 //! - [`names`]: validates topic names.
@@ -59,6 +60,7 @@ pub(crate) mod snapshot;
 pub mod state;
 mod tls;
 mod topic_settings;
+mod unreachable;
 pub mod view;
 mod zones;
 
@@ -87,6 +89,7 @@ pub use tls::LEVEL_OF_TLS;
 pub use topic_settings::{
     check_in_sync_min, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, TOPIC_SETTINGS,
 };
+pub use unreachable::avoids_nodes;
 pub use view::{
     Catalog, CatalogEvent, CatalogGroup, CatalogPartition, Change, Cluster, Compacted, GroupStanding, Leader, Members,
     Node, NodeMark, Topic,

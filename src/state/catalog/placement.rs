@@ -2,7 +2,7 @@
 //!
 //! The choice depends only on the catalog, so all catalog replicas agree. It spreads replicas over zones, and balances
 //! replicas per node and preferred leaders (the first initial replica) per machine. It never moves existing replicas,
-//! and ignores disk space and liveness.
+//! and ignores disk space. The caller leaves out the nodes that are down, where that matters.
 //!
 //! Nodes with the same host share a machine. A second leader there adds no CPU or disk, but halves the size of each
 //! group commit and message (`docs/decisions/0020-one-leader-on-one-machine.md`).

@@ -122,7 +122,7 @@ impl StateMachine for CatalogMachine {
         if catalog.rehearse(command) {
             return CommandResult::Done { value: catalog.revision.0, extra: 0 }.into();
         }
-        let own = catalog.configure(command).or_else(|| catalog.recover(command));
+        let own = catalog.configure(command, &[]).or_else(|| catalog.recover(command));
         let decided = own.unwrap_or_else(|| match CatalogCommand::decode(command) {
             Err(_) => match command.first().copied() {
                 Some(access::KIND) => catalog.change_access(command),
@@ -130,9 +130,10 @@ impl StateMachine for CatalogMachine {
                 Some(super::zones::KIND) => catalog.set_zone(command),
                 Some(super::zones::KIND_LEADERS) => catalog.set_leader_zones(command),
                 Some(super::quotas::KIND) => catalog.set_quotas(command),
+                Some(super::unreachable::KIND) => catalog.apply_avoiding(command),
                 _ => Err(Rejection::Malformed),
             },
-            Ok(command) => catalog.decide(command),
+            Ok(command) => catalog.decide(command, &[]),
         });
         match decided {
             Ok(extra) => CommandResult::Done { value: catalog.revision.0, extra }.into(),
@@ -203,7 +204,8 @@ impl StateMachine for CatalogMachine {
 
 /// Each command returns the result's `extra`.
 impl Catalog {
-    pub(super) fn decide(&mut self, command: CatalogCommand) -> Result<u64, Rejection> {
+    /// New partitions get a majority outside `unreachable`, if possible.
+    pub(super) fn decide(&mut self, command: CatalogCommand, unreachable: &[NodeId]) -> Result<u64, Rejection> {
         if let CatalogCommand::Bootstrap(genesis) = command {
             return self.bootstrap(&genesis);
         }
@@ -215,10 +217,10 @@ impl Catalog {
             CatalogCommand::RegisterNode(node) => self.register(node),
             CatalogCommand::CreateTopic { topic, name, partitions, replication, batch_bytes_max, settings } => {
                 validate_topic_name(&name).map_err(|_| Rejection::Malformed)?;
-                self.add_topic(topic, name, [partitions, replication, batch_bytes_max], settings)
+                self.add_topic(topic, name, [partitions, replication, batch_bytes_max], settings, unreachable)
             }
             CatalogCommand::AlterTopic { name, partitions, batch_bytes_max } => {
-                self.alter_topic(&name, partitions, batch_bytes_max)
+                self.alter_topic(&name, partitions, batch_bytes_max, unreachable)
             }
             CatalogCommand::DeleteTopic { name } => self.delete_topic(&name),
             CatalogCommand::ReportLeader { group, node, term } => self.report_leader(group, Leader { node, term }),
@@ -233,7 +235,7 @@ impl Catalog {
             }
             CatalogCommand::SetReplication { name, replication } => self.set_replication(&name, replication),
             CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted } => {
-                self.create_internal_topic(topic, kind, replication, is_counted)
+                self.create_internal_topic(topic, kind, replication, is_counted, unreachable)
             }
             CatalogCommand::SetTopic { name, change } => {
                 let topic = self.topic(&name).ok_or(Rejection::NotFound)?;
@@ -335,6 +337,7 @@ impl Catalog {
         kind: TopicKind,
         replication: u32,
         count: bool,
+        unreachable: &[NodeId],
     ) -> Result<u64, Rejection> {
         if let Some(topic) = self.internal_topic(kind) {
             return Ok(first_group(topic));
@@ -350,7 +353,7 @@ impl Catalog {
         if kind == TopicKind::Schemas {
             self.sections_mut().first_schema_id = self.first_schema_id();
         }
-        let added = self.add_topic(id, kind.name().into(), [1, replication, 0], TopicSettings::default());
+        let added = self.add_topic(id, kind.name().into(), [1, replication, 0], TopicSettings::default(), unreachable);
         if added.is_err() {
             (self.keys_recreated, self.sections) = (counted, sections);
         }
@@ -363,6 +366,7 @@ impl Catalog {
         name: Arc<str>,
         [partitions, replication, batch_bytes_max]: [u32; 3],
         settings: TopicSettings,
+        unreachable: &[NodeId],
     ) -> Result<u64, Rejection> {
         if let Some(topic) = self.topic(&name) {
             // The same id: a retry of the command that created it.
@@ -384,13 +388,19 @@ impl Catalog {
         let created: TimestampMs = self.timestamp;
         let groups = Arc::default();
         let mut topic = Topic { name, id, replication, batch_bytes_max, created, groups, settings };
-        self.add_partitions(&mut topic, partitions);
+        self.add_partitions(&mut topic, partitions, unreachable);
         let first = first_group(&topic);
         self.set_topic(topic);
         Ok(first)
     }
 
-    fn alter_topic(&mut self, name: &str, partitions: Option<u32>, limit: Option<u32>) -> Result<u64, Rejection> {
+    fn alter_topic(
+        &mut self,
+        name: &str,
+        partitions: Option<u32>,
+        limit: Option<u32>,
+        unreachable: &[NodeId],
+    ) -> Result<u64, Rejection> {
         let mut topic = Topic::clone(self.topic(name).ok_or(Rejection::NotFound)?);
         let present = topic.groups.len() as u32;
         let wanted = partitions.unwrap_or(present);
@@ -406,7 +416,7 @@ impl Catalog {
             self.hold_replication(topic.replication)?;
         }
         topic.batch_bytes_max = limit;
-        self.add_partitions(&mut topic, added);
+        self.add_partitions(&mut topic, added, unreachable);
         self.set_topic(topic);
         Ok(0)
     }
@@ -425,7 +435,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn add_partitions(&mut self, topic: &mut Topic, count: u32) {
+    fn add_partitions(&mut self, topic: &mut Topic, count: u32, unreachable: &[NodeId]) {
         let groups = Arc::make_mut(&mut topic.groups);
         let machines = Machines::of(self.nodes.values().map(|node| (node.id, &*node.peer_address)));
         let mut closed: Vec<NodeId> =
@@ -436,19 +446,21 @@ impl Catalog {
         if self.nodes.len() >= closed.len() + coming.len() + topic.replication as usize {
             closed.extend(coming);
         }
+        let replicas = topic.replication as usize;
+        let down = unreachable.iter().filter(|node| self.nodes.get(node).is_some() && !closed.contains(node));
+        let spare = self.nodes.len().saturating_sub(closed.len() + replicas);
+        let closed_or_down = Vec::from_iter(closed.iter().chain(down.take(spare)).copied());
         let (loads, zones) = (Arc::make_mut(&mut self.loads), &self.sections.zones);
         for _ in 0..count {
             let group = self.next_group;
             self.next_group = group.next();
-            let replicas = topic.replication as usize;
-            let founding: Arc<[NodeId]> = match closed.is_empty() {
-                true => placement::place(loads, &machines, zones, replicas).into(),
-                false => {
-                    let open = loads.iter().filter(|(node, _)| !closed.contains(node));
-                    placement::place(&open.map(|(node, load)| (*node, *load)).collect(), &machines, zones, replicas)
-                        .into()
-                }
+            let place_without = |nodes: &[NodeId]| {
+                let open = loads.iter().filter(|(node, _)| !nodes.contains(node));
+                placement::place(&open.map(|(node, load)| (*node, *load)).collect(), &machines, zones, replicas)
             };
+            let usual = place_without(&closed);
+            let lacks_majority = 2 * usual.iter().filter(|node| unreachable.contains(node)).count() >= replicas;
+            let founding: Arc<[NodeId]> = if lacks_majority { place_without(&closed_or_down) } else { usual }.into();
             placement::add(loads, founding.first().copied(), &founding);
             let partition = CatalogPartition {
                 group,

@@ -47,7 +47,7 @@ pub(super) fn topic_id(number: u32) -> TopicId {
     TopicId(u128::from(number).to_be_bytes())
 }
 
-fn create(name: &str, partitions: u32, replication: u32) -> CatalogCommand {
+pub(super) fn create(name: &str, partitions: u32, replication: u32) -> CatalogCommand {
     let topic = TopicId(blake3::hash(name.as_bytes()).as_bytes()[..16].try_into().unwrap());
     CatalogCommand::CreateTopic {
         topic,
@@ -59,7 +59,7 @@ fn create(name: &str, partitions: u32, replication: u32) -> CatalogCommand {
     }
 }
 
-fn alter(name: &str, partitions: Option<u32>, batch_bytes_max: Option<u32>) -> CatalogCommand {
+pub(super) fn alter(name: &str, partitions: Option<u32>, batch_bytes_max: Option<u32>) -> CatalogCommand {
     CatalogCommand::AlterTopic { name: name.into(), partitions, batch_bytes_max }
 }
 

@@ -3,9 +3,10 @@
 use super::super::Judged;
 use crate::rule;
 use crate::rules::agreed::Agreed;
+use balsa::group::entry;
 use balsa::group::observe::Observed;
 use balsa::ids::{GroupId, NodeId};
-use balsa::state::catalog::Catalog;
+use balsa::state::catalog::{avoids_nodes, Catalog};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ impl Spread {
             let before = agreed.catalog();
             let is_new = agreed.apply(frame, term.0).map_err(|what| (rule::COMMITTED_CHANGED, what))?;
             if let (true, Some(before), Some(after)) = (is_new && self.checks_plans, before, agreed.catalog()) {
-                check_change(&before, &after)?;
+                let mut commands = entry::decode(&frame.data).into_iter().flat_map(|payload| payload.commands);
+                check_change(&before, &after, commands.any(|command| avoids_nodes(&command.bytes)))?;
             }
         }
         agreed.state(last.index.0, digest()).map_err(|what| (rule::STATE_DIFFERS, what))
@@ -51,14 +53,15 @@ fn most_in_a_zone(catalog: &Catalog, nodes: &[NodeId]) -> Option<usize> {
     zones.iter().map(|zone| zones.iter().filter(|other| *other == zone).count()).max()
 }
 
-/// The operator moves replicas only within a zone, and drains only while all nodes are up. So no change needs an exception.
-fn check_change(before: &Catalog, after: &Catalog) -> Judged {
+/// The operator moves replicas only within a zone, and drains only while all nodes are up. So only a Raft group that is
+/// created while nodes are down needs an exception.
+fn check_change(before: &Catalog, after: &Catalog, are_nodes_down: bool) -> Judged {
     let earlier = planned_voters(before);
     for (group, voters) in planned_voters(after) {
         let was = earlier.get(&group);
         let allowed = match was {
             Some(was) => most_in_a_zone(after, was).filter(|_| was.len() == voters.len()),
-            None => Some(voters.len() / 2),
+            None => Some(voters.len() / 2).filter(|_| !are_nodes_down),
         };
         if allowed.is_some() && most_in_a_zone(after, &voters) > allowed {
             return Err((rule::ZONES_SPREAD, format!("group {group} is planned on {voters:?}, and was on {was:?}")));

@@ -112,12 +112,12 @@ impl Topics<'_> {
             false if self.service.supports(LEVEL_OF_CONFIGURED_CREATION) => (configure.with_creation(&command), None),
             false => (command.change(), Some(configure)),
         };
-        self.change_topic(format!("create topic {name}"), name, creation).await.map_err(|cause| {
-            match conflict(&cause) {
+        self.change_topic(format!("create topic {name}"), name, self.router.placed(creation)).await.map_err(
+            |cause| match conflict(&cause) {
                 Some((wanted, nodes)) => Cause::TooFewNodes { topic: name.to_owned(), wanted, nodes },
                 None => cause,
-            }
-        })?;
+            },
+        )?;
         if let Some(configure) = afterwards {
             self.configure_new_topic(configure).await?;
         }
@@ -191,7 +191,8 @@ impl Topics<'_> {
                 ("batch_bytes_max", batch_bytes_max.map(|bytes| bytes.to_string())),
             ],
         );
-        self.change_topic(action, name, command.change()).await.map_err(|cause| match conflict(&cause) {
+        let change = if partitions.is_some() { self.router.placed(command.change()) } else { command.change() };
+        self.change_topic(action, name, change).await.map_err(|cause| match conflict(&cause) {
             // New partitions need a node for each replica.
             Some((wanted, nodes)) if wanted > nodes => Cause::TooFewNodes { topic: name.to_owned(), wanted, nodes },
             Some((wanted, present)) => Cause::FewerPartitions { topic: name.to_owned(), wanted, present },
