@@ -131,11 +131,24 @@ impl Bucket {
             }
         };
         let Some(error) = self.retried(complete).await? else { return Ok(()) };
-        let objects = self.list(&key.parent().unwrap_or_default()).await?.objects;
-        match objects.iter().any(|object| object.location == *key && object.size == bytes) {
+        match self.stores(key, bytes).await? {
             true => Ok(()),
             false => Err(self.fail(RequestError::from(error).text)),
         }
+    }
+
+    /// Fails unless the store has all of an object that it has acknowledged. A part of one is deleted.
+    pub async fn confirm(&self, key: &Key, bytes: u64) -> io::Result<()> {
+        if self.stores(key, bytes).await? {
+            return Ok(());
+        }
+        self.delete(key).await?;
+        Err(self.fail(format!("the store acknowledged {key}, but does not have its {bytes} bytes; try again")))
+    }
+
+    async fn stores(&self, key: &Key, bytes: u64) -> io::Result<bool> {
+        let objects = self.list(&key.parent().unwrap_or_default()).await?.objects;
+        Ok(objects.iter().any(|object| object.location == *key && object.size == bytes))
     }
 
     pub async fn delete(&self, key: &Key) -> io::Result<()> {

@@ -187,7 +187,14 @@ impl S3Disk {
         match key.extension() {
             // A late segment is harmless: its name determines its entries.
             Some("seg") => upload.finish(&key).await?,
-            _ => lock.guard(&self.bucket, &[], upload.finish(&key)).await?,
+            // Older backups are pruned once a manifest is written.
+            _ => {
+                let stored = async {
+                    upload.finish(&key).await?;
+                    self.bucket.confirm(&key, bytes).await
+                };
+                lock.guard(&self.bucket, &[], stored).await?;
+            }
         }
         let mut names = locked(&self.names);
         for path in to.ancestors().take_while(|path| *path != self.root) {

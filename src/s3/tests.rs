@@ -139,3 +139,12 @@ async fn a_deletion_shows_whether_the_bucket_is_versioned() {
         assert_eq!(bucket.transport.has_seen_delete_marker(), is_versioned);
     }
 }
+
+#[tokio::test]
+async fn an_acknowledged_object_that_is_short_or_missing_is_an_error_and_is_deleted() {
+    for (listed_bytes, is_whole) in [(Some(BYTES), true), (Some(BYTES - 1), false), (None, false)] {
+        let (bucket, store) = bucket_in(Store { listed_bytes, ..Store::default() }, &[]).await;
+        assert_eq!(bucket.confirm(&"dir/1.seg".into(), BYTES).await.is_ok(), is_whole);
+        assert_eq!(locked(&store).requests.iter().any(|head| head.starts_with("delete")), !is_whole);
+    }
+}
