@@ -218,8 +218,17 @@ impl AppendStream {
 
     /// Hands over what is ready.
     async fn hand_over_ready(&mut self) {
-        if self.service.router().driver().append_all(&mut self.ready).await.is_ok() {
-            return;
+        let handed = async { Ok::<_, Cause>(self.service.router().driver().append_all(&mut self.ready).await) };
+        match unless_gone(&self.answers.to, handed).await {
+            Ok(Ok(())) => return,
+            Ok(Err(_)) => {}
+            // No outcome will come for the dropped batches, and nobody waits for the others.
+            Err(_) => {
+                self.ready.clear();
+                self.under_way.clear();
+                self.batches_under_way = 0;
+                return;
+            }
         }
         for append in std::mem::take(&mut self.ready) {
             let Waiter::Numbered { number, first, .. } = append.waiter else { continue };
