@@ -69,6 +69,8 @@ pub(super) struct Caller {
     /// Identifies the user whose quotas apply. Unset on the peer port.
     pub charged: OnceLock<Service>,
     pub share: QuotaShare,
+    /// Its part of the consume quota.
+    pub reads: Arc<QuotaShare>,
 }
 
 impl Caller {

@@ -27,7 +27,12 @@ impl Caller {
 impl Header {
     /// `None` if the request was forwarded, or the cluster has no quotas.
     pub(super) fn metered(&self) -> Option<Service> {
-        Some(self.caller.service_with_quotas()?.clone().metered(Some(self.client.as_str())))
+        Some(
+            self.caller
+                .service_with_quotas()?
+                .clone()
+                .metered_with(Some(self.client.as_str()), self.caller.reads.clone()),
+        )
     }
 
     pub(super) fn produce_throttle_ms(&self) -> i32 {

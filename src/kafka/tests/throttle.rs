@@ -134,3 +134,15 @@ async fn a_fetch_shrinks_to_the_quota_and_is_empty_while_the_client_is_over_it()
     set(&node, QuotaKind::Consume, Some(1 << 20)).await;
     assert_eq!(fetched(client.ask(fetch(&[("t", 0, 1)])).await), [Ok(vec![1, 2])]);
 }
+
+#[tokio::test]
+async fn a_fetch_waits_for_its_own_debt_and_not_for_that_of_a_bulk_reader() {
+    let node = ServingNode::among(1).await;
+    let group = node.topic("t", 1, 1)[0];
+    node.append(group, large(1, 50_000));
+    set(&node, QuotaKind::Consume, Some(1_000)).await;
+    let (mut bulk, mut other) = (Client::of(&node), Client::of(&node));
+    assert_eq!(fetched(bulk.ask(fetch(&[("t", 0, 0)])).await), [Ok(vec![0])]);
+    assert_eq!(fetched(other.ask(fetch(&[("t", 0, 0)])).await), [Ok(vec![0])]);
+    assert!(bulk.ask(fetch(&[("t", 0, 0)])).await.responses.is_empty());
+}

@@ -86,7 +86,7 @@ pub struct Service {
     shared: Arc<Shared>,
     caller: Arc<Caller>,
     /// `None` if no quota applies to the caller.
-    client_id: Option<Arc<str>>,
+    meter: Option<Arc<quotas::Meter>>,
 }
 
 /// What all requests share. The state of a capability is private to its module.
@@ -151,7 +151,7 @@ impl Service {
             started: Instant::now(),
             stopping,
         };
-        Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()), client_id: None }
+        Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()), meter: None }
     }
 
     fn router(&self) -> &Router {

@@ -69,7 +69,7 @@ impl Service {
 
     /// The same service as a caller may use it.
     fn of(&self, caller: Caller) -> Service {
-        Service { shared: self.shared.clone(), caller: Arc::new(caller), client_id: None }
+        Service { shared: self.shared.clone(), caller: Arc::new(caller), meter: None }
     }
 
     /// What protocols start from: one that forgot to let its caller enter would speak for nobody, not for the node.

@@ -4,6 +4,7 @@
 
 mod throttle;
 
+pub(super) use throttle::Meter;
 pub use throttle::QuotaShare;
 
 use super::{Cause, Service, ServiceError};

@@ -41,13 +41,26 @@ impl Drop for Waiting<'_> {
     }
 }
 
+/// What a caller's quotas depend on, beside its user.
+pub(in crate::service) struct Meter {
+    client_id: Arc<str>,
+    reads: Arc<QuotaShare>,
+}
+
 impl Service {
-    /// The same service, subject to the quotas of its user and this client id.
+    /// The same service, subject to the quotas of its user and this client id. Its reads have a debt of their own while it
+    /// lives, so a stream delays nobody else.
     #[must_use]
     pub fn metered(self, client_id: Option<&str>) -> Service {
+        self.metered_with(client_id, Arc::default())
+    }
+
+    /// The same for one request of a connection, whose reads all have one debt.
+    #[must_use]
+    pub fn metered_with(self, client_id: Option<&str>, reads: Arc<QuotaShare>) -> Service {
         let id = client_id.unwrap_or(DEFAULT_CLIENT_ID);
-        let id = (0..=id.len().min(CLIENT_ID_BYTES_MAX)).rev().find_map(|len| id.get(..len));
-        Service { client_id: id.map(Arc::from), ..self }
+        let client_id = id[..id.floor_char_boundary(CLIENT_ID_BYTES_MAX)].into();
+        Service { meter: Some(Arc::new(Meter { client_id, reads })), ..self }
     }
 }
 
@@ -66,7 +79,7 @@ impl Quotas<'_> {
     }
 
     fn bucket_key(self, kind: QuotaKind) -> Option<BucketKey> {
-        let client_id = self.service.client_id.as_ref().filter(|_| self.enforces_quotas())?;
+        let client_id = &self.service.meter.as_ref().filter(|_| self.enforces_quotas())?.client_id;
         let user = self.service.access().user().unwrap_or_else(|| ANONYMOUS.into());
         let quota = self.router.catalog().quota(kind, &user, client_id)?;
         Some(BucketKey {
@@ -79,7 +92,7 @@ impl Quotas<'_> {
     /// Charges a stream or connection for `bytes` that it produces, and returns true, unless it has to wait.
     #[must_use]
     pub fn try_share(self, share: &QuotaShare, bytes: usize) -> bool {
-        self.try_charge(QuotaKind::Produce, share, bytes)
+        self.bucket(QuotaKind::Produce).is_none_or(|bucket| share.try_charge(&bucket, bytes))
     }
 
     /// Waits until a stream or connection is within its share, and charges `bytes`. A cancelled call charges nothing.
@@ -96,16 +109,29 @@ impl Quotas<'_> {
         share.debtor_in(&bucket).map_or(Duration::ZERO, |debtor| bucket.at(Instant::now()).delay(debtor))
     }
 
+    /// Each single write is a new caller.
+    fn share_of_call(self, kind: QuotaKind) -> Arc<QuotaShare> {
+        let meter = self.service.meter.as_ref().filter(|_| kind == QuotaKind::Consume);
+        meter.map(|meter| meter.reads.clone()).unwrap_or_default()
+    }
+
+    /// The bucket of the caller's reads, and its debtor there.
+    fn reader(self) -> Option<(Arc<SharedBucket>, Debtor)> {
+        let bucket = self.bucket(QuotaKind::Consume)?;
+        let debtor = self.share_of_call(QuotaKind::Consume).debtor_in(&bucket).unwrap_or(Debtor::COMMON);
+        Some((bucket, debtor))
+    }
+
     /// [`Quotas::try_share`] for a single call.
     #[must_use]
     pub fn try_quota(self, kind: QuotaKind, bytes: usize) -> bool {
-        self.try_charge(kind, &QuotaShare::default(), bytes)
+        self.bucket(kind).is_none_or(|bucket| self.share_of_call(kind).try_charge(&bucket, bytes))
     }
 
     /// [`Quotas::await_share`] for a single call. A read passes zero bytes.
     pub async fn await_quota(self, kind: QuotaKind, bytes: usize) {
         if !self.try_quota(kind, bytes) {
-            Box::pin(self.queue_for_quota(kind, &QuotaShare::default(), bytes)).await;
+            Box::pin(self.queue_for_quota(kind, &self.share_of_call(kind), bytes)).await;
         }
     }
 
@@ -117,13 +143,9 @@ impl Quotas<'_> {
         if self.try_quota(kind, bytes) {
             return Ok(());
         }
-        let share = QuotaShare::default();
+        let share = self.share_of_call(kind);
         let waited = Box::pin(timeout(BRIEF_WAIT, self.queue_for_quota(kind, &share, bytes))).await;
         waited.map_err(|_| self.over_quota(kind))
-    }
-
-    fn try_charge(self, kind: QuotaKind, share: &QuotaShare, bytes: usize) -> bool {
-        self.bucket(kind).is_none_or(|bucket| share.try_charge(&bucket, bytes))
     }
 
     async fn queue_for_quota(self, kind: QuotaKind, share: &QuotaShare, bytes: usize) {
@@ -148,14 +170,15 @@ impl Quotas<'_> {
     /// The error for a request that cannot wait any longer.
     #[must_use]
     pub fn over_quota(self, kind: QuotaKind) -> ServiceError {
-        let (id, name) = (self.service.client_id.as_deref().unwrap_or_default(), ["produce", "consume"][kind as usize]);
+        let (id, name) =
+            (self.service.meter.as_ref().map_or("", |meter| &meter.client_id), ["produce", "consume"][kind as usize]);
         Cause::Overloaded(format!("client id `{id:.100}` is over its {name} quota (see `balsa quota list`)")).into()
     }
 
     /// How long the caller's next read would wait.
     #[must_use]
     pub fn read_delay(self) -> Duration {
-        self.bucket(QuotaKind::Consume).map_or(Duration::ZERO, |bucket| bucket.at(Instant::now()).delay(Debtor::COMMON))
+        self.reader().map_or(Duration::ZERO, |(bucket, debtor)| bucket.at(Instant::now()).delay(debtor))
     }
 
     /// Lowers the size of a read, so that a large response is not followed by a long silence.
@@ -167,9 +190,9 @@ impl Quotas<'_> {
 
     /// Charges the parts of a response. Without a quota, their sizes are not computed.
     pub fn charge_consumed(self, sizes: impl Iterator<Item = usize>) {
-        if let Some(bucket) = self.bucket(QuotaKind::Consume) {
+        if let Some((bucket, debtor)) = self.reader() {
             let bytes = sizes.sum();
-            bucket.at(Instant::now()).charge(Debtor::COMMON, bytes);
+            bucket.at(Instant::now()).charge(debtor, bytes);
         }
     }
 }
