@@ -38,6 +38,15 @@ pub async fn result_of<T: Send + 'static>(work: impl Future<Output = T> + Send +
     result.await.ok()
 }
 
+/// Runs `work` on a thread of its own, so that no other computation waits for it. `None` if it was aborted.
+#[cfg(not(madsim))]
+pub async fn result_of_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    match runtime() {
+        Some(runtime) => runtime.spawn_blocking(work).await.ok(),
+        None => Some(work()),
+    }
+}
+
 /// Drops a large value on another thread, without waiting behind computations. A simulation drops it here.
 pub fn free<T: Send + 'static>(value: T) {
     #[cfg(not(madsim))]
@@ -53,7 +62,7 @@ fn runtime() -> Option<&'static tokio::runtime::Runtime> {
     static RUNTIME: std::sync::OnceLock<Option<tokio::runtime::Runtime>> = std::sync::OnceLock::new();
     let built = RUNTIME.get_or_init(|| {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        builder.worker_threads(THREADS).max_blocking_threads(THREADS).thread_name("balsa-aside").enable_all();
+        builder.worker_threads(THREADS).max_blocking_threads(2 * THREADS).thread_name("balsa-aside").enable_all();
         #[cfg(target_os = "linux")] // elsewhere it would be the whole process
         builder.on_thread_start(|| _ = rustix::process::nice(NICENESS));
         builder.build().ok()

@@ -19,7 +19,7 @@ const FAILURES: [(registry::Code, Code, Reason); 5] = [
 impl Schemas for GrpcService {
     async fn call_registry(&self, request: Request<RegistryRequest>) -> Reply<RegistryResponse> {
         let RegistryRequest { method, path, body } = request.into_inner();
-        let response = registry::handle(&self.service, &method, &path, &body).await;
+        let response = registry::handle(&self.service, &method, &path, &body, registry::Guids::Shown).await;
         match to_status(&response) {
             Some(status) => Err(status),
             None => Ok(Response::new(RegistryResponse { status: response.status.into(), body: response.body.into() })),

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use axum::Router;
 use balsa_common::limits::REQUEST_BYTES_MAX;
-use balsa_registry::{self as registry, Code, RegistryError};
+use balsa_registry::{self as registry, Code, Guids, RegistryError};
 use balsa_server::arrival::Arrival;
 use balsa_server::service::table::judged;
 use balsa_server::service::{Reservation, Service};
@@ -32,6 +32,8 @@ const ROOTS: [&str; 7] = [
 /// In order of preference.
 const CONTENT_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
+/// Confluent's clients send it from version 8 on.
+const ACCEPTS_UNKNOWN: &str = "confluent-accept-unknown-properties";
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A smaller response reserves no memory, so that a lookup does not wait for slow consumers.
 const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -72,7 +74,8 @@ async fn call(shared: &Shared, head: &Parts, body: Body) -> Result<Response, Reg
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(&service, body)).await;
     let received = received.map_err(|_| Code::RequestTimeout.because("the body did not arrive in time"))??;
     let target = head.uri.path_and_query().map_or("", |target| target.as_str());
-    let response = registry::handle(&service, head.method.as_str(), target, &received.bytes).await;
+    let guids = if head.headers.contains_key(ACCEPTS_UNKNOWN) { Guids::Shown } else { Guids::Hidden };
+    let response = registry::handle(&service, head.method.as_str(), target, &received.bytes, guids).await;
     let mut body = ReservedBody { bytes: response.body.into_bytes(), reservations: Vec::new() };
     if head.method.is_safe() && body.bytes.len() > SMALL_RESPONSE_BYTES_MAX {
         body.reservations.push(service.memory().room_for_answer(body.bytes.len()).await?);

@@ -56,16 +56,21 @@ pub const CREATE_ACLS: i16 = 30;
 pub const DELETE_ACLS: i16 = 31;
 pub const DESCRIBE_CONFIGS: i16 = 32;
 pub const ALTER_CONFIGS: i16 = 33;
+pub const ALTER_REPLICA_LOG_DIRS: i16 = 34;
 pub const DESCRIBE_LOG_DIRS: i16 = 35;
 pub const SASL_AUTHENTICATE: i16 = 36;
 pub const CREATE_PARTITIONS: i16 = 37;
 pub const DELETE_GROUPS: i16 = 42;
+pub const ELECT_LEADERS: i16 = 43;
 pub const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
+pub const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
+pub const LIST_PARTITION_REASSIGNMENTS: i16 = 46;
 pub const OFFSET_DELETE: i16 = 47;
 pub const DESCRIBE_CLIENT_QUOTAS: i16 = 48;
 pub const ALTER_CLIENT_QUOTAS: i16 = 49;
 pub const DESCRIBE_USER_SCRAM_CREDENTIALS: i16 = 50;
 pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
+pub const DESCRIBE_QUORUM: i16 = 55;
 pub const DESCRIBE_CLUSTER: i16 = 60;
 pub const DESCRIBE_PRODUCERS: i16 = 61;
 pub const DESCRIBE_TRANSACTIONS: i16 = 65;
@@ -120,7 +125,7 @@ pub const OF_TRANSACTIONS: [i16; 5] =
     [INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT];
 
 /// All that is served, by key.
-pub const SERVED: [Api; 54] = [
+pub const SERVED: [Api; 59] = [
     api(PRODUCE, 0, 9, 9).at_level_4(13),
     api(FETCH, 4, 12, 12).at_level_4(18),
     api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
@@ -141,40 +146,45 @@ pub const SERVED: [Api; 54] = [
     api(DELETE_RECORDS, 0, 2, 2),
     api(INIT_PRODUCER_ID, 0, 4, 2),
     api(OFFSET_FOR_LEADER_EPOCH, 2, 4, 4),
-    api(ADD_PARTITIONS_TO_TXN, 0, 3, 3).only_at_level_4(),
-    api(ADD_OFFSETS_TO_TXN, 0, 4, 3).only_at_level_4(),
-    api(END_TXN, 0, 4, 3).only_at_level_4(),
-    api(WRITE_TXN_MARKERS, 0, 2, 1).only_at_level_4(),
-    api(TXN_OFFSET_COMMIT, 0, 4, 3).only_at_level_4(),
+    api(ADD_PARTITIONS_TO_TXN, 0, 3, 3).not_at_level_3(),
+    api(ADD_OFFSETS_TO_TXN, 0, 4, 3).not_at_level_3(),
+    api(END_TXN, 0, 4, 3).not_at_level_3(),
+    api(WRITE_TXN_MARKERS, 0, 2, 1).not_at_level_3(),
+    api(TXN_OFFSET_COMMIT, 0, 4, 3).not_at_level_3(),
     api(DESCRIBE_ACLS, 0, 3, 2),
     api(CREATE_ACLS, 0, 3, 2),
     api(DELETE_ACLS, 0, 3, 2),
     api(DESCRIBE_CONFIGS, 1, 4, 4),
     api(ALTER_CONFIGS, 0, 2, 2),
+    api(ALTER_REPLICA_LOG_DIRS, 1, 2, 2).not_at_level_3(),
     api(DESCRIBE_LOG_DIRS, 1, 4, 2).at_level_4(5),
     api(SASL_AUTHENTICATE, 0, 2, 2),
     api(CREATE_PARTITIONS, 0, 3, 2),
     api(DELETE_GROUPS, 0, 2, 2).at_level_4(3),
+    api(ELECT_LEADERS, 0, 2, 2).not_at_level_3(),
     api(INCREMENTAL_ALTER_CONFIGS, 0, 1, 1),
+    api(ALTER_PARTITION_REASSIGNMENTS, 0, 1, 0).not_at_level_3(),
+    api(LIST_PARTITION_REASSIGNMENTS, 0, 0, 0).not_at_level_3(),
     api(OFFSET_DELETE, 0, 0, NEVER),
     api(DESCRIBE_CLIENT_QUOTAS, 0, 1, 1),
-    api(ALTER_CLIENT_QUOTAS, 0, 1, 1).only_at_level_4(),
+    api(ALTER_CLIENT_QUOTAS, 0, 1, 1).not_at_level_3(),
     api(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(ALTER_USER_SCRAM_CREDENTIALS, 0, 0, 0),
+    api(DESCRIBE_QUORUM, 0, 2, 0).not_at_level_3(),
     api(DESCRIBE_CLUSTER, 0, 1, 0).at_level_4(2),
-    api(DESCRIBE_PRODUCERS, 0, 0, 0).only_at_level_4(),
-    api(DESCRIBE_TRANSACTIONS, 0, 0, 0).only_at_level_4(),
-    api(LIST_TRANSACTIONS, 0, 1, 0).only_at_level_4(),
-    api(CONSUMER_GROUP_HEARTBEAT, 0, 1, 0).only_at_level_4(),
-    api(CONSUMER_GROUP_DESCRIBE, 0, 1, 0).only_at_level_4(),
-    api(LIST_CONFIG_RESOURCES, 0, 1, 0).only_at_level_4(),
-    api(SHARE_GROUP_HEARTBEAT, 1, 1, 0).only_at_level_4(),
-    api(SHARE_GROUP_DESCRIBE, 1, 1, 0).only_at_level_4(),
-    api(SHARE_FETCH, 1, 2, 0).only_at_level_4(),
-    api(SHARE_ACKNOWLEDGE, 1, 2, 0).only_at_level_4(),
-    api(DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1, 0).only_at_level_4(),
-    api(ALTER_SHARE_GROUP_OFFSETS, 0, 0, 0).only_at_level_4(),
-    api(DELETE_SHARE_GROUP_OFFSETS, 0, 0, 0).only_at_level_4(),
+    api(DESCRIBE_PRODUCERS, 0, 0, 0).not_at_level_3(),
+    api(DESCRIBE_TRANSACTIONS, 0, 0, 0).not_at_level_3(),
+    api(LIST_TRANSACTIONS, 0, 1, 0).not_at_level_3(),
+    api(CONSUMER_GROUP_HEARTBEAT, 0, 1, 0).not_at_level_3(),
+    api(CONSUMER_GROUP_DESCRIBE, 0, 1, 0).not_at_level_3(),
+    api(LIST_CONFIG_RESOURCES, 0, 1, 0).not_at_level_3(),
+    api(SHARE_GROUP_HEARTBEAT, 1, 1, 0).not_at_level_3(),
+    api(SHARE_GROUP_DESCRIBE, 1, 1, 0).not_at_level_3(),
+    api(SHARE_FETCH, 1, 2, 0).not_at_level_3(),
+    api(SHARE_ACKNOWLEDGE, 1, 2, 0).not_at_level_3(),
+    api(DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1, 0).not_at_level_3(),
+    api(ALTER_SHARE_GROUP_OFFSETS, 0, 0, 0).not_at_level_3(),
+    api(DELETE_SHARE_GROUP_OFFSETS, 0, 0, 0).not_at_level_3(),
 ];
 
 /// Kafka's request names by API key. Errors about unsupported requests use them, so that users can search for the name.
@@ -221,8 +231,8 @@ impl Api {
         Api { versions: *self.versions.start()..=to, ..self }
     }
 
-    /// A request that 0.4.0 has added.
-    const fn only_at_level_4(self) -> Api {
+    /// A request that 0.3.0 does not have.
+    const fn not_at_level_3(self) -> Api {
         Api { newest_at_level_3: None, ..self }
     }
 

@@ -157,19 +157,20 @@ impl Handlers {
     fn to_metadata(&self, topic: Topic) -> MetadataTopic {
         let up = self.service.up();
         let partition = |partition: Partition| {
-            let (mut leader, mut replicas) = (partition.leader, partition.replicas);
+            let mut leader = partition.leader;
+            let mut replicas = self.service.nodes().replicas_in_order(partition.group, partition.replicas);
             if self.options.one_address {
                 replicas = vec![self.service.node()];
                 leader.iter_mut().for_each(|leader| leader.node = self.service.node());
             }
-            let (here, away): (Vec<NodeId>, Vec<NodeId>) = replicas.into_iter().partition(|node| up.contains(node));
+            let (here, away): (Vec<NodeId>, Vec<NodeId>) = replicas.iter().partition(|node| up.contains(node));
             let ids = |nodes: &[NodeId]| nodes.iter().map(|node| number(*node)).collect::<Vec<_>>();
             MetadataPartition {
                 error_code: if leader.is_some() { NONE } else { LEADER_NOT_AVAILABLE },
                 partition_index: partition.partition as i32,
                 leader_id: leader.as_ref().map_or(-1, |leader| number(leader.node)),
                 leader_epoch: leader.as_ref().map_or(-1, |leader| leader.term.0.min(i32::MAX as u64) as i32),
-                replica_nodes: [ids(&here), ids(&away)].concat(),
+                replica_nodes: ids(&replicas),
                 isr_nodes: ids(&here),
                 offline_replicas: ids(&away),
             }
@@ -188,15 +189,16 @@ impl Handlers {
         request: DescribeClusterRequest,
     ) -> DescribeClusterResponse {
         let (cluster_id, brokers) = self.brokers();
-        let controller_id = number(self.service.node());
+        let (controller_id, mut live) = (number(self.service.node()), brokers.clone());
+        self.omit_unreachable(&mut live, &[]);
         let brokers = brokers.into_iter().map(|Broker { node_id, host, port, rack }| ClusterBroker {
             broker_id: node_id,
             host,
             port,
             rack,
-            is_fenced: false,
+            is_fenced: live.iter().all(|broker| broker.node_id != node_id),
         });
-        let brokers = brokers.collect();
+        let brokers = brokers.filter(|broker| request.include_fenced_brokers || !broker.is_fenced).collect();
         let cluster_authorized_operations =
             self.authorized_operations(request.include_cluster_authorized_operations, Kind::Cluster, "");
         DescribeClusterResponse {

@@ -1,4 +1,4 @@
-//! Topic, group and node configuration under Kafka's names.
+//! Topic and group configuration under Kafka's names.
 //!
 //! The tables of settings are `TOPIC_SETTINGS` and `GROUP_SETTINGS`. This module maps their types to Kafka's codes.
 
@@ -7,7 +7,6 @@ use super::errors::{self, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use balsa_common::access::Operation;
-use balsa_common::limits::{BATCH_BYTES_DEFAULT, TRANSACTION_TIMEOUT_MS_MAX};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
     check_in_sync_min, list_items, ConfigureTopic, KeptSettings, KeptType, SettingType, TopicSettingType,
@@ -24,18 +23,25 @@ const DEFAULT: i8 = 5;
 const SET_ON_GROUP: i8 = 8;
 
 /// Kinds of values.
-const BOOL: i8 = 1;
-const TEXT: i8 = 2;
-const INT: i8 = 3;
-const LONG: i8 = 5;
+pub(super) const BOOL: i8 = 1;
+pub(super) const TEXT: i8 = 2;
+pub(super) const INT: i8 = 3;
+pub(super) const SHORT: i8 = 4;
+pub(super) const LONG: i8 = 5;
 const DOUBLE: i8 = 6;
-const LIST: i8 = 7;
+pub(super) const LIST: i8 = 7;
 
 /// What can be done to a setting.
 const OP_SET: i8 = 0;
 const OP_DELETE: i8 = 1;
 const OP_APPEND: i8 = 2;
 const OP_SUBTRACT: i8 = 3;
+
+const THROTTLES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
 
 /// Adds a setting to a change; without a value it goes back to its default.
 pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic) -> Result<(), Refusal> {
@@ -60,7 +66,7 @@ fn edited_list(present: &KeptSettings, name: &str, operation: i8, items: &str) -
     Ok(list.join(","))
 }
 
-fn type_code(kind: TopicSettingType) -> i8 {
+pub(super) fn type_code(kind: TopicSettingType) -> i8 {
     use TopicSettingType::{BatchBytes, Kept, RetentionBytes, RetentionMs, TimestampType};
     match kind {
         Kept(KeptType::Flag { .. }) => BOOL,
@@ -86,7 +92,7 @@ impl Handlers {
             let mut found = match resource_type {
                 OF_TOPIC => self.configs_of(&resource_name).await.map_err(to_refusal),
                 OF_GROUP => self.configs_of_group(&resource_name).await.map_err(to_refusal),
-                OF_BROKER => self.configs_of_nodes().map_err(to_refusal),
+                OF_BROKER => self.configs_of_node(&resource_name).map_err(to_refusal),
                 _ => Err((errors::INVALID_REQUEST, "only topics, groups and nodes have a configuration".into())),
             };
             let configs = found.iter_mut().flat_map(std::mem::take).filter(is_wanted).collect();
@@ -125,21 +131,6 @@ impl Handlers {
         Ok(configs.into())
     }
 
-    fn configs_of_nodes(&self) -> Result<Vec<DescribedConfig>, ServiceError> {
-        self.service.access().permit_cluster(Operation::DescribeConfigs)?;
-        let defaults = self.defaults();
-        let creates_topics = if defaults.creates_topics() { "true" } else { "false" };
-        Ok(vec![
-            fixed("auto.create.topics.enable", creates_topics, 1),
-            // Without it kafka-ui changes settings by the older request, which resets what it does not name.
-            fixed("inter.broker.protocol.version", "3.9", TEXT),
-            fixed("num.partitions", &defaults.partitions().to_string(), INT),
-            fixed("message.max.bytes", &BATCH_BYTES_DEFAULT.to_string(), INT),
-            fixed("log.retention.ms", "-1", LONG),
-            fixed("transaction.max.timeout.ms", &TRANSACTION_TIMEOUT_MS_MAX.to_string(), INT),
-        ])
-    }
-
     pub(super) async fn alter_configs(&self, _: &Header, request: AlterConfigsRequest) -> AlterConfigsResponse {
         let mut responses = Vec::new();
         for AlterConfigsResource { resource_type, resource_name, configs } in request.resources {
@@ -172,6 +163,10 @@ impl Handlers {
                 responses.push(to_response(altered, resource_type, resource_name));
                 continue;
             }
+            if resource_type == OF_BROKER && configs.iter().any(|one| THROTTLES.contains(&&*one.name)) {
+                responses.push(to_response(self.remove_throttles(&configs), resource_type, resource_name));
+                continue;
+            }
             let (mut change, present) =
                 (ConfigureTopic::default(), self.service.topics().kept_settings(&resource_name));
             let read = configs.iter().try_for_each(|one| match one.config_operation {
@@ -186,6 +181,15 @@ impl Handlers {
             responses.push(to_response(altered.await, resource_type, resource_name));
         }
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
+    }
+
+    /// `kafka-reassign-partitions` removes the throttles when a move has ended, whether or not it has set them.
+    fn remove_throttles(&self, changes: &[ConfigOperation]) -> Result<(), Refusal> {
+        self.service.access().permit_cluster(Operation::AlterConfigs).map_err(to_refusal)?;
+        if changes.iter().all(|one| one.config_operation == OP_DELETE && THROTTLES.contains(&&*one.name)) {
+            return Ok(());
+        }
+        Err((errors::INVALID_CONFIG, "Balsa has no replication throttles; reassign partitions without one".into()))
     }
 
     pub(super) async fn check_settings(
@@ -260,12 +264,8 @@ fn to_response(altered: Result<(), Refusal>, resource_type: i8, resource_name: S
     AlteredConfigs { error_code, error_message, resource_type, resource_name }
 }
 
-fn set(name: &str, value: String, config_type: i8, is_set: bool) -> DescribedConfig {
+pub(super) fn set(name: &str, value: String, config_type: i8, is_set: bool) -> DescribedConfig {
     let config_source = if is_set { SET } else { DEFAULT };
     let (name, value) = (name.to_owned(), Some(value));
     DescribedConfig { name, value, config_source, config_type, ..DescribedConfig::default() }
-}
-
-fn fixed(name: &str, value: &str, config_type: i8) -> DescribedConfig {
-    DescribedConfig { read_only: true, ..set(name, value.to_owned(), config_type, false) }
 }

@@ -37,7 +37,7 @@ use tokio::time::{timeout, Instant};
 /// Requests whose answers are under way or wait for their turn.
 const UNDER_WAY_MAX: usize = 64;
 /// A connection that says nothing for so long is closed, as Kafka does.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long a request, or a part of a very long one, may take to arrive.
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -386,7 +386,7 @@ impl Handlers {
             }));
         }
         Ok(Box::pin(async move {
-            let answer = match self.coordinators_answer(&header, whole, &request).await {
+            let answer = match self.forwarded_answer(&header, whole, &request).await {
                 Some(answer) => Ok(Some((vec![answer], Vec::new()))),
                 None => self.answer(&header, request).await,
             };
@@ -453,7 +453,12 @@ impl Handlers {
             apis::LIST_TRANSACTIONS => answer!(list_transactions),
             apis::DESCRIBE_CONFIGS => answer!(describe_configs),
             apis::ALTER_CONFIGS => answer!(alter_configs),
+            apis::ALTER_REPLICA_LOG_DIRS => answer!(alter_log_dirs),
             apis::DESCRIBE_LOG_DIRS => answer!(describe_log_dirs),
+            apis::ELECT_LEADERS => answer!(elect_leaders),
+            apis::ALTER_PARTITION_REASSIGNMENTS => answer!(alter_reassignments),
+            apis::LIST_PARTITION_REASSIGNMENTS => answer!(list_reassignments),
+            apis::DESCRIBE_QUORUM => answer!(describe_quorum),
             apis::CREATE_PARTITIONS => answer!(create_partitions),
             apis::DELETE_GROUPS => answer!(delete_groups),
             apis::INCREMENTAL_ALTER_CONFIGS => answer!(incremental_alter_configs),

@@ -65,7 +65,7 @@ impl Handlers {
         Ok(None)
     }
 
-    fn mechanisms(&self) -> Vec<String> {
+    pub(super) fn mechanisms(&self) -> Vec<String> {
         let plain = self.service.access().is_by_tls().then_some(PLAIN);
         Mechanism::ALL.map(Mechanism::name).into_iter().chain(plain).map(str::to_owned).collect()
     }

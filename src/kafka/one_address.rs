@@ -215,8 +215,12 @@ impl Handlers {
         }
     }
 
-    /// The answer of the node that coordinates consumers and transactions, if that is another.
-    pub(super) async fn coordinators_answer(&self, header: &Header, request: Bytes, body: &Bytes) -> Option<Bytes> {
+    /// The answer of the coordinator, or of the leader of the cluster metadata, if the request is for another node.
+    pub(super) async fn forwarded_answer(&self, header: &Header, request: Bytes, body: &Bytes) -> Option<Bytes> {
+        if header.api.key == apis::DESCRIBE_QUORUM && !header.caller.others.is_forwarded() {
+            let hop = self.service.hop(self.service.nodes().quorum_leader_elsewhere()?);
+            return hop.while_reached(header.caller.others.ask(&hop, vec![request])).await.ok()?.ok();
+        }
         if !self.forwards_to_coordinator(header, body) {
             return None;
         }
@@ -346,7 +350,13 @@ impl Handlers {
         here: impl Fn(T::Name, T::Part) -> F,
         at_once: usize,
     ) -> Vec<T::Answer> {
-        let elsewhere = if self.forwards_requests(header) { self.take_out(&mut topics) } else { BTreeMap::new() };
+        // Kafka's followers describe producers too, and `kafka-transactions find-hanging` asks them.
+        let is_for_any_replica = header.api.key == apis::DESCRIBE_PRODUCERS && !header.caller.others.is_forwarded();
+        let elsewhere = if is_for_any_replica || self.forwards_requests(header) {
+            self.take_out(&mut topics)
+        } else {
+            BTreeMap::new()
+        };
         let others = elsewhere.into_iter().map(|(node, topics)| self.ask(header, node, topics, &request, to_topics));
         let own = async move {
             let (mut names, mut pending) = (Vec::new(), Vec::new());

@@ -6,10 +6,10 @@ use super::errors::{self, code_of, code_of_produced};
 use super::messages::*;
 use super::patience::{self, TOO_LATE};
 use super::{one_address, Handlers};
-use balsa_batch::{is_transactional, peek, BatchProducer};
+use balsa_batch::{is_transactional, peek, BatchError, BatchProducer, PackedError};
 use balsa_common::access::Operation;
 use balsa_common::results::TransactionRejection;
-use balsa_server::service::{Acknowledgement, Service, ServiceError};
+use balsa_server::service::{Acknowledgement, Cause, Service, ServiceError};
 use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
@@ -79,21 +79,29 @@ impl Handlers {
             for ProducePartition { index, records } in partitions {
                 let records = records.unwrap_or_default();
                 let submitted = match refused.or_else(|| old_format(&records)).or_else(|| self.lacks_id(id, &records)) {
-                    Some((code, text)) => Err((code, text.to_owned())),
+                    Some((code, text)) => Err(failed(index, code, text.to_owned())),
                     None => {
                         let submitted =
                             patience::before(deadline, self.submit(header, id, &name, index, records)).await;
                         submitted.map_err(|error| match name.code_of(&error, code_of(&error)) {
-                            errors::UNKNOWN_TOPIC_ID => {
-                                (errors::UNKNOWN_TOPIC_ID, "no topic has this id: it was deleted".into())
+                            code @ errors::UNKNOWN_TOPIC_ID => {
+                                failed(index, code, "no topic has this id: it was deleted".into())
                             }
-                            code => (code, error.to_string()),
+                            code => ProducedPartition {
+                                record_errors: offending_records(&error.cause),
+                                ..failed(index, code, error.to_string())
+                            },
                         })
                     }
                 };
-                of_topic.push(submitted.unwrap_or_else(|(code, text)| {
-                    self.refuse(header, code, &format_args!("topic {:?}: {text}", name.named(&self.service)));
-                    Box::pin(ready(failed(index, code, text)))
+                of_topic.push(submitted.unwrap_or_else(|refusal| {
+                    let text = refusal.error_message.as_deref().unwrap_or_default();
+                    self.refuse(
+                        header,
+                        refusal.error_code,
+                        &format_args!("topic {:?}: {text}", name.named(&self.service)),
+                    );
+                    Box::pin(ready(refusal))
                 }));
             }
             outcomes.push((name, of_topic));
@@ -179,6 +187,26 @@ impl Handlers {
             Err(error_code) => InitProducerIdResponse { error_code, ..InitProducerIdResponse::default() },
         }
     }
+}
+
+/// Clients blame only these records of a rejected batch, and show the partition's message for each.
+fn offending_records(cause: &Cause) -> Vec<RecordError> {
+    use BatchError::{HeadersTooMany, KeyTooLong, OffsetDeltaWrong, RecordAttributes, RecordBroken, RecordTimestamp};
+    let numbers = match cause {
+        Cause::KeyMissing { records, .. } => &records[..],
+        Cause::Packed(PackedError::RecordTooLong { number, .. }) => std::slice::from_ref(number),
+        Cause::Batch(error) | Cause::Packed(PackedError::Batch(error)) => match error {
+            RecordBroken { number, .. }
+            | RecordAttributes { number, .. }
+            | OffsetDeltaWrong { number, .. }
+            | RecordTimestamp { number, .. }
+            | KeyTooLong { number, .. }
+            | HeadersTooMany { number, .. } => std::slice::from_ref(number),
+            _ => &[],
+        },
+        _ => &[],
+    };
+    numbers.iter().map(|number| RecordError { batch_index: *number as i32, message: None }).collect()
 }
 
 /// Refuses the message sets of Kafka before 0.11. Their magic byte is at the same position as a batch's.

@@ -15,6 +15,7 @@ mod produce;
 mod queues;
 mod quota_admin;
 mod racks;
+mod replicas;
 mod resends;
 mod share_groups;
 mod subscribers;

@@ -22,6 +22,9 @@ fn at_most(count: u32, limit: usize, code: i16, what: &str) -> Result<(), Refusa
     }
 }
 
+/// What clients are told of a node's data directory.
+pub(super) const LOG_DIR: &str = "balsa";
+
 impl Handlers {
     pub(super) async fn create_topics(&self, _: &Header, request: CreateTopicsRequest) -> CreateTopicsResponse {
         let mut topics = Vec::new();
@@ -166,7 +169,7 @@ impl Handlers {
         });
         let topics = topics.collect();
         let usable_bytes = self.service.monitoring().disk_space().await.map_or(-1, |disk| disk.free_bytes as i64);
-        let dir = LogDir { log_dir: "balsa".into(), topics, usable_bytes, ..LogDir::default() };
+        let dir = LogDir { log_dir: LOG_DIR.into(), topics, usable_bytes, ..LogDir::default() };
         DescribeLogDirsResponse { results: vec![dir], ..DescribeLogDirsResponse::default() }
     }
 

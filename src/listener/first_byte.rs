@@ -4,6 +4,7 @@
 //! and TLS with the handshake record type. Inside TLS the first byte is checked again, because Kafka clients do not use
 //! ALPN.
 
+use super::http_connection::HttpConnection;
 use super::refusal;
 use super::stream::Stream;
 use super::trials::{Connection, Connections};
@@ -38,14 +39,15 @@ pub(super) struct Dispatcher {
     pub unreadable: Arc<Unreadable>,
 }
 
-pub(super) type Accepted = io::Result<Connection<Stream>>;
+type Accepted = io::Result<Connection<Stream>>;
+type ForHttp = io::Result<HttpConnection>;
 
 impl Dispatcher {
     /// Serves Kafka connections, and returns a stream of the HTTP connections.
     pub(crate) fn dispatch_all(
         self,
         mut incoming: impl futures::Stream<Item = io::Result<TcpStream>> + Send + Unpin + 'static,
-    ) -> ReceiverStream<Accepted> {
+    ) -> ReceiverStream<ForHttp> {
         let (http, http_end) = mpsc::channel(ACCEPTED_QUEUED_MAX);
         tokio::spawn(async move {
             while let Some(accepted) = tokio::select! {
@@ -73,7 +75,7 @@ impl Dispatcher {
     }
 
     /// An error closes only this connection.
-    async fn receive(self, connection: Connection<Stream>, mode: TlsMode, http: mpsc::Sender<Accepted>) {
+    async fn receive(self, connection: Connection<Stream>, mode: TlsMode, http: mpsc::Sender<ForHttp>) {
         let arrival = connection.arrival();
         if let Err(error) = self.dispatch(connection, mode, http).await {
             self.unreadable.tell(arrival.host(), &error);
@@ -84,7 +86,7 @@ impl Dispatcher {
         &self,
         mut connection: Connection<Stream>,
         mode: TlsMode,
-        http: mpsc::Sender<Accepted>,
+        http: mpsc::Sender<ForHttp>,
     ) -> io::Result<()> {
         let mut first = connection.first_byte().await?;
         if first == Some(TLS) {
@@ -107,6 +109,7 @@ impl Dispatcher {
                 self.kafka.serve(connection, arrival).await
             }
             Some(_) => {
+                let connection = HttpConnection::new(connection, self.unreadable.clone());
                 let _ = http.send(Ok(connection)).await; // fails if the server has stopped
                 Ok(())
             }

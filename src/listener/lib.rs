@@ -1,16 +1,24 @@
 //! Accepts connections and dispatches them to the protocols. The client port serves gRPC, HTTP and Kafka. The peer port
 //! serves the peer links, and forwarded gRPC and Kafka requests.
 //!
-//! `first_byte` detects the protocol and TLS. `trials` limits idle and slow connections. Each protocol builds its own
-//! responses.
+//! `first_byte` detects the protocol and TLS. `trials` limits idle and slow connections. `authority` corrects a header that
+//! some gRPC clients get wrong. Each protocol builds its own responses.
 //!
 //! The listener runs as soon as the node has bound its address. Until the node is ready, it refuses requests and
 //! reports `NOT_SERVING`. It stops before the node shuts down.
 
 #[cfg(not(madsim))]
+mod authority;
+#[cfg(not(madsim))]
 mod first_byte;
 #[cfg(not(madsim))]
+mod frames;
+#[cfg(not(madsim))]
+mod http_connection;
+#[cfg(not(madsim))]
 mod refusal;
+#[cfg(not(madsim))]
+mod resets;
 #[cfg(not(madsim))]
 mod serving;
 #[cfg(madsim)]

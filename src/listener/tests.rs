@@ -378,3 +378,53 @@ async fn a_refused_client_of_kafka_is_not_cut_off_within_its_first_request() {
     let _later = it.kafka(Clients, BY_TLS).await.unwrap();
     assert_eq!(it.node.metrics.connections.get(), 2);
 }
+
+#[tokio::test]
+async fn a_client_that_an_http_library_refuses_is_logged_with_the_reason() {
+    let without_method = [frames::PREFACE, b"\0\0\0\x04\0\0\0\0\0", b"\0\0\x02\x01\x05\0\0\0\x01\x86\x84"].concat();
+    let too_long = [b"GET / HTTP/1.1\r\nName: ", &[b'a'; 1 << 17][..]].concat();
+    for (port, request, reason) in [
+        (Clients, &without_method[..], "PROTOCOL_ERROR"),
+        (Clients, b"*1\r\n$4\r\nPING\r\n", "not valid HTTP"),
+        (Clients, &too_long, "too long"),
+        (Nodes, HEALTH, "HTTP/1"),
+    ] {
+        let it = listening(Off, Off).await;
+        assert!(it.health(Clients, PLAIN).await.starts_with("HTTP/1.1 200"));
+        assert!(it.node.logged("closed a ").is_empty());
+        let mut stream = it.connect(port, PLAIN).await.unwrap();
+        let _ = stream.write_all(request).await;
+        let logged = loop {
+            let is_open = stream.read_u8().await.is_ok();
+            match it.node.logged("closed a ").pop() {
+                None if is_open => {}
+                logged => break logged.expect(reason),
+            }
+        };
+        assert!(logged.contains(reason), "{logged}");
+    }
+}
+
+#[tokio::test]
+async fn a_grpc_request_is_answered_whatever_its_authority() {
+    let it = listening(Also, Off).await;
+    let (path, authority) = (b"\x04\x1c/grpc.health.v1.Health/Check", b"\x41\x07a:1,b:2");
+    let fields = [&b"\x83\x86"[..], path, authority, b"\x0f\x10\x10application/grpc"].concat();
+    let headers = frames::FrameHeader { len: fields.len(), kind: frames::HEADERS, flags: 4, stream: 1 }.to_bytes();
+    let request = [frames::PREFACE, b"\0\0\0\x04\0\0\0\0\0", &headers, &fields, b"\0\0\x05\0\x01\0\0\0\x01\0\0\0\0\0"];
+    for by_tls in [PLAIN, BY_TLS] {
+        let mut stream = it.connect(Clients, by_tls).await.unwrap();
+        stream.write_all(&request.concat()).await.unwrap();
+        let answer = loop {
+            let mut header = [0; frames::FRAME_HEADER_BYTES];
+            stream.read_exact(&mut header).await.unwrap();
+            let header = frames::FrameHeader::read(&header).unwrap();
+            let mut payload = vec![0; header.len];
+            stream.read_exact(&mut payload).await.unwrap();
+            if header.stream == 1 && header.kind != frames::HEADERS {
+                break payload;
+            }
+        };
+        assert_eq!(answer, [0, 0, 0, 0, 2, 8, ServingStatus::Serving as u8]);
+    }
+}

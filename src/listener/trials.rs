@@ -6,6 +6,7 @@
 //! therefore cannot exhaust a node or lock out HTTP/2 clients. For every protocol, the limits of `unauthenticated` also apply
 //! until the client authenticates.
 
+use super::frames::PREFACE;
 use super::slots::{Slot, Slots};
 use super::stream::{poll_first_byte, Stream};
 use super::unauthenticated::Unauthenticated;
@@ -23,9 +24,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
-
-/// What a connection of HTTP/2 begins with (RFC 9113, 3.4).
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// All connections of a node's clients. Cheap to clone.
 #[derive(Clone)]

@@ -229,7 +229,8 @@ async fn print_decoded(out: &mut Out, args: &ReadArgs, chunk: &Chunk, decoder: &
     for record in chunk.records() {
         let key = record.key.as_deref().filter(|_| args.verbose || out.is_json());
         let place = || format!("{}/{} at offset {}", args.topic, chunk.partition, record.offset);
-        let decoded = decoder.decode(key, record.value.as_deref(), place).await?;
+        let headers = balsa_schema::schema_headers(record.headers.clone().map(|header| (header.key, header.value)));
+        let decoded = decoder.decode(key, record.value.as_deref(), headers, place).await?;
         match out.is_json() {
             true => {
                 out.json(&decoded.to_json(JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, &record)))?

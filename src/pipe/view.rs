@@ -209,7 +209,7 @@ impl Printer<'_> {
         let Some(decoder) = &mut self.decoder else { return Ok(self.print_stored(change)?) };
         let (key, entry) = (&*change.0, change.1.as_ref());
         let place = || format!("the value of key {}", key.escape_ascii());
-        let decoded = decoder.decode(Some(key), entry.map(|entry| &*entry.value), place).await?;
+        let decoded = decoder.decode(Some(key), entry.map(|entry| &*entry.value), [None, None], place).await?;
         match self.out.is_json() {
             true => self.out.json(&decoded.to_json(JsonRecord::of_entry(self.topic, key, entry)))?,
             false => self.line(decoded.key.bytes().unwrap_or_default(), decoded.value.bytes())?,

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use uuid::Uuid;
 
 /// A schema as a client sent it.
 pub(super) struct Submitted {
@@ -20,6 +21,9 @@ pub(super) struct Submitted {
     pub references: Vec<SubmittedReference>,
     pub id: Option<u32>,
     pub version: Option<u32>,
+    /// These two are for an import.
+    pub guid: Option<Uuid>,
+    pub deleted: bool,
 }
 
 pub(super) struct SubmittedReference {
@@ -52,8 +56,10 @@ pub(super) fn schema(json: &[u8]) -> Result<Submitted> {
     let chosen = |number: Option<i32>| number.filter(|number| *number > 0).map(i32::unsigned_abs);
     let (id, version) = (chosen(fields.take("id")?), chosen(fields.take("version")?));
     // Migration tools post what another registry returned.
-    fields.finish(&["subject", "guid", "ts"])?;
-    Ok(Submitted { format, text, references, id, version })
+    let guid = fields.take::<Value>("guid")?.and_then(|guid| guid.as_str()?.parse().ok());
+    let deleted = fields.take("deleted")?.unwrap_or_default();
+    fields.finish(&["subject", "ts"])?;
+    Ok(Submitted { format, text, references, id, version, guid, deleted })
 }
 
 fn references(raw: Vec<RawReference>) -> Result<Vec<SubmittedReference>> {

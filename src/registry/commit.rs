@@ -2,13 +2,14 @@
 //!
 //! The writers of one node queue for their turn. Writers on different nodes race, and the losers try again.
 
-use super::compute;
 use super::error::{Code, Result};
 use super::request::{Options, Write};
 use super::rules::{self, Decision};
-use super::state::Registry;
+use super::state::{Change, Registry};
+use super::work::Job;
 use balsa_server::service::schemas::{Commit, WriteTurn};
 use balsa_server::service::Service;
+use serde_json::Value;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::Arc;
@@ -27,34 +28,52 @@ static COMMITS: AtomicU32 = AtomicU32::new(1);
 
 /// Returns the response's body. The caller limits the time.
 pub(super) async fn write(service: &Service, write: Write, options: Options) -> Result<String> {
-    let request = Arc::new((write, options));
-    let decide = |registry: Arc<Registry>| {
-        let request = request.clone();
-        compute(move || rules::decide(&registry, &request.0, &request.1))
+    let (shows_guids, request) = (options.shows_guids, Arc::new((write, options)));
+    let decide = |registry: &Arc<Registry>| {
+        let (request, registry) = (request.clone(), registry.clone());
+        Job::new(move |interrupt| rules::decide(&registry, &request.0, &request.1, interrupt))
+    };
+    let respond = |mut response: Value, registry: &Registry, changes: &[Change]| {
+        if shows_guids {
+            rules::add_guid(&mut response, registry, changes);
+        }
+        response.to_string()
     };
     let mut seen = service.schemas().newest_schemas().await?;
-    let mut decision = decide(seen.registry.clone()).await?;
-    // Producers register their schema at every start. That changes nothing, so it does not queue.
-    let _turn = match &decision {
-        Decision::Complete(changes, response) if changes.is_empty() => return Ok(response.to_string()),
-        _ => wait_for_turn(service, decision.needs_new_id(&seen.registry)).await?,
-    };
+    let (mut decision, mut turn) = (decide(&seen.registry).run().await?, None);
     loop {
+        match &decision {
+            // Producers register their schema at every start. That changes nothing, so it does not queue.
+            Decision::Complete(changes, response) if changes.is_empty() => {
+                return Ok(respond(response.clone(), &seen.registry, &[]))
+            }
+            _ if turn.is_none() => turn = Some(wait_for_turn(service, decision.needs_new_id(&seen.registry)).await?),
+            _ => {}
+        }
         let attempt_started = Instant::now();
         let now = service.schemas().newest_schemas().await?;
-        if now.history != seen.history || !decision.survives(&seen.registry, &now.registry) {
-            decision = decide(now.registry.clone()).await?;
-        }
+        let survives = now.history == seen.history && decision.survives(&seen.registry, &now.registry);
         seen = now;
+        if !survives {
+            let job = decide(&seen.registry);
+            let Some(quick) = job.run_if_quick().await else {
+                // Other writers must not wait for a slow check.
+                turn = None;
+                decision = job.run_slowly().await?;
+                continue;
+            };
+            decision = quick?;
+        }
         let (changes, response) = decision.clone().complete(&seen.registry, || Ok(seen.next_id()?))?;
+        let response = respond(response, &seen.registry, &changes);
         if changes.is_empty() {
-            return Ok(response.to_string());
+            return Ok(response);
         }
         if matches!(service.schemas().commit_schemas(&seen, changes).await?, Commit::Done) {
             if COMMITS.fetch_add(1, Ordering::Relaxed).is_multiple_of(COMMITS_PER_PAUSE) {
                 tokio::time::sleep(PAUSE_MAX.min(attempt_started.elapsed() * PAUSE_IN_ATTEMPTS)).await;
             }
-            return Ok(response.to_string());
+            return Ok(response);
         }
     }
 }

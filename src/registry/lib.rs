@@ -17,23 +17,24 @@ mod request;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod work;
 
 pub use balsa_server::service::schemas::state;
 pub use error::{Code, RegistryError};
 
 use balsa_common::access::{Kind, Operation};
-use balsa_common::background;
-use balsa_schema::Schema;
+use balsa_common::level::Level;
+use balsa_schema::{Interrupt, Schema};
 use balsa_server::service::Service;
 use error::Result;
 use reads::Reader;
 use request::{Options, Read, Request};
 use serde_json::json;
 use state::Registry;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 use tokio::time::timeout;
+use work::Job;
 
 /// In one request.
 pub const RESERVED_IDS_MAX: usize = 1_000;
@@ -43,6 +44,17 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 /// A larger body is parsed on a background thread.
 const INLINE_BODY_BYTES_MAX: usize = 16 << 10;
+
+/// From it on, Protobuf texts keep their message indexes, and an import keeps GUIDs. A node of an earlier release would not find
+/// such a text again.
+const LEVEL_OF_INDEXES: Level = Level(5);
+
+/// Whether responses have a schema's `guid`. Old Java clients refuse fields that they do not know; newer ones say that they don't.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Guids {
+    Shown,
+    Hidden,
+}
 
 /// An HTTP status and body. The body is JSON, or a schema's text.
 #[derive(Debug)]
@@ -59,8 +71,8 @@ impl From<RegistryError> for Response {
 }
 
 /// Authorizes and performs one REST call. The transport limits the size of `body`.
-pub async fn handle(service: &Service, method: &str, path_and_query: &str, body: &[u8]) -> Response {
-    match timeout(REQUEST_TIMEOUT, Box::pin(perform(service, method, path_and_query, body))).await {
+pub async fn handle(service: &Service, method: &str, path_and_query: &str, body: &[u8], guids: Guids) -> Response {
+    match timeout(REQUEST_TIMEOUT, Box::pin(perform(service, method, path_and_query, body, guids))).await {
         Ok(Ok(body)) => Response { status: 200, body },
         Ok(Err(error)) => error.into(),
         Err(_) => Code::TimedOut.because("the request timed out; it may have happened").into(),
@@ -80,19 +92,20 @@ pub async fn schema_by_id(service: &Service, id: u32) -> Result<Arc<Schema>> {
     })?;
     match parsed::cached(&definition) {
         Some(schema) => Ok(schema),
-        None => compute(move || parsed::stored(&registry, &definition)).await,
+        None => Job::new(move |_| parsed::stored(&registry, &definition)).run().await,
     }
 }
 
-async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[u8]) -> Result<String> {
+async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[u8], guids: Guids) -> Result<String> {
     service.access().admit(Kind::Subject)?;
-    let (request, options) = if body.len() <= INLINE_BODY_BYTES_MAX {
+    let (request, mut options) = if body.len() <= INLINE_BODY_BYTES_MAX {
         request::parse(method, path_and_query, body)?
     } else {
         let (method, path_and_query, body) = (method.to_owned(), path_and_query.to_owned(), body.to_vec());
-        compute(move || request::parse(&method, &path_and_query, &body)).await?
+        Job::new(move |_| request::parse(&method, &path_and_query, &body)).run().await?
     };
     permissions::permit(service, &request)?;
+    (options.shows_guids, options.is_level_4) = (guids == Guids::Shown, !service.will_support(LEVEL_OF_INDEXES).await);
     match request {
         Request::Read(read) => answer(service.clone(), read, options).await,
         Request::Write(write) => commit::write(service, write, options).await.map_err(RegistryError::with_outcome),
@@ -103,17 +116,25 @@ async fn answer(service: Service, read: Read, options: Options) -> Result<String
     let registry = match read {
         Read::Formats | Read::Contexts => Arc::default(),
         Read::Schema(id, _) | Read::Resolved(id) | Read::Fingerprint(id) => snapshot_for_id(&service, id).await?,
+        Read::Guid(guid) => {
+            let last = service.schemas().last_schemas().map(|last| last.registry).unwrap_or_default();
+            let known = last.ids_with_guid(guid).find(|id| permissions::may_read_id(&service, &last, *id));
+            match known {
+                Some(id) => snapshot_for_id(&service, id).await?,
+                None => service.schemas().newest_schemas().await?.registry,
+            }
+        }
         _ => service.schemas().newest_schemas().await?.registry,
     };
-    let is_quick =
-        !options.serialized && matches!(read, Read::Schema(..) | Read::Version(..) | Read::Config(_) | Read::Mode(_));
-    let work = move || {
+    let is_quick = !options.serialized
+        && matches!(read, Read::Schema(..) | Read::Guid(_) | Read::Version(..) | Read::Config(_) | Read::Mode(_));
+    let work = move |interrupt: &Interrupt| {
         let may = |operation: Operation, subject: &str| service.access().may_on_subject(operation, subject);
-        Reader { registry: &registry, options: &options, may: &may }.answer(&read)
+        Reader { registry: &registry, options: &options, may: &may, interrupt }.answer(&read)
     };
     match is_quick {
-        true => work(),
-        false => compute(work).await,
+        true => work(&Interrupt::default()),
+        false => Job::new(work).run().await,
     }
 }
 
@@ -132,15 +153,4 @@ async fn snapshot_for_id(service: &Service, id: u32) -> Result<Arc<Registry>> {
     };
     permissions::permit_id(service, &snapshot.registry, id)?;
     Ok(snapshot.registry)
-}
-
-/// Runs `work` on a background thread. Jobs run one at a time, which bounds their memory and leaves a thread for logins.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    static TURN: LazyLock<Mutex<()>> = LazyLock::new(Mutex::default);
-    let turn = TURN.lock().await;
-    let result = background::result_of(async move {
-        let _turn = turn; // also if the client disconnects
-        work()
-    });
-    result.await.unwrap_or_else(|| Err(Code::Internal.because("the computation was aborted")))
 }

@@ -1,9 +1,9 @@
 //! Parses schemas, and caches the parsed form of stored ones.
 
-use super::error::{Code, Result};
+use super::error::{Code, RegistryError, Result};
 use super::references::resolve;
 use super::state::{Definition, Registry};
-use balsa_schema::Schema;
+use balsa_schema::{Schema, Violation};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -59,8 +59,11 @@ pub(super) fn stored(registry: &Registry, definition: &Arc<Definition>) -> Resul
 }
 
 pub(super) fn parse(registry: &Registry, definition: &Definition) -> Result<Schema> {
-    Schema::parse(definition.format, &definition.text, &resolve(registry, definition)?.schemas)
-        .map_err(|violation| Code::InvalidSchema.because(format!("invalid schema: {violation}")))
+    Schema::parse(definition.format, &definition.text, &resolve(registry, definition)?.schemas).map_err(invalid)
+}
+
+pub(super) fn invalid(violation: Violation) -> RegistryError {
+    Code::InvalidSchema.because(format!("invalid schema: {violation}"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ pub(super) fn permit(service: &Service, request: &Request) -> Result<(), Service
     match request {
         Request::Read(read) => match read {
             Read::Formats | Read::Contexts | Read::Subjects | Read::Schemas => Ok(()),
-            Read::SubjectsOfId(_) | Read::VersionsOfId(_) => Ok(()),
+            Read::SubjectsOfId(_) | Read::VersionsOfId(_) | Read::Guid(_) | Read::IdsOfGuid(_) => Ok(()),
             Read::Schema(..) | Read::Resolved(_) | Read::Fingerprint(_) => Ok(()), // see `permit_id`
             Read::Versions(subject) => service.access().permit_subject(Operation::Describe, subject),
             Read::Version(subject, ..) | Read::Referrers(subject, _) => {

@@ -7,10 +7,11 @@ use super::request::{Options, Read, Selector, Shape};
 use super::state::{Config, Definition, Registry, Version};
 use super::{parsed, references};
 use balsa_common::access::Operation;
-use balsa_schema::Format;
+use balsa_schema::{Format, Interrupt};
 use serde_json::{json, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// The size of a response to `GET /schemas`.
 const LIST_BYTES_MAX: usize = 32 << 20;
@@ -20,6 +21,7 @@ pub(super) struct Reader<'a> {
     pub options: &'a Options,
     /// Filters lists by the caller's permissions on each subject.
     pub may: &'a dyn Fn(Operation, &str) -> bool,
+    pub interrupt: &'a Interrupt,
 }
 
 impl Reader<'_> {
@@ -32,11 +34,19 @@ impl Reader<'_> {
             Read::Schemas => return self.schemas(),
             Read::Schema(id, Shape::Text) => return self.text(definition(registry, *id)?),
             Read::Schema(id, Shape::Object) => {
-                let mut object = self.schema_object(definition(registry, *id)?)?;
+                let mut object = self.schema_object(*id)?;
                 if options.fetch_max_id {
                     object["maxId"] = json!(registry.highest_id());
                 }
                 object
+            }
+            Read::Guid(guid) => {
+                let mut object = self.schema_object(self.ids_of_guid(*guid)?[0])?;
+                object["guid"] = json!(guid);
+                object
+            }
+            Read::IdsOfGuid(guid) => {
+                self.ids_of_guid(*guid)?.iter().map(|id| json!({"context": ".", "id": id})).collect()
             }
             Read::Resolved(id) => {
                 let root = definition(registry, *id)?;
@@ -108,6 +118,16 @@ impl Reader<'_> {
         Ok(format!("[{}]", objects.join(",")))
     }
 
+    /// Those that the caller may read, newest first. There is at least one.
+    fn ids_of_guid(&self, guid: Uuid) -> Result<Vec<u32>> {
+        let may_read =
+            |id: &u32| self.registry.uses(*id, None).any(|version| (self.may)(Operation::Read, &version.subject));
+        let mut ids = Vec::from_iter(self.registry.ids_with_guid(guid).filter(may_read));
+        ids.reverse();
+        let unknown = || Code::UnknownSchema.because(format!("schema {guid} not found, or no permission to read it"));
+        (!ids.is_empty()).then_some(ids).ok_or_else(unknown)
+    }
+
     fn uses(&self, id: u32) -> Result<Vec<&Version>> {
         definition(self.registry, id)?;
         let listed = self.registry.uses(id, None).filter(|version| self.options.lists(version.deleted));
@@ -116,16 +136,18 @@ impl Reader<'_> {
 
     fn lookup(&self, subject: &str, submitted: &Submitted) -> Result<Value> {
         version(self.registry, subject, Selector::Latest, self.options.deleted)?;
-        let matches = Candidate::new(self.registry, subject, submitted, self.options.normalize)?.matches()?;
-        let listed = matches.into_iter().filter(|version| self.options.lists(version.deleted));
+        let candidate = Candidate::new(self.registry, subject, submitted, self.options, self.interrupt)?;
+        let listed = candidate.matches()?.into_iter().filter(|version| self.options.lists(version.deleted));
         match listed.max_by_key(|version| (!version.deleted, version.number)) {
             Some(version) => self.version_object(version),
-            None => Err(Code::UnknownSchema.because(format!("schema not found in subject '{subject}'"))),
+            None => candidate
+                .schema()
+                .and(Err(Code::UnknownSchema.because(format!("schema not found in subject '{subject}'")))),
         }
     }
 
     fn check(&self, subject: &str, selector: Option<Selector>, submitted: &Submitted) -> Result<Value> {
-        let candidate = Candidate::new(self.registry, subject, submitted, self.options.normalize)?;
+        let candidate = Candidate::new(self.registry, subject, submitted, self.options, self.interrupt)?;
         candidate.require_unambiguous()?;
         let messages = match selector {
             None => candidate.conflicts()?,
@@ -169,8 +191,12 @@ impl Reader<'_> {
     }
 
     /// Defaults are omitted, because clients that know only Avro may reject other fields.
-    fn schema_object(&self, definition: &Arc<Definition>) -> Result<Value> {
+    fn schema_object(&self, id: u32) -> Result<Value> {
+        let definition = definition(self.registry, id)?;
         let mut object = json!({"schema": self.text(definition)?});
+        if self.options.shows_guids {
+            object["guid"] = json!(self.registry.guid(id));
+        }
         if definition.format != Format::Avro {
             object["schemaType"] = json!(definition.format);
         }
@@ -181,7 +207,10 @@ impl Reader<'_> {
     }
 
     fn version_object(&self, version: &Version) -> Result<Value> {
-        let mut object = self.schema_object(&version.definition)?;
+        let mut object = self.schema_object(version.id)?;
+        if self.options.shows_guids {
+            object["deleted"] = json!(version.deleted);
+        }
         object["subject"] = json!(&*version.subject);
         object["version"] = json!(version.number);
         object["id"] = json!(version.id);

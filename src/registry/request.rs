@@ -5,6 +5,7 @@ use super::error::{Code, Result};
 use super::state::{Config, Fingerprint, Mode};
 use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
+use uuid::Uuid;
 
 const SUBJECT_BYTES_MAX: usize = 1 << 10;
 const DEFAULT_CONTEXT: &str = ":.:";
@@ -23,6 +24,8 @@ pub(super) enum Read {
     Subjects,
     Schemas,
     Schema(u32, Shape),
+    Guid(Uuid),
+    IdsOfGuid(Uuid),
     Resolved(u32),
     Fingerprint(u32),
     SubjectsOfId(u32),
@@ -73,6 +76,10 @@ pub(super) struct Options {
     pub fetch_max_id: bool,
     pub serialized: bool,
     pub subject_prefix: String,
+    /// From a header.
+    pub shows_guids: bool,
+    /// Whether the cluster is below feature level 5.
+    pub is_level_4: bool,
     offset: usize,
     limit: Option<usize>,
 }
@@ -133,6 +140,8 @@ fn route_get(path: &[&str]) -> Result<Option<Read>> {
         ["schemas", "ids", number, "fingerprint"] => Read::Fingerprint(id(number)?),
         ["schemas", "ids", number, "subjects"] => Read::SubjectsOfId(id(number)?),
         ["schemas", "ids", number, "versions"] => Read::VersionsOfId(id(number)?),
+        ["schemas", "guids", text] => Read::Guid(guid(text)?),
+        ["schemas", "guids", text, "ids"] => Read::IdsOfGuid(guid(text)?),
         ["subjects"] => Read::Subjects,
         ["subjects", name, "versions"] => Read::Versions(subject(name)?),
         ["subjects", name, "versions", version] => Read::Version(subject(name)?, selector(version)?, Shape::Object),
@@ -182,6 +191,10 @@ fn scope(path: &[&str]) -> Result<Option<String>> {
 }
 
 fn id(text: &str) -> Result<u32> {
+    text.parse().map_err(|_| Code::UnknownSchema.because(format!("schema {text} not found")))
+}
+
+fn guid(text: &str) -> Result<Uuid> {
     text.parse().map_err(|_| Code::UnknownSchema.because(format!("schema {text} not found")))
 }
 

@@ -8,8 +8,10 @@ use super::error::{Code, Result};
 use super::request::{Options, Selector, Write};
 use super::state::{Change, Config, Definition, Fingerprint, Mode, Reference, Registry, Version, NUMBER_MAX};
 use super::{parsed, reads};
+use balsa_schema::{tokens_of, Interrupt};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
+use uuid::Uuid;
 
 #[derive(Clone)]
 pub(super) enum Decision {
@@ -26,7 +28,7 @@ impl Decision {
             Decision::Complete(changes, response) => Ok((changes, response)),
             Decision::NewVersion { subject, version, definition } => {
                 let id = registry.ids_of(&definition).next().map_or_else(next_id, Ok)?;
-                Ok((vec![Change::Register { subject, version, id, definition }], json!({"id": id})))
+                Ok((vec![Change::Register { subject, version, id, definition, guid: None }], json!({"id": id})))
             }
         }
     }
@@ -48,9 +50,19 @@ impl Decision {
     }
 }
 
-pub(super) fn decide(registry: &Registry, write: &Write, options: &Options) -> Result<Decision> {
+/// Adds the GUID to the response to a registration. `changes` are not yet part of `registry`.
+pub(super) fn add_guid(response: &mut Value, registry: &Registry, changes: &[Change]) {
+    let Some(id) = response.get("id").and_then(Value::as_u64) else { return };
+    let known = registry.guid(id as u32);
+    response["guid"] = match changes.first() {
+        Some(Change::Register { definition, guid, .. }) => json!(guid.or(known).unwrap_or_else(|| definition.guid())),
+        _ => json!(known),
+    };
+}
+
+pub(super) fn decide(registry: &Registry, write: &Write, options: &Options, interrupt: &Interrupt) -> Result<Decision> {
     match write {
-        Write::Register(subject, submitted) => register(registry, subject, submitted, options.normalize),
+        Write::Register(subject, submitted) => register(registry, subject, submitted, options, interrupt),
         Write::Reserve(ids) => reserve(registry, ids),
         Write::DeleteSubject(subject) => delete_subject(registry, subject, options.permanent),
         Write::DeleteVersion(subject, selector) => delete_version(registry, subject, *selector, options.permanent),
@@ -59,27 +71,54 @@ pub(super) fn decide(registry: &Registry, write: &Write, options: &Options) -> R
     }
 }
 
-fn register(registry: &Registry, subject: &str, submitted: &Submitted, normalize: bool) -> Result<Decision> {
-    let candidate = Candidate::new(registry, subject, submitted, normalize)?;
-    // Producers register their schema at every start, so that must succeed in every mode.
+fn register(
+    registry: &Registry,
+    subject: &str,
+    submitted: &Submitted,
+    options: &Options,
+    interrupt: &Interrupt,
+) -> Result<Decision> {
+    let candidate = Candidate::new(registry, subject, submitted, options, interrupt)?;
+    let imported_id = submitted.id.filter(|_| registry.mode(Some(subject)) == Mode::Import);
+    if submitted.deleted && imported_id.is_none() {
+        return Err(Code::NotPermitted.because("only a version that is imported with its id can be 'deleted'"));
+    }
+    // Records may name the schema by it.
+    let guid =
+        submitted.guid.or(Some(candidate.submitted_guid)).filter(|_| imported_id.is_some() && !options.is_level_4);
     let existing = candidate.matches()?.into_iter().rfind(|version| {
-        !version.deleted
+        version.deleted == submitted.deleted
             && submitted.id.is_none_or(|id| id == version.id)
             && submitted.version.is_none_or(|number| number == version.number)
     });
-    if let Some(existing) = existing {
-        return Ok(Decision::Complete(Vec::new(), json!({"id": existing.id})));
+    let next = registry.latest(subject, true).map_or(1, |latest| latest.number + 1);
+    match existing {
+        Some(existing) if guid.is_some_and(|guid| registry.ids_with_guid(guid).all(|id| id != existing.id)) => {
+            return import(
+                registry,
+                (subject, existing.number),
+                existing.id,
+                &existing.definition,
+                guid,
+                existing.deleted,
+            );
+        }
+        // Producers register their schema at every start, so that must succeed in every mode.
+        Some(existing) => return Ok(Decision::Complete(Vec::new(), json!({"id": existing.id}))),
+        None if imported_id.is_some() => {}
+        // The stored form can be longer than the submitted one, and must be within the limits too.
+        None => _ = candidate.schema().and_then(|_| parsed::parse(registry, &candidate.definition))?,
     }
     require_writable(registry, Some(subject))?;
-    // The stored form can be longer than the submitted one, and must be within the limits too.
-    parsed::parse(registry, &candidate.definition)?;
-    let next = registry.latest(subject, true).map_or(1, |latest| latest.number + 1);
     let version = submitted.version.unwrap_or(next);
     if version > NUMBER_MAX {
         return Err(Code::InvalidVersion.because(format!("subject '{subject}' has reached version {NUMBER_MAX}")));
     }
     match (registry.mode(Some(subject)), submitted.id) {
-        (Mode::Import, Some(id)) => import(registry, subject, version, id, candidate.definition),
+        (Mode::Import, Some(id)) => {
+            let fitting = candidate.forms_to_import(submitted).find(|form| !registry.is_taken(id, form));
+            import(registry, (subject, version), id, fitting.unwrap_or(&candidate.definition), guid, submitted.deleted)
+        }
         (Mode::Import, None) => Err(Code::NotPermitted.because("in IMPORT mode, a new schema needs an id")),
         (_, Some(_)) => Err(Code::NotPermitted.because("an id can be chosen only in IMPORT mode")),
         _ if version != next => Err(Code::InvalidSchema.because(format!("the next version is {next}, not {version}"))),
@@ -99,20 +138,40 @@ fn evolve(registry: &Registry, subject: &str, version: u32, candidate: Candidate
         let why = format!("the schema is incompatible with subject '{subject}' at level {level}: {conflicts}");
         return Err(Code::Incompatible.because(why));
     }
-    Ok(Decision::NewVersion { subject: subject.into(), version, definition: candidate.definition })
+    Ok(Decision::NewVersion { subject: subject.into(), version, definition: candidate.into_definition() })
 }
 
 /// Skips the compatibility check: the other registry may have had another level at the time.
-fn import(registry: &Registry, subject: &str, version: u32, id: u32, definition: Definition) -> Result<Decision> {
-    if registry.is_taken(id, &definition) {
+fn import(
+    registry: &Registry,
+    (subject, version): (&str, u32),
+    id: u32,
+    definition: &Definition,
+    guid: Option<Uuid>,
+    deleted: bool,
+) -> Result<Decision> {
+    if registry.is_taken(id, definition) {
         let why = format!("id {id} has already been used or reserved for another schema, or for other references");
         return Err(Code::NotPermitted.because(why));
     }
     if let Some(other) = registry.version(subject, version).filter(|other| other.id != id) {
         return Err(Code::NotPermitted.because(format!("version {version} of subject '{subject}' has id {}", other.id)));
     }
-    let change = Change::Register { subject: subject.into(), version, id, definition };
-    Ok(Decision::Complete(vec![change], json!({"id": id})))
+    let guid = guid.filter(|guid| *guid != definition.guid());
+    let is_other = |other: &u32| {
+        registry.definition(*other).is_some_and(|other| tokens_of(&other.text) != tokens_of(&definition.text))
+    };
+    if let Some(other) = guid.and_then(|guid| registry.ids_with_guid(guid).find(is_other)) {
+        return Err(Code::NotPermitted.because(format!("the GUID belongs to schema {other}")));
+    }
+    let mut changes =
+        vec![Change::Register { subject: subject.into(), version, id, definition: definition.clone(), guid }];
+    changes.extend(deleted.then(|| Change::Delete {
+        subject: subject.into(),
+        versions: vec![version],
+        permanent: false,
+    }));
+    Ok(Decision::Complete(changes, json!({"id": id})))
 }
 
 /// Works in every mode, because it changes no subject.

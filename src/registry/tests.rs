@@ -1,12 +1,14 @@
 //! The rules of the REST API, on a registry in memory.
 
+mod migration;
+
 use super::reads::Reader;
 use super::request::{self, Request};
 use super::rules;
 use super::state::{Change, Registry};
 use super::{Code, RegistryError, Result};
 use balsa_common::ids::NodeId;
-use balsa_schema::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use balsa_schema::{Interrupt, REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use balsa_server::service::{Cause, ServiceError};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -15,20 +17,30 @@ use serde_json::{json, Value};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]
-struct Api(Registry);
+struct Api(Registry, Level);
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Level {
+    Four,
+    #[default]
+    Five,
+}
 
 impl Api {
     /// `line` has the method and the path. The caller may not list the subject `hidden`.
     fn call(&mut self, line: &str, body: &Value) -> Result<Value> {
         let (method, path) = line.split_once(' ').unwrap();
-        match request::parse(method, path, body.to_string().as_bytes())? {
+        let ((request, mut options), interrupt) =
+            (request::parse(method, path, body.to_string().as_bytes())?, &Interrupt::default());
+        options.is_level_4 = self.1 == Level::Four;
+        match (request, options) {
             (Request::Read(read), options) => {
-                let text =
-                    Reader { registry: &self.0, options: &options, may: &|_, name| name != "hidden" }.answer(&read)?;
+                let text = Reader { registry: &self.0, options: &options, may: &|_, name| name != "hidden", interrupt }
+                    .answer(&read)?;
                 Ok(serde_json::from_str(&text).unwrap_or(Value::String(text)))
             }
             (Request::Write(write), options) => {
-                let decision = rules::decide(&self.0, &write, &options)?;
+                let decision = rules::decide(&self.0, &write, &options, interrupt)?;
                 let (changes, response) = decision.complete(&self.0, || Ok(self.0.highest_id() + 1))?;
                 changes.into_iter().for_each(|change| self.0.apply(change));
                 Ok(response)
@@ -438,7 +450,7 @@ fn a_decision_survives_only_changes_to_unrelated_subjects() {
     before.register("A", &record("A", "int"));
     let parsed = request::parse("POST", "/subjects/B/versions", wrapper("B", "A").to_string().as_bytes());
     let Ok((Request::Write(write), options)) = parsed else { panic!("not a write") };
-    let decision = rules::decide(&before.0, &write, &options).unwrap();
+    let decision = rules::decide(&before.0, &write, &options, &Interrupt::default()).unwrap();
     for (line, body, survives) in [
         ("POST /subjects/C/versions", avro("int"), true),
         ("POST /subjects/B/versions", avro("int"), false),
@@ -484,6 +496,7 @@ fn no_sequence_of_requests_changes_an_id_or_breaks_a_reference() {
 fn the_format_of_changes_is_stable() {
     for record in [
         r#"{"change":"register","subject":"a","version":1,"id":2,"definition":{"format":"JSON","text":"{}","references":[{"name":"n","subject":"b","version":3}]}}"#,
+        r#"{"change":"register","subject":"a","version":1,"id":2,"definition":{"format":"JSON","text":"{}"},"guid":"00000000-0000-0000-0000-000000000001"}"#,
         r#"{"change":"reserve","id":2,"fingerprint":"0a"}"#,
         r#"{"change":"delete","subject":"a","versions":[1],"permanent":false}"#,
         r#"{"change":"set_config","subject":null,"config":{"compatibility":"FULL_TRANSITIVE","normalize":true}}"#,

@@ -3,12 +3,19 @@
 //! This crate is pure. A schema can refer only to the texts that are passed with it, never to a file or a URL.
 
 mod avro;
+mod framing;
 mod json;
+mod number;
 mod protobuf;
 mod types;
+mod unparsed;
+mod value;
 
 pub use avro::AvroOutline;
+pub use framing::{find_schema, schema_headers, split_record, SchemaName, SCHEMA_HEADERS};
+pub use protobuf::{has_disputed_indexes, has_unknown_indexes, unmarked};
 pub use types::*;
+pub use unparsed::{storable_text, tokens_of};
 
 /// A valid schema with its references resolved.
 pub enum Schema {
@@ -50,14 +57,23 @@ impl Schema {
         schema.require_unambiguous()
     }
 
-    /// The text that the registry stores and compares. It does not depend on whitespace, nor with `normalize` on any order
-    /// or spelling that has no meaning.
+    /// The text that the registry stores and compares. It does not depend on whitespace.
     #[must_use]
-    pub fn canonical(&self, normalize: bool) -> String {
+    pub fn canonical(&self, style: Style) -> String {
         match self {
-            Schema::Avro(schema) => schema.canonical(normalize),
-            Schema::Protobuf(schema) => schema.canonical(normalize),
-            Schema::Json(schema) => schema.canonical(normalize),
+            Schema::Avro(schema) => schema.canonical(style.normalize),
+            Schema::Protobuf(schema) => schema.canonical(style),
+            Schema::Json(schema) => schema.canonical(style.normalize),
+        }
+    }
+
+    /// Equal for Protobuf schemas that Confluent's registry stores as the same text, although their canonical texts may have
+    /// their lines in another order. `None` if only [`tokens_of`] can compare the schema with another spelling.
+    #[must_use]
+    pub fn identity(&self, style: Style) -> Option<String> {
+        match self {
+            Schema::Protobuf(schema) => schema.identity(style),
+            Schema::Avro(_) | Schema::Json(_) => Some(self.canonical(style)),
         }
     }
 
@@ -70,32 +86,26 @@ impl Schema {
 
     /// Why this schema cannot read all that `writer` can write. Empty if it can.
     #[must_use]
-    pub fn incompatibilities(&self, writer: &Schema) -> Vec<Violation> {
+    pub fn incompatibilities(&self, writer: &Schema, interrupt: &Interrupt) -> Vec<Violation> {
         match (self, writer) {
-            (Schema::Avro(reader), Schema::Avro(writer)) => reader.incompatibilities(writer),
+            (Schema::Avro(reader), Schema::Avro(writer)) => reader.incompatibilities(writer, interrupt),
             (Schema::Protobuf(reader), Schema::Protobuf(writer)) => reader.incompatibilities(writer),
-            (Schema::Json(reader), Schema::Json(writer)) => reader.incompatibilities(writer),
+            (Schema::Json(reader), Schema::Json(writer)) => reader.incompatibilities(writer, interrupt),
             _ => vec![Violation::new("", "the schemas have different formats")],
         }
     }
 
-    /// Converts the payload from [`split_record`] to JSON on one line.
+    /// Converts the payload from [`find_schema`] to JSON.
     ///
     /// # Errors
     /// If the payload does not fit the schema, or exceeds a limit.
-    pub fn decode(&self, payload: &[u8]) -> Result<String, Violation> {
-        match self {
-            Schema::Avro(schema) => schema.decode(payload),
-            Schema::Protobuf(schema) => schema.decode(payload),
-            Schema::Json(schema) => schema.decode(payload),
-        }
-    }
-
-    /// The full name of a Protobuf payload's message, which its JSON does not show.
-    #[must_use]
-    pub fn message_of(&self, payload: &[u8]) -> Option<String> {
-        let Schema::Protobuf(schema) = self else { return None };
-        schema.message_of(payload)
+    pub fn decode(&self, payload: &[u8]) -> Result<Decoded, Violation> {
+        let json = match self {
+            Schema::Avro(schema) => schema.decode(payload)?,
+            Schema::Protobuf(schema) => return schema.decode(payload),
+            Schema::Json(schema) => schema.decode(payload)?,
+        };
+        Ok(Decoded { json, ..Decoded::default() })
     }
 
     /// Converts JSON to a key or value in Confluent's wire format. `message` names a Protobuf message other than the first.
@@ -110,11 +120,4 @@ impl Schema {
         };
         Ok([&[0][..], &id.to_be_bytes(), &payload].concat())
     }
-}
-
-/// The schema id and the payload of a key or value in Confluent's wire format.
-#[must_use]
-pub fn split_record(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
-    Some((u32::from_be_bytes(*id), payload))
 }

@@ -80,20 +80,36 @@ impl Generator<'_> {
         let (name, alias) = self.pick(base, &[None, Some(("a", "b")), Some(("b", "a")), Some(("c", "a"))])?;
         let mut field = json!({"name": format!("{name}{index}"), "type": self.generate(base.gen(), depth + 1)});
         field["aliases"] = json!([format!("{alias}{index}")]);
-        if self.pick(base, &[false, true]) {
-            field["default"] = Value::Null;
+        if let (true, Some(default)) = (self.pick(base, &[false, true]), valid_default(&field["type"])) {
+            field["default"] = default;
         }
         Some(field)
     }
 }
 
+/// Java's check takes any default for usable, although its parser and its readers do not.
+fn valid_default(schema: &Value) -> Option<Value> {
+    Some(match schema.as_str().or(schema["type"].as_str()) {
+        None => return valid_default(schema.get(0)?),
+        Some("null") => Value::Null,
+        Some("boolean") => json!(true),
+        Some("int" | "long") => json!(1),
+        Some("float" | "double") => json!(1.5),
+        Some("bytes" | "string" | "fixed") => json!("text"),
+        Some("enum") => json!("X"),
+        Some("array") => json!([]),
+        Some("map") => json!({}),
+        Some(_) => return None,
+    })
+}
+
 /// The two columns that `Compare.java` prints.
 fn check(pair: &[String; 2]) -> (&'static str, String) {
     match pair.each_ref().map(|text| Schema::parse(Format::Avro, text, &[])) {
-        [Ok(reader), Ok(writer)] if reader.incompatibilities(&writer).is_empty() => {
-            ("COMPATIBLE", reader.canonical(false))
+        [Ok(reader), Ok(writer)] if reader.incompatibilities(&writer, &Default::default()).is_empty() => {
+            ("COMPATIBLE", reader.canonical(Default::default()))
         }
-        [Ok(reader), Ok(_)] => ("INCOMPATIBLE", reader.canonical(false)),
+        [Ok(reader), Ok(_)] => ("INCOMPATIBLE", reader.canonical(Default::default())),
         _ => ("INVALID", String::new()),
     }
 }

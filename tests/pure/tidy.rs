@@ -32,8 +32,9 @@ const PURE: &[&str] = &[
     "src/storage/segments/frame.rs",
 ];
 
-/// Below `src/group`, what performs effects may await.
+/// Below `src/group`, what performs effects may await. A schema shares its compiled patterns between threads.
 const NOT_PURE: &[&str] = &[
+    "src/schema/json/pattern.rs",
     "src/group/driver",
     "src/group/quarantine.rs",
     "src/group/jobs.rs",

@@ -77,7 +77,9 @@ impl Record {
     async fn decode(&self, decoder: &Mutex<Decoder>) -> Result<Decoded<'_>, Failure> {
         let mut backoff = Backoff::REQUEST;
         loop {
-            let decoded = decoder.lock().await.decode_quietly(self.key.as_deref(), self.value.as_deref()).await;
+            let headers = balsa_schema::schema_headers(self.headers.iter().map(|(name, value)| (name, value.clone())));
+            let decoded =
+                decoder.lock().await.decode_quietly(self.key.as_deref(), self.value.as_deref(), headers).await;
             match decoded {
                 Err(failure) if failure.is_outage() => {
                     super::report(&format!("cannot decode a record; retrying: {}", failure.message()));

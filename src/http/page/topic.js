@@ -126,7 +126,7 @@ function recordsCard(name, parameters) {
 }
 
 const schemaNote = (part, decoded) =>
-  decoded && h("span.dim", `${part} schema: ${decoded.schema_id}${decoded.error ? `, not decoded: ${decoded.error}` : ""}\n`);
+  decoded && h("span.dim", `${part} schema: ${decoded.schema_id ?? "unknown"}${decoded.error ? `, not decoded: ${decoded.error}` : ""}${decoded.doubt ? `, ${decoded.doubt}` : ""}\n`);
 
 function line(record, as) {
   const bytes = (text, encoding) => (text == null ? null : encoding ? fromBase64(text) : fromText(text));

@@ -5,7 +5,7 @@
 use balsa_batch::Record;
 use balsa_common::background;
 use balsa_registry::schema_by_id;
-use balsa_schema::{check_limit, split_record};
+use balsa_schema::{check_limit, find_schema, schema_headers, SchemaName};
 use balsa_server::service::schemas::state::Registry;
 use balsa_server::service::Service;
 use bytes::Bytes;
@@ -35,8 +35,19 @@ pub(super) struct DecodedFields {
 #[serde(untagged)]
 enum Decoded {
     // The JSON is in a string, because browsers round long numbers when they parse them.
-    Json { schema_id: u32, json: String },
-    Failed { schema_id: u32, error: String },
+    Json {
+        schema_id: u32,
+        json: String,
+        /// Set if a Protobuf record may be another message than the one that it was decoded as.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        doubt: Option<String>,
+    },
+    Failed {
+        /// Absent if the record has a GUID whose id is not known.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        schema_id: Option<u32>,
+        error: String,
+    },
 }
 
 pub(super) struct Decoder {
@@ -57,29 +68,40 @@ impl Decoder {
     }
 
     pub async fn decode(&mut self, record: &Record) -> DecodedFields {
-        let decoded_key = self.decode_part(record.key.as_ref()).await;
-        DecodedFields { decoded_key, decoded_value: self.decode_part(record.value.as_ref()).await }
+        let [of_key, of_value] = schema_headers(record.headers.clone().map(|header| (header.key, header.value)));
+        let decoded_key = self.decode_part(of_key, record.key.as_ref()).await;
+        DecodedFields { decoded_key, decoded_value: self.decode_part(of_value, record.value.as_ref()).await }
     }
 
-    async fn decode_part(&mut self, bytes: Option<&Bytes>) -> Option<Decoded> {
-        let bytes = bytes?;
-        let (schema_id, payload) = split_record(bytes)?;
-        match self.decode_payload(schema_id, bytes.slice_ref(payload)).await {
-            Ok(json) => json.map(|json| Decoded::Json { schema_id, json }),
-            Err(error) => Some(Decoded::Failed { schema_id, error }),
-        }
+    /// `None` if it names no schema that is registered.
+    async fn decode_part(&mut self, header: Option<Bytes>, bytes: Option<&Bytes>) -> Option<Decoded> {
+        let (name, payload) = find_schema(header.as_deref(), bytes?)?;
+        let given_id = if let SchemaName::Id(id) = name { Some(id) } else { None };
+        let registry = match self.registry().await {
+            Ok(registry) => registry,
+            Err(error) => return Some(Decoded::Failed { schema_id: given_id, error }),
+        };
+        let is_registered = |id: &u32| registry.definition(*id).is_some();
+        let id = match name {
+            SchemaName::Id(id) => Some(id).filter(is_registered)?,
+            SchemaName::Guid(guid) => registry.ids_with_guid(guid).filter(is_registered).last()?,
+        };
+        let decoded = self.decode_payload(id, payload.into_owned()).await;
+        Some(decoded.unwrap_or_else(|error| Decoded::Failed { schema_id: Some(id), error }))
     }
 
-    /// `None` if no schema has this id.
-    async fn decode_payload(&mut self, id: u32, payload: Bytes) -> Result<Option<String>, String> {
-        if self.registry().await?.definition(id).is_none() {
-            return Ok(None);
-        }
+    async fn decode_payload(&mut self, schema_id: u32, payload: Vec<u8>) -> Result<Decoded, String> {
         let service = self.service.clone();
-        let schema = self.ask(async move { schema_by_id(&service, id).await }).await?;
+        let schema = self.ask(async move { schema_by_id(&service, schema_id).await }).await?;
         let decoding = background::result_of(async move {
-            let json = schema.decode(&payload)?;
-            check_limit("the size of the JSON in bytes", json.len(), JSON_BYTES_MAX).map(|()| Some(json))
+            let balsa_schema::Decoded { json, message, other_message } = schema.decode(&payload)?;
+            let doubt =
+                message.zip(other_message).map(|(message, other)| format!("shown as {message}, but it may be {other}"));
+            check_limit("the size of the JSON in bytes", json.len(), JSON_BYTES_MAX).map(|()| Decoded::Json {
+                schema_id,
+                json,
+                doubt,
+            })
         });
         decoding.await.ok_or("decoding was aborted")?.map_err(|violation| violation.to_string())
     }

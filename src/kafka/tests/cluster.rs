@@ -1,7 +1,7 @@
 //! What clients are told of versions, nodes, topics and coordinators.
 
 use super::client::*;
-use crate::{dialled, KafkaOptions};
+use crate::{apis, dialled, KafkaOptions};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::NodeId;
 use balsa_server::arrival::Proof;
@@ -40,7 +40,11 @@ async fn the_released_versions_are_offered() {
     }
 
     client.send_in(3, ApiVersionsRequest::default()).await;
-    assert_eq!(client.receive_bytes().await[..7], [0, 0, 0, 77, 0, 0, 55], "its header has no tagged fields");
+    assert_eq!(
+        client.receive_bytes().await[..7],
+        [0, 0, 0, 77, 0, 0, apis::SERVED.len() as u8 + 1],
+        "its header has no tagged fields"
+    );
 }
 
 #[test]
@@ -53,6 +57,7 @@ fn clients_dial_a_host_without_brackets() {
 async fn metadata_names_all_nodes_and_each_partitions_leader_and_replicas() {
     let node = ServingNode::among(3).await;
     let groups = node.topic("t", 3, 3);
+    groups.iter().for_each(|group| node.place(*group, &[2, 1, 3]));
     node.reach(&[3]);
     node.give_away(groups[1], 3);
     node.driver().group(groups[2]).step_down(None);
@@ -61,7 +66,7 @@ async fn metadata_names_all_nodes_and_each_partitions_leader_and_replicas() {
         partition_index,
         leader_id,
         leader_epoch,
-        replica_nodes: vec![1, 3, 2],
+        replica_nodes: vec![2, 1, 3],
         isr_nodes: vec![1, 3],
         offline_replicas: vec![2],
     };
@@ -82,11 +87,13 @@ async fn metadata_names_all_nodes_and_each_partitions_leader_and_replicas() {
     let expected = DescribeClusterResponse {
         cluster_id: expected.cluster_id.unwrap(),
         controller_id: 1,
-        brokers: vec![broker(1), broker(2), broker(3)],
+        brokers: vec![broker(1), broker(3)],
         cluster_authorized_operations: i32::MIN,
         ..Default::default()
     };
     assert_eq!(client.ask(DescribeClusterRequest::default()).await, expected);
+    let all = client.ask(DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() }).await.brokers;
+    assert_eq!(all, [broker(1), ClusterBroker { is_fenced: true, ..broker(2) }, broker(3)]);
 }
 
 #[tokio::test]

@@ -230,15 +230,21 @@ async fn a_node_shows_what_holds_for_new_topics_to_those_who_may_see_it() {
             &partitions,
             "message.max.bytes=1048576",
             "log.retention.ms=-1",
+            "log.cleanup.policy=delete",
+            "group.share.max.record.lock.duration.ms=3600000",
+            "node.id=1",
             "transaction.max.timeout.ms=3600000",
         ])
     };
     let shown = describe(&mut client, BROKER, "1", None).await.configs;
     assert!(shown.iter().all(|config| config.read_only));
-    assert_eq!(shown.iter().map(line).collect::<Vec<_>>(), expected(false, 1));
+    let has_all = |shown: Vec<DescribedConfig>, lines: Vec<String>| {
+        lines.iter().all(|it| shown.iter().any(|one| line(one) == *it))
+    };
+    assert!(has_all(shown, expected(false, 1)));
     let said = TopicDefaults { create_topics: Some(true), topic_partitions: Some(6) };
     node.change(CatalogCommand::SetDefaults { node: NodeId(0), said });
-    assert!(describe(&mut client, BROKER, "1", None).await.configs.iter().map(line).eq(expected(true, 6)));
+    assert!(has_all(describe(&mut client, BROKER, "1", None).await.configs, expected(true, 6)));
 
     let rights = [(Operation::DescribeConfigs, Kind::Topic, "x"), (Operation::Alter, Kind::Topic, "t")];
     let mut ann = Client::who_may(&node, &rights);
@@ -272,8 +278,19 @@ async fn either_bound_of_retention_alone_is_told_to_the_partitions() {
 async fn the_settings_of_a_node_have_their_types_and_are_defaults() {
     let (_node, mut client) = with_topics().await;
     let shown = describe(&mut client, BROKER, "1", None).await.configs;
-    let kinds: Vec<_> = shown.iter().map(|config| (config.config_type, config.config_source)).collect();
-    assert_eq!(kinds, [1, 2, 3, 3, 5, 3].map(|kind| (kind, 5)));
+    for DescribedConfig { name, value, config_type, config_source, .. } in &shown {
+        let value = value.as_deref().unwrap();
+        let is_of_type = match config_type {
+            1 => value.parse::<bool>().is_ok(),
+            3 => value.parse::<i32>().is_ok(),
+            4 => value.parse::<i16>().is_ok(),
+            5 => value.parse::<i64>().is_ok(),
+            6 => value.parse::<f64>().is_ok(),
+            _ => [2, 7].contains(config_type),
+        };
+        assert!(is_of_type && *config_source == 5, "{name}={value}");
+    }
+    assert!(shown.len() > 60 && shown.is_sorted_by(|one, next| one.name < next.name));
 }
 
 #[tokio::test]
@@ -436,5 +453,15 @@ async fn sending_dead_letters_to_a_topic_needs_write_on_it() {
     ] {
         let change = format!("errors.deadletterqueue.{change}");
         assert_eq!(change_group(&mut ann, "g", &[change.as_str()], false).await.error_code, code, "{change}");
+    }
+}
+
+#[tokio::test]
+async fn health_checks_find_replica_counts_that_the_cluster_can_meet() {
+    let names = ["default.replication.factor", "min.insync.replicas", "offsets.topic.replication.factor"];
+    for (nodes, expected) in [(1, ["1", "1", "1"]), (2, ["2", "2", "1"]), (3, ["3", "2", "3"]), (6, ["3", "2", "5"])] {
+        let node = ServingNode::among(nodes).await;
+        let shown = describe(&mut Client::of(&node), BROKER, "1", Some(&names)).await.configs;
+        assert_eq!(Vec::from_iter(shown.into_iter().filter_map(|config| config.value)), expected);
     }
 }

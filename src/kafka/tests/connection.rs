@@ -94,7 +94,7 @@ async fn what_is_not_served_or_cannot_be_read_ends_the_connection_with_its_name(
             "Fetch version 3 is not supported (supported: 4 to 18); client id \"app\"",
         ),
         (b"\0\x01\0\x13\0\0\0\0\xff\xff", "Fetch version 19 is not supported (supported: 4 to 18)"),
-        (b"\0\x2b\0\0\0\0\0\0\xff\xff", "ElectLeaders version 0 is not supported"),
+        (b"\0\x39\0\0\0\0\0\0\xff\xff", "UpdateFeatures version 0 is not supported"),
         (b"\0\x63\0\0\0\0\0\0", "request 99 version 0 is not supported"),
         (b"\0\x01\0\x04\0\0\0", "it is too short"),
         (b"\0\x01\0\x04\0\0\0\0\xff\xff\0", "cannot parse Fetch version 4"),
@@ -270,10 +270,10 @@ async fn a_client_that_asks_for_versions_in_a_newer_one_is_told_in_the_first_whi
 async fn a_hundred_characters_of_a_clients_name_are_told() {
     let node = ServingNode::among(1).await;
     let mut client = Client::of(&node);
-    client.send_bytes([&b"\0\x2b\0\x01\0\0\0\0\0\xca"[..], "é".repeat(101).as_bytes()].concat()).await;
+    client.send_bytes([&b"\0\x39\0\x01\0\0\0\0\0\xca"[..], "é".repeat(101).as_bytes()].concat()).await;
     assert_eq!(
         client.end().await,
-        format!("ElectLeaders version 1 is not supported; client id \"{}\"", "é".repeat(100))
+        format!("UpdateFeatures version 1 is not supported; client id \"{}\"", "é".repeat(100))
     );
 }
 

@@ -199,3 +199,23 @@ async fn a_refusal_has_its_reason_and_one_that_came_to_the_log_also_where_that_s
         assert!(refused.error_message.as_deref().unwrap().contains(words), "{refused:?}");
     }
 }
+
+#[tokio::test]
+async fn a_rejected_batch_names_its_offending_records() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 1, 1);
+    let mut client = Client::of(&node);
+    let compact = ConfigOperation { name: "cleanup.policy".into(), config_operation: 0, value: Some("compact".into()) };
+    let resources = vec![IncrementalResource { resource_type: 2, resource_name: "t".into(), configs: vec![compact] }];
+    client.ask(IncrementalAlterConfigsRequest { resources, validate_only: false }).await;
+    let mut batch = balsa_batch::BatchBuilder::new();
+    for key in [Some(&b"a"[..]), None, Some(b"b"), None] {
+        batch.push(balsa_batch::RecordRef { key, value: Some(b"v"), headers: &[], timestamp: TimestampMs(1) }).unwrap();
+    }
+    let batch = batch.build();
+    for batch in [gzipped(&batch), batch] {
+        let refused = client.ask(produce(vec![("t", 0, batch)])).await.responses.remove(0).partitions.remove(0);
+        let named = Vec::from_iter(refused.record_errors.iter().map(|error| error.batch_index));
+        assert_eq!((refused.error_code, named), (INVALID_RECORD, vec![1, 3]));
+    }
+}

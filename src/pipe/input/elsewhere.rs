@@ -5,6 +5,7 @@
 
 use super::block::Messages;
 use crate::json_record::{Encoding, JsonHeader, JsonRecord};
+use balsa_schema::SCHEMA_HEADERS;
 use serde::de::{Error, IgnoredAny};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -30,6 +31,8 @@ struct Elsewhere<'a> {
     value_schema_id: Option<u32>,
     key_message: Option<Box<str>>,
     value_message: Option<Box<str>>,
+    key_other_message: Option<IgnoredAny>,
+    value_other_message: Option<IgnoredAny>,
     key_error: Option<IgnoredAny>,
     value_error: Option<IgnoredAny>,
     // Where it lay and how it was dated means nothing here.
@@ -71,8 +74,16 @@ pub(super) fn record(text: &[u8], schemas: Schemas) -> Result<(JsonRecord<'stati
             (true, _) => Ok(Some(Cow::Owned(json.get().to_owned()))),
         }
     };
+    // A copy would state a guess as a fact.
+    for (part, doubt) in [("key", record.key_other_message), ("value", record.value_other_message)] {
+        if doubt.is_some() {
+            let problem =
+                "may be another message: put the right one in its `_message` field, and remove `_other_message`";
+            return Err(Rejection::Unfit { part, problem });
+        }
+    }
     let key = record.key.unwrap_or(RawValue::NULL);
-    let parsed = JsonRecord {
+    let mut parsed = JsonRecord {
         topic: None,
         partition: record.partition,
         offset: None,
@@ -83,6 +94,9 @@ pub(super) fn record(text: &[u8], schemas: Schemas) -> Result<(JsonRecord<'stati
         encoding: record.encoding,
         headers: record.headers.map_or(Some(Vec::new()), headers).ok_or_else(|| invalid("headers"))?,
     };
+    // The encoded part begins with its schema's id. Consumers would believe the header instead.
+    let outdated = SCHEMA_HEADERS.into_iter().zip([schemas.key, schemas.value]).filter(|(_, is_encoded)| *is_encoded);
+    outdated.for_each(|(name, _)| parsed.headers.retain(|header| header.key != name));
     Ok((parsed, Messages { key: record.key_message, value: record.value_message }))
 }
 

@@ -1,4 +1,4 @@
-//! Turns keys and values that begin with a schema id into JSON, for `--decode`.
+//! Turns keys and values that name a schema into JSON, for `--decode`.
 //!
 //! A bad record is reported and printed unchanged, so that it cannot block a consumer group. An unavailable registry or
 //! a missing permission ends the command instead, before the record is printed.
@@ -8,11 +8,12 @@ use crate::exit::Failure;
 use crate::json_record::{texts, Encoding, JsonHeader, JsonRecord};
 use crate::output::counted;
 use balsa_client::Client;
-use balsa_schema::{split_record, Schema};
+use balsa_schema::{find_schema, Schema, SchemaName};
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// Binary data can resemble any number of ids. A full cache is emptied.
@@ -23,11 +24,17 @@ const WARNINGS_MAX: u64 = 10;
 
 pub struct Decoder {
     registry: RegistryClient,
-    schemas: BTreeMap<u32, Schema>,
+    /// With their ids.
+    schemas: BTreeMap<SchemaName, (u32, Schema)>,
     /// Ids without a usable schema, with the reason.
-    unknown: BTreeMap<u32, (Instant, String)>,
+    unknown: BTreeMap<SchemaName, (Instant, String)>,
     failed_values: u64,
+    /// The messages that a warning has called doubtful.
+    doubted: BTreeSet<String>,
 }
+
+/// The headers that name the schemas of a record's key and value, from [`balsa_schema::schema_headers`].
+pub type SchemaHeaders = [Option<Bytes>; 2];
 
 /// A key or a value.
 pub struct Part<'a> {
@@ -36,6 +43,8 @@ pub struct Part<'a> {
     json: Option<(u32, Box<RawValue>)>,
     /// The Protobuf message that the JSON stands for.
     message: Option<String>,
+    /// The one that it may stand for instead.
+    other_message: Option<String>,
     error: Option<String>,
 }
 
@@ -47,7 +56,13 @@ pub struct Decoded<'a> {
 impl Decoder {
     pub fn new(client: &Client) -> Decoder {
         let registry = RegistryClient(client.clone());
-        Decoder { registry, schemas: BTreeMap::new(), unknown: BTreeMap::new(), failed_values: 0 }
+        Decoder {
+            registry,
+            schemas: BTreeMap::new(),
+            unknown: BTreeMap::new(),
+            failed_values: 0,
+            doubted: BTreeSet::new(),
+        }
     }
 
     /// `place` names the record in a warning. A key causes none, because big-endian numbers resemble schema ids.
@@ -55,9 +70,10 @@ impl Decoder {
         &mut self,
         key: Option<&'a [u8]>,
         value: Option<&'a [u8]>,
+        headers: SchemaHeaders,
         place: impl FnOnce() -> String,
     ) -> Result<Decoded<'a>, Failure> {
-        let decoded = self.decode_quietly(key, value).await?;
+        let decoded = self.decode_quietly(key, value, headers).await?;
         if let Some(error) = &decoded.value.error {
             self.failed_values += 1;
             if self.failed_values <= WARNINGS_MAX {
@@ -73,8 +89,10 @@ impl Decoder {
         &mut self,
         key: Option<&'a [u8]>,
         value: Option<&'a [u8]>,
+        headers: SchemaHeaders,
     ) -> Result<Decoded<'a>, Failure> {
-        Ok(Decoded { key: self.part(key).await?, value: self.part(value).await? })
+        let [of_key, of_value] = headers;
+        Ok(Decoded { key: self.part(of_key, key).await?, value: self.part(of_value, value).await? })
     }
 
     /// Fails if a value could not be decoded.
@@ -85,25 +103,39 @@ impl Decoder {
         }
     }
 
-    async fn part<'a>(&mut self, stored: Option<&'a [u8]>) -> Result<Part<'a>, Failure> {
-        let mut part = Part { stored, json: None, message: None, error: None };
-        let framed = stored.and_then(split_record).filter(|(id, _)| (1..=i32::MAX as u32).contains(id));
-        let Some((id, payload)) = framed else { return Ok(part) };
-        self.load(id).await.map_err(|failure| failure.about(&format!("schema {id}")))?;
-        let json = match self.schemas.get(&id) {
-            Some(schema) => {
-                schema.decode(payload).map_err(|violation| format!("does not fit schema {id}: {violation}"))
-            }
-            None => Err(self.unknown[&id].1.clone()),
+    async fn part<'a>(&mut self, header: Option<Bytes>, stored: Option<&'a [u8]>) -> Result<Part<'a>, Failure> {
+        let mut part = Part { stored, json: None, message: None, other_message: None, error: None };
+        let Some((name, payload)) = stored.and_then(|bytes| find_schema(header.as_deref(), bytes)) else {
+            return Ok(part);
         };
-        match json.and_then(|json| RawValue::from_string(json).map_err(|error| error.to_string())) {
-            Ok(json) => (part.json, part.message) = (Some((id, json)), self.schemas[&id].message_of(payload)),
+        if matches!(name, SchemaName::Id(0 | 0x8000_0000..)) {
+            return Ok(part);
+        }
+        self.load(name).await.map_err(|failure| failure.about(&format!("schema {name}")))?;
+        let Some((id, schema)) = self.schemas.get(&name) else {
+            return Ok(Part { error: Some(self.unknown[&name].1.clone()), ..part });
+        };
+        let decoded = schema.decode(&payload).map_err(|violation| format!("does not fit schema {id}: {violation}"));
+        let json = decoded.and_then(|decoded| {
+            (part.message, part.other_message) = (decoded.message, decoded.other_message);
+            RawValue::from_string(decoded.json).map_err(|error| error.to_string())
+        });
+        match json {
+            Ok(json) => part.json = Some((*id, json)),
             Err(error) => part.error = Some(error),
+        }
+        if let (Some(message), Some(other)) = (&part.message, &part.other_message) {
+            if self.doubted.len() < WARNINGS_MAX as usize && self.doubted.insert(message.clone()) {
+                eprintln!(
+                    "balsa: warning: records of schema {id} are shown as {message}, but may be {other}: clients count nested \
+                     messages after a map field differently (docs/schemas/protobuf.md#message-indexes)"
+                );
+            }
         }
         Ok(part)
     }
 
-    async fn load(&mut self, id: u32) -> Result<(), Failure> {
+    async fn load(&mut self, id: SchemaName) -> Result<(), Failure> {
         if self.schemas.contains_key(&id)
             || self.unknown.get(&id).is_some_and(|(at, _)| at.elapsed() < UNKNOWN_ID_EXPIRY)
         {
@@ -114,7 +146,7 @@ impl Decoder {
             self.unknown.clear();
         }
         // Boxed, so that the future of each record stays small.
-        let fetched = Box::pin(self.registry.parse(id)).await;
+        let fetched = Box::pin(self.registry.find(id)).await;
         match fetched {
             Ok(schema) => {
                 self.schemas.insert(id, schema);
@@ -137,7 +169,7 @@ impl Part<'_> {
         self.json.as_ref().map(|(_, json)| json.get().as_bytes()).or(self.stored)
     }
 
-    /// Why it is unchanged although it begins with a schema id.
+    /// Why it is unchanged although it names a schema.
     pub fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }
@@ -168,6 +200,8 @@ impl Decoded<'_> {
             value_schema_id: self.value.json.as_ref().map(|(id, _)| *id),
             key_message: self.key.message.as_deref(),
             value_message: self.value.message.as_deref(),
+            key_other_message: self.key.other_message.as_deref(),
+            value_other_message: self.value.other_message.as_deref(),
             key_error: self.key.error.as_deref(),
             value_error: self.value.error.as_deref(),
             encoding,
@@ -205,6 +239,10 @@ pub struct DecodedRecord<'a> {
     key_message: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_message: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_other_message: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_other_message: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_error: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,7 +2,7 @@
 
 use crate::exit::Failure;
 use balsa_client::{Client, RegistryVerb};
-use balsa_schema::{Format, Referenced, Schema};
+use balsa_schema::{Format, Referenced, Schema, SchemaName};
 use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,11 @@ struct Resolved {
 struct ResolvedReference {
     name: String,
     schema: String,
+}
+
+#[derive(Deserialize)]
+struct Id {
+    id: u32,
 }
 
 #[derive(Deserialize)]
@@ -105,11 +110,24 @@ impl RegistryClient {
         self.get(&format!("/subjects/{}/versions/{number}?deleted={deleted}", escaped(subject))).await
     }
 
+    /// The id and the parsed schema that a record names.
+    pub(super) async fn find(&self, name: SchemaName) -> Result<(u32, Schema), Failure> {
+        let id = match name {
+            SchemaName::Id(id) => id,
+            SchemaName::Guid(guid) => {
+                let ids: Vec<Id> = self.get(&format!("/schemas/guids/{guid}/ids")).await?;
+                ids.first().ok_or_else(|| Failure::not_found(format!("schema {guid} not found")))?.id
+            }
+        };
+        Ok((id, self.parse(id).await?))
+    }
+
     /// Fetches a schema with its references, and parses it.
     pub async fn parse(&self, id: u32) -> Result<Schema, Failure> {
         let Resolved { format, schema, references } = self.get(&format!("/schemas/ids/{id}/resolved")).await?;
         let references = Vec::from_iter(references.iter().map(|it| Referenced { name: &it.name, text: &it.schema }));
-        Schema::parse(format, &schema, &references)
-            .map_err(|violation| Failure::failed(format!("cannot use the registered schema: {violation}")))
+        Schema::parse(format, &schema, &references).map_err(|violation| {
+            Failure::precondition(format!("Balsa stores this schema, but cannot encode or decode with it: {violation}"))
+        })
     }
 }

@@ -4,7 +4,8 @@
 //! A cycle without a failure is compatible. Nothing recurses, since names can chain types deeper than the stack allows.
 
 use super::model::{Field, Members, Type, TypeId, Types};
-use super::{refuse, within, AvroSchema, Budget, Violation, NESTING_MAX, VIOLATIONS_MAX};
+use super::{refuse, within, AvroSchema, Budget, Interrupt, Violation, NESTING_MAX, VIOLATIONS_MAX};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const STEPS_MAX: usize = 8_000_000;
@@ -12,13 +13,13 @@ const STEPS_MAX: usize = 8_000_000;
 const ALLOCATION_STEPS: usize = 32;
 
 /// Fails if the check exceeds its limit.
-pub fn check(reader: &AvroSchema, writer: &AvroSchema) -> Result<Vec<Violation>, Violation> {
+pub fn check(reader: &AvroSchema, writer: &AvroSchema, interrupt: &Interrupt) -> Result<Vec<Violation>, Violation> {
     let mut graph = Graph {
         reader: &reader.types,
         writer: &writer.types,
         pairs: Vec::new(),
         indexes: BTreeMap::new(),
-        budget: Budget::new(STEPS_MAX),
+        budget: Budget { interrupt: interrupt.clone(), ..Budget::new(STEPS_MAX) },
     };
     let mut next = graph.intern((reader.root, writer.root));
     while next < graph.pairs.len() {
@@ -132,10 +133,46 @@ impl<'a> Graph<'a> {
                 return self.link(pair, Some(name), (field.type_id, written.list()[source].1.type_id));
             }
             Some(_) => "the field's name and aliases match several of the writer's fields",
-            None if field.default.is_some() => return Ok(()),
-            None => "the writer lacks this field and the reader has no default (READER_FIELD_MISSING_DEFAULT_VALUE)",
+            None => match &field.default {
+                Some(default) if self.is_value_of(field.type_id, default)? => return Ok(()),
+                Some(_) => "the writer lacks this field and the reader's default does not fit its type",
+                None => {
+                    "the writer lacks this field and the reader has no default (READER_FIELD_MISSING_DEFAULT_VALUE)"
+                }
+            },
         };
         self.fail(pair, Violation::new(name, rule))
+    }
+
+    /// Whether a reader can use this default. The nesting of its JSON bounds the recursion.
+    fn is_value_of(&mut self, id: TypeId, default: &Value) -> Result<bool, Violation> {
+        self.budget.spend(1)?;
+        let parts: Vec<(TypeId, &Value)> = match (&self.reader[id], default) {
+            (Type::Union(union), _) => {
+                for (_, branch) in union.branches.list() {
+                    if self.is_value_of(*branch, default)? {
+                        return Ok(true);
+                    }
+                }
+                return Ok(false);
+            }
+            (Type::Array(id), Value::Array(items)) => items.iter().map(|item| (*id, item)).collect(),
+            (Type::Map(id), Value::Object(members)) => members.values().map(|member| (*id, member)).collect(),
+            (Type::Record { fields, .. }, Value::Object(members)) => {
+                self.budget.spend(fields.list().len())?;
+                if fields.list().iter().any(|(name, field)| field.default.is_none() && !members.contains_key(name)) {
+                    return Ok(false);
+                }
+                fields.list().iter().filter_map(|(name, field)| Some((field.type_id, members.get(name)?))).collect()
+            }
+            (Type::Int, _) => return Ok(default.as_i64().is_some_and(|number| i32::try_from(number).is_ok())),
+            (Type::Long, _) => return Ok(default.is_i64()),
+            (Type::Float | Type::Double, Value::String(number)) => return Ok(number.parse::<f64>().is_ok()),
+            (Type::Enum { symbols, .. }, Value::String(symbol)) => return Ok(symbols.index_of(symbol).is_some()),
+            (scalar, _) => return Ok(scalar.shape() == Some(default.into())),
+        };
+        self.budget.spend(parts.len())?;
+        parts.into_iter().try_fold(true, |fits, (id, part)| Ok(fits && self.is_value_of(id, part)?))
     }
 
     fn propagate_failures(&mut self) {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 /// For digits and for bytes, since converting between them takes quadratic time.
-const DECIMAL_LENGTH_MAX: usize = 1000;
+pub const DECIMAL_LENGTH_MAX: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Logical {

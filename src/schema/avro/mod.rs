@@ -7,6 +7,7 @@
 mod canonical;
 mod compatibility;
 mod decode;
+mod definitions;
 mod encode;
 mod logical;
 mod model;
@@ -17,9 +18,11 @@ mod tests;
 
 pub use outline::AvroOutline;
 
-use super::json::check_unique_keys;
-use super::{check_limit, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, SCHEMA_BYTES_MAX, VIOLATIONS_MAX};
+use super::{
+    check_limit, Interrupt, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, SCHEMA_BYTES_MAX, VIOLATIONS_MAX,
+};
 use model::{TypeId, Types};
+use serde_json::Value;
 
 /// A valid Avro schema with the types of its references.
 pub struct AvroSchema {
@@ -32,15 +35,22 @@ pub struct AvroSchema {
 
 impl AvroSchema {
     pub(super) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<AvroSchema, Violation> {
+        let json = parse::read_json(text)?;
+        Self::of(&json, references).or_else(|violation| match definitions::at_first_use(&json) {
+            Some(rewritten) if rewritten != json => Self::of(&rewritten, references),
+            _ => Err(violation),
+        })
+    }
+
+    fn of(json: &Value, references: &[Referenced<'_>]) -> Result<AvroSchema, Violation> {
         let mut parser = parse::Parser::default();
         for Referenced { name, text } in references {
             parse::read_json(text)
                 .and_then(|json| parser.add_schema(&json))
                 .map_err(|violation| Violation::new("", format!("the reference {name} is invalid: {violation}")))?;
         }
-        let json = parse::read_json(text)?;
-        let root = parser.add_schema(&json)?;
-        let [canonical, normalized] = [false, true].map(|normalize| canonical::print(&json, normalize));
+        let root = parser.add_schema(json)?;
+        let [canonical, normalized] = [false, true].map(|normalize| canonical::print(json, normalize));
         // The stored text can be longer than the original, and must parse too.
         check_limit("the canonical schema's size in bytes", canonical.len().max(normalized.len()), SCHEMA_BYTES_MAX)?;
         Ok(AvroSchema {
@@ -64,8 +74,8 @@ impl AvroSchema {
         }
     }
 
-    pub(super) fn incompatibilities(&self, writer: &AvroSchema) -> Vec<Violation> {
-        compatibility::check(self, writer).unwrap_or_else(|limit| vec![limit])
+    pub(super) fn incompatibilities(&self, writer: &AvroSchema, interrupt: &Interrupt) -> Vec<Violation> {
+        compatibility::check(self, writer, interrupt).unwrap_or_else(|limit| vec![limit])
     }
 
     pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Violation> {
@@ -85,9 +95,10 @@ fn refuse(rule: impl Into<String>) -> Violation {
 }
 
 /// Prepends a field's name, or an index in brackets, to the path.
-fn within(step: &str, Violation { field, rule }: Violation) -> Violation {
+fn within(step: &str, violation: Violation) -> Violation {
+    let field = &violation.field;
     let dot = if field.is_empty() || field.starts_with('[') { "" } else { "." };
-    Violation::new(format!("{}{dot}{field}", excerpt(step)), rule)
+    Violation { field: format!("{}{dot}{field}", excerpt(step)), ..violation }
 }
 
 /// As much of a user's text as a message repeats.
@@ -99,11 +110,12 @@ fn excerpt(text: &str) -> &str {
 struct Budget {
     spent: usize,
     limit: usize,
+    interrupt: Interrupt,
 }
 
 impl Budget {
     fn new(limit: usize) -> Budget {
-        Budget { spent: 0, limit }
+        Budget { spent: 0, limit, interrupt: Interrupt::default() }
     }
 
     fn for_record(bytes: usize) -> Budget {
@@ -111,10 +123,11 @@ impl Budget {
     }
 
     fn spend(&mut self, steps: usize) -> Result<(), Violation> {
-        self.spent = self.spent.saturating_add(steps);
+        let before = self.spent;
+        self.spent = before.saturating_add(steps);
         match self.spent > self.limit {
             true => Err(refuse(format!("too complex to process; the limit is {} steps", self.limit))),
-            false => Ok(()),
+            false => self.interrupt.check_between(before, self.spent),
         }
     }
 }

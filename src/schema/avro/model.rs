@@ -1,6 +1,7 @@
 //! A schema's types as a graph. Types refer to each other by index, so recursive and shared types are stored once.
 
 use super::logical::Logical;
+use crate::value::Json;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
@@ -135,6 +136,19 @@ impl From<&Value> for Shape {
             Value::String(_) => Shape::String,
             Value::Array(_) => Shape::Array,
             Value::Object(_) => Shape::Object,
+        }
+    }
+}
+
+impl From<&Json<'_>> for Shape {
+    fn from(value: &Json<'_>) -> Shape {
+        match value {
+            Json::Null => Shape::Null,
+            Json::Bool(_) => Shape::Boolean,
+            Json::Number(_) => Shape::Number,
+            Json::String(_) => Shape::String,
+            Json::Array(_) => Shape::Array,
+            Json::Object(_) => Shape::Object,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A generated Java class embeds every type that it uses, also if its schema was registered with references. Each named
 //! type is compared on its own, because expanding the references could nest without a bound.
 
+use super::definitions::key;
 use super::model::split_name;
 use super::parse::{primitive, read_json};
 use super::{canonical, Referenced};
@@ -74,9 +75,4 @@ impl AvroOutline {
         self.named.insert(name, Some(text));
         Some(())
     }
-}
-
-fn key(name: &str, enclosing: &str) -> String {
-    let (namespace, name) = split_name(name, enclosing);
-    format!("{namespace}.{name}")
 }

@@ -5,7 +5,7 @@
 
 use super::logical::Logical;
 use super::model::{split_name, Field, Members, Name, Type, TypeId, Types, Union};
-use super::{check_limit, excerpt, refuse, within, Violation, NESTING_MAX};
+use super::{check_limit, excerpt, refuse, within, Violation};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,9 @@ const NAME_BYTES_MAX: usize = 1024;
 /// Each use of a name repeats its namespace, so the schema's size is a poor bound.
 const FULL_NAMES_BYTES_MAX: usize = 16 << 20;
 
+/// `serde_json` limits the nesting to 127 brackets.
 pub fn read_json(text: &str) -> Result<Value, Violation> {
-    let json = serde_json::from_str(&blank_comments(text)).map_err(|error| refuse(format!("invalid JSON: {error}")))?;
-    check_limit("the schema's nesting", nesting(&json), NESTING_MAX)?;
-    Ok(json)
+    serde_json::from_str(&blank_comments(text)).map_err(|error| refuse(format!("invalid JSON: {error}")))
 }
 
 /// Java allows comments, and schema files often begin with a licence. Blanks keep the line numbers in errors right.
@@ -39,15 +38,6 @@ fn blank_comments(mut rest: &str) -> String {
         rest = &rest[comment_bytes..];
     }
     json
-}
-
-/// `serde_json`'s own limit bounds the recursion.
-fn nesting(json: &Value) -> usize {
-    match json {
-        Value::Array(items) => 1 + items.iter().map(nesting).max().unwrap_or(0),
-        Value::Object(members) => 1 + members.values().map(nesting).max().unwrap_or(0),
-        _ => 0,
-    }
 }
 
 #[derive(Default)]
@@ -95,7 +85,10 @@ impl Parser {
         let full = self.qualify(name, namespace)?;
         // Java falls back to the null namespace.
         let found = self.named.get(&full).or_else(|| self.named.get(name));
-        found.copied().ok_or_else(|| refuse(format!("the type {full} is not defined earlier or in a reference")))
+        found.copied().ok_or_else(|| Violation {
+            lacks_reference: true,
+            ..refuse(format!("the type {full} is not defined in the schema or in a reference"))
+        })
     }
 
     fn qualify(&mut self, name: &str, namespace: &str) -> Result<String, Violation> {

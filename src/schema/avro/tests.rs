@@ -75,7 +75,6 @@ fn an_invalid_schema_is_refused_with_its_field() {
         (&record("1", &[]), "the name '1'"),
         (&with(ENUM, "'default':'C'"), "not a symbol"),
         (&FIXED.replace('2', "-1"), "'size'"),
-        (&("[".repeat(65) + &"]".repeat(65)), "nesting is 65"),
         (&"[".repeat(10_000), "recursion limit"),
     ] {
         assert_refused(parse(text), message);
@@ -143,6 +142,21 @@ fn changes_are_compatible_by_the_rules_of_schema_resolution() {
         (&record("R", &[]), &field("['null','int']"), no_default, YES),
         (&record("R", &[]), &field("['null','int'],'default':null"), YES, YES),
         (&record("R", &[]), &field(&with(ENUM, "'default':'A'")), no_default, YES),
+        (&record("R", &[]), &field("'string','default':null"), Some(("a", "does not fit")), YES),
+        (&record("R", &[]), &field(&format!("{ARRAY},'default':[1,'2']")), Some(("a", "does not fit")), YES),
+        (
+            &record("R", &[]),
+            &field(&format!("{},'default':{{}}", record("S", &[("b", "'int'")]))),
+            Some(("a", "does not fit")),
+            YES,
+        ),
+        (
+            &record("R", &[]),
+            &field(&format!("{},'default':{{'b':1}}", record("S", &[("b", "['null','int']")]))),
+            YES,
+            YES,
+        ),
+        (&field("'string'"), &field("'string','default':null"), YES, YES),
         (int, &record("R", &[("b", "'int','aliases':['a']")]), YES, no_default),
         (
             &record("R", &[("a", "'int'"), ("b", "'int','default':0")]),
@@ -162,7 +176,7 @@ fn changes_are_compatible_by_the_rules_of_schema_resolution() {
     ];
     for (old, new, backward, forward) in changes {
         for (reader, writer, expected) in [(new, old, backward), (old, new, forward)] {
-            match (schema(reader).incompatibilities(&schema(writer)).as_slice(), expected) {
+            match (schema(reader).incompatibilities(&schema(writer), &Interrupt::default()).as_slice(), expected) {
                 ([], None) => {}
                 ([found], Some((field, rule))) if found.field == *field && found.rule.contains(rule) => {}
                 (found, _) => panic!("{reader} reading {writer}: expected {expected:?}, found {found:?}"),
@@ -225,6 +239,12 @@ fn the_encoder_fills_in_defaults_and_chooses_branches() {
         ("['null','int'],'default':7", "{}", "7"),
         (&format!("{DECIMAL},'default':'1'"), "{}", "'0.49'"),
         (&format!("['null',{DECIMAL}]"), "{'a':12.5}", "'12.50'"),
+        (DECIMAL, "{'a':123456789012345678.91}", "'123456789012345678.91'"),
+        (DECIMAL, "{'a':-12345678901234567891e-2}", "'-123456789012345678.91'"),
+        ("['float','double']", "{'a':0.1}", "{'float':0.1}"),
+        ("['float','double']", "{'a':1234567.891}", "{'double':1234567.891}"),
+        ("['float','double']", "{'a':0.1000000000000000000001}", "{'double':0.1}"),
+        (&format!("['double',{DECIMAL}]"), "{'a':123456789012345678.91}", "'123456789012345678.91'"),
         ("['null','int']", "{'a':{'int':1}}", "1"),
         ("['int','long']", "{'a':3000000000}", "{'long':3000000000}"),
     ] {
@@ -247,7 +267,8 @@ fn a_value_that_does_not_fit_is_refused_with_its_field() {
         (FIXED, "{'a':'x'}", "a: F takes 2 bytes"),
         (DECIMAL, "{'a':'1.234'}", "a: the number of digits after the point is 3"),
         (DECIMAL, "{'a':'1e999999999'}", "is not a decimal"),
-        (DECIMAL, "{'a':12345678901234567.89}", "must be a string"),
+        (DECIMAL, "{'a':1.0000000000000000001}", "a: the number of digits after the point is 19"),
+        (DECIMAL, "{'a':1e999999999}", "a: expected a decimal"),
     ] {
         assert_refused(schema(&field(text)).encode(&json(value)), message);
     }
@@ -276,7 +297,7 @@ fn small_inputs_cannot_cause_unbounded_work() {
     assert_refused(endless.encode("{}"), "nesting");
     let forking = schema(&field(&format!("['R',{}]", record("S", &[("a", "['R','S']")]))));
     assert_refused(forking.encode(&json(&format!("{}1{}", "{'a':".repeat(50), "}".repeat(50)))), "too complex");
-    assert_eq!(doubling(500, "'int'").incompatibilities(&doubling(500, "'long'")).len(), 2);
+    assert_eq!(doubling(500, "'int'").incompatibilities(&doubling(500, "'long'"), &Interrupt::default()).len(), 2);
 }
 
 #[test]
@@ -310,7 +331,7 @@ fn a_mutated_schema_is_refused_or_equals_its_canonical_text() {
             let Ok(parsed) = parse(&parts.join("'")) else { continue };
             let stored = schema(&parsed.canonical(false));
             assert_eq!(stored.canonical(true), parsed.canonical(true));
-            assert_eq!(stored.incompatibilities(&parsed), []);
+            assert_eq!(stored.incompatibilities(&parsed, &Interrupt::default()), []);
         }
     }
 }
@@ -335,4 +356,34 @@ fn an_integer_is_exact_or_refused() {
     }
     assert!(schema("['null','float']").encode("16777217").is_ok());
     assert!(schema("['long','float']").encode(&json("{'float':16777217}")).is_ok());
+}
+
+#[test]
+fn a_type_is_stored_where_it_is_first_used_and_only_there() {
+    let with_types =
+        |first: &str, second: &str| record("n.R", &[("a", first), ("b", &record("m.S", &[("c", second)]))]);
+    let qualified = ENUM.replace("'E'", "'n.E'");
+    let expected = schema(&with_types(ENUM, "'n.E'")).canonical(false);
+    for text in [with_types("'E'", &qualified), with_types(ENUM, &qualified)] {
+        assert_eq!(schema(&text).canonical(false), expected);
+    }
+    assert_refused(parse(&with_types(ENUM, &qualified.replace('B', "C"))), "already defined");
+    assert!(parse(&with_types("'E'", "'int'")).is_err_and(|violation| violation.lacks_reference));
+}
+
+#[test]
+fn thirty_optional_records_can_be_nested() {
+    let deep = (0..30)
+        .fold("'int'".to_owned(), |inner, level| record(&format!("L{level}"), &[("a", &format!("['null',{inner}]"))]));
+    let (parsed, value) = (schema(&deep), json(&format!("{}1{}", "{'a':".repeat(30), "}".repeat(30))));
+    assert_eq!(parsed.decode(&parsed.encode(&value).unwrap()), Ok(value));
+}
+
+#[test]
+fn a_union_of_records_prefers_the_branch_that_rounds_nothing() {
+    let [a, b] = [("A", "'float'"), ("B", "'long'")].map(|(name, kind)| record(name, &[("x", kind)]));
+    let parsed = schema(&format!("[{a},{b}]"));
+    for (number, branch) in [("1", 0), ("16777217", 2), ("0.123456789012", 0)] {
+        assert_eq!(parsed.encode(&format!("{{\"x\":{number}}}")).unwrap()[0], branch, "{number}");
+    }
 }

@@ -119,11 +119,23 @@ impl Assertions {
     }
 
     fn allow_only(&mut self, values: &[Value]) {
-        let key = |value: &Value| integer(value).map_or_else(|| value.to_string(), |integer| integer.to_string());
         let earlier = self.values.take();
-        let keyed = values.iter().map(|value| (key(value), value.clone()));
+        let keyed = values.iter().map(|value| (key_of(value), value.clone()));
         self.values =
             Some(keyed.filter(|(key, _)| earlier.as_ref().is_none_or(|earlier| earlier.contains_key(key))).collect());
+    }
+
+    /// Whether a value satisfies a constraint on its magnitude or length. Any other constraint is satisfied.
+    pub fn allows_size_of(&self, value: &Value, keyword: &str) -> bool {
+        let size = match value {
+            _ if !constrained_types(keyword).overlaps(Types::of(value)) => return true,
+            _ if keyword == "uniqueItems" || keyword.ends_with("Contains") => return true,
+            Value::String(text) => text.chars().count().into(),
+            Value::Array(items) => items.len().into(),
+            Value::Object(members) => members.len().into(),
+            number => number.clone(),
+        };
+        number_satisfies(&size, keyword, &self.constraints[keyword])
     }
 
     /// The types that both `type` and `enum` allow.
@@ -191,6 +203,19 @@ impl Assertions {
     }
 }
 
+/// A text that equal values share, as `1` and `1.0` do.
+pub fn key_of(value: &Value) -> String {
+    match value {
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(key_of)).join(",")),
+        Value::Object(members) => {
+            let members =
+                members.iter().map(|(name, member)| format!("{}:{}", Value::from(name.as_str()), key_of(member)));
+            format!("{{{}}}", Vec::from_iter(members).join(","))
+        }
+        _ => integer(value).map_or_else(|| value.to_string(), |integer| integer.to_string()),
+    }
+}
+
 fn constrained_types(keyword: &str) -> Types {
     match keyword {
         "minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" | "multipleOf" => Types::NUMBER,
@@ -225,7 +250,7 @@ fn number_satisfies(number: &Value, keyword: &str, limit: &Value) -> bool {
 }
 
 /// Allows for rounding: in binary, 19.99 is not quite a multiple of 0.01.
-pub fn is_multiple(number: &Value, factor: &Value) -> bool {
+fn is_multiple(number: &Value, factor: &Value) -> bool {
     if let (Some(number), Some(factor)) = (integer(number), integer(factor)) {
         return number.checked_rem(factor) == Some(0);
     }

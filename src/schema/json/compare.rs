@@ -6,7 +6,7 @@
 use super::assertions::Types;
 use super::graph::{Budget, Graph, Id, Node, Uncertain, ANYTHING, NOTHING};
 use super::text::{shorten, within};
-use super::{Violation, VIOLATIONS_MAX};
+use super::{Interrupt, Violation, VIOLATIONS_MAX};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const STEPS_MAX: usize = 2_000_000;
@@ -57,8 +57,8 @@ struct Comparison<'a> {
     equal: BTreeMap<(Id, Id), bool>,
 }
 
-pub fn incompatibilities(reader: &Graph, writer: &Graph) -> Vec<Violation> {
-    let mut budget = Budget::new(STEPS_MAX, DEPTH_MAX);
+pub fn incompatibilities(reader: &Graph, writer: &Graph, interrupt: &Interrupt) -> Vec<Violation> {
+    let mut budget = Budget::new(STEPS_MAX, DEPTH_MAX, interrupt.clone());
     Comparison::new(reader, writer, &mut budget)
         .compare_ids(reader.root, vec![writer.root])
         .unwrap_or_else(|spent| vec![spent])

@@ -3,8 +3,8 @@
 //! A `$ref` is a member of `allOf`. Invariant: every cycle passes through a property or an item.
 
 use super::assertions::{Assertions, Types};
-use super::{check_limit, Violation};
-use regex_lite::Regex;
+use super::{check_limit, Interrupt, Violation};
+use regex_lite::{Regex, RegexBuilder};
 use std::collections::BTreeMap;
 
 /// An index into [`Graph::nodes`].
@@ -19,7 +19,24 @@ pub struct Graph {
     pub nodes: Vec<Node>,
     pub root: Id,
     /// The keys of `patternProperties`; `None` if the engine does not support one.
-    pub patterns: BTreeMap<String, Option<Regex>>,
+    pub patterns: BTreeMap<String, Option<NamePattern>>,
+}
+
+/// A pattern as a comparison evaluates it. This engine knows no Unicode classes, which would be slow to compile.
+pub struct NamePattern {
+    regex: Regex,
+    /// The most steps that one character can take. A short pattern can have many states.
+    cost: usize,
+}
+
+impl NamePattern {
+    /// `None` if the engine does not support it, or it is too large.
+    pub fn new(pattern: &str) -> Option<NamePattern> {
+        // The engine reveals a pattern's size only by refusing it.
+        [512, 2 << 10, 8 << 10, 32 << 10].into_iter().find_map(|bytes| {
+            Some(NamePattern { regex: RegexBuilder::new(pattern).size_limit(bytes).build().ok()?, cost: bytes / 512 })
+        })
+    }
 }
 
 /// A subschema. Its own subschemas are stored by keyword.
@@ -106,9 +123,12 @@ impl Graph {
         let mut certain = Vec::from_iter(node.map("properties").get(name).copied());
         let mut possible = Vec::new();
         for (pattern, id) in node.map("patternProperties") {
-            budget.spend(1 + pattern.len() * name.len() / 64)?;
+            budget.spend(1 + pattern.len() / 64)?;
             match self.patterns[pattern].as_ref().filter(|_| name.len() <= MATCHED_NAME_BYTES_MAX) {
-                Some(regex) => certain.extend(regex.is_match(name).then_some(id)),
+                Some(NamePattern { regex, cost }) => {
+                    budget.spend(cost * name.len())?;
+                    certain.extend(regex.is_match(name).then_some(id));
+                }
                 None => possible.push(*id),
             }
         }
@@ -121,6 +141,17 @@ impl Graph {
             certain.extend(possible);
         }
         Ok(certain)
+    }
+
+    /// For each node, whether it can apply to a record.
+    pub fn reachable(&self) -> Vec<bool> {
+        let (mut reached, mut pending) = (vec![false; self.nodes.len()], vec![self.root]);
+        while let Some(id) = pending.pop() {
+            if !std::mem::replace(&mut reached[id], true) {
+                pending.extend(self.nodes[id].children());
+            }
+        }
+        reached
     }
 
     /// Whether the invariant is broken: a topological sort leaves nodes over.
@@ -144,15 +175,17 @@ pub struct Budget {
     steps_max: usize,
     depth: usize,
     depth_max: usize,
+    interrupt: Interrupt,
 }
 
 impl Budget {
-    pub fn new(steps_max: usize, depth_max: usize) -> Budget {
-        Budget { steps: 0, steps_max, depth: 0, depth_max }
+    pub fn new(steps_max: usize, depth_max: usize, interrupt: Interrupt) -> Budget {
+        Budget { steps: 0, steps_max, depth: 0, depth_max, interrupt }
     }
 
     pub fn spend(&mut self, steps: usize) -> Result<(), Violation> {
         self.steps += steps;
+        self.interrupt.check_between(self.steps - steps, self.steps)?;
         check_limit("the check is too complex: its number of steps", self.steps, self.steps_max)
     }
 

@@ -1,11 +1,9 @@
 //! Builds the graph of a schema. A `$ref` is looked up in the given documents and nowhere else.
 
-use super::graph::{Graph, Id, Node, ANYTHING, NOTHING};
+use super::graph::{Graph, Id, NamePattern, Node, ANYTHING, NOTHING};
 use super::text::{shorten, within};
 use super::{check_limit, Violation};
-use boon::Draft;
 use percent_encoding::percent_decode_str;
-use regex_lite::RegexBuilder;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ptr;
@@ -16,9 +14,8 @@ const SUBSCHEMAS_MAX: usize = 20_000;
 const URL_BYTES_MAX: usize = 1024;
 const PATTERN_BYTES_MAX: usize = 4096;
 const PROPERTY_PATTERNS_MAX: usize = 256;
-const COMPILED_PATTERN_BYTES_MAX: usize = 32 << 10;
 /// The base of relative names.
-pub const ROOT_URL: &str = "schema:///";
+const ROOT_URL: &str = "schema:///";
 
 const SINGLES: &[&str] = &[
     "additionalProperties",
@@ -77,9 +74,22 @@ pub fn build_graph(root: &Value, references: &[(&str, Value)]) -> Result<Graph, 
         builder.document(name, document, draft).map_err(|error| within(name, error))?;
     }
     builder.graph.root = builder.document("", root, draft)?;
+    let mut dangling = Vec::new();
     while let Some(link) = builder.unresolved.pop() {
-        let target = builder.resolve(&link).map_err(|error| within(link.target, error))?;
-        builder.graph.nodes[link.from].lists.entry("allOf").or_default().push(target);
+        match builder.resolve(&link).map_err(|error| within(link.target, error))? {
+            Some(target) => builder.graph.nodes[link.from].lists.entry("allOf").or_default().push(target),
+            None => dangling.push(link),
+        }
+    }
+    // Confluent's registry never looks at a definition that is not used.
+    let reachable = builder.graph.reachable();
+    if let Some(Link { target, .. }) = dangling.into_iter().find(|link| reachable[link.from]) {
+        let rule = "the target of `$ref` is neither in the schema nor among its references";
+        // Other registries may load a URL.
+        return Err(Violation {
+            lacks_reference: !target.contains("://") && !target.starts_with('#'),
+            ..Violation::new(shorten(target), rule)
+        });
     }
     if builder.graph.has_cycle_in_place() {
         return Err(Violation::new("$ref", "a cycle of references must pass through a property or an item"));
@@ -132,14 +142,18 @@ impl<'a> Builder<'a> {
         let base = match address {
             "" => base.clone(),
             _ => {
-                self.add_resource(join(&base.url, address).map_err(|error| within(keyword, error))?, value, base.draft)
+                // Nothing is relative to a URN.
+                let outer = if base.url.cannot_be_a_base() { &self.root_url } else { &*base.url };
+                self.add_resource(join(outer, address).map_err(|error| within(keyword, error))?, value, base.draft)
             }
         };
         let dynamic = value["$dynamicAnchor"].as_str().or((value["$recursiveAnchor"] == true).then_some(""));
         if let Some(anchor) = dynamic {
             *self.dynamic_anchors.entry(anchor).or_default() += 1;
         }
-        let anchors = [Some(fragment), value["$anchor"].as_str(), dynamic].into_iter().flatten();
+        // Schemas without `$schema` often use the keyword of draft 4.
+        let old_anchor = value["id"].as_str().and_then(|id| id.strip_prefix('#'));
+        let anchors = [old_anchor, Some(fragment), value["$anchor"].as_str(), dynamic].into_iter().flatten();
         self.anchors
             .extend(anchors.filter(|name| !name.is_empty()).map(|name| ((ptr::from_ref(base.value), name), id)));
         Ok(base)
@@ -180,11 +194,13 @@ impl<'a> Builder<'a> {
         if keyword == "dependentRequired" || (keyword == "dependencies" && entry.is_array()) {
             return self.graph.nodes[id].assertions.add_dependency(name, entry).map_err(must_be);
         }
+        if keyword == "$defs" && !entry.is_object() {
+            return Ok(());
+        }
         if keyword == "patternProperties" && !self.graph.patterns.contains_key(name) {
             check_pattern(name)?;
             check_limit("the number of property patterns", self.graph.patterns.len() + 1, PROPERTY_PATTERNS_MAX)?;
-            let regex = RegexBuilder::new(name).size_limit(COMPILED_PATTERN_BYTES_MAX).build();
-            self.graph.patterns.insert(name.to_owned(), regex.ok());
+            self.graph.patterns.insert(name.to_owned(), NamePattern::new(name));
         }
         let child = self.subschema(entry, base)?;
         if let Some(keyword) = find(MAPS, if keyword == "dependencies" { "dependentSchemas" } else { keyword }) {
@@ -193,8 +209,8 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn resolve(&mut self, link: &Link<'a>) -> Result<Id, Violation> {
-        let missing = || Violation::new("", "the target of `$ref` is neither in the schema nor among its references");
+    /// `None` if there is no such target.
+    fn resolve(&mut self, link: &Link<'a>) -> Result<Option<Id>, Violation> {
         let (address, fragment) = split_fragment(link.target);
         let fragment = percent_decode_str(fragment).decode_utf8_lossy();
         if link.dynamic && self.dynamic_anchors.get(&*fragment).is_some_and(|count| *count > 1) {
@@ -203,12 +219,14 @@ impl<'a> Builder<'a> {
         // Clients name a reference by the text of the `$ref`, whatever the `$id` around it.
         let relative_to = |base: &Url| self.resources.get(&join(base, address).ok()?);
         let resource = match address {
-            "" => link.base.clone(),
-            _ => relative_to(&link.base.url).or_else(|| relative_to(&self.root_url)).ok_or_else(missing)?.clone(),
+            "" => Some(&link.base),
+            _ => relative_to(&link.base.url).or_else(|| relative_to(&self.root_url)),
         };
+        // A value that must itself be a schema is not checked.
+        let Some(resource) = resource.cloned() else { return Ok(draft_at(address).map(|_| ANYTHING)) };
         match resource.value.pointer(&fragment) {
-            Some(value) => self.subschema(value, &resource),
-            None => self.anchors.get(&(ptr::from_ref(resource.value), &*fragment)).copied().ok_or_else(missing),
+            Some(value) => self.subschema(value, &resource).map(Some),
+            None => Ok(self.anchors.get(&(ptr::from_ref(resource.value), &*fragment)).copied()),
         }
     }
 }
@@ -248,13 +266,20 @@ fn finish(node: &mut Node) {
 }
 
 fn draft_of(schema: &Value) -> Option<u16> {
-    Some(match Draft::from_url(schema["$schema"].as_str()?)? {
-        Draft::V4 => 4,
-        Draft::V6 => 6,
-        Draft::V7 => 7,
-        Draft::V2019_09 => 2019,
-        _ => 2020,
-    })
+    draft_at(schema["$schema"].as_str()?.trim_end_matches('#'))
+}
+
+/// The draft whose meta-schema has this address.
+fn draft_at(url: &str) -> Option<u16> {
+    let address = url.strip_prefix("http://").or(url.strip_prefix("https://")).unwrap_or(url);
+    match address.strip_prefix("json-schema.org/")?.strip_suffix("schema")? {
+        "draft-04/" => Some(4),
+        "draft-06/" => Some(6),
+        "draft-07/" => Some(7),
+        "draft/2019-09/" => Some(2019),
+        "draft/2020-12/" | "" => Some(2020),
+        _ => None,
+    }
 }
 
 fn join(base: &Url, address: &str) -> Result<Url, Violation> {

@@ -81,5 +81,5 @@ pub fn shorten(text: &str) -> String {
 /// Puts a property name or `[index]` before the path of a violation.
 pub fn within(step: &str, violation: Violation) -> Violation {
     let separator = if violation.field.is_empty() || violation.field.starts_with('[') { "" } else { "." };
-    Violation::new(format!("{}{separator}{}", shorten(step), violation.field), violation.rule)
+    Violation { field: format!("{}{separator}{}", shorten(step), violation.field), ..violation }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use prost_reflect::{Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
+use super::names::declared;
 use super::print::{declared_oneof, type_name};
 use super::{Violation, VIOLATIONS_MAX};
 
@@ -15,8 +16,8 @@ pub(super) fn check(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Vio
         return vec![Violation::new("", rule)];
     }
     let mut comparison = Comparison::default();
-    let declared = writer.parent_pool().all_messages().filter(|message| message.parent_file() == *writer);
-    for written in declared.filter(|message| !message.is_map_entry()) {
+    let messages = writer.parent_pool().all_messages().filter(|message| message.parent_file() == *writer);
+    for written in messages.filter(|message| !message.is_map_entry()) {
         match reader.parent_pool().get_message_by_name(written.full_name()) {
             Some(read) => comparison.enqueue(read, written),
             None => comparison.report(written.full_name(), "the reader lacks this message", "MESSAGE_REMOVED"),
@@ -47,7 +48,7 @@ impl Comparison {
     /// `code` is Confluent's name for the rule, which users search for.
     fn report(&mut self, field: &str, rule: &str, code: &str) {
         if self.violations.len() < VIOLATIONS_MAX {
-            self.violations.push(Violation::new(field, format!("{rule} ({code})")));
+            self.violations.push(Violation::new(declared(field), format!("{rule} ({code})")));
         }
     }
 
@@ -104,14 +105,13 @@ impl Comparison {
                 shared.entry(oneof).or_default().extend(writer.get_field(read.number()));
             }
         }
-        for written in writer.fields() {
-            let Some(oneof) = oneof_of(&written).filter(|oneof| shared.contains_key(oneof)) else { continue };
-            if reader.get_field(written.number()).and_then(|read| oneof_of(&read)).as_ref() != Some(&oneof) {
-                self.report(
-                    written.full_name(),
-                    &format!("the reader's oneof {oneof} lacks this field"),
-                    "ONEOF_FIELD_REMOVED",
-                );
+        // A oneof may be removed as a whole. Otherwise a reader would take a record with the lost field for one with none.
+        let remaining = writer.fields().filter(|written| reader.get_field(written.number()).is_some());
+        let remaining: BTreeSet<String> = remaining.filter_map(|written| oneof_of(&written)).collect();
+        for written in writer.fields().filter(|written| reader.get_field(written.number()).is_none()) {
+            if let Some(oneof) = oneof_of(&written).filter(|it| remaining.contains(it) || shared.contains_key(it)) {
+                let rule = format!("the reader lacks this field of the oneof {oneof}");
+                self.report(written.full_name(), &rule, "ONEOF_FIELD_REMOVED");
             }
         }
         for (oneof, fields) in &shared {
@@ -121,7 +121,7 @@ impl Comparison {
                 if existing.is_some() { "FIELD_MOVED_TO_EXISTING_ONEOF" } else { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" };
             let rule = format!(
                 "the writer can set this field and {}, but the reader's oneof {oneof} keeps only one",
-                kept.name()
+                declared(kept.name())
             );
             for moved in
                 fields.iter().filter(|field| *field != kept && (existing.is_none() || oneof_of(field) != existing))

@@ -1,162 +1,316 @@
-//! Decodes a message within limits. `prost-reflect` alone names no field in its errors, does not bound its memory, and
-//! recurses without limit through `google.protobuf.Any` when it writes JSON.
+//! Converts a message to the proto3 JSON mapping, in time and memory that are linear in its size.
+//!
+//! `prost-reflect` visits every declared field of every message, drops a negative zero, and recurses without limit through
+//! `google.protobuf.Any`.
 
-use prost::encoding::{decode_key, decode_varint, skip_field, DecodeContext, WireType};
-use prost_reflect::prost_types::Any;
-use prost_reflect::{Cardinality, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
-
+use super::field::{content_type, is_null, Field, Mapping};
 use super::{check_limit, join, Violation, DECODED_BYTES_MAX, NESTING_MAX};
+use base64::prelude::{Engine, BASE64_STANDARD};
+use prost::encoding::{decode_key, decode_varint, WireType};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
+use serde::Serialize;
+use std::collections::BTreeMap;
 
-/// In one record. A message of a few bytes takes hundreds in memory.
+/// In one record.
 const MESSAGES_MAX: usize = 100_000;
 const VALUES_MAX: usize = 1_000_000;
 
-/// How to treat a missing `required` field.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Required {
-    Enforce,
-    Ignore,
+/// Returns the JSON, and whether the bytes have fields that the schema lacks.
+pub(super) fn decode(message: &MessageDescriptor, bytes: &[u8]) -> Result<(String, bool), Violation> {
+    let mut decoder = Decoder::default();
+    decoder.message(message, &[Raw::Bytes(bytes)], 1)?;
+    decoder.check_size()?;
+    Ok((String::from_utf8(decoder.json).expect("JSON is UTF-8"), decoder.has_unknown_fields))
 }
 
-pub(super) fn decode(
-    message: &MessageDescriptor,
-    bytes: &[u8],
-    required: Required,
-) -> Result<DynamicMessage, Violation> {
-    Decoder { required, messages: 0, values: 0, bytes: 0 }.decode(message, bytes, 1)
+/// One value as it is on the wire.
+#[derive(Clone, Copy)]
+enum Raw<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
 }
 
+impl<'a> Raw<'a> {
+    fn number(self) -> u64 {
+        if let Raw::Number(number) = self {
+            number
+        } else {
+            0
+        }
+    }
+
+    fn bytes(self) -> &'a [u8] {
+        if let Raw::Bytes(bytes) = self {
+            bytes
+        } else {
+            &[]
+        }
+    }
+
+    /// Of a field that is not repeated, the last value counts.
+    fn last(values: &[Raw<'a>]) -> Raw<'a> {
+        values.last().copied().unwrap_or(Raw::Number(0))
+    }
+}
+
+/// The fields that a message has, by number.
+type Present<'a> = BTreeMap<u32, (Field, Vec<Raw<'a>>)>;
+
+fn values_of<'a, 'b>(present: &'b Present<'a>, number: u32) -> &'b [Raw<'a>] {
+    present.get(&number).map_or(&[], |(_, values)| values)
+}
+
+#[derive(Default)]
 struct Decoder {
-    required: Required,
+    json: Vec<u8>,
     messages: usize,
     values: usize,
-    /// The content of an `Any` is copied, and so counts again.
-    bytes: usize,
+    has_unknown_fields: bool,
+    /// Set while a well-known type is checked against the limits, before the library sees it.
+    is_counting: bool,
 }
 
 impl Decoder {
-    fn decode(&mut self, message: &MessageDescriptor, bytes: &[u8], depth: usize) -> Result<DynamicMessage, Violation> {
-        self.bytes += bytes.len();
-        check_limit("the decoded size in bytes", self.bytes, DECODED_BYTES_MAX)?;
-        self.scan_message(Some(message), &mut &*bytes, depth)?;
-        let message = DynamicMessage::decode(message.clone(), bytes).map_err(malformed)?;
-        self.check_message(&message, depth)?;
-        Ok(message)
-    }
-
-    /// Advances to the end of the bytes or of the group. An unknown group has no descriptor.
-    fn scan_message(
+    /// A message can be split into several parts, which are merged.
+    fn scan<'a>(
         &mut self,
-        message: Option<&MessageDescriptor>,
-        bytes: &mut &[u8],
+        message: &MessageDescriptor,
+        parts: &[Raw<'a>],
         depth: usize,
-    ) -> Result<(), Violation> {
-        self.messages += 1;
+    ) -> Result<Present<'a>, Violation> {
+        self.messages += parts.len();
         check_limit("the number of messages in the record", self.messages, MESSAGES_MAX)?;
         check_limit("the nesting depth", depth, NESTING_MAX)?;
-        while !bytes.is_empty() {
-            let (number, wire_type) = decode_key(bytes).map_err(malformed)?;
-            if wire_type == WireType::EndGroup {
-                break;
+        let (mut present, mut oneofs) = (Present::new(), BTreeMap::new());
+        for mut bytes in parts.iter().map(|part| part.bytes()) {
+            while !bytes.is_empty() {
+                let (number, wire_type) = decode_key(&mut bytes).map_err(malformed)?;
+                let known = present.remove(&number).or_else(|| Some((self.find(message, number)?, Vec::new())));
+                let Some((field, mut values)) = known else {
+                    self.has_unknown_fields = true;
+                    self.take(wire_type, &mut bytes, depth).map_err(|error| within(&number.to_string(), error))?;
+                    continue;
+                };
+                self.take_field(&field, wire_type, &mut bytes, &mut values, depth)
+                    .map_err(|error| within(field.name(), error))?;
+                if let Some(earlier) = field.oneof_index().and_then(|oneof| oneofs.insert(oneof, number)) {
+                    present.remove(&earlier);
+                }
+                present.insert(number, (field, values));
             }
-            let field = message.and_then(|message| Field::find(message, number));
-            self.scan_field(field.as_ref(), wire_type, bytes, depth)
-                .map_err(|error| within(&field.map_or_else(|| number.to_string(), |field| field.name), error))?;
         }
-        Ok(())
+        Ok(present)
     }
 
-    fn scan_field(
+    fn find(&mut self, message: &MessageDescriptor, number: u32) -> Option<Field> {
+        message.get_field(number).map(Field::Own).or_else(|| {
+            // The library searches the extensions one by one.
+            self.values += message.extensions().len() / 16;
+            message.get_extension(number).map(Field::Extension)
+        })
+    }
+
+    fn take_field<'a>(
         &mut self,
-        field: Option<&Field>,
+        field: &Field,
         wire_type: WireType,
-        bytes: &mut &[u8],
+        bytes: &mut &'a [u8],
+        values: &mut Vec<Raw<'a>>,
         depth: usize,
     ) -> Result<(), Violation> {
-        self.values += 1;
-        check_limit("the number of values in the record", self.values, VALUES_MAX)?;
-        if let Some(field) = field.filter(|field| field.wire_type != wire_type) {
-            if !field.is_list || wire_type != WireType::LengthDelimited || field.wire_type == WireType::StartGroup {
-                let rule = format!("the wire type is {}; the schema needs {}", wire_type as u8, field.wire_type as u8);
-                return Err(Violation::new("", rule));
-            }
-            let mut packed = take_delimited(bytes)?;
+        let wanted = field.wire_type();
+        if wire_type == wanted {
+            values.push(self.take(wanted, bytes, depth)?);
+        } else if field.is_list() && wire_type == WireType::LengthDelimited && wanted != WireType::StartGroup {
+            let mut packed = self.take(wire_type, bytes, depth)?.bytes();
             while !packed.is_empty() {
-                self.scan_field(Some(field), field.wire_type, &mut packed, depth)?;
+                values.push(self.take(wanted, &mut packed, depth)?);
             }
-            return Ok(());
-        }
-        match (wire_type, field.map(|field| &field.kind)) {
-            (WireType::StartGroup, kind) => self.scan_message(kind.and_then(Kind::as_message), bytes, depth + 1),
-            (_, Some(Kind::Message(message))) => {
-                self.scan_message(Some(message), &mut take_delimited(bytes)?, depth + 1)
-            }
-            (_, Some(Kind::String)) => std::str::from_utf8(take_delimited(bytes)?).map(drop).map_err(malformed),
-            _ => skip_field(wire_type, 0, bytes, DecodeContext::default()).map_err(malformed),
-        }
-    }
-
-    /// These checks need the decoded message, because a message can be split into parts that decoding merges.
-    fn check_message(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), Violation> {
-        let descriptor = message.descriptor();
-        if descriptor.full_name() == "google.protobuf.Any" {
-            let any: Any = message.transcode_to().map_err(malformed)?;
-            let name = any.type_url.rsplit('/').next().unwrap_or_default();
-            let content = descriptor.parent_pool().get_message_by_name(name);
-            let content = content.ok_or_else(|| Violation::new("", format!("the schema lacks the type '{name}'")))?;
-            return self.decode(&content, &any.value, depth + 1).map(drop);
-        }
-        if self.required == Required::Enforce {
-            let mut required = descriptor.fields().filter(|field| field.cardinality() == Cardinality::Required);
-            if let Some(field) = required.find(|field| !message.has_field(field)) {
-                return Err(Violation::new(field.name(), "the required field is missing"));
-            }
-        }
-        for (field, value) in message.fields() {
-            self.check_value(value, depth).map_err(|error| within(field.name(), error))?;
-        }
-        for (extension, value) in message.extensions() {
-            self.check_value(value, depth).map_err(|error| within(extension.name(), error))?;
+        } else {
+            return Err(Violation::new(
+                "",
+                format!("the wire type is {}; the schema needs {}", wire_type as u8, wanted as u8),
+            ));
         }
         Ok(())
     }
 
-    fn check_value(&mut self, value: &Value, depth: usize) -> Result<(), Violation> {
-        match value {
-            Value::Message(message) => self.check_message(message, depth + 1),
-            Value::List(list) => list.iter().try_for_each(|value| self.check_value(value, depth)),
-            Value::Map(map) => map.values().try_for_each(|value| self.check_value(value, depth + 1)),
-            _ => Ok(()),
-        }
-    }
-}
-
-/// A field or an extension.
-struct Field {
-    name: String,
-    kind: Kind,
-    wire_type: WireType,
-    is_list: bool,
-}
-
-impl Field {
-    fn find(message: &MessageDescriptor, number: u32) -> Option<Field> {
-        let new = |name: &str, kind: Kind, is_group, is_list| {
-            let wire_type = if is_group { WireType::StartGroup } else { kind.wire_type() };
-            Field { name: name.to_owned(), kind, wire_type, is_list }
+    fn take<'a>(&mut self, wire_type: WireType, bytes: &mut &'a [u8], depth: usize) -> Result<Raw<'a>, Violation> {
+        self.values += 1;
+        check_limit("the number of values in the record", self.values, VALUES_MAX)?;
+        let len = match wire_type {
+            WireType::Varint => return decode_varint(bytes).map(Raw::Number).map_err(malformed),
+            WireType::StartGroup => return self.take_group(bytes, depth + 1).map(Raw::Bytes),
+            WireType::EndGroup => return Err(Violation::new("", "a group ends that has not begun")),
+            WireType::LengthDelimited => {
+                usize::try_from(decode_varint(bytes).map_err(malformed)?).map_err(malformed)?
+            }
+            WireType::ThirtyTwoBit => 4,
+            WireType::SixtyFourBit => 8,
         };
-        match message.get_field(number) {
-            Some(field) => Some(new(field.name(), field.kind(), field.is_group(), field.is_list())),
-            None => message
-                .get_extension(number)
-                .map(|field| new(field.name(), field.kind(), field.is_group(), field.is_list())),
+        let taken = bytes.split_off(..len).ok_or_else(|| Violation::new("", "the value is truncated"))?;
+        Ok(match wire_type {
+            WireType::LengthDelimited => Raw::Bytes(taken),
+            _ => Raw::Number(taken.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte))),
+        })
+    }
+
+    fn take_group<'a>(&mut self, bytes: &mut &'a [u8], depth: usize) -> Result<&'a [u8], Violation> {
+        check_limit("the nesting depth", depth, NESTING_MAX)?;
+        let all = *bytes;
+        loop {
+            let content = &all[..all.len() - bytes.len()];
+            match decode_key(bytes).map_err(malformed)? {
+                (_, WireType::EndGroup) => return Ok(content),
+                (_, wire_type) => _ = self.take(wire_type, bytes, depth)?,
+            }
         }
     }
-}
 
-fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Violation> {
-    let length = usize::try_from(decode_varint(bytes).map_err(malformed)?).map_err(malformed)?;
-    bytes.split_off(..length).ok_or_else(|| Violation::new("", "the value is truncated"))
+    fn message(&mut self, message: &MessageDescriptor, parts: &[Raw<'_>], depth: usize) -> Result<(), Violation> {
+        let (present, start) = (self.scan(message, parts, depth)?, self.json.len());
+        match if self.is_counting { Mapping::Fields } else { Mapping::of(message) } {
+            Mapping::Fields | Mapping::Empty => self.object(|this| this.fields(&present, depth)),
+            Mapping::Wrapper => {
+                let kind = message.get_field(1).expect("a wrapper has it").kind();
+                self.value(&kind, values_of(&present, 1), depth)
+            }
+            Mapping::Any => self.object(|this| this.any(message, &present, depth)),
+            Mapping::Library => {
+                self.is_counting = true;
+                self.fields(&present, depth)?;
+                self.is_counting = false;
+                self.json.truncate(start);
+                let bytes = Vec::from_iter(parts.iter().flat_map(|part| part.bytes()).copied());
+                self.print(DynamicMessage::decode(message.clone(), &*bytes).map_err(malformed)?)
+            }
+        }
+    }
+
+    fn any(&mut self, any: &MessageDescriptor, present: &Present<'_>, depth: usize) -> Result<(), Violation> {
+        let [url, content] = [1, 2].map(|number| Raw::last(values_of(present, number)));
+        let url = std::str::from_utf8(url.bytes()).map_err(malformed)?;
+        if url.is_empty() && content.bytes().is_empty() {
+            return Ok(());
+        }
+        let message = content_type(any, url)?;
+        self.key("@type")?;
+        self.print(url)?;
+        if Mapping::of(&message) != Mapping::Fields {
+            self.key("value")?;
+            return self.message(&message, &[content], depth + 1);
+        }
+        let present = self.scan(&message, &[content], depth + 1)?;
+        self.fields(&present, depth + 1)
+    }
+
+    fn fields(&mut self, present: &Present<'_>, depth: usize) -> Result<(), Violation> {
+        let (own, extensions): (Vec<_>, Vec<_>) =
+            present.values().partition(|(field, _)| matches!(field, Field::Own(_)));
+        for (field, values) in own.into_iter().chain(extensions) {
+            let last = Raw::last(values);
+            let is_zero = last.number() == 0 && last.bytes().is_empty();
+            if values.is_empty() || (is_zero && !field.supports_presence() && !field.is_list() && !field.is_map()) {
+                continue;
+            }
+            self.key(field.json_name())?;
+            self.field(field, values, depth).map_err(|error| within(field.name(), error))?;
+        }
+        Ok(())
+    }
+
+    fn field(&mut self, field: &Field, values: &[Raw<'_>], depth: usize) -> Result<(), Violation> {
+        match field.kind() {
+            Kind::Message(entry) if field.is_map() => self.map(&entry, values, depth + 1),
+            kind if field.is_list() => {
+                self.json.push(b'[');
+                for (index, value) in values.iter().enumerate() {
+                    self.json.extend((index > 0).then_some(b','));
+                    self.value(&kind, &[*value], depth)?;
+                }
+                self.json.push(b']');
+                Ok(())
+            }
+            kind => self.value(&kind, values, depth),
+        }
+    }
+
+    fn map(&mut self, entry: &MessageDescriptor, entries: &[Raw<'_>], depth: usize) -> Result<(), Violation> {
+        let [key_kind, value_kind] = [entry.map_entry_key_field().kind(), entry.map_entry_value_field().kind()];
+        let mut by_key = BTreeMap::new();
+        for one in entries {
+            let (present, start) = (self.scan(entry, &[*one], depth)?, self.json.len());
+            self.value(&key_kind, values_of(&present, 1), depth)?;
+            by_key.insert(self.json.split_off(start), present);
+        }
+        self.object(|this| {
+            for (index, (key, present)) in by_key.iter().enumerate() {
+                let quote: &[u8] = if key.starts_with(b"\"") { b"" } else { b"\"" };
+                this.json.extend((index > 0).then_some(b','));
+                this.json.extend([quote, key, quote, b":"].concat());
+                this.value(&value_kind, values_of(present, 2), depth)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Without values, it is the kind's default.
+    fn value(&mut self, kind: &Kind, values: &[Raw<'_>], depth: usize) -> Result<(), Violation> {
+        let (number, bytes) = (Raw::last(values).number(), Raw::last(values).bytes());
+        let zigzag = |number: u64| (number >> 1).cast_signed() ^ -(number & 1).cast_signed();
+        match kind {
+            Kind::Message(message) => self.message(message, values, depth + 1),
+            Kind::Double => self.print_float(f64::from_bits(number)),
+            Kind::Float => self.print_float(f32::from_bits(number as u32)),
+            Kind::Int32 | Kind::Sfixed32 => self.print(number as i32),
+            Kind::Uint32 | Kind::Fixed32 => self.print(number as u32),
+            Kind::Sint32 => self.print(zigzag(u64::from(number as u32))),
+            Kind::Int64 | Kind::Sfixed64 => self.print(number.cast_signed().to_string()),
+            Kind::Uint64 | Kind::Fixed64 => self.print(number.to_string()),
+            Kind::Sint64 => self.print(zigzag(number).to_string()),
+            Kind::Bool => self.print(number != 0),
+            Kind::String => self.print(std::str::from_utf8(bytes).map_err(malformed)?),
+            Kind::Bytes => self.print(BASE64_STANDARD.encode(bytes)),
+            Kind::Enum(_) if is_null(kind) => self.print(()),
+            Kind::Enum(known) => match known.get_value(number as i32) {
+                Some(value) => self.print(value.name()),
+                None => self.print(number as i32),
+            },
+        }
+    }
+
+    fn object(&mut self, members: impl FnOnce(&mut Decoder) -> Result<(), Violation>) -> Result<(), Violation> {
+        self.json.push(b'{');
+        members(self)?;
+        self.json.push(b'}');
+        Ok(())
+    }
+
+    fn key(&mut self, key: &str) -> Result<(), Violation> {
+        self.json.extend((self.json.last() != Some(&b'{')).then_some(b','));
+        self.print(key)?;
+        self.json.push(b':');
+        Ok(())
+    }
+
+    fn print_float(&mut self, number: impl Serialize + Into<f64> + Copy) -> Result<(), Violation> {
+        match number.into() {
+            f64::INFINITY => self.print("Infinity"),
+            f64::NEG_INFINITY => self.print("-Infinity"),
+            wide if wide.is_nan() => self.print("NaN"),
+            _ => self.print(number),
+        }
+    }
+
+    fn print(&mut self, value: impl Serialize) -> Result<(), Violation> {
+        serde_json::to_writer(&mut self.json, &value).map_err(malformed)?;
+        self.check_size()
+    }
+
+    /// Long names can make the JSON much larger than the record.
+    fn check_size(&self) -> Result<(), Violation> {
+        check_limit("the size of the JSON in bytes", self.json.len(), DECODED_BYTES_MAX)
+    }
 }
 
 fn malformed(error: impl std::error::Error) -> Violation {

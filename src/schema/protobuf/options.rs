@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, Value};
 
+use super::names::declared;
 use super::SCHEMA_BYTES_MAX;
 
 pub(super) struct OptionPrinter {
@@ -34,7 +35,8 @@ impl OptionPrinter {
         let mut fields = Vec::new();
         for (field, value) in message.fields() {
             let kind = field.kind();
-            let name = kind.as_message().filter(|_| field.is_group()).map_or(field.name(), |group| group.name());
+            let name =
+                kind.as_message().filter(|_| field.is_group()).map_or(declared(field.name()), |group| group.name());
             fields.push((name.to_owned(), field.kind(), value));
         }
         for (extension, value) in message.extensions() {

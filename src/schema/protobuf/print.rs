@@ -3,7 +3,7 @@
 //! The registry compares stored texts, so a change to this output gives known schemas new ids.
 //!
 //! Invariant: every message keeps its index, because records name their message by it. Map fields and groups declare
-//! messages implicitly, and these count too.
+//! messages implicitly, and some clients count these too; see `indexes`.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +14,25 @@ use prost_reflect::{
     OneofDescriptor, ServiceDescriptor, Syntax, Value,
 };
 
+use super::names::{camel_case, declared, has_replaced_json_name};
 use super::options::{quote, OptionPrinter};
-use super::{join, SCHEMA_BYTES_MAX};
+use super::{join, ProtobufSchema, Style, SCHEMA_BYTES_MAX};
+
+/// Where map fields and groups stand among the nested messages.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Layout {
+    /// Where they were, since the clients that parse the text with `protoc`'s rules count them.
+    Stored,
+    /// Before all of them, as Confluent's registry prints a schema.
+    Confluent,
+}
 
 /// A result longer than [`SCHEMA_BYTES_MAX`] may be incomplete.
-pub(super) fn file(file: &FileDescriptor, normalize: bool) -> String {
-    let options = OptionPrinter::new(file.parent_pool());
-    let mut printer = Printer { text: String::new(), depth: 0, syntax: file.syntax(), normalize, options };
+pub(super) fn file(schema: &ProtobufSchema, style: Style, layout: Layout) -> String {
+    let file = &schema.file;
+    let (options, syntax) = (OptionPrinter::new(file.parent_pool()), file.syntax());
+    let spelled_out = if style.folds_maps || style.is_level_4 { BTreeSet::new() } else { counted_entries(schema) };
+    let mut printer = Printer { text: String::new(), depth: 0, syntax, style, layout, spelled_out, options };
     printer.header(file);
     // Messages precede enums, because the KafkaJS client takes the first declaration as the record's type.
     let extensions = printer.extensions(file.extensions());
@@ -30,6 +42,18 @@ pub(super) fn file(file: &FileDescriptor, normalize: bool) -> String {
         printer.service(&service);
     }
     printer.text
+}
+
+/// The map entries that were submitted as messages, in those messages where folding them would change an index.
+fn counted_entries(schema: &ProtobufSchema) -> BTreeSet<String> {
+    let mut entries = BTreeSet::new();
+    for message in schema.file.parent_pool().all_messages().filter(|message| message.parent_file() == schema.file) {
+        let nested = Vec::from_iter(message.child_messages().filter(|it| !schema.folded.contains(it.full_name())));
+        if nested.windows(2).any(|pair| pair[0].is_map_entry() && !pair[1].is_map_entry()) {
+            entries.extend(nested.iter().filter(|it| it.is_map_entry()).map(|it| it.full_name().to_owned()));
+        }
+    }
+    entries
 }
 
 /// The oneof that the text declares, as opposed to the one that proto3's `optional` implies.
@@ -70,11 +94,12 @@ impl From<ExtensionDescriptor> for Field {
 
 impl Field {
     /// The map entry or group that this field declares in `scope`.
-    fn implicit_message(&self, scope: &str) -> Option<&MessageDescriptor> {
+    fn implicit_message(&self, scope: &str, spelled_out: &BTreeSet<String>) -> Option<&MessageDescriptor> {
         let message = self.kind.as_message().filter(|message| message.full_name() == join(scope, message.name()))?;
         let is_map = message.is_map_entry()
             && self.proto.label() == Label::Repeated
-            && message.name() == camel_case(&format!("_{}_entry", self.proto.name()));
+            && message.name() == camel_case(&format!("_{}_entry", declared(self.proto.name())))
+            && !spelled_out.contains(message.full_name());
         (is_map || self.proto.r#type() == Type::Group).then_some(message)
     }
 }
@@ -86,12 +111,16 @@ enum Member {
 }
 
 impl Member {
-    fn implicit_messages<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = &'a str> {
+    fn implicit_messages(&self, scope: &str, spelled_out: &BTreeSet<String>) -> Vec<&str> {
         let fields = match self {
             Member::Field(field) | Member::Extension(field) => std::slice::from_ref(field),
             Member::Oneof(_, fields) => fields,
         };
-        fields.iter().filter_map(|field| field.implicit_message(scope)).map(MessageDescriptor::name)
+        fields
+            .iter()
+            .filter_map(|field| field.implicit_message(scope, spelled_out))
+            .map(MessageDescriptor::name)
+            .collect()
     }
 }
 
@@ -99,7 +128,10 @@ struct Printer {
     text: String,
     depth: usize,
     syntax: Syntax,
-    normalize: bool,
+    style: Style,
+    layout: Layout,
+    /// The map entries that are printed as messages.
+    spelled_out: BTreeSet<String>,
     options: OptionPrinter,
 }
 
@@ -124,7 +156,7 @@ impl Printer {
 
     fn ordered<T, K: Ord>(&self, items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
         let mut items: Vec<T> = items.collect();
-        if self.normalize {
+        if self.style.normalize {
             items.sort_by_key(key);
         }
         items
@@ -136,7 +168,11 @@ impl Printer {
             self.line(&format!("package {};", file.package_name()));
         }
         let proto = file.file_descriptor_proto();
-        for (index, path) in self.ordered((0..).zip(&proto.dependency), |(_, path)| *path) {
+        let mut imports = self.ordered((0..).zip(&proto.dependency), |(_, path)| *path);
+        if !self.style.is_level_4 {
+            imports.sort_by_key(|(index, _)| proto.public_dependency.contains(index));
+        }
+        for (index, path) in imports {
             let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
             let weak = if proto.weak_dependency.contains(&index) { "weak " } else { "" };
             self.line(&format!("import {public}{weak}{};", quote(path.as_bytes())));
@@ -157,11 +193,11 @@ impl Printer {
     }
 
     fn members(&self, message: &MessageDescriptor) -> Vec<Member> {
-        let declared =
+        let fields =
             message.descriptor_proto().field.iter().filter_map(|field| message.get_field_by_name(field.name()));
         let mut oneofs = BTreeSet::new();
         let mut members = Vec::new();
-        for field in self.ordered(declared, FieldDescriptor::number) {
+        for field in self.ordered(fields, FieldDescriptor::number) {
             match declared_oneof(&field) {
                 Some(oneof) if oneofs.insert(oneof.name().to_owned()) => {
                     let fields = self.ordered(oneof.fields().map(Field::from), |field| field.proto.number);
@@ -171,17 +207,24 @@ impl Printer {
                 None => members.push(Member::Field(field.into())),
             }
         }
+        // Confluent's Java library prints them last, so that is how many clients send them.
+        if !self.style.is_level_4 {
+            members.sort_by_key(|member| matches!(member, Member::Oneof(..)));
+        }
         members.extend(self.extensions(message.child_extensions()));
         members
     }
 
     /// Prints each message as late as its index allows.
     fn scope(&mut self, scope: &str, members: &[Member], mut messages: impl Iterator<Item = MessageDescriptor>) {
-        let implicit: BTreeSet<_> = members.iter().flat_map(|member| member.implicit_messages(scope)).collect();
+        let implicit: BTreeSet<_> =
+            members.iter().flat_map(|member| member.implicit_messages(scope, &self.spelled_out)).collect();
         let is_explicit = |message: &MessageDescriptor| !implicit.contains(message.name());
         for member in members {
-            for _ in member.implicit_messages(scope) {
-                messages.by_ref().take_while(is_explicit).for_each(|message| self.message(&message));
+            if self.layout == Layout::Stored {
+                for _ in member.implicit_messages(scope, &self.spelled_out) {
+                    messages.by_ref().take_while(is_explicit).for_each(|message| self.message(&message));
+                }
             }
             match member {
                 Member::Field(field) => self.field(scope, field),
@@ -194,7 +237,7 @@ impl Printer {
                 }
             }
         }
-        messages.for_each(|message| self.message(&message));
+        messages.filter(is_explicit).for_each(|message| self.message(&message));
     }
 
     fn message(&mut self, message: &MessageDescriptor) {
@@ -221,15 +264,16 @@ impl Printer {
             Label::Optional => "",
         };
         let tail = format!("= {}{}", proto.number(), bracketed(&self.field_options(field)));
-        match field.implicit_message(scope) {
+        let name = declared(proto.name());
+        match field.implicit_message(scope, &self.spelled_out) {
             Some(group) if proto.r#type() == Type::Group => {
                 self.block(&format!("{label}group {} {tail}", group.name()), |printer| printer.message_body(group));
             }
             Some(entry) => {
                 let types: Vec<_> = entry.descriptor_proto().field.iter().map(type_name).collect();
-                self.line(&format!("map<{}> {} {tail};", types.join(", "), proto.name()));
+                self.line(&format!("map<{}> {name} {tail};", types.join(", ")));
             }
-            None => self.line(&format!("{label}{} {} {tail};", type_name(proto), proto.name())),
+            None => self.line(&format!("{label}{} {name} {tail};", type_name(proto))),
         }
     }
 
@@ -238,7 +282,9 @@ impl Printer {
         if let Some(default) = &field.default {
             options.push(format!("default = {}", self.options.constant(&field.kind, default)));
         }
-        if let Some(name) = field.proto.json_name.as_ref().filter(|name| **name != camel_case(field.proto.name())) {
+        let own = field.proto.name();
+        let is_custom = |name: &&String| **name != camel_case(declared(own)) && !has_replaced_json_name(own);
+        if let Some(name) = field.proto.json_name.as_ref().filter(is_custom) {
             options.push(format!("json_name = {}", quote(name.as_bytes())));
         }
         options.extend(self.options.assignments(&field.options));
@@ -248,7 +294,7 @@ impl Printer {
     /// The ranges include both ends, and do not overlap.
     fn ranges(&mut self, keyword: &str, ranges: impl Iterator<Item = (i32, i32)>) {
         let ranges = self.ordered(ranges, |range| *range);
-        let normalize = self.normalize;
+        let normalize = self.style.normalize;
         for adjacent in ranges.chunk_by(|one, next| normalize && one.1 + 1 == next.0) {
             match (adjacent[0].0, adjacent[adjacent.len() - 1].1) {
                 (first, last) if first == last => self.line(&format!("{keyword} {first};")),
@@ -274,9 +320,9 @@ impl Printer {
         let proto = enumeration.enum_descriptor_proto();
         self.ranges("reserved", proto.reserved_range.iter().map(|range| (range.start(), range.end())));
         self.reserved_names(&proto.reserved_name);
-        let declared = proto.value.iter().filter_map(|value| enumeration.get_value_by_name(value.name()));
+        let values = proto.value.iter().filter_map(|value| enumeration.get_value_by_name(value.name()));
         // The first value is the default, so it stays first.
-        for (_, value) in self.ordered(declared.enumerate(), |(index, value)| (*index > 0, value.number())) {
+        for (_, value) in self.ordered(values.enumerate(), |(index, value)| (*index > 0, value.number())) {
             let options = bracketed(&self.options.assignments(&value.options()));
             self.line(&format!("{} = {}{options};", value.name(), value.number()));
         }
@@ -303,9 +349,4 @@ fn bracketed(options: &[String]) -> String {
         [] => String::new(),
         _ => format!(" [{}]", options.join(", ")),
     }
-}
-
-fn camel_case(name: &str) -> String {
-    let with_previous = name.chars().zip(" ".chars().chain(name.chars())).filter(|(c, _)| *c != '_');
-    with_previous.map(|(c, previous)| if previous == '_' { c.to_ascii_uppercase() } else { c }).collect()
 }

@@ -52,7 +52,7 @@ fn starts_with_meta_option(text: &str) -> bool {
     META_OPTIONS.iter().any(|&(name, _)| text.strip_prefix(name).is_some_and(|rest| rest.starts_with(')')))
 }
 
-pub(super) fn string_length(text: &str, quote: char) -> Option<usize> {
+pub fn string_length(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
     for (at, c) in text.char_indices().skip(1).take_while(|(_, c)| !matches!(c, '\n' | '\0')) {
         if c == quote && !escaped {

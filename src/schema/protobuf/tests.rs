@@ -6,6 +6,9 @@ use rand::{rngs::StdRng, Rng, SeedableRng};
 
 use super::*;
 
+mod indexes;
+mod records;
+
 const ORDER: &str = r#"syntax = "proto3"; package shop; // a comment with a {
     import "google/protobuf/timestamp.proto"; import "google/type/money.proto"; import "confluent/meta.proto";
     option java_package = "com.shop";
@@ -41,6 +44,16 @@ const LEGACY: &str = r#"message M {
     }
     extend M { optional string extra = 100; }"#;
 
+impl ProtobufSchema {
+    fn text(&self, normalize: bool) -> String {
+        self.canonical(Style { normalize, folds_maps: normalize, is_level_4: false })
+    }
+
+    fn json(&self, payload: &[u8]) -> Result<String, Violation> {
+        self.decode(payload).map(|decoded| decoded.json)
+    }
+}
+
 fn parse(text: &str) -> ProtobufSchema {
     ProtobufSchema::parse(text, &[]).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
@@ -63,37 +76,38 @@ fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
 fn canonical_text_has_a_fixed_layout() {
     let expected =
         "syntax = \"proto3\";\npackage p;\n\nmessage M {\n  .p.M b = 2 [deprecated = true];\n  bool a = 1;\n}\n";
-    assert_eq!(proto3("package p;message M{M b=2[deprecated=true];/* /* */bool a=1;}").canonical(false), expected);
+    assert_eq!(proto3("package p;message M{M b=2[deprecated=true];/* /* */bool a=1;}").text(false), expected);
 }
 
 #[test]
 fn text_and_descriptor_have_one_canonical_text_that_loses_nothing() {
     for text in [ORDER, LEGACY] {
-        let original = ProtobufSchema { file: link::Linker::default().link(text).unwrap() };
+        let original = Linker::default().link(text).unwrap();
         assert_eq!(parse(text).file.file_descriptor_proto(), original.file.file_descriptor_proto());
-        for normalize in [false, true] {
-            let canonical = original.canonical(normalize);
-            assert_eq!(parse(&original.serialized()).canonical(normalize), canonical);
-            assert_eq!(parse(&canonical).canonical(false), canonical);
+        for (normalize, is_level_4) in [(false, false), (false, true), (true, false), (true, true)] {
+            let style = Style { normalize, folds_maps: true, is_level_4 };
+            let canonical = original.canonical(style);
+            assert_eq!(parse(&original.serialized()).canonical(style), canonical);
+            assert_eq!(parse(&canonical).canonical(Style { normalize: false, ..style }), canonical);
         }
     }
-    assert!(parse(ORDER).canonical(false).contains(r#"(confluent.field_meta) = { doc: "é \"}\n", params: { key: "a""#));
+    assert!(parse(ORDER).text(false).contains(r#"(confluent.field_meta) = { doc: "é \"}\n", params: { key: "a""#));
 }
 
 #[test]
 fn an_explicit_map_entry_is_a_map() {
     let explicit =
         "message M { repeated AEntry a = 1; message AEntry { option map_entry = true; string key = 1; M value = 2; } }";
-    assert_eq!(proto3(explicit).canonical(false), proto3("message M { map<string, M> a = 1; }").canonical(false));
+    assert_eq!(proto3(explicit).text(false), proto3("message M { map<string, M> a = 1; }").text(false));
 }
 
 #[test]
 fn normalization_ignores_the_order_of_fields_but_not_of_messages() {
     let one = proto3("message M { bool a = 1; bool b = 2; reserved 4, 3; } enum E { Z = 0; A = 1; B = -1; }");
     let other = proto3("enum E { Z = 0; B = -1; A = 1; } message M { reserved 3 to 4; bool b = 2; bool a = 1; }");
-    assert_ne!(one.canonical(false), other.canonical(false));
-    assert_eq!(one.canonical(true), other.canonical(true));
-    assert_ne!(parse("message A {} message B {}").canonical(true), parse("message B {} message A {}").canonical(true));
+    assert_ne!(one.text(false), other.text(false));
+    assert_eq!(one.text(true), other.text(true));
+    assert_ne!(parse("message A {} message B {}").text(true), parse("message B {} message A {}").text(true));
 }
 
 #[test]
@@ -122,10 +136,10 @@ fn built_in_fields_are_numbered_across_types() {
 fn confluents_options_need_no_import_in_any_package() {
     let row = "message Row { int32 n = 1 [(confluent.field_meta) = { params: [{ key: 'k', value: 'int16' }] }]; }";
     for package in ["shop", "io.confluent.shop"] {
-        let stored = proto3(&format!("package {package}; {row}")).canonical(false);
+        let stored = proto3(&format!("package {package}; {row}")).text(false);
         assert!(stored.contains("int16"), "{stored}");
         let imported = proto3(&format!("package {package}; import 'confluent/meta.proto'; {row}"));
-        assert_eq!(stored, imported.canonical(false));
+        assert_eq!(stored, imported.text(false));
     }
 }
 
@@ -147,6 +161,12 @@ fn changes_are_compatible_or_name_the_field_and_rule() {
         bool a = 1; | oneof o { bool a = 1; bool b = 2; } |
         oneof o { bool a = 1; bool b = 2; } | oneof p { bool a = 1; bool b = 2; bool c = 3; } |
         oneof o { bool a = 1; bool b = 2; } | bool a = 1; bool b = 2; |
+        oneof o { bool a = 1; bool b = 2; } | oneof o { bool a = 1; } bool b = 2; |
+        oneof o { bool a = 1; bool b = 2; } | oneof o { bool a = 1; } oneof p { bool b = 2; } |
+        oneof o { bool a = 1; bool b = 2; } | |
+        oneof o { bool a = 1; bool b = 2; } | oneof p { bool a = 1; } | M.b ONEOF_FIELD_REMOVED
+        oneof o { bool a = 1; bool b = 2; } | bool a = 1; | M.b ONEOF_FIELD_REMOVED
+        int32 id = 1; int32 _id = 2; | int32 id = 1; string _id = 2; | M._id FIELD_SCALAR_KIND_CHANGED
         int32 a = 1; | sint32 a = 1; | M.a FIELD_SCALAR_KIND_CHANGED
         int32 a = 1; | string a = 1; | M.a FIELD_SCALAR_KIND_CHANGED
         float a = 1; | double a = 1; | M.a FIELD_SCALAR_KIND_CHANGED
@@ -194,25 +214,27 @@ fn records_round_trip() {
     let order = r#"{"orderId":"7","lines":[{"count":2}],"remark":"","cash":{"units":"3"},"at":"2020-01-02T03:04:05Z","states":["PAID",4],"blobs":{"1":"AP8="}}"#;
     for (text, json) in [(ORDER, order), (LEGACY, r#"{"id":1,"item":[{"e":"B"}],"list":[-1,2],"[extra]":"x"}"#)] {
         let schema = parse(text);
-        assert_eq!(schema.decode(&schema.encode(json, None).unwrap()).unwrap(), json);
+        assert_eq!(schema.json(&schema.encode(json, None).unwrap()).unwrap(), json);
     }
 }
 
 #[test]
 fn message_indexes_count_map_entries_and_survive_normalization() {
-    for schema in [parse(ORDER), parse(&parse(ORDER).canonical(true))] {
+    for schema in
+        [parse(ORDER), parse(unmarked(&parse(ORDER).text(true))), parse(&parse(&parse(ORDER).serialized()).text(false))]
+    {
         for (name, json, payload) in [
             ("Order", r#"{"orderId":"1"}"#, &[0, 8, 1][..]),
             ("shop.Receipt", r#"{"ok":true}"#, &[2, 2, 8, 1]),
             ("Order.Line", r#"{"count":1}"#, &[4, 0, 2, 8, 1]),
         ] {
             assert_eq!(schema.encode(json, Some(name)).unwrap(), payload);
-            assert_eq!(schema.decode(payload).unwrap(), json);
+            assert_eq!(schema.json(payload).unwrap(), json);
         }
-        assert_eq!(schema.decode(&[2, 0]).unwrap(), "{}");
-        assert_eq!(schema.decode(&[8, 1]).unwrap(), r#"{"orderId":"1"}"#, "as KafkaJS writes it");
+        assert_eq!(schema.json(&[2, 0]).unwrap(), "{}");
+        assert_eq!(schema.json(&[8, 1]).unwrap(), r#"{"orderId":"1"}"#, "as KafkaJS writes it");
         for payload in [&[][..], &[1], &[2, 4], &[4, 0]] {
-            assert_refused(schema.decode(payload), "indexes");
+            assert_refused(schema.json(payload), "indexes");
         }
         assert_refused(schema.encode("{}", Some("google.type.Money")), "no message");
     }
@@ -225,9 +247,9 @@ fn errors_in_records_name_the_field() {
     assert_refused(schema.encode(r#"{"colour":1}"#, None), "colour");
     assert_refused(schema.encode("{} {}", None), "trailing");
     assert_refused(parse(LEGACY).encode("{}", None), "id: the required");
-    assert_refused(schema.decode(&[0, 18, 3, 18, 1, 255]), "lines.name: invalid utf-8");
-    assert_refused(schema.decode(&[0, 18, 9]), "lines: the value is truncated");
-    assert_refused(schema.decode(&[0, 10, 0]), "order_id: the wire type");
+    assert_refused(schema.json(&[0, 18, 3, 18, 1, 255]), "lines.name: invalid utf-8");
+    assert_refused(schema.json(&[0, 18, 9]), "lines: the value is truncated");
+    assert_refused(schema.json(&[0, 10, 0]), "order_id: the wire type");
 }
 
 #[test]
@@ -237,9 +259,11 @@ fn invalid_schemas_are_refused_with_the_reason() {
         ("nonsense", "neither"),
         ("message M {\n optional bool a; }", "line 2"),
         ("message M {\n optional Missing a = 1; }", "line 2"),
-        ("import 'absent.proto';", "absent.proto: the import"),
+        ("import 'absent.proto'; message M { optional Absent a = 1; }", "absent.proto: the import"),
+        ("message a-b {}", "only the name of a package"),
+        ("message M { optional bool a_b = 1; optional bool a_b = 2; }", "M.a_b: the name is used twice"),
         ("import public 'default';", "itself"),
-        ("edition = '2023';", "edition"),
+        ("edition = '2023';", "editions are not supported"),
         ("message M { option map_entry = true; }", "M: the map"),
         ("message M { reserved 1 to 5, 3; }", "overlap"),
         ("message M { reserved 2147483647; }", "number"),
@@ -284,14 +308,14 @@ fn public_imports_cannot_multiply() {
 fn records_are_accepted_up_to_the_limits() {
     let schema = proto3("import 'google/protobuf/any.proto'; message M { google.protobuf.Any any = 1; M m = 2; }");
     let json = |depth| nested(r#"{"m":"#, "{}", "}", depth - 1);
-    assert_eq!(schema.decode(&schema.encode(&json(NESTING_MAX), None).unwrap()).unwrap(), json(NESTING_MAX));
+    assert_eq!(schema.json(&schema.encode(&json(NESTING_MAX), None).unwrap()).unwrap(), json(NESTING_MAX));
     assert_refused(schema.encode(&json(NESTING_MAX + 1), None), "limit");
     assert_refused(schema.encode(&json(5000), None), "limit");
     let wrap = |value, _| {
         let any = Any { type_url: "type.googleapis.com/M".to_owned(), value };
         [vec![10], any.encode_length_delimited_to_vec()].concat()
     };
-    let decode = |body| schema.decode(&[vec![0], body].concat());
+    let decode = |body| schema.json(&[vec![0], body].concat());
     assert!(decode((0..31).fold(Vec::new(), wrap)).is_ok());
     assert_refused(decode((0..500).fold(Vec::new(), wrap)), "nesting");
     assert_refused(decode(vec![27; 5000]), "nesting");
@@ -314,11 +338,11 @@ fn damaged_input_is_refused_or_round_trips() {
         let descriptor = BASE64_STANDARD.encode(damage(&schema.file.encode_to_vec()));
         for text in [descriptor, String::from_utf8(damage(LEGACY.as_bytes())).unwrap()] {
             let Ok(accepted) = ProtobufSchema::parse(&text, &[]) else { continue };
-            let stored = parse(&accepted.canonical(true));
-            assert_eq!(stored.canonical(true), accepted.canonical(true), "seed {seed}");
+            let stored = parse(&accepted.text(true));
+            assert_eq!(stored.text(true), accepted.text(true), "seed {seed}");
             assert_eq!(stored.incompatibilities(&accepted), [], "seed {seed}");
         }
-        if let Ok(json) = schema.decode(&damage(&record)) {
+        if let Ok(json) = schema.json(&damage(&record)) {
             assert!(serde_json::from_str::<serde_json::Value>(&json).is_ok(), "seed {seed}");
         }
     }
@@ -365,7 +389,6 @@ fn a_duplicate_key_is_refused_in_any_spelling() {
 fn an_integer_is_exact_or_refused() {
     let schema = proto3(NUMBERS);
     for (json, field) in [
-        (r#"{"theId":9007199254740993.0}"#, "theId"),
         (r#"{"theId":9223372036854775808.0}"#, "theId"),
         (r#"{"by":{"1":-9223372036854775809}}"#, "by.1"),
         (r#"{"list":[1, 18446744073709551616]}"#, "list[1]"),
@@ -374,11 +397,46 @@ fn an_integer_is_exact_or_refused() {
         (r#"{"any":{"theId":1e-999,"@type":"type.googleapis.com/M"}}"#, "any.theId"),
         (r#"{"any":{"value":1e-999,"@type":"type.googleapis.com/google.protobuf.Int64Value"}}"#, "any.value"),
     ] {
-        assert_refused(schema.encode(json, None), &format!("{field}: the number would be rounded"));
+        assert_refused(schema.encode(json, None), &format!("{field}: expected an integer"));
     }
-    let json = r#"{"theId":-9223372036854775807,"list":[18446744073709551615,1.5E18,20.0,-0.0],"real":0.1}"#;
+    let json =
+        r#"{"theId":-9223372036854775807,"list":[18446744073709551615,1.5E18,9007199254740993.0,-0.0],"real":0.1}"#;
     assert_eq!(
-        schema.decode(&schema.encode(json, None).unwrap()).unwrap(),
-        r#"{"theId":"-9223372036854775807","list":["18446744073709551615","1500000000000000000","20","0"],"real":0.1}"#
+        schema.json(&schema.encode(json, None).unwrap()).unwrap(),
+        r#"{"theId":"-9223372036854775807","list":["18446744073709551615","1500000000000000000","9007199254740993","0"],"real":0.1}"#
     );
+}
+
+#[test]
+fn names_that_connect_takes_from_a_database_are_stored_and_told_apart() {
+    for (header, label) in [("syntax = 'proto3';", ""), ("syntax = 'proto3';", "optional"), ("", "optional")] {
+        for package in ["shop", "shop-db.2024.orders", "1st-db.public"] {
+            let names = ["id", "_id", "ID", "line_1", "line1"];
+            let fields =
+                String::from_iter((1..).zip(names).map(|(number, name)| format!("{label} int32 {name} = {number};")));
+            let stored = parse(&format!(
+                "{header} package {package}; message Row {{ {fields} {label} .{package}.Row row = 9; }}"
+            ));
+            let (text, schema) = (stored.text(false), parse(&stored.serialized()));
+            assert!(
+                names.iter().all(|name| text.contains(&format!("int32 {name} = "))) && !text.contains("json"),
+                "{text}"
+            );
+            assert!(text.contains(&format!("package {package};")) && schema.text(false) == text, "{text}");
+            let payload = schema.encode(r#"{"id":1,"_id":2,"ID":3,"line_1":4,"line1":5,"row":{}}"#, None).unwrap();
+            assert_eq!(payload, [0, 8, 1, 16, 2, 24, 3, 32, 4, 40, 5, 74, 0]);
+            assert_eq!(schema.json(&payload).unwrap(), r#"{"id":1,"Id":2,"ID":3,"line_1":4,"line1":5,"row":{}}"#);
+        }
+    }
+}
+
+#[test]
+fn options_and_imports_that_nothing_defines_are_stored_and_ignored() {
+    let text = "syntax = 'proto3'; import 'validate.proto'; message M { int32 n = 1 [(validate.rules).gt = 0]; }";
+    let stored = parse(text).text(false);
+    assert!(stored.ends_with(text) && parse(&stored).text(true) == stored, "{stored}");
+    assert_eq!(parse(&stored).json(&[0, 8, 1]).unwrap(), r#"{"n":1}"#);
+    let user = "import 'm.proto'; message User { optional M m = 1; }";
+    assert!(ProtobufSchema::parse(user, &[Referenced { name: "m.proto", text: &stored }])
+        .is_ok_and(|it| it.verbatim.is_none()));
 }

@@ -42,7 +42,12 @@ impl Validator {
         require(imports.len() == file.dependency.len() && modifiers <= imports.len(), "", "an import is repeated")?;
         let package = file.package();
         if !package.is_empty() {
-            package.split('.').try_fold(String::new(), |scope, part| self.declare(&scope, part, &[]))?;
+            // Kafka Connect names packages after databases, with hyphens and leading digits.
+            let as_identifier =
+                |part: &str| if part.is_empty() { String::new() } else { format!("_{}", part.replace('-', "_")) };
+            package
+                .split('.')
+                .try_fold(String::new(), |scope, part| self.declare(&scope, &as_identifier(part), &[]))?;
         }
         check_options(options!(file))?;
         file.message_type.iter().try_for_each(|message| self.check_message(package, message, 1))?;
@@ -84,9 +89,10 @@ impl Validator {
         for oneof in &message.oneof_decl {
             self.declare(&name, oneof.name(), options!(oneof))?;
         }
-        let mut groups = BTreeSet::new();
+        let (mut groups, mut names) = (BTreeSet::new(), BTreeSet::new());
         for field in message.field.iter().chain(&message.extension) {
             self.check_field(&name, field)?;
+            require(names.insert(field.name()), &join(&name, field.name()), "the name is used twice")?;
             require(field.r#type() != Type::Group || groups.insert(field.type_name()), &name, "a group is used twice")?;
         }
         message.enum_type.iter().try_for_each(|enumeration| self.check_enum(&name, enumeration))?;

@@ -16,6 +16,7 @@ mod access;
 mod command;
 mod consumers_summary;
 mod figures;
+mod leadership;
 #[cfg(not(madsim))]
 mod schema_changes;
 #[cfg(not(madsim))]

@@ -133,7 +133,7 @@ pub enum Cause {
     #[error("the record batch is refused: {0}")]
     Packed(#[from] PackedError),
     #[error("topic {topic:?} is compacted, so every record needs a key")]
-    KeyMissing { topic: String },
+    KeyMissing { topic: String, records: Vec<u32> },
     /// There is no such topic.
     #[error("there is no topic {:?}; {}", .0, advice_for_unknown(.0))]
     UnknownTopic(String),

@@ -15,6 +15,11 @@ impl Service {
         self.router().catalog().supports(level)
     }
 
+    /// The same, but first waits briefly for a new cluster to reach its level. It needs no majority.
+    pub async fn will_support(&self, level: Level) -> bool {
+        self.supports(level) || self.is_new_cluster() && self.router().await_level(level).await.is_ok()
+    }
+
     /// A new cluster starts at the first level, like one that is being upgraded from 0.1.0, but all its nodes run this
     /// release.
     pub(super) fn is_new_cluster(&self) -> bool {

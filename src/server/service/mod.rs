@@ -60,7 +60,7 @@ pub use monitoring::{
     PartitionPlacement, PeerTiming, Problem, ProblemKind, RecentEvent, Scope, Severity, StatusReport, StoredTopic,
     TopicFigures, TopicHere, TopicPlacement,
 };
-pub use nodes::Nodes;
+pub use nodes::{Election, Nodes, Quorum, QuorumMember, Reassignment};
 pub use quotas::{QuotaShare, Quotas};
 pub use reads::{Found, Position, ReadAnswer, ReadRequest, ReadRoutes, Reads, CONFIRMATIONS_AT_ONCE};
 pub use recovery::{Recovery, RecoveryPlan};

@@ -11,6 +11,7 @@
 //! - `nodes`: joins, removes and replaces nodes.
 //! - [`placement`]: chooses the nodes for a new partition.
 //! - `unreachable`: keeps new partitions available while nodes are down.
+//! - `order`: the order in which Kafka's clients see replicas.
 //! - [`plan`]: a group's target replicas.
 //! - [`balance`]: decides which groups should move, and where.
 //! - [`names`]: validates topic names.
@@ -44,6 +45,7 @@ mod kept;
 mod kinds;
 pub(crate) mod names;
 mod nodes;
+mod order;
 pub(crate) mod placement;
 pub mod plan;
 mod proposals;

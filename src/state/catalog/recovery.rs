@@ -288,6 +288,7 @@ impl Catalog {
         placement::subtract(loads, lost.preferred(), &lost.nodes());
         placement::add(loads, Some(node), &[node]);
         self.moving.remove(&group);
+        self.orders.remove(&group);
         self.partitions.remove(&group);
         self.partitions.insert(successor, Arc::new(partition));
         self.end_succession(group);

@@ -63,6 +63,7 @@ impl Catalog {
             nodes: SharedMap::default(),
             partitions: SharedMap::default(),
             moving: SharedMap::default(),
+            orders: SharedMap::default(),
             loads: Arc::default(),
             events: SharedMap::default(),
             coming: Arc::default(),

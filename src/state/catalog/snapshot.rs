@@ -97,6 +97,7 @@ const LEN_MAX: usize = 1
     + 1 // the mark of backups
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
+    + super::order::LEN_MAX
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
     + (1 + 2)
     + (1 + 4 + NODES_MAX * 4)
@@ -121,6 +122,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_orders(into);
         self.encode_backup_mark(into);
         self.encode_sections(into);
         self.access.encode(into);
@@ -357,6 +359,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        catalog.decode_orders(&mut reader)?;
         let is_marked = Catalog::decode_backup_mark(&mut reader);
         catalog.decode_sections(&mut reader)?;
         catalog.decode_access(&mut reader, is_marked)?;

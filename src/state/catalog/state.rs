@@ -131,6 +131,7 @@ impl StateMachine for CatalogMachine {
                 Some(super::zones::KIND_LEADERS) => catalog.set_leader_zones(command),
                 Some(super::quotas::KIND) => catalog.set_quotas(command),
                 Some(super::unreachable::KIND) => catalog.apply_avoiding(command),
+                Some(super::order::KIND) => catalog.set_order(command),
                 _ => Err(Rejection::Malformed),
             },
             Ok(command) => catalog.decide(command, &[]),
@@ -147,6 +148,7 @@ impl StateMachine for CatalogMachine {
             return super::rehearsal::LEVEL;
         }
         match _snapshot.first() {
+            Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
             Some(&access::BACKUP_MARK) => access::LEVEL_OF_BACKUPS,
             Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,
             Some(&access::KIND_WITH_ORDER) => access::LEVEL_OF_ORDER,
@@ -497,6 +499,7 @@ impl Catalog {
             if let Some(partition) = self.partitions.remove(group) {
                 placement::subtract(loads, partition.preferred(), &partition.nodes());
                 self.moving.remove(group);
+                self.orders.remove(group);
             }
         }
         self.record(Change::TopicDeleted { topic: topic.id, name: topic.name.clone() });

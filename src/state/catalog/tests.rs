@@ -94,6 +94,15 @@ impl Story {
     }
 
     /// A cluster of that many founders.
+    pub(super) fn of_level_5(nodes: u32) -> Story {
+        let mut story = Story::of(nodes);
+        for id in 1..=nodes {
+            story
+                .done(CatalogCommand::RegisterNode(NodeRegistration { version: "0.5.0 level 5/5".into(), ..node(id) }));
+        }
+        story
+    }
+
     pub(super) fn of(nodes: u32) -> Story {
         let mut story = Story { machine: CatalogMachine::new(), index: 1 };
         story.done(genesis(nodes));

@@ -67,20 +67,11 @@ impl Catalog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::tests::{alter, create, node, Story};
-    use crate::catalog::{CatalogCommand, ConfigureTopic, NodeRegistration, TopicKind};
+    use crate::catalog::tests::{alter, create, Story};
+    use crate::catalog::{CatalogCommand, ConfigureTopic, TopicKind};
     use balsa_common::ids::{Revision, TopicId};
     use balsa_common::results::CommandResult;
     use balsa_group::machine::Command;
-
-    fn of_level_5(nodes: u32) -> Story {
-        let mut story = Story::of(nodes);
-        for id in 1..=nodes {
-            story
-                .done(CatalogCommand::RegisterNode(NodeRegistration { version: "0.5.0 level 5/5".into(), ..node(id) }));
-        }
-        story
-    }
 
     /// Returns the initial replicas of all partitions.
     fn placed(story: &mut Story, up: &[u32], proposal: Proposal<Revision>) -> Vec<Vec<u32>> {
@@ -93,7 +84,7 @@ mod tests {
     fn every_new_partition_has_a_majority_on_the_nodes_that_are_up() {
         let up = [1, 3, 5];
         for replication in 1..=5 {
-            let mut story = of_level_5(5);
+            let mut story = Story::of_level_5(5);
             let configure = ConfigureTopic { name: "b".into(), ..ConfigureTopic::default() };
             let (topic, kind) = (TopicId([9; 16]), TopicKind::Keys);
             placed(&mut story, &up, create("a", 10, replication).change());
@@ -113,14 +104,14 @@ mod tests {
     fn a_node_that_is_down_gets_its_usual_replicas_where_the_others_have_a_majority() {
         let create = || create("a", 10, 3).change();
         assert_eq!(
-            placed(&mut of_level_5(5), &[1, 2, 3, 4], create()),
-            placed(&mut of_level_5(5), &[1, 2, 3, 4, 5], create())
+            placed(&mut Story::of_level_5(5), &[1, 2, 3, 4], create()),
+            placed(&mut Story::of_level_5(5), &[1, 2, 3, 4, 5], create())
         );
     }
 
     #[test]
     fn a_partition_has_all_its_replicas_even_if_too_few_nodes_are_up() {
-        for nodes in placed(&mut of_level_5(5), &[4], create("a", 5, 3).change()) {
+        for nodes in placed(&mut Story::of_level_5(5), &[4], create("a", 5, 3).change()) {
             assert!(nodes.len() == 3 && nodes.contains(&4), "{nodes:?}");
         }
     }
@@ -132,13 +123,16 @@ mod tests {
             story.machine.catalog().placed_among(&up.iter().copied().map(NodeId).collect(), plain.change()).command
         };
         assert_eq!(sent(Story::of_level_3(2), &[1]), plain.encode());
-        assert_eq!(sent(of_level_5(2), &[1, 2]), plain.encode());
-        let command = sent(of_level_5(2), &[1]);
+        assert_eq!(sent(Story::of_level_5(2), &[1, 2]), plain.encode());
+        let command = sent(Story::of_level_5(2), &[1]);
         assert_eq!(command, b"\x72\x01\0\0\0\x02\0\0\0\x44\x01\0a\x01\x02\0\0\0"[..]);
         assert!(avoids_nodes(&command) && !avoids_nodes(&plain.encode()));
         assert!(CatalogCommand::level_of(&command) == Some(Level(5)) && CatalogCommand::adds_data(&command));
         for len in 0..command.len() {
-            assert_eq!(of_level_5(2).apply(&command.slice(..len)), CommandResult::Rejected(Rejection::Malformed));
+            assert_eq!(
+                Story::of_level_5(2).apply(&command.slice(..len)),
+                CommandResult::Rejected(Rejection::Malformed)
+            );
         }
     }
 }

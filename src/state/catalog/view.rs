@@ -303,6 +303,8 @@ pub struct Catalog {
     pub(super) tls: Arc<BTreeMap<NodeId, TlsMode>>,
     pub(super) recoveries: Arc<Recoveries>,
     pub(super) sections: Arc<Sections>,
+    /// See `order`. Invariant: of existing partitions, and none is ascending.
+    pub(super) orders: SharedMap<GroupId, Arc<[u8]>>,
     /// See `rehearsal`.
     #[cfg(planted)]
     pub(super) rehearsed: std::collections::BTreeSet<NodeId>,

@@ -115,7 +115,7 @@ async fn the_log_names_who_asked_for_what_is_not_served() {
             of_librdkafka(METADATA, 99),
             "Metadata version 99 is not supported (supported: 0 to 13); client id \"rdkafka\"",
         ),
-        (1, of_librdkafka(43, 1), "ElectLeaders version 1 is not supported; client id \"rdkafka\""),
+        (1, of_librdkafka(57, 1), "UpdateFeatures version 1 is not supported; client id \"rdkafka\""),
         (2, of_librdkafka(METADATA, 4), "cannot parse Metadata version 4"),
     ] {
         for _ in 0..2 {

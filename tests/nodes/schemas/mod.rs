@@ -4,6 +4,7 @@ mod api;
 mod cli;
 mod durability;
 mod isolation;
+mod migration;
 mod page;
 mod permissions;
 mod restore;

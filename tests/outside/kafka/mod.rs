@@ -5,6 +5,7 @@ mod connect;
 mod logins;
 mod logs;
 mod one_address;
+mod operators;
 mod scenarios;
 mod side_by_side;
 mod under_load;

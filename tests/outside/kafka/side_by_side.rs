@@ -2,17 +2,25 @@
 
 use super::clients::work_of;
 use crate::support::{free_address, in_repository, tools, wait_up_to, Cluster, Scratch, TIMEOUT};
+use balsa::server::service::consumers::subscribers::TopicPattern;
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-struct Original {
+pub struct Original {
     program: PathBuf,
     work: PathBuf,
 }
 
 impl Original {
-    fn command(&self, words: &[&str]) -> Command {
+    pub fn installed() -> Original {
+        let original = Original { program: in_repository("tests/kafka/original/run"), work: work_of("original") };
+        let _lock = tools::lock(&original.work);
+        assert!(original.command(&["install"]).status().expect("it runs").success());
+        original
+    }
+
+    pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.arg(&self.work).args(words).stdin(Stdio::null());
         command
@@ -42,13 +50,7 @@ impl Drop for Running {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Maven; run: cargo test --test outside -- --ignored"]
 async fn requests_have_the_outcome_that_they_have_with_kafka() {
-    let work = work_of("original");
-    let program = in_repository("tests/kafka/original/run");
-    let original = Original { program, work };
-    let lock = tools::lock(&original.work);
-    assert!(original.command(&["install"]).status().expect("it runs").success());
-    drop(lock);
-
+    let original = Original::installed();
     let scratch = Scratch::new("kafka-original");
     let (address, controller) = (free_address(), free_address().port().to_string());
     let dir = scratch.0.join("kafka");
@@ -72,4 +74,20 @@ async fn requests_have_the_outcome_that_they_have_with_kafka() {
         assert_eq!(theirs, ours);
     }
     assert_eq!(theirs.len(), ours.len());
+}
+
+#[test]
+#[ignore = "needs Maven; run: cargo test --test outside -- --ignored"]
+fn topic_patterns_mean_what_they_mean_to_kafka() {
+    let names = ["a", "A", "b", "k", "K", "S", "1", "-", "_", "aa", "ab", "a.", "a-b", "b_1", "Ab", "aab"];
+    let (mut wrong, mut matching) = (Vec::new(), 0);
+    for line in Original::installed().run("Patterns", &names.join(",")) {
+        let (theirs, pattern) = line.split_once(' ').expect("a verdict");
+        let verdicts = |pattern: TopicPattern| names.map(|name| if pattern.matches(name) { "1" } else { "0" }).concat();
+        let ours = TopicPattern::new(pattern).map_or("invalid".into(), verdicts);
+        matching += usize::from(theirs.contains('1'));
+        wrong.extend((ours != theirs).then(|| format!("{pattern}: {ours}, not {theirs}")));
+    }
+    assert!(wrong.is_empty(), "{} differ: {:#?}", wrong.len(), &wrong[..wrong.len().min(40)]);
+    assert!(matching > 10_000, "only {matching} patterns match a name");
 }

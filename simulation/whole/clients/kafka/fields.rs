@@ -30,7 +30,7 @@ macro_rules! plain {
     ($($type:ty),*) => { $(impl Counted for $type {})* };
 }
 
-plain!(bool, i8, i16, i32, i64, [u8; 16], String, Bytes, Batches, RecordsTopic, OffsetsTopic);
+plain!(bool, i8, i16, u16, i32, i64, [u8; 16], String, Bytes, Batches, RecordsTopic, OffsetsTopic);
 
 impl<T: Counted> Counted for Vec<T> {
     fn list(counters: &mut BTreeSet<&'static str>) {
@@ -106,6 +106,9 @@ mod quotas;
 #[path = "../../../../src/kafka/messages/records.rs"]
 mod records;
 #[allow(unused_imports)]
+#[path = "../../../../src/kafka/messages/replicas.rs"]
+mod replicas;
+#[allow(unused_imports)]
 #[path = "../../../../src/kafka/messages/share_groups.rs"]
 mod share_groups;
 #[allow(unused_imports)]
@@ -154,7 +157,12 @@ requests! {
     DELETE_ACLS: DeleteAclsRequest => DeleteAclsResponse,
     DESCRIBE_CONFIGS: DescribeConfigsRequest => DescribeConfigsResponse,
     ALTER_CONFIGS: AlterConfigsRequest => AlterConfigsResponse,
+    ALTER_REPLICA_LOG_DIRS: AlterLogDirsRequest => AlterLogDirsResponse,
     DESCRIBE_LOG_DIRS: DescribeLogDirsRequest => DescribeLogDirsResponse,
+    ELECT_LEADERS: ElectLeadersRequest => ElectLeadersResponse,
+    ALTER_PARTITION_REASSIGNMENTS: AlterReassignmentsRequest => AlterReassignmentsResponse,
+    LIST_PARTITION_REASSIGNMENTS: ListReassignmentsRequest => ListReassignmentsResponse,
+    DESCRIBE_QUORUM: DescribeQuorumRequest => DescribeQuorumResponse,
     SASL_AUTHENTICATE: SaslAuthenticateRequest => SaslAuthenticateResponse,
     CREATE_PARTITIONS: CreatePartitionsRequest => CreatePartitionsResponse,
     DELETE_GROUPS: DeleteGroupsRequest => DeleteGroupsResponse,

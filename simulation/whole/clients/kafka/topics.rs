@@ -77,6 +77,7 @@ async fn life_of_topic(client: &mut Client, name: &str) -> Option<()> {
     };
     add_partitions(client, at, name, &by_id).await?;
     configure(client, at, name).await?;
+    reassign(client, at, name).await?;
     let topics = Some(vec![DescribeLogDirsTopic { topic: name.into(), partitions: vec![1] }]);
     let dirs = at.ask(&DescribeLogDirsRequest { topics }).await?.results;
     let mut listed = dirs.iter().flat_map(|dir| &dir.topics);
@@ -88,6 +89,37 @@ async fn life_of_topic(client: &mut Client, name: &str) -> Option<()> {
     let request = DeleteTopicsRequest { topics, topic_names: vec![name.into()], timeout_ms: 3_000 };
     done(at.ask(&request).await?.responses[0].error_code)?;
     expect_partitions(client, at, &metadata_of(name), 0).await
+}
+
+/// Reverses the order of a partition's replicas, and elects the new first one. The balancer may undo that at any time.
+async fn reassign(client: &mut Client, at: &mut Connection, name: &str) -> Option<()> {
+    let mut replicas = at.ask(&metadata_of(name)).await?.topics.pop()?.partitions.pop()?.replica_nodes;
+    replicas.reverse();
+    let partitions = vec![ReassignablePartition { partition_index: 1, replicas: Some(replicas) }];
+    let topics = vec![ReassignableTopic { name: name.into(), partitions }];
+    at.ask(&AlterReassignmentsRequest { timeout_ms: 3_000, allow_replication_factor_change: false, topics }).await?;
+
+    let topics = vec![AlterableLogDirTopic { name: name.into(), partitions: vec![1] }];
+    at.ask(&AlterLogDirsRequest { dirs: vec![AlterableLogDir { path: "balsa".into(), topics }] }).await?;
+
+    let topics = Some(vec![ListReassignmentsTopic { name: name.into(), partition_indexes: vec![1] }]);
+    let moving = at.ask(&ListReassignmentsRequest { timeout_ms: 3_000, topics }).await?.topics;
+    let is_asked = moving.iter().all(|it| it.name == name && it.partitions.iter().all(|one| one.partition_index == 1));
+    client.expect(rule::AS_MODELLED, is_asked, || format!("asks for the move of {name}/1, and is told {moving:?}"));
+
+    let (election_type, partitions) = (client.rng.gen_range(0..=1), vec![1]);
+    let topic_partitions = Some(vec![ElectionTopic { topic: name.into(), partitions }]);
+    at.ask(&ElectLeadersRequest { election_type, topic_partitions, timeout_ms: 3_000 }).await?;
+
+    let partitions = vec![QuorumPartition { partition_index: client.rng.gen_range(0..=1) }];
+    let topics = vec![QuorumTopic { topic_name: "__cluster_metadata".into(), partitions }];
+    let described = at.ask(&DescribeQuorumRequest { topics }).await?;
+    for quorum in described.topics.iter().flat_map(|topic| &topic.partitions) {
+        let is_sound = quorum.current_voters.iter().all(|voter| voter.log_end_offset <= quorum.high_watermark);
+        let is_known = (quorum.partition_index == 0) == (quorum.error_code == errors::NONE);
+        client.expect(rule::AS_MODELLED, is_sound && is_known, || format!("is told of the quorum {quorum:?}"));
+    }
+    Some(())
 }
 
 async fn look_at_cluster(client: &mut Client, at: &mut Connection) -> Option<()> {

@@ -1,4 +1,4 @@
-//! Seeded schemas and records. The oracle is the validator on the original text, which bypasses the graph.
+//! Seeded schemas and records. The oracle is the `boon` crate, which gets the original text.
 
 use super::{schema, DRAFT_2020, DRAFT_7};
 use rand::rngs::StdRng;
@@ -6,7 +6,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use serde_json::{json, Value};
 
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 100;
 const NAMES: &[&str] = &["a", "b", "ab"];
 
 fn pick(rng: &mut StdRng, words: &[&'static str]) -> &'static str {
@@ -90,8 +90,8 @@ fn a_compatible_reader_accepts_every_record_of_the_writer() {
             assert_eq!(first.encode(&record.to_string()).is_ok(), *valid, "seed {seed}: {record} in {}", first.compact);
         }
         for (reader, read) in &variants {
-            assert_eq!(reader.incompatibilities(reader), [], "seed {seed}");
-            for (writer, written) in variants.iter().filter(|(writer, _)| reader.incompatibilities(writer).is_empty()) {
+            assert_eq!(reader.conflicts(reader), [], "seed {seed}");
+            for (writer, written) in variants.iter().filter(|(writer, _)| reader.conflicts(writer).is_empty()) {
                 let lost = (0..records.len()).find(|at| written[*at] && !read[*at]).map(|at| &records[at]);
                 assert_eq!(lost, None, "seed {seed}: {} reads {}", reader.compact, writer.compact);
                 widened += u64::from(read != written);

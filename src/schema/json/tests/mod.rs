@@ -8,6 +8,12 @@ use serde_json::{json, Value};
 const DRAFT_7: &str = "http://json-schema.org/draft-07/schema#";
 const DRAFT_2020: &str = "https://json-schema.org/draft/2020-12/schema";
 
+impl JsonSchema {
+    fn conflicts(&self, writer: &JsonSchema) -> Vec<Violation> {
+        self.incompatibilities(writer, &Interrupt::default())
+    }
+}
+
 fn schema(value: &Value) -> JsonSchema {
     JsonSchema::parse(&value.to_string(), &[]).unwrap_or_else(|error| panic!("{value}: {error}"))
 }
@@ -28,8 +34,8 @@ fn a_reader_may_be_wider_than_the_writer_but_not_narrower() {
                 value["$schema"] = json!(draft);
                 schema(&value)
             });
-            assert_eq!(wide.incompatibilities(&narrow), [], "{line}");
-            let found = narrow.incompatibilities(&wide);
+            assert_eq!(wide.conflicts(&narrow), [], "{line}");
+            let found = narrow.conflicts(&wide);
             let expected = match cells[3..] {
                 [field, rule] => found.first().is_some_and(|first| first.field == field && first.rule.contains(rule)),
                 _ => found.is_empty(),
@@ -43,7 +49,7 @@ fn a_reader_may_be_wider_than_the_writer_but_not_narrower() {
 fn a_large_union_of_events_can_grow() {
     let event = |kind| json!({"type": "object", "properties": {"kind": {"const": kind}, "at": {"type": "string"}}});
     let union = |count| schema(&json!({"oneOf": (0..count).map(event).collect::<Value>()}));
-    assert_eq!(union(101).incompatibilities(&union(100)), []);
+    assert_eq!(union(101).conflicts(&union(100)), []);
 }
 
 #[test]
@@ -54,8 +60,8 @@ fn references_are_found_by_name_or_id_and_are_compared() {
             let root = json!({"$id": "urn:order", "properties": {"price": {"$ref": target}}}).to_string();
             JsonSchema::parse(&root, &[Referenced { name: "price.json", text: &price }]).unwrap()
         });
-        assert_eq!(wide.incompatibilities(&narrow), []);
-        assert_eq!(narrow.incompatibilities(&wide)[0].field, "price");
+        assert_eq!(wide.conflicts(&narrow), []);
+        assert_eq!(narrow.conflicts(&wide)[0].field, "price");
         assert_eq!(narrow.encode(r#"{"price":1.5}"#).unwrap_err().field, "price");
     }
 }
@@ -91,23 +97,22 @@ fn invalid_and_oversized_schemas_are_refused() {
 fn deep_and_exponential_checks_are_refused() {
     let [narrow, wide] = [1, 2].map(|maximum| chain(150, 1, json!({"maximum": maximum})));
     assert!(narrow.encode("3").unwrap_err().rule.contains("depth"));
-    assert!(narrow.incompatibilities(&wide)[0].rule.contains("depth"));
+    assert!(narrow.conflicts(&wide)[0].rule.contains("depth"));
     assert!(chain(30, 2, json!(false)).encode("3").unwrap_err().rule.contains("steps"));
     let union = json!({"anyOf": [{"pattern": "a".repeat(4000)}, {"pattern": "b".repeat(4000)}]});
     let cases = schema(&json!({"allOf": vec![union; 30]}));
-    assert!(schema(&json!({"maxLength": 1})).incompatibilities(&cases)[0].rule.contains("steps"));
+    assert!(schema(&json!({"maxLength": 1})).conflicts(&cases)[0].rule.contains("steps"));
 }
 
 #[test]
 fn the_deepest_allowed_input_fits_the_stack() {
     let nested = |last| schema(&(1..NESTING_MAX).fold(last, |inner, _| json!({"additionalProperties": inner})));
     let [narrow, wide] = [1, 2].map(|maximum| nested(json!({"maximum": maximum})));
-    assert_eq!(wide.incompatibilities(&narrow), []);
+    assert_eq!(wide.conflicts(&narrow), []);
     let record = |depth| (0..depth).fold(json!(2), |inner, _| json!({"a": inner})).to_string();
     assert_eq!(narrow.encode(&record(63)).unwrap_err().field, ["a"; 63].join("."));
     let tree = schema(&json!({"type": "object", "properties": {"a": {"$ref": "#"}}}));
-    assert_eq!(tree.encode(&record(36)).unwrap_err().field, ["a"; 36].join("."));
-    assert!(tree.encode(&record(37)).unwrap_err().rule.contains("depth"));
+    assert_eq!(tree.encode(&record(64)).unwrap_err().field, ["a"; 64].join("."));
 }
 
 #[test]
@@ -144,7 +149,7 @@ fn draft_4_has_boolean_exclusive_bounds() {
 
 #[test]
 fn an_unsupported_pattern_prevents_only_encoding() {
-    let error = schema(&json!({"pattern": "^(?!a)"})).encode("1").unwrap_err();
+    let error = schema(&json!({"pattern": "^(?!a)"})).encode(r#""b""#).unwrap_err();
     assert!(error.rule.contains("^(?!a)"), "{error}");
 }
 
@@ -163,4 +168,47 @@ fn a_large_integer_keeps_its_digits() {
     for number in ["9007199254740993.0", "-9223372036854775809"] {
         assert_eq!(schema(&json!({"type": "integer"})).encode(number).unwrap(), number.as_bytes());
     }
+}
+
+#[test]
+fn what_confluent_does_not_look_at_is_no_error() {
+    for value in [
+        json!({"id": "#node", "type": "object", "properties": {"a": {"$ref": "#node"}}}),
+        json!({"$defs": {"description": "parts"}, "properties": {"a": {"type": "object"}}}),
+        json!({"definitions": {"old": {"$ref": "#/definitions/gone"}}, "properties": {"a": {"type": "object"}}}),
+        json!({"properties": {"a": {"allOf": [{"$ref": DRAFT_7}, {"type": "object"}]}}}),
+        json!({"$id": "urn:shop:order", "properties": {"a": {"$id": "/properties/a", "type": "object"}}}),
+    ] {
+        assert!(
+            schema(&value).encode(r#"{"a":{}}"#).is_ok() && schema(&value).encode(r#"{"a":1}"#).is_err(),
+            "{value}"
+        );
+    }
+    for (target, lacks_reference) in [("#/definitions/gone", false), ("other.json", true)] {
+        let used = json!({"$ref": "#/definitions/old", "definitions": {"old": {"$ref": target}}});
+        let violation = JsonSchema::parse(&used.to_string(), &[]).err().expect(target);
+        assert_eq!(violation.lacks_reference, lacks_reference, "{target}");
+    }
+}
+
+#[test]
+fn a_record_can_meet_a_hundred_patterns_with_unicode_classes() {
+    let names = || (0..100).map(|number| format!("p{number}"));
+    let pattern = |name: &str| json!({"pattern": format!(r"^[\p{{L}}\p{{N}} ]{{1,255}}$|^{name}!")});
+    let schema = schema(&json!({"properties": names().map(|name| (name.clone(), pattern(&name))).collect::<Value>()}));
+    let record = |text: &str| names().map(|name| (name, text)).collect::<Value>().to_string();
+    assert!(schema.encode(&record(&"Å".repeat(255))).is_ok());
+    assert!(schema.encode(&record(&"Å".repeat(256))).unwrap_err().rule.contains("pattern"));
+}
+
+#[test]
+fn matching_a_pattern_counts_as_the_work_that_it_is_and_can_be_interrupted() {
+    let [reader, writer] = ["integer", "string"].map(|kind| {
+        let patterns: Value = (0..200).map(|number| (format!("(a*){{190}}b{number}"), json!({"type": kind}))).collect();
+        schema(&json!({"patternProperties": patterns, "properties": {"a".repeat(1000): {}}}))
+    });
+    assert!(reader.conflicts(&writer)[0].rule.contains("steps"));
+    assert!(reader.incompatibilities(&writer, &Interrupt::when(|| true))[0].rule.contains("interrupted"));
+    let slow = schema(&json!({"pattern": "(a*){5000}b"}));
+    assert!(slow.encode(&json!("a".repeat(10_000)).to_string()).unwrap_err().rule.contains("steps"));
 }

@@ -5,12 +5,28 @@
 //! ```
 
 use super::subscribers::TopicShare;
+use balsa_state::consumers::Generation;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::collections::BTreeSet;
 
 /// The partitions of an assignment. Other kinds of groups write something else: nothing is found in that.
 #[must_use]
 pub fn assigned(assignment: &Bytes) -> Vec<(String, u32)> {
     read(assignment.clone()).unwrap_or_default()
+}
+
+/// The topics that a generation's members subscribe to or are assigned. `None` if their encoding is unknown.
+pub(super) fn topics_read(generation: &Generation) -> Option<BTreeSet<String>> {
+    let mut topics = BTreeSet::new();
+    for member in &generation.members {
+        if !member.assignment.is_empty() {
+            topics.extend(read(member.assignment.clone())?.into_iter().map(|(topic, _)| topic));
+        }
+        let mut subscription = member.brought.get(2..).unwrap_or_default();
+        let count = subscription.try_get_i32().unwrap_or_default();
+        topics.extend((0..count).map_while(|_| read_name(&mut subscription)));
+    }
+    Some(topics)
 }
 
 pub(super) fn encode_assignment(topics: &[TopicShare]) -> Bytes {
@@ -40,12 +56,16 @@ fn put_name(into: &mut BytesMut, name: &str) {
     into.put_slice(name.as_bytes());
 }
 
+fn read_name(from: &mut impl Buf) -> Option<String> {
+    let len = usize::try_from(from.try_get_i16().ok()?).ok().filter(|len| *len <= from.remaining())?;
+    String::from_utf8(from.copy_to_bytes(len).into()).ok()
+}
+
 fn read(mut from: Bytes) -> Option<Vec<(String, u32)>> {
     let mut partitions = Vec::new();
     from.try_get_i16().ok()?;
     for _ in 0..from.try_get_i32().ok()? {
-        let len = usize::try_from(from.try_get_i16().ok()?).ok().filter(|len| *len <= from.len())?;
-        let topic = String::from_utf8(from.split_to(len).into()).ok()?;
+        let topic = read_name(&mut from)?;
         for _ in 0..from.try_get_i32().ok()? {
             partitions.push((topic.clone(), u32::try_from(from.try_get_i32().ok()?).ok()?));
         }

@@ -32,6 +32,7 @@ use crate::hop::Hop;
 use crate::router::Router;
 use balsa_client::Leader;
 use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::TopicId;
 use balsa_common::ids::{GroupId, Offset};
 use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use balsa_common::results::Rejection;
@@ -41,7 +42,9 @@ use balsa_state::consumers::{ConsumersCommand, Generation, OffsetCommit, NO_OFFS
 use shard::GroupShard;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::LazyLock;
 use std::time::Duration;
+use subscribers::TopicPattern;
 
 /// How the topic is called in errors.
 const CONSUMERS: &str = "the consumer offsets log";
@@ -330,14 +333,31 @@ impl ConsumerGroups<'_> {
             // It would take a topic for the one that had its name before.
             self.service.newest_catalog().await.map_err(ServiceError::from)?;
         }
+        // A name can mean an earlier topic only to a member that reads it.
+        let catalog = self.router.catalog();
+        let pattern = LazyLock::new(|| TopicPattern::new(&subscriber.as_ref()?.selection.pattern).ok());
+        let read = LazyLock::new(|| known.and_then(|group| assignment::topics_read(&group.generation)));
+        let is_read = |topic: &Topic| match &subscriber {
+            Some(member) => {
+                let may_be_it = |held: &TopicId| *held == topic.id || catalog.topic_by_id(*held).is_none();
+                member.selection.names.contains(&topic.name)
+                    || member.partitions.keys().any(|(held, _)| may_be_it(held))
+                    || pattern.as_ref().is_some_and(|pattern| pattern.matches(&topic.name))
+            }
+            None => read.as_ref().is_none_or(|read| read.contains(&*topic.name)),
+        };
         let (mut committed, mut new) = (Vec::new(), Vec::new());
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
             committed.push(match self.service.target_for(Operation::Read, &topic, partition).await {
                 Err(error) if error.is_denial() => Committed::Denied,
                 Err(_) => Committed::Unknown,
                 Ok(_) if text.len() > OFFSET_METADATA_BYTES_MAX => Committed::TextTooLong,
-                Ok(target) if subscriber.is_some() && target.group() >= below => Committed::MadeAgain,
-                Ok(target) if subscriber.is_none() && is_since(&target.topic, below) => Committed::MadeAgain,
+                Ok(target) if subscriber.is_some() && target.group() >= below && is_read(&target.topic) => {
+                    Committed::MadeAgain
+                }
+                Ok(target) if subscriber.is_none() && is_since(&target.topic, below) && is_read(&target.topic) => {
+                    Committed::MadeAgain
+                }
                 Ok(target) => {
                     let (topic, offset) = (target.topic.id, offset.unwrap_or(NO_OFFSET));
                     new.push(OffsetCommit { topic, partition, offset, epoch, text });
@@ -484,6 +504,15 @@ impl ConsumerGroups<'_> {
             }
         };
         let _ = tokio::time::timeout(patience, elected).await;
+    }
+
+    /// How many replicas hold the groups and transactions, or will once there are any.
+    #[must_use]
+    pub fn replication(self) -> u32 {
+        let (catalog, kind) = (self.router.catalog(), TopicKind::Consumers);
+        let partition = catalog.internal_topic(kind).and_then(|topic| catalog.partitions_of(topic).next());
+        let planned = || kind.replication(catalog.level(), catalog.nodes().map(|node| node.id));
+        partition.map_or_else(planned, |partition| partition.members.voters.len() as u32)
     }
 
     /// The way to the node that coordinates consumers; `None` if this one does.

@@ -285,6 +285,16 @@ async fn an_offset_in_a_deleted_topic_does_not_count_for_the_next_one_of_its_nam
 }
 
 #[tokio::test]
+async fn a_member_commits_for_a_younger_topic_that_it_does_not_read() {
+    let story = Story::new().await;
+    let member = story.member().await;
+    story.node.create_topic("younger", 1);
+    assert_eq!(story.commit(Some(claim(&member)), "younger").await.unwrap(), Committed::Yes);
+    assert_eq!(story.topics().await, ["younger"]);
+    story.service.consumer_groups().heartbeat("g", claim(&member)).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_new_coordinator_whose_catalog_lags_commits_for_the_topic_that_the_members_read() {
     let story = Story::new().await;
     story.make_t_again_elsewhere();

@@ -81,6 +81,8 @@ impl<'a> Monitoring<'a> {
             if asks {
                 reported.extend(zones::problems(catalog).await);
                 reported.extend(self.service.nodes().unplaceable(catalog).await);
+                #[cfg(not(madsim))]
+                reported.extend(Box::pin(self.service.schemas().problem()).await);
             }
         }
         let reachable = up.iter().filter(|(_, up)| asks && **up).map(|(node, _)| *node);

@@ -5,7 +5,12 @@
 //!
 //! [`Nodes`] owns no state, and proposes only to the catalog. It calls these capabilities: `access`, `topics`.
 
+mod elections;
+mod reassignments;
 mod space;
+
+pub use elections::{Election, Quorum, QuorumMember};
+pub use reassignments::Reassignment;
 
 use super::error::at_most;
 use super::monitoring::zones;
@@ -363,28 +368,9 @@ impl Nodes<'_> {
     }
 
     async fn try_to_move(self, target: &Target, to: &[NodeId], dry_run: bool) -> Result<PlannedMoves, ServiceError> {
-        let (catalog, up) = (self.service.newest_catalog().await?, self.service.up());
-        let distinct: BTreeSet<NodeId> = to.iter().copied().collect();
-        if to.is_empty() || distinct.len() < to.len() {
-            return Err(Cause::Invalid("list each target node exactly once".into()).into());
-        }
-        at_most("the number of replicas", to.len(), REPLICAS_MAX)?;
+        let catalog = self.service.newest_catalog().await?;
+        self.check_move(&catalog, target, to).await?;
         let partition = catalog.partition(target.group()).unwrap_or(&target.partition);
-        let present = partition.nodes();
-        for node in to {
-            let known = catalog.node(*node).ok_or_else(|| unknown_node(&catalog, *node))?;
-            let is_new = !present.contains(node);
-            if is_new && !known.mark.takes_replicas() {
-                return Err(Cause::Invalid(format!("node {node} is being drained; choose another node")).into());
-            }
-            if is_new && !up.contains(node) {
-                return Err(Cause::Invalid(format!(
-                    "node {node} is unreachable; choose another node, or start it first"
-                ))
-                .into());
-            }
-        }
-        self.hold_room(target, to.iter().copied().filter(|node| !present.contains(node)).collect()).await?;
         if to.len() != target.topic.replication as usize {
             let (topic, replication) = (&target.topic.name, target.topic.replication);
             return Err(Cause::Invalid(format!(
@@ -404,6 +390,33 @@ impl Nodes<'_> {
                 .await?;
         }
         Ok(PlannedMoves::new(moves, 1, zones::manual_move_warnings(&catalog, partition, to)))
+    }
+
+    /// Checks that these nodes can host a partition, however many they are.
+    async fn check_move(self, catalog: &Catalog, target: &Target, to: &[NodeId]) -> Result<(), ServiceError> {
+        let up = self.service.up();
+        let distinct: BTreeSet<NodeId> = to.iter().copied().collect();
+        if to.is_empty() || distinct.len() < to.len() {
+            return Err(Cause::Invalid("list each target node exactly once".into()).into());
+        }
+        at_most("the number of replicas", to.len(), REPLICAS_MAX)?;
+        let partition = catalog.partition(target.group()).unwrap_or(&target.partition);
+        let present = partition.nodes();
+        for node in to {
+            let known = catalog.node(*node).ok_or_else(|| unknown_node(catalog, *node))?;
+            let is_new = !present.contains(node);
+            if is_new && !known.mark.takes_replicas() {
+                return Err(Cause::Invalid(format!("node {node} is being drained; choose another node")).into());
+            }
+            if is_new && !up.contains(node) {
+                return Err(Cause::Invalid(format!(
+                    "node {node} is unreachable; choose another node, or start it first"
+                ))
+                .into());
+            }
+        }
+        let lacks_copy = |node: &NodeId| !present.contains(node) && !partition.members.on(*node);
+        self.hold_room(target, to.iter().copied().filter(lacks_copy).collect()).await
     }
 
     /// Changes how many replicas each partition of a topic has.

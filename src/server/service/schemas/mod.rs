@@ -15,22 +15,26 @@ pub mod state;
 
 pub use snapshot::{RegistrySnapshot, REGISTRY_BYTES_MAX, REGISTRY_RESERVE_BYTES};
 
-use super::{Cause, Service, ServiceError};
+use super::{Cause, Problem, ProblemKind, Service, ServiceError};
 use crate::router::Router;
 use balsa_common::ids::TimestampMs;
 use balsa_common::results::{CommandResult, Rejection};
+use balsa_common::telemetry::listed_up_to;
 use balsa_state::catalog::{schema_id_at, TopicKind};
 use balsa_state::partition::{AppendCommand, PartitionCommand};
 use state::Change;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The log's name in errors.
 const REGISTRY: &str = "the schema registry";
 /// An id that is more seconds ahead was imported, or shows that some clock is or was wrong.
 const ID_WAIT_SECONDS_MAX: u32 = 5;
+/// A status does not wait for an unavailable registry.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
+const NAMED_VERSIONS_MAX: usize = 100;
 
 /// What a node knows of the log.
 #[derive(Default)]
@@ -72,6 +76,19 @@ impl<'a> Schemas<'a> {
     pub async fn schema_write_turn(self, needs_new_id: bool) -> WriteTurn<'a> {
         let id_turn = if needs_new_id { Some(self.schema_log.id_turn.lock().await) } else { None };
         (self.schema_log.write_turn.lock().await, id_turn)
+    }
+
+    /// Names the versions that a Java consumer may read as the wrong message.
+    pub(super) async fn problem(self) -> Option<Problem> {
+        self.router.catalog().internal_group(TopicKind::Schemas)?;
+        // What is read before the timeout stays in the cache.
+        let newest = timeout(STATUS_TIMEOUT, self.newest_schemas()).await.ok().and_then(Result::ok);
+        let registry = newest.or_else(|| self.last_schemas())?.registry;
+        let versions = registry.versions_with_unknown_indexes();
+        let versions =
+            Vec::from_iter(versions.map(|it| format!("{} version {} (id {})", it.subject, it.number, it.id)));
+        let detail = listed_up_to(NAMED_VERSIONS_MAX, versions.iter());
+        (!versions.is_empty()).then(|| Problem { detail, ..Problem::new(ProblemKind::SchemaIndexesDiffer) })
     }
 
     /// Appends all of `changes`, if the registry is still as `seen`.

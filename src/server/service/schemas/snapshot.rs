@@ -121,7 +121,7 @@ mod tests {
 
     fn register(id: u32) -> Change {
         let definition = Definition { format: Format::Avro, text: id.to_string(), references: Vec::new() };
-        Change::Register { subject: "s".into(), version: id, id, definition }
+        Change::Register { subject: "s".into(), version: id, id, definition, guid: None }
     }
 
     fn chunk(json: Bytes) -> SchemaChanges {

@@ -4,9 +4,11 @@
 //! `rules` decides which changes to make.
 
 use balsa_common::shared_map::SharedMap;
-use balsa_schema::Format;
+use balsa_schema::{has_unknown_indexes, Format};
+use md5::{Digest as _, Md5};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// Clients store ids and versions as signed 32-bit integers.
 pub const NUMBER_MAX: u32 = i32::MAX as u32;
@@ -15,11 +17,32 @@ pub const NUMBER_MAX: u32 = i32::MAX as u32;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum Change {
-    Register { subject: String, version: u32, id: u32, definition: Definition },
-    Reserve { id: u32, fingerprint: Fingerprint },
-    Delete { subject: String, versions: Vec<u32>, permanent: bool },
-    SetConfig { subject: Option<String>, config: Option<Config> },
-    SetMode { subject: Option<String>, mode: Option<Mode> },
+    Register {
+        subject: String,
+        version: u32,
+        id: u32,
+        definition: Definition,
+        /// The GUID that another registry gave the schema. From feature level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        guid: Option<Uuid>,
+    },
+    Reserve {
+        id: u32,
+        fingerprint: Fingerprint,
+    },
+    Delete {
+        subject: String,
+        versions: Vec<u32>,
+        permanent: bool,
+    },
+    SetConfig {
+        subject: Option<String>,
+        config: Option<Config>,
+    },
+    SetMode {
+        subject: Option<String>,
+        mode: Option<Mode>,
+    },
 }
 
 /// What a schema id stands for.
@@ -121,11 +144,27 @@ pub struct Registry {
     uses: SharedMap<(u32, VersionKey), ()>,
     /// The ids that refer to each version.
     referrers: SharedMap<(VersionKey, u32), ()>,
+    /// The GUID that responses show for each id.
+    guids: SharedMap<u32, Uuid>,
+    /// Every GUID that an id has had.
+    ids_by_guid: SharedMap<(Uuid, u32), ()>,
+    /// The ids of Protobuf texts for which [`has_unknown_indexes`] holds.
+    unknown_indexes: SharedMap<u32, ()>,
     configs: SharedMap<Option<Arc<str>>, Config>,
     modes: SharedMap<Option<Arc<str>>, Mode>,
 }
 
 impl Definition {
+    /// Computed as in Confluent's registry and clients.
+    #[must_use]
+    pub fn guid(&self) -> Uuid {
+        let mut hash = Md5::new_with_prefix(&self.text);
+        for Reference { name, subject, version } in &self.references {
+            hash = hash.chain_update(name).chain_update(subject).chain_update(version.to_be_bytes());
+        }
+        Uuid::from_bytes(hash.finalize().into())
+    }
+
     fn digest(&self) -> Digest {
         let head = serde_json::json!([self.format, self.references]).to_string();
         blake3::Hasher::new().update(head.as_bytes()).update(self.text.as_bytes()).finalize().into()
@@ -150,8 +189,12 @@ impl Config {
 impl Registry {
     pub fn apply(&mut self, change: Change) {
         match change {
-            Change::Register { subject, version, id, definition } => {
-                self.insert(subject.into(), version, id, definition)
+            Change::Register { subject, version, id, definition, guid } => {
+                self.insert(subject.into(), version, id, definition);
+                if let Some(guid) = guid {
+                    self.guids.insert(id, guid);
+                    self.ids_by_guid.insert((guid, id), ());
+                }
             }
             Change::Reserve { id, fingerprint } => _ = self.fingerprints.insert(id, fingerprint),
             Change::Delete { subject, versions, permanent } => {
@@ -176,6 +219,12 @@ impl Registry {
         let digest = definition.digest();
         self.fingerprints.insert(id, self.fingerprint_of(&definition));
         self.ids.insert((digest, id), ());
+        let guid = definition.guid();
+        self.ids_by_guid.insert((guid, id), ());
+        self.guids.insert(id, self.guid(id).unwrap_or(guid));
+        if definition.format == Format::Protobuf && has_unknown_indexes(&definition.text) {
+            self.unknown_indexes.insert(id, ());
+        }
         self.uses.insert((id, (subject.clone(), number)), ());
         for referenced in definition.referenced() {
             self.referrers.insert((referenced, id), ());
@@ -234,6 +283,21 @@ impl Registry {
     pub fn ids_of(&self, definition: &Definition) -> impl Iterator<Item = u32> + '_ {
         let digest = definition.digest();
         self.ids.from(&(digest, 0)).map_while(move |((other, id), ())| (*other == digest).then_some(*id))
+    }
+
+    #[must_use]
+    pub fn guid(&self, id: u32) -> Option<Uuid> {
+        self.guids.get(&id).copied()
+    }
+
+    /// Including those that were deleted.
+    pub fn ids_with_guid(&self, guid: Uuid) -> impl Iterator<Item = u32> + '_ {
+        self.ids_by_guid.from(&(guid, 0)).map_while(move |((other, id), ())| (*other == guid).then_some(*id))
+    }
+
+    /// The versions of release 0.4.0 that producers can still use, and in which clients disagree on message indexes.
+    pub fn versions_with_unknown_indexes(&self) -> impl Iterator<Item = &Version> + '_ {
+        self.unknown_indexes.from(&0).flat_map(|(id, ())| self.uses(*id, None)).filter(|version| !version.deleted)
     }
 
     /// The versions that have this id, in one subject or in all.

@@ -34,10 +34,15 @@ pub(super) struct Reports {
 impl Target {
     /// Refuses a valid batch if the topic is compacted and a record has no key.
     pub(in crate::service) fn check_keys(&self, batch: &Bytes) -> Result<(), Cause> {
-        if self.is_compacted && OpenBatch::of(batch)?.records()?.iter().any(|record| record.key.is_none()) {
-            return Err(Cause::KeyMissing { topic: self.topic.name.to_string() });
+        if !self.is_compacted {
+            return Ok(());
         }
-        Ok(())
+        let open = OpenBatch::of(batch)?;
+        let keyless = (0..).zip(open.records()?).filter(|(_, record)| record.key.is_none());
+        match Vec::from_iter(keyless.map(|(number, _)| number)) {
+            records if records.is_empty() => Ok(()),
+            records => Err(Cause::KeyMissing { topic: self.topic.name.to_string(), records }),
+        }
     }
 }
 

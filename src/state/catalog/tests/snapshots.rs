@@ -21,7 +21,7 @@ impl Story {
 
     /// Compares fields: what one snapshot leaves out, the next one does too.
     #[track_caller]
-    pub(super) fn assert_restored(&self) {
+    pub(in crate::catalog) fn assert_restored(&self) {
         let restored = CatalogMachine::restore(&self.machine.snapshot()).expect("it is read");
         assert!(restored.catalog() == self.machine.catalog(), "the catalog is another one behind its snapshot");
     }

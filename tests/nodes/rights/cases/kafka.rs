@@ -163,6 +163,22 @@ fn topics() -> Vec<Case> {
         )
         .needs(&["alter-configs topic orders"]),
         ask::<DescribeLogDirsResponse>("DescribeLogDirs", DescribeLogDirsRequest::default()).needs(DESCRIBE_CLUSTER),
+        ask::<DescribeQuorumResponse>("DescribeQuorum", DescribeQuorumRequest::default()).needs(DESCRIBE_CLUSTER),
+        ask::<ListReassignmentsResponse>("ListPartitionReassignments", ListReassignmentsRequest::default())
+            .needs(DESCRIBE_CLUSTER),
+        ask::<AlterReassignmentsResponse>("AlterPartitionReassignments", AlterReassignmentsRequest::default())
+            .needs(ALTER_CLUSTER),
+        ask::<AlterLogDirsResponse>(
+            "AlterReplicaLogDirs",
+            AlterLogDirsRequest {
+                dirs: vec![AlterableLogDir {
+                    path: "balsa".into(),
+                    topics: vec![AlterableLogDirTopic { name: TOPIC.into(), partitions: vec![0] }],
+                }],
+            },
+        )
+        .needs(ALTER_CLUSTER),
+        ask::<ElectLeadersResponse>("ElectLeaders", ElectLeadersRequest::default()).needs(ALTER_CLUSTER),
     ]
 }
 

@@ -7,10 +7,12 @@ mod assignor;
 mod describe;
 mod live;
 mod pattern;
+mod re2;
 mod reconcile;
 mod share;
 
 pub use describe::{by_topic, SubscriberDescription, SubscribersDescription, TopicShare};
+pub use pattern::TopicPattern;
 pub use reconcile::{Intent, SubscriberHeartbeat};
 pub use share::ShareHeartbeat;
 

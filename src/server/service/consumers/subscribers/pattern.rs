@@ -1,5 +1,6 @@
 //! Subscriptions by regular expression. As in Kafka, a pattern has RE2's syntax, and must match a topic's whole name.
 
+use super::re2;
 use crate::service::consumers::ConsumerGroups;
 use crate::service::consumers::GroupError;
 use balsa_common::access::{Kind, Operation};
@@ -13,39 +14,31 @@ use std::collections::BTreeSet;
 /// Bounds the work per character of a name, which counted repetitions would otherwise multiply.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 const TOPICS_PER_TURN: usize = 64;
+/// Bounds the library's recursion.
+const NESTING_MAX: u32 = 100;
 
-fn compile(pattern: &str) -> Result<Regex, GroupError> {
-    if pattern.len() > TOPIC_PATTERN_BYTES_MAX {
-        return Err(GroupError::BadPattern(format!(
-            "it has {} bytes; the limit is {TOPIC_PATTERN_BYTES_MAX}",
-            pattern.len()
-        )));
-    }
-    let (pattern, build) =
-        (unquote(pattern), |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build());
-    // Alone first, since the added parentheses could balance those of an invalid pattern.
-    let whole = build(&pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
-    whole.map_err(|error| GroupError::BadPattern(error.to_string()))
-}
+/// A compiled pattern.
+pub struct TopicPattern(Regex);
 
-/// Replaces `\Q...\E`, which Java's `Pattern.quote` writes and the library does not know.
-fn unquote(mut rest: &str) -> String {
-    let mut plain = String::new();
-    while let Some((before, after)) = rest.split_once('\\') {
-        plain += before;
-        let mut characters = after.chars();
-        let escaped = characters.next();
-        rest = characters.as_str();
-        if escaped == Some('Q') {
-            let (literal, after) = rest.split_once("\\E").unwrap_or((rest, ""));
-            plain += &regex_lite::escape(literal);
-            rest = after;
-        } else {
-            plain.push('\\');
-            plain.extend(escaped);
+impl TopicPattern {
+    /// # Errors
+    /// `BadPattern` if it is invalid or too large.
+    pub fn new(pattern: &str) -> Result<TopicPattern, GroupError> {
+        if pattern.len() > TOPIC_PATTERN_BYTES_MAX {
+            return Err(GroupError::BadPattern(format!(
+                "it has {} bytes; the limit is {TOPIC_PATTERN_BYTES_MAX}",
+                pattern.len()
+            )));
         }
+        let whole = format!("^(?:{})$", re2::translate(pattern).map_err(GroupError::BadPattern)?);
+        let regex = RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).nest_limit(NESTING_MAX).build();
+        regex.map(TopicPattern).map_err(|error| GroupError::BadPattern(error.to_string()))
     }
-    plain + rest
+
+    #[must_use]
+    pub fn matches(&self, topic: &str) -> bool {
+        self.0.is_match(topic)
+    }
 }
 
 impl ConsumerGroups<'_> {
@@ -55,11 +48,11 @@ impl ConsumerGroups<'_> {
             return Ok(BTreeSet::new());
         }
         let (regex, topics, service) =
-            (compile(pattern)?, Vec::from_iter(catalog.topics().cloned()), self.service.clone());
+            (TopicPattern::new(pattern)?, Vec::from_iter(catalog.topics().cloned()), self.service.clone());
         let matching = async move {
             let mut matched = BTreeSet::new();
             for (at, topic) in topics.into_iter().enumerate() {
-                if regex.is_match(&topic.name) && service.access().may(Operation::Describe, Kind::Topic, &topic.name) {
+                if regex.matches(&topic.name) && service.access().may(Operation::Describe, Kind::Topic, &topic.name) {
                     matched.insert(topic.id);
                 }
                 if at % TOPICS_PER_TURN == 0 {
@@ -87,25 +80,48 @@ mod tests {
             (r"\Qa.b\E-\d+", "a.b-12", true),
             (r"\Qa.b", "a-b", false),
             (r"\\?Q.", "Qa", true),
+            (r"orders[\w-.]+", "orders.eu-1", true),
+            (r"[a&&b]{,2}|[[]x", "a", false),
+            (r"\pL+\P{Greek}[[:^alpha:]]", "ab-1", true),
+            (r"(?i)[^a]", "A", false),
+            (r"a(?i)b|c", "C", true),
+            (r"(?:(?i)a)b", "AB", false),
+            (r"(?P<name>\141)\x62\_", "ab_", true),
+            (r"a{2}(?s){2}", "aaaa", true),
         ] {
-            assert_eq!(compile(pattern).unwrap().is_match(name), matches, "{pattern} on {name}");
+            assert_eq!(TopicPattern::new(pattern).unwrap().matches(name), matches, "{pattern} on {name}");
         }
     }
 
     #[test]
     fn invalid_and_oversized_patterns_are_refused() {
-        for pattern in ["a)(b", "[", "a\\", "(a{1000}){1000}", &"a".repeat(TOPIC_PATTERN_BYTES_MAX + 1)] {
-            assert!(matches!(compile(pattern), Err(GroupError::BadPattern(_))), "{pattern}");
+        for pattern in [
+            "a)(b",
+            "[",
+            "a\\",
+            "a**",
+            "(?=a)",
+            r"\1",
+            r"\p{Alpha}",
+            "a{1001}",
+            "(a{1000}){1000}",
+            &"a".repeat(TOPIC_PATTERN_BYTES_MAX + 1),
+        ] {
+            assert!(matches!(TopicPattern::new(pattern), Err(GroupError::BadPattern(_))), "{pattern}");
         }
-        assert!(compile(&"a".repeat(TOPIC_PATTERN_BYTES_MAX)).is_ok());
+        assert!(TopicPattern::new(&"a".repeat(TOPIC_PATTERN_BYTES_MAX)).is_ok());
+        assert!(TopicPattern::new(&format!("{}{}", "(".repeat(8_000), ")".repeat(8_000))).is_err());
     }
 
     #[test]
-    fn any_quoted_text_matches_itself() {
-        let (mut random, alphabet) = (StdRng::seed_from_u64(1), Vec::from_iter(r"\Qé.*([|$a".chars()));
-        for _ in 0..500 {
-            let text: String = (0..6).filter_map(|_| alphabet.choose(&mut random)).collect();
-            assert!(compile(&format!(r"\Q{text}\E")).unwrap().is_match(&text), "{text}");
+    fn any_text_is_compiled_or_refused_and_matches_no_name_when_quoted() {
+        let (mut random, alphabet) = (StdRng::seed_from_u64(1), Vec::from_iter(r"\\Qé.*([|$a{1,}]^:)?px-".chars()));
+        for _ in 0..20_000 {
+            let text: String = (0..7).filter_map(|_| alphabet.choose(&mut random)).collect();
+            if let Ok(translated) = re2::translate(&text) {
+                assert!(Regex::new(&translated).is_ok(), "{text} became {translated}");
+            }
+            assert!(!TopicPattern::new(&format!(r"\Q{text}\E")).unwrap().matches("bbbbbbb"), "{text}");
         }
     }
 }

@@ -219,6 +219,10 @@ kinds! {
         text: "the dead letters of these share groups are written without a permission check: {detail}",
         advice: "Set them again with `balsa consumers alter GROUP --dead-letters TOPIC`. See docs/queues.md#permissions.",
     }
+    SchemaIndexesDiffer = "schema_indexes_differ", NOTE => {
+        text: "Java consumers may read a nested Protobuf message as another one, in these schemas from 0.4.0: {detail}",
+        advice: "Run `balsa schema delete SUBJECT VERSION`, and register the schema again. See docs/schemas/protobuf.md#message-indexes.",
+    }
     QueueBookkeepingLarge = "queue_bookkeeping_large", WARNING.local() => {
         text: "locks and acknowledgements take {bytes} bytes in {log}, beyond its size limit and far more than its records",
         advice: "Trim the finished records, or set a retention by age. See docs/queues.md#retention.",
