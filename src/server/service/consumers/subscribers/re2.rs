@@ -69,7 +69,8 @@ pub(super) fn translate(pattern: &str) -> Result<String, String> {
         follows_repetition = match translator.repetition().map_err(at)? {
             Some(_) if follows_repetition => return Err(at("a repetition follows another")),
             Some(repetition) => translator.repeat(&repetition).map(|()| true).map_err(at)?,
-            None => translator.item().map(|()| false).map_err(at)?,
+            // RE2/J takes even a literal brace for a repetition here.
+            None => translator.item().map(|()| pattern[position..].starts_with('{')).map_err(at)?,
         };
     }
     if translator.outer.is_empty() {
