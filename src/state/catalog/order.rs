@@ -107,7 +107,7 @@ impl Catalog {
 mod tests {
     use super::*;
     use crate::catalog::tests::{create, Story};
-    use crate::catalog::{CatalogCommand, CatalogMachine};
+    use crate::catalog::{CatalogCommand, CatalogMachine, RecoveryCommand};
     use balsa_common::results::CommandResult;
     use balsa_group::machine::{Command, StateMachine};
 
@@ -184,5 +184,25 @@ mod tests {
             let snapshot = [&[SNAPSHOT_KIND, orders.len() as u8, 0, 0, 0][..], &orders.concat(), &rest].concat();
             assert!(CatalogMachine::restore(&snapshot.into()).is_err(), "{orders:?}");
         }
+    }
+
+    #[test]
+    fn an_order_is_a_change_of_its_topic_and_ends_with_a_recovery() {
+        let mut story = story();
+        let revision = story.machine.catalog().revision();
+        story.apply(&[&[KIND][..], &order(1, &[2, 0, 1])].concat().into());
+        assert_eq!(story.machine.catalog().revision(), revision.next());
+
+        let (node, term, given_up) = (NodeId(2), balsa_common::ids::Term(7), Vec::new());
+        let recovery = RecoveryCommand::Replace {
+            group: GROUP,
+            source: Some(GROUP),
+            node,
+            term,
+            given_up,
+            account: "lost".into(),
+        };
+        assert!(matches!(story.apply(&recovery.encode()), CommandResult::Done { .. }));
+        assert!(CatalogMachine::level_of_snapshot(&story.machine.snapshot()) < LEVEL);
     }
 }

@@ -132,3 +132,33 @@ impl Catalog {
         given_up.into_iter().for_each(|cluster| recoveries.give_up(cluster.0));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::tests::{alter, create, Story};
+
+    #[test]
+    fn a_topic_adopts_the_partitions_that_it_gained_later_up_to_the_limit() {
+        let mut story = Story::of(1);
+        let empty = Catalog::clone(story.machine.catalog());
+        story.done(create("t", 1, 1));
+        let earlier = Catalog::clone(story.machine.catalog());
+        story.done(alter("t", Some(3), None));
+        let (later, topic) = (story.machine.catalog(), earlier.topic("t").unwrap());
+        assert!(!earlier.clone().adopt_partitions(topic, &empty));
+
+        let mut restored = earlier.clone();
+        assert!(restored.adopt_partitions(topic, later));
+        assert_eq!([restored.topic("t"), restored.topic_by_id(topic.id)], [later.topic("t"); 2]);
+        assert!(restored.partitions().eq(later.partitions()) && restored.next_group() == later.next_group());
+
+        let (mut full, partition) = (earlier.clone(), earlier.partitions().next().unwrap());
+        for group in (10..).map(balsa_common::ids::GroupId).take(PARTITIONS_MAX - 3) {
+            full.partitions.insert(group, partition.clone());
+        }
+        assert!(full.clone().adopt_partitions(topic, later));
+        full.partitions.insert(later.next_group(), partition.clone());
+        assert!(!full.adopt_partitions(topic, later));
+    }
+}

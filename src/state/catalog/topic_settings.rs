@@ -237,4 +237,18 @@ mod tests {
         configure.kept.values_mut().for_each(|value| *value = None);
         assert_eq!(configure, ConfigureTopic::restoring_defaults());
     }
+
+    #[test]
+    fn min_insync_replicas_goes_from_one_to_a_majority_or_the_default() {
+        assert_eq!(
+            ["0", "1", "2"].map(|value| ConfigureTopic::default().set(IN_SYNC_MIN, Some(value)).is_ok()),
+            [false, true, true]
+        );
+        for (replication, most) in [(1, 2), (3, 2), (4, 3), (5, 3), (6, 4)] {
+            assert_eq!(
+                [most, most + 1].map(|value| check_in_sync_min(&value.to_string(), replication).is_ok()),
+                [true, false]
+            );
+        }
+    }
 }

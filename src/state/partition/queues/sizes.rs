@@ -112,4 +112,12 @@ mod tests {
             assert!(!is_read(marks), "{marks:?}");
         }
     }
+
+    #[test]
+    fn the_marks_stay_within_their_limit() {
+        let marks = Arc::new(Vec::from_iter((1..MARKS_MAX as u64).map(|at| (Offset(at), at))));
+        let mut sizes = RecordSizes { total_bytes: MARKS_MAX as u64, marks };
+        (5_000..5_003).for_each(|tail| sizes.appended(1 << 20, Offset(tail)));
+        assert_eq!(sizes.marks.len(), MARKS_MAX);
+    }
 }
