@@ -36,7 +36,7 @@ impl Nodes<'_> {
         }
     }
 
-    /// The moves of all topics but the internal ones, whoever started them.
+    /// All moves in progress, including those of the balancer. Internal topics are omitted.
     ///
     /// # Errors
     /// Without the permission to describe the cluster, or without a majority.
