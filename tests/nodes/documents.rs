@@ -32,16 +32,6 @@ const ELSEWHERE: &[(&str, &str)] = &[
 /// What has to be there before a command of a page: run before the first one that begins so.
 const BEFORE: &[(&str, &str, &[&str])] = &[
     ("docs/backup.md", "balsa backup", &["balsa topic create orders", "seq 9 | balsa append orders"]),
-    (
-        "docs/command-line.md",
-        "balsa consumers list",
-        &["balsa topic create access", "seq 9 | balsa append access", "balsa read access --as billing"],
-    ),
-    (
-        "docs/command-line.md",
-        "balsa read users",
-        &["balsa topic create users", "balsa topic create copy", "balsa append users --key-separator , < users.csv"],
-    ),
     ("docs/keys.md", "balsa lock", &["balsa topic create jobs"]),
     (
         "docs/monitoring.md",
@@ -340,9 +330,12 @@ fn the_examples_with_other_programs_do_what_the_documents_say() {
 
 /// Runs the examples of each page that are chosen.
 fn run_pages(choose: fn(Vec<&Example>) -> Vec<&Example>) {
-    let docs = fs::read_dir(in_repository("docs")).expect("the documents").flatten();
-    let docs = docs.map(|entry| format!("docs/{}", entry.file_name().display())).filter(|path| path.ends_with(".md"));
+    let docs = ["docs", "docs/reference"].into_iter().flat_map(|dir| {
+        let entries = fs::read_dir(in_repository(dir)).expect("the documents").flatten();
+        entries.map(move |entry| format!("{dir}/{}", entry.file_name().display()))
+    });
     let pages: Vec<(String, Vec<Example>)> = docs
+        .filter(|path| path.ends_with(".md"))
         .chain(["README.md".to_owned()])
         .map(|path| (examples(&fs::read_to_string(in_repository(&path)).expect("a page")), path))
         .map(|(examples, path)| (path, examples))

@@ -1,5 +1,4 @@
-//! Holds `docs/limits.md` against the bounds in the source: each has its row with its value there, or is one that no
-//! user meets.
+//! Compares the manual with the limits in the source. Each limit that a user can meet has a row with its value.
 
 use balsa::schema;
 use balsa::server::service::schemas as registry;
@@ -53,20 +52,30 @@ fn the_page_has_the_value_of_every_bound_that_a_user_can_meet() {
         bounds![schema: SCHEMA_BYTES_MAX REFERENCES_MAX REFERENCED_BYTES_MAX NESTING_MAX DECODED_BYTES_MAX];
     let of_registry = bounds![registry: REGISTRY_BYTES_MAX REGISTRY_RESERVE_BYTES];
     let documented = [&told[..], &of_schemas[..], &of_registry[..]].concat();
-    let page = read("docs/limits.md");
+    let page = read("docs/reference/limits.md");
     let rows: Vec<(&str, Option<u64>)> = page.lines().filter_map(row).collect();
     for &(name, value) in &documented {
         let values: Vec<_> = rows.iter().filter(|(named, _)| *named == name).map(|(_, value)| *value).collect();
-        assert_eq!(values, [Some(value)], "the rows of docs/limits.md for {name}");
+        assert_eq!(values, [Some(value)], "the rows of docs/reference/limits.md for {name}");
     }
-    assert_eq!(rows.len(), documented.len(), "a row of docs/limits.md names no bound that this test knows");
+    assert_eq!(rows.len(), documented.len(), "a row of docs/reference/limits.md names no bound that this test knows");
+
+    let guide = read("docs/limits.md");
+    let main_rows: Vec<_> = guide.lines().filter_map(row).collect();
+    assert!(!main_rows.is_empty(), "docs/limits.md has a table of the main limits");
+    for main in main_rows {
+        assert!(rows.contains(&main), "docs/limits.md differs from the reference: {main:?}");
+    }
 
     let source = read("src/common/limits.rs");
     let defined: BTreeSet<&str> =
         source.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next()).collect();
     let known = told.iter().map(|(name, _)| *name).chain(INTERNAL.split_whitespace()).collect();
     let differing: Vec<_> = defined.symmetric_difference(&known).collect();
-    assert!(differing.is_empty(), "a bound belongs into docs/limits.md, or among the internal ones: {differing:?}");
+    assert!(
+        differing.is_empty(),
+        "a bound belongs into docs/reference/limits.md, or among the internal ones: {differing:?}"
+    );
 }
 
 fn read(path: &str) -> String {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+mod links;
 #[path = "../../simulation/probes/patch.rs"]
 mod patch;
 #[path = "../../proto/generator/sources.rs"]
@@ -165,6 +166,20 @@ fn sources_below(dir: &str) -> Vec<(String, String)> {
 /// The code before the file's own tests.
 fn code(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod ").next().unwrap_or(text)
+}
+
+/// The standard macros panic on a closed pipe. Only `pipe` and `cli` have replacements, in `src/pipe/stderr.rs`.
+#[test]
+fn printing_cannot_panic() {
+    for (name, text) in sources().into_iter().filter(|(name, _)| !name.contains("tests")) {
+        let has_replacements = name.starts_with("src/pipe/") || name.starts_with("src/cli/");
+        let lines = code(&text).lines().filter(|line| !line.trim_start().starts_with("//"));
+        for word in lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && !"_:!".contains(c))) {
+            let prints =
+                ["print!", "println!", "eprint!", "eprintln!", "dbg!"].contains(&word.trim_start_matches("std::"));
+            assert!(!prints || (has_replacements && word.starts_with("eprint")), "{name} uses {word}");
+        }
+    }
 }
 
 /// What Balsa can do is the same in every protocol, so `src/server/service` knows none.

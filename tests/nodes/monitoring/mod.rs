@@ -1,5 +1,5 @@
 //! What a node tells monitoring over HTTP: numbers that move with what it does, whether it lives, whether it serves.
-//! Holds `docs/monitoring.md` against what is told, and the example alerts against both.
+//! Holds `docs/reference/metrics.md` against what is told, and the example alerts against both.
 
 mod logs;
 mod topics;
@@ -37,7 +37,7 @@ type Metrics = BTreeMap<String, (String, BTreeSet<String>)>;
 
 /// The rows of the page's table.
 fn documented() -> Metrics {
-    let page = read("docs/monitoring.md");
+    let page = read("docs/reference/metrics.md");
     let quoted = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<BTreeSet<String>>();
     let rows = page.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
     let rows = rows.filter(|cells| cells.len() == 6);
@@ -79,7 +79,7 @@ async fn the_page_names_every_metric() {
     wait_for("a zone", || get(address, "/metrics").1.contains("{zone=").then_some(()));
     let is_complete = |text: &String| text.contains("skew_seconds{") && text.contains("unaccepted_records_total{");
     let text = wait_for("a ping and a queue", || Some(get(address, "/metrics").1).filter(is_complete));
-    assert_eq!(told(&text), documented(), "what a node tells, and what docs/monitoring.md says");
+    assert_eq!(told(&text), documented(), "what a node tells, and what docs/reference/metrics.md says");
     let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));
     assert!(open.ends_with("# EOF\n") && open.contains("# TYPE balsa_build info\n"), "{open}");
 }

@@ -188,7 +188,7 @@ fn to_markdown() -> String {
 
 #[test]
 fn the_document_has_the_table() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/permissions.md");
     let page = fs::read_to_string(&path).expect("the page");
     let (before, rest) = page.split_at(page.find("| needs |").expect("the page has a table of rights"));
     let (table, after) = rest.split_at(rest.find("\n\n").expect("it ends") + 1);

@@ -67,7 +67,9 @@ fn messages_help_and_module_comments_use_standard_terms() {
 #[test]
 fn documents_alerts_and_the_page_use_standard_terms() {
     let mut wrong = Vec::new();
-    for dir in ["", "docs", "docs/decisions", "docs/formats", "docs/schemas", "cluster", "src/http/page"] {
+    for dir in
+        ["", "docs", "docs/decisions", "docs/formats", "docs/reference", "docs/schemas", "cluster", "src/http/page"]
+    {
         for path in fs::read_dir(root().join(dir)).expect("a directory").map(|entry| entry.expect("an entry").path()) {
             let read = || fs::read_to_string(&path).expect("text");
             let text = match path.extension().and_then(|extension| extension.to_str()) {
