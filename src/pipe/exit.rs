@@ -90,6 +90,10 @@ impl Failure {
         Failure::new(CORRUPTION, message)
     }
 
+    pub fn denied(message: impl Into<String>) -> Failure {
+        Failure::new(DENIED, message)
+    }
+
     pub fn not_well(message: impl Into<String>) -> Failure {
         Failure::new(NOT_WELL, message)
     }

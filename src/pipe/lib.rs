@@ -4,6 +4,10 @@
 //! It is optimised, and the rest of the command line is not. Each command therefore returns a boxed future, so that its
 //! code is compiled here.
 
+// First, so that its macros apply to all other modules.
+#[macro_use]
+pub mod stderr;
+
 pub mod append;
 pub mod bar;
 pub mod bench;

@@ -66,7 +66,7 @@ pub struct ReadArgs {
     #[arg(long, value_name = "N", conflicts_with = "from")]
     last: Option<u64>,
     /// Resume from and commit to this consumer group
-    #[arg(long = "as", visible_alias = "group", value_name = "NAME", conflicts_with = "last")]
+    #[arg(long = "as", short = 'g', visible_alias = "group", value_name = "NAME", conflicts_with = "last")]
     group: Option<String>,
     /// Wait for new records until Ctrl-C
     #[arg(long, short)]

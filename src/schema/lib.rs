@@ -3,6 +3,7 @@
 //! This crate is pure. A schema can refer only to the texts that are passed with it, never to a file or a URL.
 
 mod avro;
+mod field_types;
 mod framing;
 mod json;
 mod number;
@@ -12,6 +13,7 @@ mod unparsed;
 mod value;
 
 pub use avro::AvroOutline;
+pub use field_types::{FieldType, FieldTypes, TimeType};
 pub use framing::{find_schema, schema_headers, split_record, SchemaName, SCHEMA_HEADERS};
 pub use protobuf::{has_disputed_indexes, has_unknown_indexes, unmarked};
 pub use types::*;
@@ -106,6 +108,18 @@ impl Schema {
             Schema::Json(schema) => schema.decode(payload)?,
         };
         Ok(Decoded { json, ..Decoded::default() })
+    }
+
+    /// The JSON that [`Schema::encode`] expects in each field.
+    ///
+    /// # Errors
+    /// If the schema has no such message, or is too complex.
+    pub fn field_types(&self, message: Option<&str>) -> Result<FieldTypes, Violation> {
+        match self {
+            Schema::Avro(schema) => Ok(schema.field_types()),
+            Schema::Protobuf(schema) => schema.field_types(message),
+            Schema::Json(schema) => schema.field_types(),
+        }
     }
 
     /// Converts JSON to a key or value in Confluent's wire format. `message` names a Protobuf message other than the first.

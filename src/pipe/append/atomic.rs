@@ -68,7 +68,7 @@ async fn send_all(
 }
 
 async fn add(transaction: &mut LogTransaction, topic: &str, feed: &mut Feed<'_>, item: &Item<'_>) -> Result<(), End> {
-    let headers = item.headers();
+    let headers = feed.headers(item);
     let record = Outgoing { partition: feed.named_partition(item), record: feed.record(item, &headers) };
     let result = transaction.append(topic, record).await;
     feed.count_result(item, result)?;

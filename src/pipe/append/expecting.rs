@@ -56,7 +56,7 @@ impl Expecting<'_> {
     }
 
     async fn add(&mut self, feed: &mut Feed<'_>, item: &Item<'_>) -> Result<(), End> {
-        let headers = item.headers();
+        let headers = feed.headers(item);
         let record = feed.record(item, &headers);
         if self.builder.bytes_with(&record) > self.args.batch_bytes as usize || self.builder.len() == BATCH_RECORDS_MAX
         {

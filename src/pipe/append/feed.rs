@@ -17,6 +17,9 @@ type HeaderRef<'a> = (&'a str, Option<&'a [u8]>);
 pub(super) struct Feed<'a> {
     /// The key of every record that has none of its own.
     key: Option<&'a [u8]>,
+    /// Added to every record.
+    headers: Vec<HeaderRef<'a>>,
+    header_bytes: usize,
     /// The partition of every record. `None`: the one that the record names, by key, or else as `in_turn` says.
     partition: Option<u32>,
     partitions: u32,
@@ -43,6 +46,8 @@ impl<'a> Feed<'a> {
         args.partition.map_or(Ok(()), |partition| check_partition(&args.topic, partition, partitions))?;
         Ok(Feed {
             key: args.key.as_deref().map(str::as_bytes),
+            headers: args.headers().collect(),
+            header_bytes: args.headers.iter().map(|(name, value)| name.len() + value.len()).sum(),
             partition: args.partition,
             partitions,
             in_turn: args.session.is_some(),
@@ -125,6 +130,19 @@ impl<'a> Feed<'a> {
         }
     }
 
+    /// The item's own headers, then those of `--header`.
+    pub(super) fn headers<'b>(&self, item: &Item<'b>) -> Vec<HeaderRef<'b>>
+    where
+        'a: 'b,
+    {
+        if item.extra.is_none() && self.headers.is_empty() {
+            return Vec::new();
+        }
+        let mut headers = item.headers();
+        headers.extend_from_slice(&self.headers);
+        headers
+    }
+
     /// The record that is appended for an item.
     pub(super) fn record<'b>(&self, item: &Item<'b>, headers: &'b [HeaderRef<'b>]) -> RecordRef<'b>
     where
@@ -141,11 +159,11 @@ impl<'a> Feed<'a> {
 
     pub(super) fn count_sent(&mut self, item: &Item<'_>) {
         self.sent += 1;
-        self.bytes += item.len() as u64;
+        self.bytes += (item.len() + self.header_bytes) as u64;
     }
 
     pub(super) async fn send(&mut self, producer: &Producer, item: &Item<'_>) -> Result<(), End> {
-        let headers = item.headers();
+        let headers = self.headers(item);
         let record = self.record(item, &headers);
         let partition = self.named_partition(item).or_else(|| match record.key {
             Some(key) => Some(partition_of_key(key, self.partitions)),

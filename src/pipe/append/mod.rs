@@ -1,4 +1,4 @@
-//! `balsa append`: appends one record from the command line, or lines or JSON records from standard input.
+//! `balsa append`: appends one record from the command line, or lines, CSV or JSON from standard input.
 //!
 //! The producer is idempotent, so a retry never duplicates a record. Even if the command fails, the summary on standard
 //! error reports which records were acknowledged.
@@ -7,6 +7,7 @@
 //! the n-th record routed to a partition is the n-th record of that partition's session.
 
 mod atomic;
+mod csv;
 mod expecting;
 mod feed;
 mod file_progress;
@@ -14,7 +15,7 @@ mod report;
 
 use super::exit::Failure;
 use super::fence::{self, Fence};
-use super::input::{self, Form, Input, Item, JsonRules, LineKey, LineRules, Traces};
+use super::input::{self, Form, Input, Item, JsonRules, KeyField, LineKey, LineRules, ObjectRules, Traces};
 use super::schema::{Encoder, EncodingArgs};
 use super::{signals, values, Common};
 use balsa_batch::{BatchBuilder, RecordRef};
@@ -40,6 +41,8 @@ const GRACE: Duration = Duration::from_secs(2);
 const CLOSE: Duration = Duration::from_millis(500);
 /// The arguments that do not apply to a transaction.
 const NOT_ATOMIC: [&str; 6] = ["record", "expected_offset", "fence", "session", "linger", "batch_bytes"];
+/// The arguments that select another input format than CSV.
+const NOT_CSV: [&str; 4] = ["json", "json_objects", "keep_partitions", "raw"];
 
 /// Append records to a topic
 #[derive(Debug, Args)]
@@ -55,6 +58,10 @@ Examples:
                        the first word is the key, the whole line the value
   balsa append users --key-separator = < users.txt
                        splits each line into key and value at the first =
+  balsa append customers --csv --key-field email < customers.csv
+                       each row becomes a JSON object
+  balsa append orders --json-objects --key-field customer.id < orders.json
+                       one record per object, also from an indented array
   balsa append access --session import-7 < access.log
                        may be run again: nothing is appended twice
   balsa append orders --atomic < batch.jsonl
@@ -80,11 +87,30 @@ pub struct AppendArgs {
     /// Split lines into key and value at C; \t is a tab
     #[arg(long, value_name = "C", conflicts_with = "record")]
     key_separator: Option<String>,
-    /// Use field N of each line as the key
+    /// Take the key from this field or column
     ///
-    /// The value is the whole line. Fields are separated by whitespace, or by --key-separator.
-    #[arg(long, value_name = "N", conflicts_with = "record", value_parser = values::between::<u16>(1, 65_535))]
-    key_field: Option<u16>,
+    /// A number selects a field of each line, and the value is the whole line. Fields are separated by whitespace, or
+    /// by --key-separator.
+    ///
+    /// With --csv, give a column's name or number. Otherwise a name, or a path such as customer.id, selects a JSON field
+    /// and implies --json-objects.
+    #[arg(long, alias = "key-column", value_name = "N|NAME", value_parser = key_field)]
+    key_field: Option<KeyField>,
+    /// Add a header to every record; repeatable
+    #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = header)]
+    headers: Vec<(String, String)>,
+    /// Parse CSV; each row becomes a JSON object
+    ///
+    /// The first row names the columns. Cells stay strings, unless --schema gives them types.
+    #[arg(long, conflicts_with_all = NOT_CSV)]
+    csv: bool,
+    #[command(flatten)]
+    csv_options: csv::CsvArgs,
+    /// Append each JSON object as one value
+    ///
+    /// The objects may be indented, and may be in an array.
+    #[arg(long, conflicts_with_all = ["json", "keep_partitions"])]
+    json_objects: bool,
     /// Parse JSON records, as `read -o json` prints them
     ///
     /// A record has a key, a value (null for a tombstone) and headers.
@@ -149,6 +175,19 @@ pub struct AppendArgs {
     verbose: bool,
 }
 
+fn key_field(text: &str) -> Result<KeyField, &'static str> {
+    if !text.trim_start_matches(['-', '+']).bytes().all(|byte| byte.is_ascii_digit()) {
+        return Ok(KeyField::Name(text.to_owned()));
+    }
+    let number = text.parse::<u16>().ok().filter(|number| *number > 0);
+    number.map(|number| KeyField::Number(number.into())).ok_or("expected a name, or an integer from 1 to 65535")
+}
+
+fn header(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    parts.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE, as in source=import")
+}
+
 pub fn run(common: &Common, args: AppendArgs) -> crate::Running<'_> {
     Box::pin(execute(common, args))
 }
@@ -158,6 +197,7 @@ async fn execute(common: &Common, mut args: AppendArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--session with --key-schema needs --key-schema-version")
             .advised("with a newer version, a resumed run would route the keys to other partitions"));
     }
+    args.check_format()?;
     let client = common.client()?;
     args.encoder = args.encoding.encoder(&client, args.key.as_deref()).await?.map(Arc::new);
     match (&args.record, args.expected_offset) {
@@ -169,9 +209,36 @@ async fn execute(common: &Common, mut args: AppendArgs) -> Result<(), Failure> {
 }
 
 impl AppendArgs {
+    fn takes_objects(&self) -> bool {
+        self.json_objects || (!self.csv && matches!(self.key_field, Some(KeyField::Name(_))))
+    }
+
+    /// Rejects the combinations that need more advice than clap gives.
+    fn check_format(&self) -> Result<(), Failure> {
+        let problem = if self.record.is_some() && (self.csv || self.json_objects || self.key_field.is_some()) {
+            "--csv, --json-objects and --key-field read standard input, not RECORD; pass a file as < FILE"
+        } else if self.key_separator.is_some() && (self.csv || self.takes_objects()) {
+            "--key-separator splits plain lines; for CSV, use --csv --key-field NAME, and --delimiter if needed"
+        } else if self.raw && self.takes_objects() {
+            "--raw applies to plain lines, not to JSON objects"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::usage(problem))
+    }
+
+    fn headers(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+        self.headers.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes())))
+    }
+
     fn prompt(&self) {
         if std::io::stdin().is_terminal() {
-            eprintln!("type records{}; press Ctrl-D to finish", if self.json { " as JSON" } else { ", one per line" });
+            let layout = match (self.csv, self.json || self.takes_objects()) {
+                (true, _) => " as CSV",
+                (_, true) => " as JSON",
+                _ => ", one per line",
+            };
+            eprintln!("type records{layout}; press Ctrl-D to finish");
         }
     }
 
@@ -202,14 +269,25 @@ impl AppendArgs {
         if self.json {
             return Ok(Form::Json(self.json_rules(partitions)));
         }
+        if self.csv {
+            return Ok(Form::Csv(Arc::new(csv::rules(self)?)));
+        }
+        if self.takes_objects() {
+            let key_path = self.key_field.as_ref().map(|field| match field {
+                KeyField::Number(number) => number.to_string(),
+                KeyField::Name(path) => path.clone(),
+            });
+            let key_is_json = self.encoder.as_ref().is_some_and(|encoder| encoder.key.is_some());
+            return Ok(Form::Objects(ObjectRules { key_path, constant_key: self.key.clone(), key_is_json }));
+        }
         if self.key_separator.as_deref() == Some("") {
             return Err(Failure::usage("--key-separator is empty; give the text that separates key and value"));
         }
         let separator = self.key_separator.as_ref().map(|text| input::separator(&text.replace("\\t", "\t")));
-        let key = match (self.key_field, separator) {
-            (Some(number), separator) => LineKey::Field { number: usize::from(number), separator },
-            (None, Some(separator)) => LineKey::Before(separator),
-            (None, None) => LineKey::None,
+        let key = match (&self.key_field, separator) {
+            (Some(KeyField::Number(number)), separator) => LineKey::Field { number: *number, separator },
+            (_, Some(separator)) => LineKey::Before(separator),
+            (_, None) => LineKey::None,
         };
         let is_json = self.encoder.as_ref().is_some_and(|encoder| encoder.value.is_some());
         let traces = match (self.text || is_json, self.raw) {
@@ -302,7 +380,8 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
     let plain =
         Item { line: 1, key: args.key.as_deref().map(str::as_bytes), value: Some(text.as_bytes()), extra: None };
     let item = block.as_ref().and_then(|block| block.items().next()).unwrap_or(plain);
-    let (key, extra, headers) = (item.key, item.extra, item.headers());
+    let (key, extra, mut headers) = (item.key, item.extra, item.headers());
+    headers.extend(args.headers());
     let timestamp = extra.and_then(|extra| extra.timestamp).unwrap_or_else(|| Clock::default().now());
     let record = RecordRef { key, value: item.value, headers: &headers, timestamp };
     args.check_expected_offset(partitions)?;

@@ -159,7 +159,7 @@ pub(super) fn conclude(
     let rate = grouped((acknowledged as f64 / seconds) as u64);
     let mut summary = format!("{} acknowledged by {}", counted(acknowledged, "record"), args.topic);
     summary.push_str(&format!(" in {seconds:.2} s ({rate}/s; {} sent)", bytes_text(feed.bytes)));
-    let noun = if args.json { "record" } else { "line" };
+    let noun = if args.json || args.csv || args.takes_objects() { "record" } else { "line" };
     if feed.skipped > 0 {
         summary.push_str(&format!("; {} skipped, appended by an earlier run", counted(feed.skipped, noun)));
     }

@@ -1,6 +1,8 @@
 //! A block of input records: one buffer, and the position of each record in it.
 
+use super::InputError;
 use balsa_common::ids::TimestampMs;
+use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -85,6 +87,19 @@ impl Block {
             value: part(place.value),
             extra: self.extras.get(at),
         })
+    }
+
+    /// Adds a record, unless it exceeds a limit.
+    pub(super) fn push(&mut self, line: u64, key: Option<Range<usize>>, value: Range<usize>) -> Result<(), InputError> {
+        if let Some(len) = key.as_ref().map(Range::len).filter(|len| *len > RECORD_KEY_BYTES_MAX) {
+            return Err(InputError::KeyTooLong { line, len, max: RECORD_KEY_BYTES_MAX });
+        }
+        if value.len() > BATCH_BYTES_MAX {
+            let problem = format!("is {} bytes; at most {BATCH_BYTES_MAX} are allowed", value.len());
+            return Err(InputError::Unfit { line, part: "value", problem });
+        }
+        self.places.push(RecordSpans { line, key: key.map(Span::from), value: Some(value.into()) });
+        Ok(())
     }
 
     /// The memory that it takes, about.

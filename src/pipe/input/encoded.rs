@@ -2,7 +2,7 @@
 //! first append.
 
 use super::block::{Block, RecordSpans, Span};
-use super::{InputError, BLOCK_BYTES};
+use super::{objects, InputError, BLOCK_BYTES};
 use crate::schema::{Encoder, Writer};
 use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 
@@ -24,7 +24,12 @@ pub(super) fn take(encoder: &Encoder, plain: &mut Block) -> Result<Block, InputE
         let key = (key, item.extra.and_then(|extra| extra.messages.key.as_deref()));
         let value = (item.value, item.extra.and_then(|extra| extra.messages.value.as_deref()));
         let key = put(&mut bytes, key, encoder.key.as_ref(), RECORD_KEY_BYTES_MAX).map_err(unfit("key"))?;
-        let value = put(&mut bytes, value, encoder.value.as_ref(), BATCH_BYTES_MAX).map_err(unfit("value"))?;
+        let value = put(&mut bytes, value, encoder.value.as_ref(), BATCH_BYTES_MAX);
+        let value =
+            value.map_err(|problem| match is_whole_line && item.value.is_some_and(objects::starts_document) {
+                true => unfit("value")(format!("{problem}\n  {}", objects::ADVICE)),
+                false => unfit("value")(problem),
+            })?;
         block.places.push(RecordSpans { line, key, value });
         if bytes.len() > 4 * BLOCK_BYTES {
             break;

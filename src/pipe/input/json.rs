@@ -5,6 +5,7 @@
 use super::block::{Block, Extra, Header, Messages, RecordSpans, Span};
 use super::elsewhere::{self, Rejection, Schemas};
 use super::head::BYTE_ORDER_MARK;
+use super::objects::{Members, ObjectRules};
 use super::InputError;
 use crate::json_record::{bytes_of, Encoding, JsonRecord};
 use balsa_common::ids::TimestampMs;
@@ -39,6 +40,9 @@ struct At {
 #[derive(Debug)]
 pub(super) struct Json {
     rules: JsonRules,
+    /// Set if each object is a value, instead of a record with a key and a value.
+    objects: Option<ObjectRules>,
+    has_objects: bool,
     pub(super) schemas: Schemas,
     /// How far the buffer was looked through.
     looked: usize,
@@ -73,6 +77,8 @@ impl Json {
     pub(super) fn new(rules: JsonRules) -> Json {
         Json {
             rules,
+            objects: None,
+            has_objects: false,
             schemas: Schemas::default(),
             looked: 0,
             line: 1,
@@ -81,6 +87,10 @@ impl Json {
             open: None,
             source: None,
         }
+    }
+
+    pub(super) fn of_objects(rules: ObjectRules) -> Json {
+        Json { objects: Some(rules), ..Json::new(JsonRules::default()) }
     }
 
     pub(super) fn begin(rest: &mut BytesMut) {
@@ -102,7 +112,19 @@ impl Json {
             }
             let (start, at) = (open.start, open.at);
             self.open = None;
-            self.record(&rest[start..self.looked], at, &mut bytes, &mut block)?;
+            let text = &rest[start..self.looked];
+            if let Some(objects) = &self.objects {
+                let members = serde_json::from_slice(text).map_err(|error| misread(text, at, &error))?;
+                if !std::mem::replace(&mut self.has_objects, true) {
+                    block.warnings.extend(objects.warning(&members));
+                }
+                objects.add((text, &members), at.line, &mut bytes, &mut block)?;
+            } else {
+                self.record(text, at, &mut bytes, &mut block)?;
+            }
+            if let List::Begun(begun) | List::BehindComma(begun) = self.list {
+                self.list = List::BehindRecord(begun);
+            }
         }
         let done = self.open.as_ref().map_or(self.looked, |open| open.start);
         rest.advance(done);
@@ -110,7 +132,10 @@ impl Json {
         if let Some(open) = &mut self.open {
             open.start = 0;
             if ended || rest.len() > RECORD_TEXT_BYTES_MAX {
-                return Err(unfinished(rest, open.at, ended));
+                return Err(match self.objects {
+                    Some(_) => unfinished::<Members<'_>>(rest, open.at, ended),
+                    None => unfinished::<JsonRecord<'_>>(rest, open.at, ended),
+                });
             }
         }
         if let (true, List::Begun(at) | List::BehindRecord(at) | List::BehindComma(at)) = (ended, &self.list) {
@@ -144,6 +169,7 @@ impl Json {
             }
             (b',', List::Outside) => Some("commas between records are only allowed in a list [...]".to_string()),
             (b']', List::BehindComma(_)) => Some("the list has a trailing comma: remove it".to_string()),
+            _ if self.objects.is_some() => Some(format!("expected a JSON object, found '{}'", byte.escape_ascii())),
             (byte, _) if byte.is_ascii_graphic() => {
                 Some(format!("expected a record, found {:?}; {SHAPE}", char::from(byte)))
             }
@@ -169,11 +195,8 @@ impl Json {
 
     fn record(&mut self, text: &[u8], at: At, bytes: &mut Vec<u8>, block: &mut Block) -> Result<(), InputError> {
         let (record, messages) = self.parse(text, at)?;
-        if let List::Begun(begun) | List::BehindComma(begun) = self.list {
-            self.list = List::BehindRecord(begun);
-        }
         let partition_kept =
-            self.partition_of(&record).map_err(|problem| InputError::Misplaced { line: at.line, problem })?;
+            self.partition_of(&record).map_err(|problem| InputError::Invalid { line: at.line, problem })?;
         let begun = bytes.len();
         let mut put = |name: &str, part: Option<Cow<'_, str>>, is_json: bool| -> Result<Option<Span>, InputError> {
             let Some(part) = part else { return Ok(None) };
@@ -281,8 +304,8 @@ fn wrong(at: At, problem: impl Into<String>) -> InputError {
 }
 
 /// What is wrong with a record that the input ends in, or that is longer than any.
-fn unfinished(text: &[u8], at: At, ended: bool) -> InputError {
-    match serde_json::from_slice::<JsonRecord<'_>>(text) {
+fn unfinished<'a, T: serde::Deserialize<'a>>(text: &'a [u8], at: At, ended: bool) -> InputError {
+    match serde_json::from_slice::<T>(text) {
         Err(error) if !error.is_eof() => misread(text, at, &error),
         _ if ended => wrong(at, "the record that begins here is not closed: is the input truncated?"),
         _ => wrong(at, format!("the record that begins here is longer than {RECORD_TEXT_BYTES_MAX} bytes")),

@@ -4,8 +4,9 @@
 //! parser warns about it and keeps it out of keys.
 
 use super::block::{Block, RecordSpans, Span};
+use super::elsewhere::Schemas;
 use super::head::BYTE_ORDER_MARK;
-use super::InputError;
+use super::{objects, InputError};
 use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::{Buf, BytesMut};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
@@ -59,6 +60,8 @@ pub(super) struct Lines {
     /// Said once, of the first line that has it.
     told_of_cr: bool,
     told_of_quotes: bool,
+    /// A schema validates each value, so JSON that spans lines is an error instead of a warning.
+    has_schema: bool,
     /// For the next block.
     warnings: Vec<String>,
 }
@@ -66,11 +69,19 @@ pub(super) struct Lines {
 impl Lines {
     pub(super) fn new(rules: &LineRules) -> Lines {
         let (key, traces) = (rules.key.clone(), rules.traces);
-        Lines { key, traces, line: 0, told_of_cr: false, told_of_quotes: false, warnings: Vec::new() }
+        Lines {
+            key,
+            traces,
+            line: 0,
+            told_of_cr: false,
+            told_of_quotes: false,
+            has_schema: false,
+            warnings: Vec::new(),
+        }
     }
 
-    pub(super) fn expect_quoted_keys(&mut self) {
-        self.told_of_quotes = true;
+    pub(super) fn expect(&mut self, schemas: Schemas) {
+        (self.told_of_quotes, self.has_schema) = (schemas.key, schemas.value);
     }
 
     pub(super) fn is_keyed(&self) -> bool {
@@ -92,6 +103,12 @@ impl Lines {
             }
             Traces::Dropped if marked => rest.advance(BYTE_ORDER_MARK.len()),
             Traces::Told | Traces::Dropped => {}
+        }
+        if !self.has_schema && objects::starts_document(rest) {
+            self.warn(&format!(
+                "looks like a JSON array or indented JSON, but each line becomes a record: {} (--raw silences this warning)",
+                objects::ADVICE
+            ));
         }
         if memchr(0, rest).is_some() {
             self.warn("contains zero bytes and may be a binary file (--raw silences this warning)");
@@ -170,24 +187,52 @@ impl Lines {
         if len > RECORD_KEY_BYTES_MAX {
             return Err(InputError::KeyTooLong { line: self.line, len, max: RECORD_KEY_BYTES_MAX });
         }
-        let are_cells = matches!(self.key, LineKey::Before(_) | LineKey::Field { separator: Some(_), .. });
-        let quoted = key.clone().map(|key| &bytes[key]).filter(|key| are_cells && key.starts_with(b"\""));
-        if let Some(key) = quoted.filter(|_| self.traces != Traces::Meant && !self.told_of_quotes) {
-            self.told_of_quotes = true;
-            self.warn(&format!(
-                "has quoted fields, which are not parsed as CSV: the key of line {} is {}, including the quotes \
-                 (--raw silences this warning)",
-                self.line,
-                beginning(key)
-            ));
+        if let Some(key) = key.as_ref().filter(|_| self.traces != Traces::Meant && !self.told_of_quotes) {
+            self.check_quotes(&bytes[line], key.start - start..key.end - start);
         }
         block.places.push(RecordSpans { line: self.line, key: key.map(Span::from), value: Some(value.into()) });
         Ok(())
     }
 
+    /// Warns if a CSV parser would find another key.
+    fn check_quotes(&mut self, line: &[u8], key: Range<usize>) {
+        if memchr(b'"', &line[..key.end]).is_none() {
+            return;
+        }
+        let problem = match &self.key {
+            LineKey::Before(separator) | LineKey::Field { separator: Some(separator), .. } => {
+                if quoted(line).any(|part| part.start < key.end && separator.find(&line[part]).is_some()) {
+                    "is split inside quotes"
+                } else if line[key.clone()].starts_with(b"\"") {
+                    "keeps its quotes"
+                } else {
+                    return;
+                }
+            }
+            // A word from the middle of quotes is usually intended, like the path in a web server's log.
+            _ if quoted(line).any(|part| key.contains(&part.start) != key.contains(&part.end)) => {
+                "is split inside quotes"
+            }
+            _ => return,
+        };
+        self.told_of_quotes = true;
+        self.warn(&format!(
+            "has quoted fields: line {} {problem}, and its key is `{}`. Use --csv --key-field NAME for CSV, or \
+             --key-field NAME for JSON (--raw silences this warning)",
+            self.line,
+            beginning(&line[key])
+        ));
+    }
+
     fn is_blank(&self, text: &[u8]) -> bool {
         text.is_empty() || (self.traces != Traces::Meant && text.trim_ascii().is_empty())
     }
+}
+
+/// The ranges from each opening quote to its closing quote.
+fn quoted(line: &[u8]) -> impl Iterator<Item = Range<usize>> + '_ {
+    let mut quotes = memchr_iter(b'"', line);
+    std::iter::from_fn(move || Some(quotes.next()?..quotes.next()?))
 }
 
 fn too_long(line: u64) -> InputError {
@@ -221,7 +266,7 @@ fn word(line: &[u8], number: usize) -> Option<Range<usize>> {
 }
 
 /// Enough of a line to find it by.
-fn beginning(line: &[u8]) -> String {
+pub(super) fn beginning(line: &[u8]) -> String {
     const CHARS_MAX: usize = 40;
     let text = String::from_utf8_lossy(&line[..line.len().min(4 * CHARS_MAX + 4)]);
     let shown: String = text.chars().take(CHARS_MAX).collect();

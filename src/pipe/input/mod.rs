@@ -4,22 +4,27 @@
 //! Lines longer than the batch limit are rejected, so a file without newlines cannot exhaust memory.
 
 mod block;
+mod csv;
 mod elsewhere;
 mod encoded;
 mod head;
 mod json;
 mod lines;
+mod objects;
 mod stdin;
 
 pub(super) use block::{Block, Item};
+pub(super) use csv::{can_delimit, CsvRules};
 pub(super) use json::JsonRules;
 pub(super) use lines::{separator, LineKey, LineRules, Traces};
+pub(super) use objects::ObjectRules;
 pub(super) use stdin::file_bytes;
 
 use super::exit::Failure;
 use super::schema::Encoder;
 use block::RecordSpans;
 use bytes::BytesMut;
+use csv::Csv;
 use elsewhere::Schemas;
 use json::Json;
 use lines::Lines;
@@ -46,8 +51,31 @@ const HELD_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) enum Form {
     Lines(LineRules),
     Json(JsonRules),
+    Objects(ObjectRules),
+    Csv(Arc<CsvRules>),
     /// One of the other forms, whose keys or values are JSON to encode with a schema.
     Encoded(Box<Form>, Arc<Encoder>),
+}
+
+/// The value of `--key-field`.
+#[derive(Clone, Debug)]
+pub(super) enum KeyField {
+    /// Counted from 1.
+    Number(usize),
+    Name(String),
+}
+
+fn constant_key_warning(key: &str) -> String {
+    format!(
+        "has a field {key:?}, but --key gives all records that word as their key; --key-field uses the field's value"
+    )
+}
+
+/// The first names, for a message.
+fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    let mut names = names.into_iter().map(|name| format!("{:?}", lines::beginning(name.as_bytes())));
+    let first = Vec::from_iter(names.by_ref().take(12)).join(", ");
+    format!("[{first}{}]", if names.next().is_some() { ", ..." } else { "" })
 }
 
 /// Why the input can't be appended.
@@ -57,6 +85,8 @@ pub(super) enum InputError {
     Unreadable(io::Error),
     #[error("compressed with {format}, so it cannot be split into lines")]
     Compressed { format: &'static str, unpack: &'static str },
+    #[error("a workbook or zip archive is not CSV: save the sheet as CSV, or unpack the archive")]
+    Workbook,
     #[error("saved as {encoding}, but the input must be UTF-8 or bytes separated by \\n")]
     Encoded { encoding: &'static str },
     #[error("line {line} is longer than {max} bytes, the maximum record size: split it")]
@@ -68,7 +98,7 @@ pub(super) enum InputError {
     #[error("line {line} has no field {field} for the key: {text:?}")]
     NoField { line: u64, field: usize, text: String },
     #[error("line {line}: {problem}")]
-    Misplaced { line: u64, problem: String },
+    Invalid { line: u64, problem: String },
     #[error("line {line}: the {part} {problem}")]
     Unfit { line: u64, part: &'static str, problem: String },
     #[error("line {line}, column {column}: {problem}")]
@@ -77,7 +107,7 @@ pub(super) enum InputError {
 
 impl InputError {
     /// What to do about it.
-    fn way_out(&self) -> Option<String> {
+    fn way_out(&self, form: &Form) -> Option<String> {
         let piped = |command: &str| format!("convert it first: {command} FILE | balsa append ...");
         match self {
             InputError::Compressed { unpack, .. } => Some(piped(unpack)),
@@ -85,22 +115,25 @@ impl InputError {
             InputError::NoSeparator { .. } | InputError::NoField { .. } => {
                 Some("fix or remove the line; without a key option whole lines are appended".to_string())
             }
-            InputError::Json { .. } => Some(
-                "--json expects the format of `balsa read -o json`; without --json each line is appended \
-                 unchanged"
-                    .to_string(),
-            ),
+            InputError::Json { line, column, .. } => match form {
+                Form::Encoded(form, _) => self.way_out(form),
+                Form::Objects(_) => ((*line, *column) == (1, 1)).then(|| "if the input is CSV, use --csv".to_string()),
+                _ => Some(
+                    "--json expects the format of `balsa read -o json`; for other JSON, use --json-objects".to_string(),
+                ),
+            },
             InputError::Unreadable(_)
             | InputError::LineTooLong { .. }
             | InputError::KeyTooLong { .. }
             | InputError::Unfit { .. }
-            | InputError::Misplaced { .. } => None,
+            | InputError::Workbook
+            | InputError::Invalid { .. } => None,
         }
     }
 
     fn to_failure(&self, name: &str, form: &Form) -> Failure {
         let mut text = format!("{name}: {self}");
-        if let Some(way_out) = self.way_out() {
+        if let Some(way_out) = self.way_out(form) {
             text.push_str(&format!("\n  {way_out}"));
         }
         let of_bytes = matches!(self, InputError::Compressed { .. } | InputError::Encoded { .. });
@@ -248,7 +281,7 @@ impl Form {
     fn can_be_wrong(&self) -> bool {
         match self {
             Form::Lines(rules) => !matches!(rules.key, LineKey::None),
-            Form::Json(_) | Form::Encoded(..) => true,
+            Form::Json(_) | Form::Objects(_) | Form::Csv(_) | Form::Encoded(..) => true,
         }
     }
 
@@ -274,6 +307,7 @@ struct Reader {
 enum Parser {
     Lines(Lines),
     Json(Json),
+    Csv(Box<Csv>),
 }
 
 impl Reader {
@@ -281,6 +315,8 @@ impl Reader {
         let parser = match form {
             Form::Lines(rules) => Parser::Lines(Lines::new(rules)),
             Form::Json(rules) => Parser::Json(Json::new(*rules)),
+            Form::Objects(rules) => Parser::Json(Json::of_objects(rules.clone())),
+            Form::Csv(rules) => Parser::Csv(Box::new(Csv::new(rules.clone()))),
             Form::Encoded(form, encoder) => return Reader::new(form).encoding_with(encoder),
         };
         Reader {
@@ -298,8 +334,8 @@ impl Reader {
     fn encoding_with(mut self, encoder: &Arc<Encoder>) -> Reader {
         let schemas = Schemas { key: encoder.key.is_some(), value: encoder.value.is_some() };
         match &mut self.parser {
-            Parser::Lines(lines) if schemas.key => lines.expect_quoted_keys(),
-            Parser::Lines(_) => {}
+            Parser::Lines(lines) => lines.expect(schemas),
+            Parser::Csv(_) => {}
             Parser::Json(json) => json.schemas = schemas,
         }
         Reader { encoder: Some(encoder.clone()), ..self }
@@ -316,6 +352,11 @@ impl Reader {
     }
 
     fn parse(&mut self, input: &mut impl Read) -> Result<Option<Block>, InputError> {
+        if let Parser::Csv(csv) = &mut self.parser {
+            if let Some(block) = csv.next_block()? {
+                return Ok(Some(Block { input_end: self.read_bytes, ..block }));
+            }
+        }
         while !self.ended {
             self.ended = self.read(input)? == 0;
             if !self.begun {
@@ -327,6 +368,7 @@ impl Reader {
             }
             let block = match &mut self.parser {
                 Parser::Lines(lines) => lines.take(&mut self.rest, self.ended)?,
+                Parser::Csv(csv) => csv.take(&mut self.rest, self.ended)?,
                 Parser::Json(json) => json.take(&mut self.rest, self.ended)?,
             };
             if let Some(mut block) = block {
@@ -339,11 +381,12 @@ impl Reader {
 
     fn begin(&mut self) -> Result<(), InputError> {
         self.begun = true;
-        if !self.raw {
+        if !self.raw && !matches!(self.parser, Parser::Csv(_)) {
             head::check(&self.rest)?;
         }
         match &mut self.parser {
             Parser::Lines(lines) => lines.begin(&mut self.rest),
+            Parser::Csv(csv) => csv.begin(&mut self.rest)?,
             Parser::Json(_) => Json::begin(&mut self.rest),
         }
         Ok(())

@@ -9,7 +9,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 /// Gives its bytes in pieces of a given size.
-struct Pieces<'a>(&'a [u8], usize);
+pub(super) struct Pieces<'a>(pub &'a [u8], pub usize);
 
 impl Read for Pieces<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
@@ -72,10 +72,14 @@ fn json() -> Form {
 }
 
 /// Keys and values as text, in the order of the input.
-fn pairs(form: &Form, input: &str) -> Vec<(String, String)> {
+pub(super) fn keyed_values(form: &Form, input: &[u8], piece: usize) -> Result<Vec<(String, String)>, String> {
     let text = |part: &Bytes| part.as_ref().map_or("null".into(), |part| String::from_utf8_lossy(part).into_owned());
-    let outcome = read(form, input.as_bytes(), 1_000).unwrap_or_else(|error| panic!("{input:?}: {error}"));
-    outcome.taken.iter().map(|taken| (text(&taken.key), text(&taken.value))).collect()
+    let outcome = read(form, input, piece).map_err(|error| error.to_string())?;
+    Ok(outcome.taken.iter().map(|taken| (text(&taken.key), text(&taken.value))).collect())
+}
+
+fn pairs(form: &Form, input: &str) -> Vec<(String, String)> {
+    keyed_values(form, input.as_bytes(), 1_000).unwrap_or_else(|error| panic!("{input:?}: {error}"))
 }
 
 fn values(form: &Form, input: &str) -> Vec<String> {
@@ -355,6 +359,23 @@ fn json_of_other_programs_is_taken_and_what_is_no_text_is_stored_as_json() {
         (r#"{"key":null,"payload":null}"#, "null", "null"),
     ] {
         assert_eq!(pairs(&json(), input), [(key.to_string(), value.to_string())], "{input}");
+    }
+}
+
+#[test]
+fn a_split_inside_quotes_causes_a_warning_if_it_affects_the_key() {
+    for (key, line, warns) in [
+        (field(2, Some(",")), r#""Smith, John",7"#, true),
+        (field(4, Some(",")), r#"1,"Smith, John",7"#, true),
+        (field(1, Some(",")), r#"7,"Smith, John""#, false),
+        (field(2, Some(",")), r#""Smith",7"#, false),
+        (before(","), r#" "Smith, John",7"#, true),
+        (before(":"), r#"k:{"a":"b:c"}"#, false),
+        (field(2, None), r#""John Smith" 7"#, true),
+        (field(2, None), r#""GET /path HTTP/1.1" 200"#, false),
+    ] {
+        let warnings = read(&lines_by(key, Traces::Told), line.as_bytes(), 99).unwrap().warnings;
+        assert_eq!(warnings.concat().contains("--csv"), warns, "{line}");
     }
 }
 

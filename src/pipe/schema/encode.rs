@@ -3,7 +3,7 @@
 use super::registry::RegistryClient;
 use crate::exit::Failure;
 use balsa_client::Client;
-use balsa_schema::{Format, Schema, Violation};
+use balsa_schema::{FieldTypes, Format, Schema, Violation};
 use clap::builder::NonEmptyStringValueParser;
 use clap::Args;
 use std::fmt;
@@ -91,6 +91,11 @@ impl Writer {
             )));
         }
         Ok(Writer { name, id: found.id, schema: registry.parse(found.id).await?, message })
+    }
+
+    pub fn field_types(&self) -> Result<FieldTypes, Failure> {
+        let types = self.schema.field_types(self.message.as_deref());
+        types.map_err(|violation| Failure::usage(format!("{}: {violation}", self.name)))
     }
 
     /// The writer's own Protobuf message overrides the record's `message`. The error continues "the key" or "the value".

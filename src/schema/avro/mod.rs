@@ -9,6 +9,7 @@ mod compatibility;
 mod decode;
 mod definitions;
 mod encode;
+mod field_types;
 mod logical;
 mod model;
 mod outline;

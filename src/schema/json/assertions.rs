@@ -16,11 +16,11 @@ impl Default for Types {
 
 impl Types {
     pub const NONE: Types = Types(0);
-    const NULL: Types = Types(1);
-    const BOOLEAN: Types = Types(2);
+    pub const NULL: Types = Types(1);
+    pub const BOOLEAN: Types = Types(2);
     const INTEGER: Types = Types(4);
     const FRACTION: Types = Types(8);
-    const NUMBER: Types = Types(4 | 8);
+    pub const NUMBER: Types = Types(4 | 8);
     pub const STRING: Types = Types(16);
     pub const ARRAY: Types = Types(32);
     pub const OBJECT: Types = Types(64);

@@ -5,6 +5,7 @@
 
 mod assertions;
 mod compare;
+mod field_types;
 mod graph;
 mod keys;
 mod parse;

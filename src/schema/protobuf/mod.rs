@@ -8,6 +8,7 @@ mod decoder;
 mod descriptor;
 mod encoder;
 mod field;
+mod field_types;
 mod indexes;
 mod link;
 mod names;

@@ -3,6 +3,7 @@
 
 mod backups;
 mod certificates;
+mod closed_output;
 mod machine;
 mod records;
 pub mod running;

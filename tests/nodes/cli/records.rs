@@ -3,6 +3,7 @@
 use crate::support::{expect, json_lines, printed, run, Cluster};
 use balsa::client::{Subscription, SubscriptionOptions};
 use balsa::common::clock::Clock;
+use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_keeps_its_headers_and_its_own_time_and_else_has_the_present_one() {
@@ -38,4 +39,39 @@ async fn a_copy_through_json_keeps_the_time_that_the_producer_gave() {
     run(&cluster, "append a --json", r#"{"value":"v","timestamp":7}"#);
     run(&cluster, "append b --json", &printed(&cluster.balsa(&["read", "a", "-o", "json"])));
     assert_eq!(json_lines(&cluster.balsa(&["read", "b", "-o", "json"]))[0]["create_time"], 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn csv_json_objects_and_headers_work_with_every_way_to_append() {
+    let cluster = Cluster::start("cli-formats", 1).await;
+    run(&cluster, "topic create t", "");
+    let (value, csv) = (r#"{"name":"Li,Bo","id":"007"}"#, "name,id\r\n\"Li,Bo\",007\r\n");
+    let array = format!("[\n  {value}\n]\n");
+    // Each run must add exactly one record.
+    for (options, input) in [
+        ("--csv --key-field id --expected-offset 0", csv),
+        ("--csv --key-field 2 --atomic", csv),
+        ("--csv --key-field id --session s", csv),
+        ("--csv --key-field id --session s", &format!("{csv}\"Li,Bo\",007")),
+        ("--key-field id", &array),
+        ("--json-objects --key 007", &array),
+        (&format!("--key 007 {value}"), ""),
+    ] {
+        run(&cluster, &format!("append t --header a=b=c -H a= {options}"), input);
+        let records = json_lines(&cluster.balsa(&["read", "t", "-g", "reader", "-o", "json"]));
+        let [record] = &records[..] else { panic!("{options}: {records:?}") };
+        assert_eq!([&record["key"], &record["value"]], ["007", value], "{options}");
+        assert_eq!(record["headers"], json!([{"key": "a", "value": "b=c"}, {"key": "a", "value": ""}]), "{options}");
+    }
+    for (options, input, code, advice) in [
+        (&[][..], array.as_str(), 0, "--json-objects"),
+        (&["--json"], &array, 1, "--json-objects"),
+        (&["--csv", "--key", "id"], csv, 0, "--key-field"),
+        (&["--csv"], "Bo,7\nAl,8\n", 0, "--columns"),
+        (&["--key-field", "id"], csv, 1, "--csv"),
+        (&["--delimiter", ";"], "", 2, "--csv"),
+        (&["--csv", "people.csv"], "", 2, "< FILE"),
+    ] {
+        expect(&cluster.balsa_fed(&[&["append", "t"], options].concat(), input.as_bytes()), code, &[advice]);
+    }
 }

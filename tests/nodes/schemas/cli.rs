@@ -169,3 +169,21 @@ async fn a_worker_gets_decoded_values_and_is_not_run_for_an_undecodable_one() {
     let values = records.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["value"].take());
     assert_eq!(Vec::from_iter(values), [json!({"amount": 3}), json!("plain")]);
 }
+
+#[tokio::test]
+async fn csv_and_indented_json_are_encoded_with_the_key_and_value_schemas() {
+    let (shell, array) = (Shell::start("schema-csv").await, "[\n  {\"amount\": 7}\n]");
+    shell.run("schema register ids --format avro", r#""long""#);
+    shell.exits(1, "append t --csv --schema orders", "amount\nmany\n", &["line 2", "amount"]);
+    shell.exits(1, "append t --schema orders", array, &["--json-objects"]);
+    for (options, input, key) in [
+        ("--csv", "Amount\n007", json!("007")),
+        ("--csv --key-schema ids", "Amount\n007", json!(7)),
+        ("--csv --key-schema orders", "Amount\n007", json!({"amount": 7})),
+        ("--key-schema ids", array, json!(7)),
+    ] {
+        shell.run(&format!("append t --schema orders --key-field amount {options}"), input);
+        let record = shell.json("read t --decode -g reader").remove(0);
+        assert_eq!([&record["key"], &record["value"]], [&key, &json!({"amount": 7})], "{options}");
+    }
+}

@@ -1,0 +1,130 @@
+//! Parses CSV into one JSON object per row. Without a schema every cell is a string, since a guess would turn 007 into 7.
+
+mod cell;
+mod columns;
+mod encoding;
+mod rows;
+
+pub(crate) use rows::can_delimit;
+
+use super::block::Block;
+use super::{constant_key_warning, listed, InputError, KeyField, BLOCK_BYTES};
+use balsa_schema::FieldTypes;
+use bytes::BytesMut;
+use cell::DecimalMark;
+use columns::Columns;
+use encoding::Charset;
+use encoding_rs::Encoding;
+use rows::Rows;
+use std::sync::Arc;
+
+/// How rows become records.
+#[derive(Debug, Default)]
+pub(crate) struct CsvRules {
+    pub key: Option<KeyField>,
+    /// The value of `--key`, which is easily mistaken for `--key-field`.
+    pub constant_key: Option<String>,
+    pub delimiter: Option<u8>,
+    pub encoding: Option<&'static Encoding>,
+    pub decimal_mark: Option<char>,
+    pub skip_lines: u64,
+    /// Empty if the first row has the names.
+    pub columns: Vec<String>,
+    pub key_types: Option<FieldTypes>,
+    pub value_types: Option<FieldTypes>,
+}
+
+pub(super) struct Csv {
+    rules: Arc<CsvRules>,
+    charset: Charset,
+    rows: Rows,
+    columns: Option<Columns>,
+    ended: bool,
+    warned_of_header: bool,
+}
+
+impl Csv {
+    pub fn new(rules: Arc<CsvRules>) -> Csv {
+        let rows = Rows::new(rules.delimiter, rules.skip_lines);
+        Csv { rules, charset: Charset::AsciiSoFar, rows, columns: None, ended: false, warned_of_header: false }
+    }
+
+    pub fn begin(&mut self, start: &mut BytesMut) -> Result<(), InputError> {
+        self.charset = Charset::detect(start, self.rules.encoding)?;
+        Ok(())
+    }
+
+    /// Consumes `input`, and returns its first records. `next_block` returns the others.
+    pub fn take(&mut self, input: &mut BytesMut, ended: bool) -> Result<Option<Block>, InputError> {
+        let text = self.rows.input();
+        self.charset.transcode(input, ended, text);
+        text.extend(ended.then_some(b'\n'));
+        input.clear();
+        self.ended = ended;
+        self.next_block()
+    }
+
+    /// A block is limited, because each record repeats the column names and can be far larger than its row.
+    pub fn next_block(&mut self) -> Result<Option<Block>, InputError> {
+        let (mut block, mut bytes) = (Block::default(), Vec::new());
+        while bytes.len() < 4 * BLOCK_BYTES && self.rows.advance(self.ended)? {
+            self.add_row(&mut block, &mut bytes)?;
+        }
+        block.bytes = bytes.into();
+        Ok((!block.places.is_empty() || !block.warnings.is_empty() || block.blank > 0).then_some(block))
+    }
+
+    fn add_row(&mut self, block: &mut Block, bytes: &mut Vec<u8>) -> Result<(), InputError> {
+        let (rules, line) = (&*self.rules, self.rows.row.line);
+        let at_line = |problem: String| invalid(line, problem);
+        let cells = self.charset.cells(&self.rows.row, &mut block.warnings).map_err(at_line)?;
+        if cells.iter().all(|cell| cell.is_empty()) {
+            block.blank += 1;
+            return Ok(());
+        }
+        let mark = match (rules.decimal_mark, self.rows.delimiter) {
+            (Some(mark), _) => DecimalMark::Given(mark),
+            (None, Some(b',') | None) => DecimalMark::ProbablyPoint,
+            (None, Some(_)) => DecimalMark::Unknown,
+        };
+        let columns = match &self.columns {
+            Some(columns) => columns,
+            None if rules.columns.is_empty() => {
+                let columns = self.columns.insert(Columns::new(&cells, rules, mark).map_err(at_line)?);
+                block.warnings.extend(header_warning(&columns.names, rules));
+                return Ok(());
+            }
+            None => self.columns.insert(Columns::new(&rules.columns, rules, mark).map_err(at_line)?),
+        };
+        if columns.is_header(&cells) {
+            if !std::mem::replace(&mut self.warned_of_header, true) {
+                block.warnings.push(format!("repeats the column names in line {line}; such rows are left out"));
+            }
+            return Ok(());
+        }
+        columns.check(&cells).map_err(at_line)?;
+        let start = bytes.len();
+        let key = columns.write_key(&cells, bytes).map_err(at_line)?.then_some(start..bytes.len());
+        let start = bytes.len();
+        columns.write_value(&cells, bytes).map_err(at_line)?;
+        block.push(line, key, start..bytes.len())
+    }
+}
+
+fn header_warning(names: &[String], rules: &CsvRules) -> Option<String> {
+    if names.iter().any(|name| name.parse().is_ok_and(f64::is_finite)) {
+        return Some(format!(
+            "has the column names {}; if that row is data, name the columns with --columns",
+            listed(names)
+        ));
+    }
+    let is_column = |key: &&str| names.iter().any(|name| name.eq_ignore_ascii_case(key));
+    rules.constant_key.as_deref().filter(is_column).map(constant_key_warning)
+}
+
+fn invalid(line: u64, problem: impl Into<String>) -> InputError {
+    InputError::Invalid { line, problem: problem.into() }
+}
+
+#[cfg(test)]
+mod tests;
