@@ -143,6 +143,7 @@ impl Held {
             }
             Step::Switch => {
                 std::fs::rename(&next_key, folder.file(AUTHORITY, "key"))
+                    .and_then(|()| next_key.parent().map_or(Ok(()), balsa_common::directories::sync))
                     .map_err(|error| Failure::failed(format!("cannot rename {}: {error}", next_key.display())))?;
                 "the new CA now signs certificates: reissue and install all node and client certificates, then \
                  run `balsa certificate rotate retire`"

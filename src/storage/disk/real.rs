@@ -9,6 +9,9 @@
 //! Journals and segments bypass the page cache (`O_DIRECT`) if the file system and the disk support it. The kernel then
 //! transfers only whole blocks of aligned memory, so the bytes are copied once into an aligned buffer. Partial blocks
 //! at either end go through the page cache, which the kernel keeps coherent. In both cases only synced data is durable.
+//!
+//! Sync only with `File::sync_data` or `sync_all`. On macOS they use `F_FULLFSYNC`, whereas `fsync` and `O_DSYNC` leave the
+//! data in the drive's cache.
 
 use super::deletion::{self, Deletions};
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
@@ -405,8 +408,15 @@ fn is_clear_from(file: &File, position: u64) -> io::Result<bool> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn is_clear_from(_file: &File, _position: u64) -> io::Result<bool> {
-    Ok(false)
+use self::reads_as_zeros_from as is_clear_from;
+
+/// Without `fallocate`, preallocated space is filled with zeros, which only a read can tell from data. Gives up on a
+/// remainder that is much longer than what segments preallocate.
+#[cfg(any(test, not(target_os = "linux")))]
+pub(super) fn reads_as_zeros_from(file: &File, position: u64) -> io::Result<bool> {
+    const BYTES_MAX: u64 = 4 << 20;
+    let len = file.metadata()?.len().saturating_sub(position);
+    Ok(len <= BYTES_MAX && read_full(file, position, len as usize)?.iter().all(|byte| *byte == 0))
 }
 
 /// Reads `len` bytes, or as many as there are before the end of the file.

@@ -205,6 +205,22 @@ async fn the_real_disk_conforms() {
     conform(disk, &root).await.expect("conforms");
 }
 
+#[test]
+fn written_zeros_count_as_clear_unless_data_follows_them() {
+    use std::os::unix::fs::FileExt;
+    let path = std::env::temp_dir().join(format!("balsa-zeros-{}", std::process::id()));
+    let file = std::fs::File::create_new(&path).expect("created");
+    std::fs::remove_file(path).expect("removed");
+    let is_clear = |position| super::real::reads_as_zeros_from(&file, position).expect("read");
+    file.write_all_at(&[0, 7, 0, 0], 0).expect("written");
+    assert_eq!([0, 1, 2, 4, 5].map(is_clear), [false, false, true, true, true]);
+    for position in [1 << 20, 64 << 20] {
+        file.set_len(4).expect("truncated");
+        file.write_all_at(&[7], position).expect("written");
+        assert!(!is_clear(2), "the byte at {position} was overlooked");
+    }
+}
+
 /// Linux refuses to sync a pipe. So the refusal shows that it was asked, and that its answer is passed on.
 #[cfg(target_os = "linux")]
 #[tokio::test]
