@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "quota"]),
     ("Backup and recovery", &["backup", "restore", "recover", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "grant", "revoke", "rights"]),
-    ("Tools", &["schema", "bench", "machine", "completions"]),
+    ("Tools", &["schema", "fault", "bench", "machine", "completions"]),
 ];
 
 const GLOBAL_OPTIONS: &str = "Global options";

@@ -5,6 +5,10 @@
 //!
 //! A release build does not optimise this crate. Code that handles every record belongs in `balsa-pipe`.
 
+// Unlike the standard macros, these do not panic if standard error is closed.
+#[macro_use(eprint, eprintln)]
+extern crate balsa_pipe;
+
 mod access;
 mod backup;
 mod backup_location;
@@ -16,6 +20,7 @@ mod completions;
 mod consumers;
 mod copying;
 mod defaults;
+mod fault;
 mod habits;
 mod help;
 mod inspect;
@@ -74,6 +79,7 @@ struct Cli {
 enum CliCommand {
     Up(up::UpArgs),
     Start(start::StartArgs),
+    Fault(fault::FaultArgs),
     Status(status::StatusArgs),
     Node(node::NodeArgs),
     Topic(topic::TopicArgs),
@@ -133,6 +139,9 @@ pub fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|first| first == work::supervisor::ARGUMENT) {
         return work::supervisor::main(&Vec::from_iter(std::env::args_os().skip(2)));
     }
+    if std::env::args_os().nth(1).is_some_and(|first| first == local::temporary::CLEANER_ARGUMENT) {
+        return local::temporary::clean_up(std::env::args_os().nth(2).unwrap_or_default().as_ref());
+    }
     let cli = match parse_arguments(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
@@ -181,6 +190,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
     match command {
         CliCommand::Up(args) => up::run(common, args).await,
         CliCommand::Start(_) => unreachable!("a node runs on its own runtime"),
+        CliCommand::Fault(args) => fault::run(common, args).await,
         CliCommand::Status(args) => status::run(common, args).await,
         CliCommand::Node(args) => node::run(common, args).await,
         CliCommand::Topic(args) => topic::run(common, args).await,

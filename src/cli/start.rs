@@ -1,7 +1,7 @@
 //! `balsa start`: runs one node, from a configuration file or as a single-node cluster.
 
 use super::exit::Failure;
-use super::local::{check_ports_of_new, first_node, folder, joined, node_dir, ClusterDir};
+use super::local::{check_ports_of_new, first_node, folder, joined, node_dir, temporary, ClusterDir, Parent};
 use super::threads::Threads;
 use super::tls::TlsArgs;
 use super::{servers, signals, values, Common};
@@ -34,8 +34,6 @@ const OPEN_FILES_WANTED: u64 = 3 * PARTITIONS_MAX as u64;
 const FILE_SIZE_WANTED: u64 = 256 << 20;
 /// Enough for a few thousand partitions.
 const OPEN_FILES_ENOUGH: u64 = 8_192;
-/// The variable that names the process with which a node ends; `balsa up` sets it for its children.
-pub(super) const PARENT_ENV: &str = "BALSA_PARENT_PID";
 pub(super) const ZONE_ENV: &str = "BALSA_ZONE";
 
 /// Run one node in the foreground
@@ -127,14 +125,17 @@ pub(super) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     threads.block_on(Box::pin(serve(config, threads)))
 }
 
-async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {
+async fn serve(mut config: NodeConfig, threads: Threads) -> Result<(), Failure> {
+    let (parent, mut sizes) = (Parent::attach(), Sizes::default());
+    if parent.as_ref().is_some_and(|parent| parent.is_temporary) {
+        temporary::use_little_disk(&mut config, &mut sizes);
+    }
     let (logger, flush) = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
         warn!(logger, "the data directory is on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
             "advice" => "choose a data_dir on a local disk; see docs/running.md#what-a-node-needs");
     }
     keep_private(&config.data_dir, &logger);
-    thaw_without_parent();
     lift_file_size(&config)?;
     raise_open_files(&logger);
     let disk = super::disk()?;
@@ -142,7 +143,7 @@ async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {
     let shutdown = async {
         tokio::select! {
             () = signals::stop_asked() => {}
-            () = parent_gone() => {}
+            () = Parent::gone(parent) => {}
         }
     };
     let world = World {
@@ -150,7 +151,7 @@ async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {
         clock: Clock::default(),
         seed: rand::random(),
         observer: None,
-        sizes: Sizes::default(),
+        sizes,
         level: Level::NEWEST,
         loops: threads.loops(),
     };
@@ -357,31 +358,6 @@ fn lift_file_size(config: &NodeConfig) -> Result<(), Failure> {
 fn refuse_huge_pages() {
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_thp_disable(true); // not allowed: slower, not wrong
-}
-
-/// A node that `balsa up` has frozen would never see it die. Other systems send the signal to an orphaned process group;
-/// Linux does not where a process of the same session adopts the node.
-fn thaw_without_parent() {
-    #[cfg(target_os = "linux")]
-    if std::env::var_os(PARENT_ENV).is_some() {
-        let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT));
-    }
-}
-
-/// Resolves when the `balsa up` that started this node has died: nobody would stop the node then.
-async fn parent_gone() {
-    #[cfg(unix)]
-    {
-        let parent = std::env::var(PARENT_ENV).ok().and_then(|pid| pid.parse::<i32>().ok());
-        if let Some(parent) = parent {
-            let is_there = || rustix::process::getppid().is_some_and(|pid| pid.as_raw_nonzero().get() == parent);
-            while is_there() {
-                tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-            }
-            return;
-        }
-    }
-    std::future::pending().await
 }
 
 #[cfg(test)]

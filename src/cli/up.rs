@@ -3,6 +3,8 @@
 //! It waits until the nodes are ready, prints commands to try, and stops the nodes on exit. A node that dies is
 //! reported but not restarted, so the user can watch the failover. `--faults` injects failures (`local::faults`).
 
+mod temporary;
+
 use super::exit::Failure;
 use super::local::{check_ports_of_new, folder, ClusterDir, FaultArgs, Faults, Nodes, ADMINISTRATOR, PORT_DEFAULT};
 use super::output::counted;
@@ -27,10 +29,11 @@ const LOOK: Duration = Duration::from_millis(100);
 Node K listens on 127.0.0.1, at PORT+(K-1)*10 for clients and at the next port
 for peers. DIR/nodeK contains its configuration, data and log. Ctrl-C stops the
 cluster cleanly. Running the command again reuses the data and any nodes that
-are still running.
+are still running. `balsa fault` kills, freezes or isolates a node.
 
 Examples:
   balsa up
+  balsa up --temporary
   balsa up --secure
   balsa up --nodes 6 --zones 3
   balsa up --faults kill,freeze --seed 7
@@ -55,15 +58,24 @@ pub(super) struct UpArgs {
     /// Creates a CA, certificates and an administrator. The setting is saved in DIR.
     #[arg(long)]
     secure: bool,
+    /// Run a throwaway cluster for tests
+    ///
+    /// Picks free ports, and prints the addresses as one line of JSON once the cluster serves. The data is stored below
+    /// TMPDIR, and is removed when this command or its parent process exits.
+    #[arg(long, conflicts_with = "dir")]
+    temporary: bool,
     #[command(flatten)]
     faults: FaultArgs,
 }
 
 pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
+    if args.temporary {
+        return temporary::run(common, &args).await;
+    }
     let cluster = cluster_of(&args)?;
     let running = cluster.check_ports(WAY_OUT)?;
     let mut stop = std::pin::pin!(signals::stop_asked());
-    let mut nodes = Nodes::of(&cluster);
+    let mut nodes = Nodes::with(&cluster, None, common.timeout);
     let result = tokio::select! {
         biased;
         () = &mut stop => Ok(()),
@@ -88,18 +100,27 @@ fn cluster_of(args: &UpArgs) -> Result<ClusterDir, Failure> {
 /// Starts the nodes that don't run yet, and watches over them until all are gone.
 async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, common: &Common) -> Result<(), Failure> {
     let started = Instant::now();
-    nodes.start_all_but(running)?;
-    nodes.wait_until_ready().await?;
-    nodes.cluster().finish_securing().await?;
+    start(nodes, running).await?;
     let seed = faults.as_ref().map(|faults| faults.seed);
     let (json, text) = greeting(nodes.cluster(), &nodes.pids().collect(), started.elapsed(), seed);
     common.print(json, &text)?;
+    supervise(nodes, faults, common).await
+}
+
+async fn start(nodes: &mut Nodes<'_>, running: &[u32]) -> Result<(), Failure> {
+    nodes.start_all_but(running)?;
+    nodes.wait_until_ready().await?;
+    nodes.cluster().finish_securing().await?;
+    nodes.listen();
+    Ok(())
+}
+
+async fn supervise(nodes: &mut Nodes<'_>, faults: Option<Faults>, common: &Common) -> Result<(), Failure> {
     if let Some(mut faults) = faults {
         faults.strike(nodes, common).await?;
     }
     while !nodes.are_gone() {
-        tokio::time::sleep(LOOK).await;
-        nodes.report_deaths();
+        nodes.supervise(LOOK).await;
     }
     Err(Failure::failed(format!(
         "all nodes started by this command have exited; their logs are in {}",
@@ -107,8 +128,7 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, co
     )))
 }
 
-/// What is printed once the nodes serve. Those that somebody else started have no process id in `started`.
-fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, seed: Option<u64>) -> (Value, String) {
+fn description(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, seed: Option<u64>) -> Value {
     let node = |id| {
         let mut node = json!({"id": id, "address": cluster.client_address(id), "pid": started.get(&id)});
         if let Some(zone) = cluster.zone(id) {
@@ -123,6 +143,11 @@ fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, 
     if let Some(seed) = seed {
         json["seed"] = json!(seed);
     }
+    json
+}
+
+/// What is printed once the nodes serve. Those that somebody else started have no process id in `started`.
+fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, seed: Option<u64>) -> (Value, String) {
     let (count, seconds, dir) = (cluster.nodes(), took.as_secs_f64(), cluster.dir().display());
     let mut lines = vec![format!("{} up after {seconds:.1} s, data in {dir}", counted(u64::from(count), "node"))];
     for id in cluster.ids() {
@@ -155,7 +180,7 @@ fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, 
         lines.push(format!("Injecting faults into one node at a time; --seed {seed} repeats their order."));
     }
     lines.push("Ctrl-C stops the nodes cleanly; `balsa up` restarts them with their data.".into());
-    (json, lines.join("\n"))
+    (description(cluster, started, seed), lines.join("\n"))
 }
 
 fn lines_of_users(cluster: &ClusterDir, credentials: &Path) -> [String; 6] {

@@ -82,6 +82,7 @@ pub async fn stream(address: &str, limit: Duration, tls: Option<&Connector>) -> 
 
 #[cfg(not(madsim))]
 mod real {
+    use crate::isolation::Socket;
     use crate::tls::{Connector, Plain};
     use futures::future::BoxFuture;
     use hyper_util::client::legacy::connect::HttpConnector;
@@ -89,7 +90,6 @@ mod real {
     use std::io::ErrorKind;
     use std::task::{Context, Poll};
     use std::time::Duration;
-    use tokio::net::TcpStream;
     use tokio_rustls::client::TlsStream;
     use tokio_util::either::Either;
     use tonic::codegen::http::Uri;
@@ -97,7 +97,7 @@ mod real {
     use tonic::transport::Endpoint;
 
     /// A connection, without TLS or with it.
-    pub type Stream = Either<Plain, Box<TlsStream<TcpStream>>>;
+    pub type Stream = Either<Plain, Box<TlsStream<Socket>>>;
 
     /// What gRPC calls itself to TLS.
     const GRPC: &[u8] = b"h2";
@@ -130,11 +130,11 @@ mod real {
     }
 
     /// `limit` is divided among the addresses that the name has.
-    async fn open(server: Uri, limit: Option<Duration>) -> Result<TcpStream, StdError> {
+    async fn open(server: Uri, limit: Option<Duration>) -> Result<Socket, StdError> {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(limit);
-        Ok(tcp.call(server).await?.into_inner())
+        Ok(Socket::new(tcp.call(server).await?.into_inner(), true))
     }
 
     /// The same for channels.

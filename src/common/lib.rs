@@ -9,6 +9,8 @@ pub mod clock;
 pub mod dial;
 pub mod directories;
 pub mod ids;
+#[cfg(not(madsim))]
+pub mod isolation;
 pub mod kept_bytes;
 pub mod level;
 pub mod limits;

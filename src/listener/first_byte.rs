@@ -9,6 +9,7 @@ use super::refusal;
 use super::stream::Stream;
 use super::trials::{Connection, Connections};
 use super::unreadable::Unreadable;
+use balsa_common::isolation::Socket;
 use balsa_common::tls::{why_broken, Plain};
 use balsa_kafka::Kafka;
 use balsa_server::arrival::{Arrival, Port, Proof};
@@ -64,7 +65,8 @@ impl Dispatcher {
                         // is enforced.
                         let mode = if self.port == Port::Nodes { self.tls.nodes() } else { self.tls.clients() };
                         let may_end = self.port == Port::Nodes && mode == TlsMode::Also;
-                        let plain = Plain::new(stream, may_end.then(|| self.tls.enforcement()));
+                        let socket = Socket::new(stream, self.port == Port::Nodes);
+                        let plain = Plain::new(socket, may_end.then(|| self.tls.enforcement()));
                         let connection = self.connections.admit(Stream::Left(plain), arrival);
                         drop(tokio::spawn(self.clone().receive(connection, mode, http.clone())));
                     }

@@ -138,7 +138,7 @@ impl Connection<Stream> {
     pub async fn secured(self, certificates: &Certificates, port: Port) -> io::Result<Connection<Stream>> {
         let Connection { stream, mut stay } = self;
         let Stream::Left(plain) = stream else { return Err(io::ErrorKind::InvalidData.into()) };
-        let mut handshake = pin!(certificates.accept(port, plain.tcp));
+        let mut handshake = pin!(certificates.accept(port, plain.socket));
         let tls = poll_fn(|context| {
             stay.poll_trial(context)?;
             handshake.as_mut().poll(context)
@@ -252,7 +252,8 @@ mod tests {
     async fn connect_by_tcp(all: &Connections) -> (Connection<Stream>, balsa_common::dial::Stream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = balsa_common::dial::stream(&listener.local_addr().unwrap().to_string(), LONG, None).await.unwrap();
-        let plain = balsa_common::tls::Plain::new(listener.accept().await.unwrap().0, None);
+        let socket = balsa_common::isolation::Socket::new(listener.accept().await.unwrap().0, false);
+        let plain = balsa_common::tls::Plain::new(socket, None);
         (all.admit(Stream::Left(plain), Arrival::new(String::new(), Port::Clients, Proof::Plain)), client)
     }
 

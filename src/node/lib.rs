@@ -27,9 +27,7 @@ pub use world::{Sizes, World};
 use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::Level;
-use balsa_common::limits::{
-    BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, JOURNAL_FILE_BYTES, NODES_MAX, SCRUB_ROUND_MS, SCRUB_SECOND_BYTES,
-};
+use balsa_common::limits::{BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, NODES_MAX, SCRUB_ROUND_MS, SCRUB_SECOND_BYTES};
 use balsa_common::metrics::Metrics;
 use balsa_common::{telemetry, watch};
 use balsa_group::driver::{self, Connections, DriverHandle, Ended, Leadership, LoopConnections};
@@ -225,9 +223,10 @@ async fn start(
     info!(log, "node starting"; "node" => %dir.node(), "clients" => %clients.address(),
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
 
-    if config.reserve_bytes < 4 * JOURNAL_FILE_BYTES {
+    let reserve_bytes_min = 4 * world.sizes.journal.file_bytes;
+    if config.reserve_bytes < reserve_bytes_min {
         warn!(log, "the disk space reserve is small: the node exits if its WAL has to grow on a full disk";
-            "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {} or more", 4 * JOURNAL_FILE_BYTES));
+            "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {reserve_bytes_min} or more"));
     }
     let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
     let Some((genesis, stored)) = recovering.await? else { return Ok(None) };

@@ -37,6 +37,7 @@ mod shell;
 mod stand_in;
 #[path = "../support/mod.rs"]
 mod support;
+mod temporary;
 mod threads;
 mod tls;
 mod transactions;

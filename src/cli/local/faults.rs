@@ -123,10 +123,10 @@ impl Faults {
                 nodes.await_end(fault.node).await;
             }
             watch(nodes, fault.lasts).await;
-            match fault.kind {
-                Kind::Kill | Kind::Stop => nodes.start(fault.node)?,
-                Kind::Freeze => nodes.thaw(fault.node),
+            while nodes.with_requested_faults().contains(&fault.node) {
+                nodes.supervise(LOOK).await;
             }
+            nodes.restore(fault.node).await?;
             fault.tell(Event::Back, common)?;
         }
     }
@@ -152,7 +152,8 @@ async fn await_turn(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failur
 async fn await_all(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failure> {
     let (began, mut is_told) = (Instant::now(), false);
     while !nodes.are_gone() {
-        let unready = nodes.unready().await?;
+        let requested = nodes.with_requested_faults();
+        let unready = if requested.is_empty() { nodes.unready().await? } else { requested };
         nodes.report_deaths();
         if unready.is_empty() {
             return Ok(true);
@@ -165,17 +166,16 @@ async fn await_all(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failure
             );
             is_told = true;
         }
-        tokio::time::sleep(LOOK).await;
+        watch(nodes, LOOK).await;
     }
     Ok(false)
 }
 
-/// Lets time pass, and reports nodes that die by themselves.
+/// Lets time pass, serves `balsa fault`, and reports nodes that die by themselves.
 async fn watch(nodes: &mut Nodes<'_>, time: Duration) {
     let began = Instant::now();
     while let Some(left) = time.checked_sub(began.elapsed()).filter(|_| !nodes.are_gone()) {
-        tokio::time::sleep(left.min(LOOK)).await;
-        nodes.report_deaths();
+        nodes.supervise(left.min(LOOK)).await;
     }
 }
 

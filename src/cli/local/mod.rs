@@ -3,13 +3,17 @@
 //! Each node's configuration is written once to `DIR/nodeK/node.toml` and reused afterwards. `balsa up`, a single-node
 //! `balsa start` and the failover benchmark use this module.
 
+pub(super) mod control;
 mod faults;
 pub(super) mod joined;
 mod nodes;
+mod parent;
 mod secure;
+pub(super) mod temporary;
 
 pub(super) use faults::{FaultArgs, Faults};
-pub(super) use nodes::Nodes;
+pub(super) use nodes::{probe_options, Nodes};
+pub(super) use parent::Parent;
 pub(super) use secure::{make_certificates, ADMINISTRATOR};
 
 use super::exit::Failure;
@@ -19,11 +23,12 @@ use super::start::read_config;
 use balsa_common::directories;
 use balsa_common::limits::NODES_MAX;
 use balsa_node::config::shell_path_advice;
-use balsa_node::config::{ConfigFile, NodeConfig};
+use balsa_node::config::{ConfigFile, ListenSection, NodeConfig, NodeSection};
 use balsa_node::identity::LOCK;
 use balsa_server::tls::TlsOptions;
 use balsa_state::catalog::SMALL_LEAP;
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use control::{Process, State};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -67,7 +72,7 @@ impl ClusterDir {
         secure: bool,
         zones: Option<u32>,
     ) -> Result<ClusterDir, Failure> {
-        let there = (first_node(dir)..).take(NODES_MAX).take_while(|id| config_file(dir, *id).exists()).count() as u32;
+        let there = count_nodes(dir);
         if there > 0 {
             let cluster = ClusterDir::reopen(dir, there, nodes, port)?;
             if secure && !cluster.tls(cluster.ids().start).is_some_and(TlsOptions::is_all_only) {
@@ -89,11 +94,6 @@ impl ClusterDir {
             )));
         }
         let (nodes, port) = (nodes.unwrap_or(nodes_default), port.unwrap_or(PORT_DEFAULT));
-        if let Some(zones) = zones.filter(|zones| *zones > nodes) {
-            return Err(Failure::usage(format!(
-                "--zones {zones} needs at least {zones} nodes, not {nodes}: raise --nodes"
-            )));
-        }
         let last = u32::from(port) + (nodes - 1) * 10 + 1;
         if last > u32::from(u16::MAX) {
             return Err(Failure::usage(format!(
@@ -101,15 +101,48 @@ impl ClusterDir {
                 u16::MAX
             )));
         }
-        let servers: Vec<String> =
-            (1..=nodes).map(|id| ConfigFile::on_loopback(id, nodes, port).listen.client).collect();
+        ClusterDir::create(dir, &ConfigFile::on_loopback(1, nodes, port).nodes, secure, zones)
+    }
+
+    /// Writes the configurations of a new cluster with these members, whose ids count from 1.
+    pub(crate) fn create(
+        dir: &Path,
+        members: &[NodeSection],
+        secure: bool,
+        zones: Option<u32>,
+    ) -> Result<ClusterDir, Failure> {
+        let nodes = members.len() as u32;
+        if let Some(zones) = zones.filter(|zones| *zones > nodes) {
+            return Err(Failure::usage(format!(
+                "--zones {zones} needs at least {zones} nodes, not {nodes}: raise --nodes"
+            )));
+        }
+        let servers = Vec::from_iter(members.iter().map(|node| node.client.clone()));
         let tls = secure.then(|| secure::make_files(dir, &servers)).transpose()?;
-        for id in 1..=nodes {
+        for NodeSection { id, client, peer } in members.iter().cloned() {
             let zone = zones.map(|zones| format!("z{}", (id - 1) % zones + 1));
-            let config = ConfigFile { zone, ..ConfigFile::on_loopback(id, nodes, port) };
+            let (listen, usual) = (ListenSection { client, peer }, ConfigFile::on_loopback(id, nodes, PORT_DEFAULT));
+            let config = ConfigFile { zone, listen, nodes: members.to_vec(), ..usual };
             write_config(&node_dir(dir, id), &config.with_tls(tls.clone()))?;
         }
         ClusterDir::read(dir, nodes)
+    }
+
+    /// Opens the directory without creating anything.
+    pub(crate) fn existing(dir: &Path) -> Result<ClusterDir, Failure> {
+        if File::open(config_file(dir, first_node(dir))).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+        {
+            return Err(ClusterDir::of_another_user(dir));
+        }
+        match count_nodes(dir) {
+            0 => Err(Failure::not_found(format!("{} contains no cluster of `balsa up`", dir.display()))
+                .advised("name its directory with --dir; a temporary cluster prints it as \"dir\"")),
+            nodes => ClusterDir::read(dir, nodes),
+        }
+    }
+
+    pub(crate) fn of_another_user(dir: &Path) -> Failure {
+        Failure::denied(format!("only the user who started the cluster in {} can control it", dir.display()))
     }
 
     fn check_zones(&self, wanted: Option<u32>) -> Result<(), Failure> {
@@ -237,6 +270,12 @@ impl ClusterDir {
         running.map(|config| config.node_id.0).collect()
     }
 
+    /// The state of a node that is no child of `balsa up`.
+    pub(crate) fn without_parent(&self, id: u32) -> Process {
+        let is_running = is_locked(&self.config(id).data_dir.join(LOCK));
+        Process { state: if is_running { State::Unmanaged } else { State::Down }, pid: None }
+    }
+
     /// The nodes that run already, before anything is started. At least one does not, and its ports are free.
     pub(crate) fn check_ports(&self, way_out: &str) -> Result<Vec<u32>, Failure> {
         let running = self.running();
@@ -293,6 +332,10 @@ fn check_port(address: SocketAddr, node: u32, way_out: &str) -> Result<(), Failu
 /// The number of the first node in a folder: 1, unless a restore or a recovery made the folder.
 pub(crate) fn first_node(dir: &Path) -> u32 {
     node_folders(dir).filter(|id| u64::from(*id) % SMALL_LEAP == 1 && config_file(dir, *id).exists()).min().unwrap_or(1)
+}
+
+fn count_nodes(dir: &Path) -> u32 {
+    (first_node(dir)..).take(NODES_MAX).take_while(|id| config_file(dir, *id).exists()).count() as u32
 }
 
 /// The numbers of the nodes that have a folder there.

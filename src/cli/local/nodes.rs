@@ -1,17 +1,23 @@
 //! The nodes of a local cluster, as child processes of this one.
 
+mod requests;
+
+use super::control::ControlSocket;
+use super::parent::ChildLink;
+use super::temporary::TemporaryDir;
 use super::ClusterDir;
 use crate::exit::Failure;
 use crate::node_tls;
-use crate::start::{PARENT_ENV, ZONE_ENV};
+use crate::start::ZONE_ENV;
 use balsa_client::{Client, ClientOptions};
+use balsa_common::level::{Level, Program};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::{NodeState, StatusRequest};
 use balsa_state::catalog::LEVEL_OF_SECTIONS;
 use futures::future::join_all;
 use rustix::process::{kill_process, Pid, Signal};
 use std::fs;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 /// How long the nodes may take until they serve.
@@ -25,19 +31,29 @@ const POLL: Duration = Duration::from_millis(25);
 struct Node {
     id: u32,
     child: Child,
+    link: ChildLink,
     ended: Option<ExitStatus>,
+    has_requested_fault: bool,
 }
 
 /// The children; stopped by `stop`, and killed if they are dropped alive.
 pub(crate) struct Nodes<'a> {
     cluster: &'a ClusterDir,
+    temporary: Option<&'a TemporaryDir>,
     nodes: Vec<Node>,
+    sockets: Vec<(u32, ControlSocket)>,
+    ready_within: Duration,
 }
 
 impl<'a> Nodes<'a> {
     /// None of them runs yet.
     pub(crate) fn of(cluster: &'a ClusterDir) -> Nodes<'a> {
-        Nodes { cluster, nodes: Vec::new() }
+        Nodes::with(cluster, None, READY_WITHIN)
+    }
+
+    /// The same for a cluster that may be temporary, or may take longer to start.
+    pub(crate) fn with(cluster: &'a ClusterDir, temporary: Option<&'a TemporaryDir>, timeout: Duration) -> Nodes<'a> {
+        Nodes { cluster, temporary, nodes: Vec::new(), sockets: Vec::new(), ready_within: timeout.max(READY_WITHIN) }
     }
 
     pub(crate) fn cluster(&self) -> &ClusterDir {
@@ -49,9 +65,9 @@ impl<'a> Nodes<'a> {
         self.nodes.iter().filter(|node| node.ended.is_none()).map(|node| (node.id, node.child.id()))
     }
 
-    /// Whether none runs any more.
+    /// Whether none runs any more, and none waits to be restored.
     pub(crate) fn are_gone(&self) -> bool {
-        self.pids().next().is_none()
+        self.pids().next().is_none() && self.with_requested_faults().is_empty()
     }
 
     /// Starts each one but these, which run already.
@@ -61,9 +77,9 @@ impl<'a> Nodes<'a> {
 
     /// Starts one, which must not run.
     pub(crate) fn start(&mut self, id: u32) -> Result<(), Failure> {
-        let child = self.spawn(id)?;
+        let (child, link) = self.spawn(id)?;
         self.nodes.retain(|node| node.id != id);
-        self.nodes.push(Node { id, child, ended: None });
+        self.nodes.push(Node { id, child, link, ended: None, has_requested_fault: false });
         self.nodes.sort_by_key(|node| node.id);
         Ok(())
     }
@@ -124,7 +140,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    fn spawn(&self, id: u32) -> Result<Child, Failure> {
+    fn spawn(&self, id: u32) -> Result<(Child, ChildLink), Failure> {
         let program = std::env::current_exe()
             .map_err(|error| Failure::failed(format!("cannot find this program's own file: {error}")))?;
         let log_file = self.cluster.log_file(id);
@@ -134,12 +150,16 @@ impl<'a> Nodes<'a> {
             log.map_err(|error| Failure::failed(format!("cannot open {}: {error}", log_file.display())))?;
         let mut command = Command::new(program);
         command.arg("start").arg("--config").arg(self.cluster.config_file(id));
-        command.env(PARENT_ENV, std::process::id().to_string()).env_remove(ZONE_ENV);
-        command.stdin(Stdio::null()).stdout(out).stderr(err);
+        command.env_remove(ZONE_ENV).stdout(out).stderr(err);
+        let failed = |error| Failure::failed(format!("cannot start node {id}: {error}"));
+        let link = ChildLink::attach(&mut command, self.temporary.is_some()).map_err(failed)?;
+        if let Some(dir) = self.temporary {
+            command.stdout(dir.in_use.try_clone().map_err(failed)?);
+        }
         // Ctrl-C reaches only this process, which then stops the nodes, in order, and says so.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        command.spawn().map_err(|error| Failure::failed(format!("cannot start node {id}: {error}")))
+        Ok((command.spawn().map_err(failed)?, link))
     }
 
     /// Waits until each node serves, and sees all others and their zones.
@@ -147,10 +167,12 @@ impl<'a> Nodes<'a> {
         let began = Instant::now();
         let mut waiting: Vec<u32> = self.cluster.ids().collect();
         let (clients, zones) = (self.clients()?, self.zones());
+        // A test uses all features at once. An existing cluster may have to stay at a lower level.
+        let level = if self.temporary.is_some() { Level::NEWEST } else { Level::FIRST };
         loop {
             let mut left = Vec::new();
             for id in waiting {
-                if !is_ready(&clients[(id - self.cluster.ids().start) as usize], &zones).await {
+                if !is_ready(&clients[(id - self.cluster.ids().start) as usize], &zones, level).await {
                     left.push(id);
                 }
             }
@@ -162,8 +184,8 @@ impl<'a> Nodes<'a> {
                 let logs = self.cluster.logs();
                 return Err(Failure::failed(format!("the cluster did not start; its logs are in {logs}")));
             }
-            if began.elapsed() > READY_WITHIN {
-                let (ids, seconds, logs) = (listed(waiting), READY_WITHIN.as_secs(), self.cluster.logs());
+            if began.elapsed() > self.ready_within {
+                let (ids, seconds, logs) = (listed(waiting), self.ready_within.as_secs(), self.cluster.logs());
                 return Err(Failure::failed(format!(
                     "node {ids} not ready within {seconds} s; the logs are in {logs}"
                 )));
@@ -174,7 +196,7 @@ impl<'a> Nodes<'a> {
 
     /// Those that don't serve now, or don't see all others.
     pub(crate) async fn unready(&self) -> Result<Vec<u32>, Failure> {
-        let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &[]))).await;
+        let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &[], Level::FIRST))).await;
         Ok(self.cluster.ids().zip(ready).filter(|(_, is_ready)| !is_ready).map(|(id, _)| id).collect())
     }
 
@@ -187,15 +209,7 @@ impl<'a> Nodes<'a> {
 
     /// One for each node.
     fn clients(&self) -> Result<Vec<Client>, Failure> {
-        let options = ClientOptions {
-            timeout: PROBE_TIMEOUT,
-            unreachable_timeout: Duration::ZERO,
-            attempt_timeout: PROBE_TIMEOUT,
-            ..ClientOptions::default()
-        };
-        let client =
-            |id| node_tls::client_of(self.cluster.tls(id), vec![self.cluster.client_address(id)], options.clone());
-        self.cluster.ids().map(client).collect()
+        self.cluster.ids().map(|id| self.cluster.client(id)).collect()
     }
 
     /// Prints which nodes died since the last look. Returns whether any is dead.
@@ -205,7 +219,9 @@ impl<'a> Nodes<'a> {
                 node.ended = Some(status);
                 let (id, how) = (node.id, ending(status));
                 eprintln!("node {id} {how}; its log: {}", self.cluster.log_file(id).display());
-                eprintln!("  start it again with: balsa start --config {}", self.cluster.config_file(id).display());
+                if self.temporary.is_none() {
+                    eprintln!("  start it again with: balsa start --config {}", self.cluster.config_file(id).display());
+                }
             }
         }
         self.nodes.iter().any(|node| node.ended.is_some())
@@ -213,13 +229,17 @@ impl<'a> Nodes<'a> {
 
     /// Asks all nodes to stop, waits for them, and kills those that do not.
     pub(crate) async fn stop(&mut self) {
+        self.sockets.clear();
         self.nodes.retain(|node| node.ended.is_none());
         if self.nodes.is_empty() {
             return;
         }
         eprintln!("stopping {}", if self.nodes.len() == 1 { "the node" } else { "the nodes" });
         let ids: Vec<u32> = self.pids().map(|(id, _)| id).collect();
-        ids.iter().for_each(|id| self.ask_to_stop(*id));
+        for &id in &ids {
+            let _ = tokio::time::timeout(STOPPED_WITHIN, self.restore(id)).await;
+            self.ask_to_stop(id);
+        }
         let (began, mut is_clean) = (Instant::now(), true);
         for id in ids {
             is_clean &= self.await_end_since(id, began).await;
@@ -237,11 +257,29 @@ impl Drop for Nodes<'_> {
     }
 }
 
-async fn is_ready(client: &Client, zones: &[(u32, &str)]) -> bool {
+impl ClusterDir {
+    /// A client of one node, with that node's certificate.
+    pub(crate) fn client(&self, id: u32) -> Result<Client, Failure> {
+        node_tls::client_of(self.tls(id), vec![self.client_address(id)], probe_options())
+    }
+}
+
+/// For a client that asks once.
+pub(crate) fn probe_options() -> ClientOptions {
+    ClientOptions {
+        timeout: PROBE_TIMEOUT,
+        unreachable_timeout: Duration::ZERO,
+        attempt_timeout: PROBE_TIMEOUT,
+        ..ClientOptions::default()
+    }
+}
+
+async fn is_ready(client: &Client, zones: &[(u32, &str)], level: Level) -> bool {
     let status = client.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await;
     let nodes = status.map(|status| status.nodes).unwrap_or_default();
     let has_zones = nodes.iter().all(|node| zones.iter().all(|(id, zone)| node.id != *id || node.zone() == *zone));
-    !nodes.is_empty() && has_zones && nodes.iter().all(|node| node.state() == NodeState::Up)
+    let has_level = nodes.iter().all(|node| Program::registered(&node.version).written >= level);
+    !nodes.is_empty() && has_zones && has_level && nodes.iter().all(|node| node.state() == NodeState::Up)
 }
 
 /// How a process ended, in words.

@@ -234,7 +234,7 @@ async fn a_server_that_says_nothing_is_given_up_and_not_taken_for_one_without_tl
 async fn a_plain_connection_goes_on_when_nobody_is_left_to_require_tls_and_sends_without_delay() {
     let connector = trusting(&self_signed(&[(DnType::CommonName, "db")])).optional_unless(watch::channel(false).1);
     let Ok(Stream::Left(mut stream)) = connect(&greeter(None).await, &connector).await else { panic!("it is plain") };
-    assert_eq!((stream.read_u8().await.unwrap(), stream.tcp.nodelay().unwrap()), (b'h', true));
+    assert_eq!((stream.read_u8().await.unwrap(), stream.socket.tcp.nodelay().unwrap()), (b'h', true));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use super::{Advertised, TlsError, TlsMode, TlsOptions};
 use crate::arrival::{Port, Proof};
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
+use balsa_common::isolation::Socket;
 use balsa_common::tls::{self, fingerprint, Connector, Identity, Subject, Unfit};
 use balsa_common::wire;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -15,7 +16,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
@@ -179,7 +179,7 @@ impl Certificates {
     ///
     /// # Errors
     /// If the port does not take it.
-    pub async fn accept(&self, port: Port, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Proof)> {
+    pub async fn accept(&self, port: Port, tcp: Socket) -> io::Result<(TlsStream<Socket>, Proof)> {
         let door = if port == Port::Nodes { &self.nodes_port } else { &self.clients_port };
         let stream = match door.acceptor.accept(tcp).into_fallible().await {
             Ok(stream) => stream,
@@ -199,7 +199,7 @@ impl Certificates {
 
 /// Under TLS 1.3 a client sends its first request before it learns that its certificate was refused. Closing the socket with
 /// these bytes unread would reset the connection, and the client might never read the alert that says why.
-async fn close_after_alert(mut tcp: TcpStream) {
+async fn close_after_alert(mut tcp: Socket) {
     let draining = async {
         tcp.shutdown().await?;
         tokio::io::copy(&mut (&mut tcp).take(DRAINED_BYTES_MAX), &mut tokio::io::sink()).await

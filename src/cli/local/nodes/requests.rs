@@ -1,0 +1,119 @@
+//! Carries out the requests of `balsa fault`, one at a time.
+
+use super::{Node, Nodes, POLL};
+use crate::exit::Failure;
+use crate::local::control::{ControlSocket, Process, Request, State};
+use crate::local::node_dir;
+use rustix::process::{waitid, Pid, WaitId, WaitIdOptions};
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a process may take to freeze, or to respond on its link.
+const APPLIED_WITHIN: Duration = Duration::from_secs(30);
+
+impl Nodes<'_> {
+    /// Accepts requests for the nodes that were started. The cluster also runs where there can be no sockets.
+    pub(crate) fn listen(&mut self) {
+        for id in self.nodes.iter().map(|node| node.id) {
+            match ControlSocket::bind(&node_dir(self.cluster.dir(), id)) {
+                Ok(socket) => self.sockets.push((id, socket)),
+                Err(error) => eprintln!("`balsa fault` cannot reach node {id}: cannot create its socket: {error}"),
+            }
+        }
+    }
+
+    /// Waits this long for a request, and serves it. Reports nodes that have died.
+    pub(crate) async fn supervise(&mut self, time: Duration) {
+        let accept = poll_fn(|context| {
+            let mut polls = self.sockets.iter().map(|(id, socket)| socket.poll_accept(context).map(|it| (*id, it)));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        });
+        let accepted = timeout(time, accept).await;
+        self.report_deaths();
+        let Ok((id, Ok(mut caller))) = accepted else { return };
+        let Ok(request) = caller.request().await else { return };
+        let before = self.process(id).state;
+        let response = match timeout(APPLIED_WITHIN, self.apply(id, before, request)).await {
+            Ok(Ok(())) => Ok(self.process(id)),
+            Ok(Err(failure)) => Err(failure.message().to_owned()),
+            Err(_) => Err(format!("node {id} did not react within {} s, but still may", APPLIED_WITHIN.as_secs())),
+        };
+        caller.respond(&response).await;
+        // A test that never reads our standard error would block us once the pipe is full.
+        if let Some(after) = response.ok().filter(|after| after.state != before && self.temporary.is_none()) {
+            eprintln!("node {id} is {}, as requested", after.state);
+        }
+    }
+
+    /// The nodes with a requested fault, which only a request ends.
+    pub(crate) fn with_requested_faults(&self) -> Vec<u32> {
+        self.nodes.iter().filter(|node| node.has_requested_fault).map(|node| node.id).collect()
+    }
+
+    /// Ends any fault of a node.
+    pub(crate) async fn restore(&mut self, id: u32) -> Result<(), Failure> {
+        self.node_mut(id).has_requested_fault = false;
+        match self.process(id).state {
+            State::Running | State::Unmanaged => Ok(()),
+            State::Down => self.start(id),
+            State::Frozen | State::Isolated => {
+                self.thaw(id);
+                self.set_isolated(id, false).await
+            }
+        }
+    }
+
+    /// Does nothing if the node's state rules the request out; the caller sees that state in the response.
+    async fn apply(&mut self, id: u32, state: State, request: Request) -> Result<(), Failure> {
+        match (request, state) {
+            (Request::Restore, _) => return self.restore(id).await,
+            (Request::Describe, _) | (_, State::Unmanaged) => return Ok(()),
+            (Request::Freeze, State::Down) | (Request::Isolate, State::Down | State::Frozen) => return Ok(()),
+            (Request::Kill, _) => self.kill(id),
+            (Request::Isolate, _) => self.set_isolated(id, true).await?,
+            (Request::Freeze, _) => {
+                self.freeze(id);
+                while matches!(self.process(id).state, State::Running | State::Isolated) {
+                    tokio::time::sleep(POLL).await;
+                    self.report_deaths();
+                }
+            }
+        }
+        self.node_mut(id).has_requested_fault = true;
+        Ok(())
+    }
+
+    async fn set_isolated(&mut self, id: u32, is_isolated: bool) -> Result<(), Failure> {
+        let link = &mut self.node_mut(id).link;
+        if link.is_isolated == is_isolated {
+            return Ok(());
+        }
+        link.set_isolated(is_isolated).await.map_err(|error| Failure::failed(format!("node {id} has exited: {error}")))
+    }
+
+    fn process(&self, id: u32) -> Process {
+        let Some(node) = self.nodes.iter().find(|node| node.id == id && node.ended.is_none()) else {
+            return self.cluster.without_parent(id);
+        };
+        let state = match (node.is_frozen(), node.link.is_isolated) {
+            (true, _) => State::Frozen,
+            (false, true) => State::Isolated,
+            (false, false) => State::Running,
+        };
+        Process { state, pid: Some(node.child.id()) }
+    }
+
+    fn node_mut(&mut self, id: u32) -> &mut Node {
+        self.nodes.iter_mut().find(|node| node.id == id).expect("this process has started the node")
+    }
+}
+
+impl Node {
+    /// True once all of its threads have stopped.
+    fn is_frozen(&self) -> bool {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(Some(status)) if status.stopped())
+    }
+}
