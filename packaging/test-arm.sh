@@ -7,7 +7,7 @@ fail() {
     echo "arm: $*" >&2
     exit 1
 }
-[ $# -gt 0 ] || fail "name the files that build.sh and image.sh print with BALSA_ARCH=aarch64"
+[ $# -gt 0 ] || fail "name the archive, package or image that release.sh builds with BALSA_ARCH=aarch64"
 scratch=$(mktemp -d)
 node=
 trap '[ -z "$node" ] || kill -KILL "$node" 2> /dev/null || true; rm -rf "$scratch"' EXIT
@@ -24,7 +24,8 @@ start() {
     node=$!
     local deadline=$((SECONDS + 180))
     until "${balsa[@]}" topic list > /dev/null 2>&1; do
-        kill -0 "$node" 2> /dev/null && ((SECONDS < deadline)) || fail "the node does not serve: $(cat "$scratch/log")"
+        kill -0 "$node" 2> /dev/null || fail "the node exited: $(cat "$scratch/log")"
+        ((SECONDS < deadline)) || fail "the node does not serve: $(cat "$scratch/log")"
         sleep 0.2
     done
 }
@@ -38,7 +39,6 @@ read_and_stop() {
 for file; do
     rm -rf "$root" "$scratch/data"
     mkdir "$root"
-    libraries=/usr/aarch64-linux-gnu
     case $file in
         *.deb)
             [ "$(dpkg-deb --field "$file" Architecture)" = arm64 ] || fail "$file is not marked as arm64"
@@ -47,12 +47,11 @@ for file; do
         *.oci.tar)
             tar -C "$root" -xf "$file"
             grep -qr '"architecture": "arm64"' "$root/blobs" || fail "$file is not marked as arm64"
-            tar -C "$root" -xzf "$(ls -S "$root"/blobs/sha256/* | sed -n 1p)"
-            libraries=$root
+            tar -C "$root" -xzf "$(find "$root/blobs" -type f -size +1M)"
             ;;
         *) tar -C "$root" -xzf "$file" ;;
     esac
-    balsa=(qemu-aarch64 -L "$libraries" "$(find "$root" -path '*/bin/balsa')")
+    balsa=(qemu-aarch64 "$(find "$root" -path '*/bin/balsa')")
     "${balsa[@]}" --version
 
     start "${balsa[@]}"

@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
-# Installs the package that packaging/build.sh built, uses it as an operator does, upgrades it, and removes it. The data
-# must stay. For a Debian machine that has no Balsa, as root; it is left as it was. With the profile that build.sh was
-# given: test.sh [PROFILE]
+# Tests the files that release.sh built with the same profile: test.sh [PROFILE]
+# It installs, uses, upgrades and removes the package, so it needs root on a Debian machine that has no Balsa. It leaves the
+# machine as it was.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 profile=${1:-dist}
-built=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
-package=$(ls -t "$built"/balsa_*.deb | head -n 1)
-archive=$(ls -t "$built"/balsa-*.tar.gz | head -n 1)
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
-scratch=$(mktemp -d)
+built=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/packages
+package=$built/balsa_${version}_$(dpkg --print-architecture).deb
+image=$built/balsa-$version-$(dpkg --print-architecture).oci.tar
+archive=$built/balsa-$version-$(uname -m)-linux.tar.gz
+wheel=$(echo "$built"/*.whl)
 data=/var/lib/balsa
 node=
 
@@ -18,6 +19,7 @@ fail() {
     echo "packages: $*" >&2
     exit 1
 }
+[ -f "$built/SHA256SUMS" ] || fail "run packaging/release.sh $profile first"
 if [ -e "$data" ] || [ -e /etc/balsa ] || getent passwd balsa > /dev/null; then
     fail "Balsa was installed here before: its data, its configuration or its user is left"
 fi
@@ -27,6 +29,7 @@ clean() {
     rm -rf "$data" "$scratch"
     userdel balsa 2> /dev/null || true
 }
+scratch=$(mktemp -d)
 trap clean EXIT
 
 start() {
@@ -46,6 +49,32 @@ stop() {
     wait "$node" || fail "the node did not stop cleanly"
     node=
 }
+
+(cd "$built" && sha256sum --check --strict SHA256SUMS)
+for file in "$package" "$image" "$archive" "$wheel"; do
+    grep -qF "  ${file##*/}" "$built/SHA256SUMS" || fail "$file has no checksum"
+done
+
+# All four files contain the same static program.
+tar -C "$scratch" --strip-components=1 -xzf "$archive"
+program=$scratch/bin/balsa
+headers=$(readelf --program-headers --dynamic "$program")
+[[ $headers != *INTERP* && $headers != *NEEDED* ]] || fail "the program is not static"
+dpkg-deb --fsys-tarfile "$package" | tar -xO ./usr/bin/balsa | cmp - "$program"
+image_field() { tar -xOf "$image" manifest.json | python3 -c "import json, sys; print(json.load(sys.stdin)[0]['$1'][0])"; }
+tar -xOf "$image" "$(image_field Layers)" | tar -xzO usr/local/bin/balsa | cmp - "$program"
+python3 -m zipfile --extract "$wheel" "$scratch/wheel"
+cmp "$(find "$scratch/wheel" -type f -name balsa)" "$program"
+grep -qF "BALSA_IMAGE:-$(image_field RepoTags)}" packaging/compose.yaml || fail "compose.yaml names another version"
+
+# The program loads no NSS module; see parts/resolver.c. Code 5 means that no node was reached.
+echo 'void _exit(int); __attribute__((constructor)) void loaded(void) { _exit(99); }' |
+    cc -shared -fPIC -o "$scratch/libnss_trap.so.2" -x c -
+echo "hosts: trap files" > "$scratch/nsswitch.conf"
+code=0
+LD_LIBRARY_PATH=$scratch unshare --mount --net sh -c "mount --bind '$scratch/nsswitch.conf' /etc/nsswitch.conf &&
+    '$program' status --servers localhost:1 --timeout 1s" 2> "$scratch/lookup" || code=$?
+((code == 5)) || fail "looking up a host name ended with code $code: $(cat "$scratch/lookup")"
 
 dpkg -i "$package"
 [ "$(command -v balsa)" = /usr/bin/balsa ] || fail "another balsa comes first: $(command -v balsa)"
@@ -82,7 +111,6 @@ dpkg --remove balsa
 dpkg --purge balsa
 [ -e "$data/node1/IDENTITY" ] || fail "the purge took the data"
 [ ! -e /etc/balsa/node1.toml ] || fail "the purge left the configuration"
-
-tar -C "$scratch" -xzf "$archive"
-[[ $("$scratch"/balsa-*/bin/balsa --version) == "balsa $version"* ]] || fail "the archive's program does not run"
 echo "packages: installed, used, upgraded and removed; the data stayed"
+
+packaging/python/test.sh "$wheel"

@@ -1,0 +1,59 @@
+"""Tests of the installed wheel; test.sh runs them."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from confluent_kafka import Producer
+
+from balsa_cluster import BalsaError, Cluster
+
+
+def send(producer, value):
+    errors = []
+    producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error))
+    producer.flush(120)
+    assert errors == [None]
+
+
+@pytest.mark.balsa(secure=True)
+def test_a_producer_survives_each_fault_of_its_leader(balsa_cluster):
+    balsa_cluster.create_topic("orders", config={"retention.ms": 3_600_000})
+    producer = Producer({**balsa_cluster.kafka_config, "enable.idempotence": True, "socket.timeout.ms": 2000})
+    faults = ["kill", "isolate", "freeze"]
+    for fault in faults:
+        send(producer, "before")
+        former = getattr(balsa_cluster, f"{fault}_leader")("orders")
+        assert balsa_cluster.leader("orders") != former
+        send(producer, fault)
+        balsa_cluster.restore(former)
+    assert balsa_cluster.run("read", "orders").split() == [value for fault in faults for value in ("before", fault)]
+
+
+def test_a_cluster_outlives_its_thread_and_ignores_the_developers_variables(monkeypatch):
+    monkeypatch.setenv("BALSA_CREDENTIALS", "missing.toml")
+    with ThreadPoolExecutor() as pool:
+        cluster = pool.submit(Cluster, 1).result()
+    with cluster:
+        cluster.run("kv", "put", "drink", "thé")
+        cluster.kill(1)
+        cluster.restore()
+        assert cluster.run("kv", "get", "drink", "--timeout", "1m") == "thé\n"
+        with pytest.raises(BalsaError) as missing:
+            cluster.kill_leader("missing")
+        assert missing.value.exit_code == 3
+    assert not cluster.dir.exists()
+    with pytest.raises(BalsaError, match="stopped"):
+        cluster.run("status")
+
+
+def test_a_failed_start_names_its_cause():
+    with pytest.raises(BalsaError, match="--zones") as refused:
+        Cluster(nodes=2, zones=3)
+    assert refused.value.exit_code == 2
+
+
+def test_a_failed_test_shows_the_logs(pytester):
+    pytester.makepyfile("def test_it(balsa_cluster): assert not balsa_cluster.nodes")
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["*log of node 3*"])
