@@ -190,7 +190,8 @@ impl<'a> Nodes<'a> {
                     "node {ids} not ready within {seconds} s; the logs are in {logs}"
                 )));
             }
-            tokio::time::sleep(POLL).await;
+            // A slow start means a busy machine, and each probe takes CPU time from the nodes.
+            tokio::time::sleep((began.elapsed() / 10).clamp(POLL, PROBE_TIMEOUT)).await;
         }
     }
 
