@@ -192,6 +192,12 @@ impl DataDir {
         &self.path
     }
 
+    /// Whether this process created the directory.
+    #[must_use]
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_new
+    }
+
     /// Where the journal is, or will be.
     #[must_use]
     pub(crate) fn journal_path(&self) -> PathBuf {

@@ -341,7 +341,9 @@ impl Reconciler {
         let (before, others) = (dir.level(), who_decides_without(catalog, dir.node()));
         match dir.keep_up(level, others).await {
             Ok(()) => {
-                if before < dir.level() {
+                if before < dir.level() && dir.is_new() {
+                    info!(self.log, "saved the cluster's feature level"; "cluster_level" => %level);
+                } else if before < dir.level() {
                     info!(self.log, "all nodes support a higher feature level; older versions of balsa can no longer open this \
                      data directory"; "cluster_level" => %level);
                 }

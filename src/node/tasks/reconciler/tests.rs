@@ -137,6 +137,17 @@ async fn the_catalogs_leader_founds_the_cluster_and_brings_it_to_the_newest_leve
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
     assert_eq!(story.registered(), format!("1.0.0 level {0}/{0}", Level::NEWEST));
+    assert!(story.node.logged("older versions").is_empty(), "no other version has used this directory");
+}
+
+#[tokio::test]
+async fn an_upgrade_logs_that_there_is_no_way_back() {
+    let mut story = Story::on(StubNode::unfounded().await).await;
+    let (disk, incarnation) = (Arc::new(story.disk.clone()), story.reconciler.me.incarnation);
+    let open = |level| DataDir::open(disk.clone(), Path::new("/upgraded"), ME, incarnation, level);
+    drop(open(Level::FIRST).await.unwrap());
+    story.reconciler.dir = Arc::new(Mutex::new(open(Level::NEWEST).await.unwrap()));
+    story.come_to_rest().await;
     assert_eq!(story.node.logged("older versions of balsa can no longer open this data directory").len(), 1);
 }
 
