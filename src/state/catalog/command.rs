@@ -260,6 +260,7 @@ impl Command for CatalogCommand {
             &(super::zones::KIND | super::zones::KIND_LEADERS) => Some(super::LEVEL_OF_SECTIONS),
             &super::unreachable::KIND => Some(super::unreachable::LEVEL),
             &super::order::KIND => Some(super::order::LEVEL),
+            &super::default_retention::KIND => Some(super::LEVEL_OF_DEFAULT_RETENTION),
             &access::KIND => Some(access::AccessCommand::level(command)),
             &(super::recovery::KIND | super::recovery::KIND_READ) => Some(super::recovery::LEVEL_OF_RECOVERY),
             &super::recovery::KIND_EMPTY_LOST => Some(super::LEVEL_OF_SECTIONS),

@@ -16,7 +16,7 @@
 //! - [`balance`]: decides which groups should move, and where.
 //! - [`names`]: validates topic names.
 //! - `settings`: a topic's retention and timestamp type.
-//! - `defaults`: topic defaults.
+//! - `defaults`, `default_retention`: topic defaults.
 //! - `proposals`: typed results of commands.
 //! - `kept`: Kafka settings that are stored but ignored.
 //! - `group_settings`: settings of consumer groups.
@@ -37,6 +37,7 @@ pub mod balance;
 mod cleanup;
 pub mod command;
 mod counters;
+mod default_retention;
 mod defaults;
 mod disk_space;
 mod group_settings;
@@ -74,6 +75,7 @@ mod tests;
 pub use cleanup::{list_items, Cleanup};
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
 pub use counters::{Restart, LEAP, SMALL_LEAP};
+pub use default_retention::{SetDefaultRetention, LEVEL_OF_DEFAULT_RETENTION};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};
 pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT};

@@ -1,6 +1,7 @@
 //! Typed results of the catalog's commands.
 
 use super::command::CatalogCommand;
+use super::default_retention::SetDefaultRetention;
 use super::group_settings::ConfigureGroup;
 use super::kept::ConfigureTopic;
 use super::quotas::SetQuotas;
@@ -75,6 +76,14 @@ impl SetLeaderZones {
     /// See [`CatalogCommand::change`].
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}
+
+impl SetDefaultRetention {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(self) -> Proposal<Revision> {
         change(self.encode())
     }
 }

@@ -54,6 +54,7 @@ impl Catalog {
             topics_by_id: self.topics_by_id.clone(),
             kept: self.kept.clone(),
             defaults: self.defaults.clone(),
+            default_retention_ms: self.default_retention_ms,
             access: self.access.clone(),
             recoveries: Arc::new(self.recoveries.carried_over()),
             // The nodes, and what follows from them.

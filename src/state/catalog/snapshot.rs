@@ -98,6 +98,7 @@ const LEN_MAX: usize = 1
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
     + super::order::LEN_MAX
+    + super::default_retention::LEN
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
     + (1 + 2)
     + (1 + 4 + NODES_MAX * 4)
@@ -122,6 +123,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_default_retention(into);
         self.encode_orders(into);
         self.encode_backup_mark(into);
         self.encode_sections(into);
@@ -359,6 +361,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        catalog.decode_default_retention(&mut reader)?;
         catalog.decode_orders(&mut reader)?;
         let is_marked = Catalog::decode_backup_mark(&mut reader);
         catalog.decode_sections(&mut reader)?;

@@ -132,6 +132,7 @@ impl StateMachine for CatalogMachine {
                 Some(super::quotas::KIND) => catalog.set_quotas(command),
                 Some(super::unreachable::KIND) => catalog.apply_avoiding(command),
                 Some(super::order::KIND) => catalog.set_order(command),
+                Some(super::default_retention::KIND) => catalog.set_default_retention(command),
                 _ => Err(Rejection::Malformed),
             },
             Ok(command) => catalog.decide(command, &[]),
@@ -148,6 +149,7 @@ impl StateMachine for CatalogMachine {
             return super::rehearsal::LEVEL;
         }
         match _snapshot.first() {
+            Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
             Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
             Some(&access::BACKUP_MARK) => access::LEVEL_OF_BACKUPS,
             Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,

@@ -16,6 +16,7 @@ pub const DECOMPRESSED_BYTES_MAX: &str = "max.decompressed.message.bytes";
 /// The setting that asks for a number of copies before an acknowledgement. See [`check_in_sync_min`].
 pub const IN_SYNC_MIN: &str = "min.insync.replicas";
 const IN_SYNC_MIN_DEFAULT: u32 = 2;
+pub(super) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Kafka's default for the largest batch, which includes the header that once preceded a message.
@@ -55,7 +56,7 @@ pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     ("compression.type", Kept(Text { default: "producer" })),
     ("compression.zstd.level", Kept(Int { default: 3 })),
     (Cleanup::DELETE_RETENTION, Kept(Long { default: Cleanup::DEFAULT.delete_retention_ms as i64 })),
-    ("errors.deadletterqueue.group.enable", Kept(Flag { default: false })),
+    (TAKES_DEAD_LETTERS, Kept(Flag { default: false })),
     ("file.delete.delay.ms", Kept(Long { default: 60_000 })),
     ("flush.messages", Kept(Long { default: i64::MAX })),
     ("flush.ms", Kept(Long { default: i64::MAX })),

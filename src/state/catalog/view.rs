@@ -292,6 +292,8 @@ pub struct Catalog {
     /// Invariant: an entry for each node; follows from `partitions`.
     pub(super) loads: Arc<BTreeMap<NodeId, Load>>,
     pub(super) defaults: Arc<Defaults>,
+    /// See `default_retention`. Zero if there is none.
+    pub(super) default_retention_ms: u64,
     pub(super) access: Arc<Access>,
     /// See `kept`. Invariant: of topics that are there, and none is empty.
     pub(super) kept: BTreeMap<TopicId, Arc<KeptSettings>>,
