@@ -7,8 +7,10 @@ use super::child::{self, Running};
 use super::exit::Failure;
 use super::fence::{OUTER_TOKEN_ENV, TOKEN_ENV};
 use super::{signals, values, Common};
-use balsa_client::{Campaign, ClientError, LockOptions, Outcome};
+use balsa_client::{Campaign, ClientError, KeyEntry, Keys, LockOptions, Outcome};
 use clap::Args;
+use std::convert::Infallible;
+use std::io::IsTerminal;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
@@ -16,6 +18,8 @@ use std::time::Duration;
 const NAME_ENV: &str = "BALSA_LOCK_NAME";
 /// How long a command may take to end once it is asked to and the lock is lost.
 const GRACE: Duration = Duration::from_secs(5);
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
+const HOLDER_CHARS_MAX: usize = 200;
 
 /// Run a command while holding a distributed lock
 #[derive(Debug, Args)]
@@ -74,13 +78,13 @@ struct Holding {
 }
 
 pub(super) async fn lock(common: &Common, args: LockArgs) -> Result<(), Failure> {
-    let place = enter(common, &args.name, "", &args.holding).await?;
+    let place = enter(common, &args.name, &this_process(), &args.holding).await?;
     hold(place, &args.name, &args.command).await
 }
 
 pub(super) async fn elect(common: &Common, args: ElectArgs) -> Result<(), Failure> {
     let place = enter(common, &args.name, &args.value, &args.holding).await?;
-    eprintln!("{} leads {}, with token {}", args.value, args.name, place.token());
+    eprintln!("{:?} is now the leader of election {:?}; its fencing token is {}", args.value, args.name, place.token());
     if !args.command.is_empty() {
         return hold(place, &args.name, &args.command).await;
     }
@@ -99,14 +103,55 @@ async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> R
     let mut options = LockOptions::default();
     (options.lease, options.wait) = (holding.lease, holding.wait);
     let keys = common.client()?.keys();
-    let entered = keys.elect(name, value.as_bytes().to_vec(), &options);
-    let interrupted = || Failure::unavailable(format!("interrupted while waiting for {name}"));
-    signals::unless_stopped(entered).await.ok_or_else(interrupted)?.map_err(|error| match error {
-        ClientError::TimedOut { outcome: Outcome::DidNotHappen, .. } if holding.wait.is_some() => {
-            Failure::precondition(format!("{name} is held by another client"))
+    let entered = async {
+        tokio::select! {
+            biased;
+            entered = keys.elect(name, value.as_bytes().to_vec(), &options) => entered,
+            never = announce_wait(&keys, name, value) => match never {},
         }
-        error => error.into(),
-    })
+    };
+    let interrupted = || Failure::unavailable(format!("interrupted while waiting for {name}"));
+    match signals::unless_stopped(entered).await.ok_or_else(interrupted)? {
+        Ok(place) => Ok(place),
+        Err(ClientError::TimedOut { outcome: Outcome::DidNotHappen, .. }) if holding.wait.is_some() => {
+            let holder = holder(&keys, name).await.map(|key| format!(": {}", holder_text(&key))).unwrap_or_default();
+            Err(Failure::precondition(format!("{name} is held by another client{holder}")))
+        }
+        Err(error) => {
+            Err(Failure::from(error).about_if_denied(&format!("cannot use the keys with prefix \"{name}/\"")))
+        }
+    }
+}
+
+/// Tells a person at a terminal why nothing happens.
+async fn announce_wait(keys: &Keys, name: &str, own_value: &str) -> Infallible {
+    if std::io::stderr().is_terminal() {
+        tokio::time::sleep(ANNOUNCE_AFTER).await;
+        if let Some(key) = holder(keys, name).await.filter(|key| key.value != own_value) {
+            eprintln!("waiting for {name}, which is held by {}", holder_text(&key));
+        }
+    }
+    std::future::pending().await
+}
+
+/// The holder's key, if it can be read.
+async fn holder(keys: &Keys, name: &str) -> Option<KeyEntry> {
+    keys.leader(name).await.ok().flatten()
+}
+
+/// The locks of etcd's clients have no value, so the lease is all that identifies them.
+fn holder_text(key: &KeyEntry) -> String {
+    let value = String::from_iter(String::from_utf8_lossy(&key.value).chars().take(HOLDER_CHARS_MAX));
+    let who = if value.is_empty() { String::new() } else { format!("{}, ", value.escape_debug()) };
+    format!("{who}lease {:016x}, fencing token {}", key.lease, key.created)
+}
+
+/// The value of a lock's key, which waiters show.
+fn this_process() -> String {
+    // A container may lack `uname`, and macOS lacks `/proc`.
+    let uname = |_| Command::new("uname").arg("-n").output().map(|output| output.stdout);
+    let host = std::fs::read("/proc/sys/kernel/hostname").or_else(uname).unwrap_or_else(|_| "an unknown host".into());
+    format!("process {} on {}", std::process::id(), String::from_utf8_lossy(&host).trim())
 }
 
 /// Runs the command as long as the place is held, and gives it up behind it.

@@ -180,7 +180,7 @@ impl fmt::Display for Rejection {
                 write!(f, "the append expected offset {expected}, the log ends at {tail}; nothing was appended")
             }
             Rejection::Fenced { token, highest } => {
-                write!(f, "token {token} is fenced off by {highest}; nothing was appended")
+                write!(f, "fencing token {token} is outdated: a later lock holder has token {highest}; nothing was appended")
             }
             Rejection::SessionUnknown { producer } => write!(
                 f,

@@ -113,6 +113,14 @@ impl Failure {
         Failure { message: format!("{what}: {}", self.message), ..self }
     }
 
+    /// Names the keys of a denied request, because etcd's error does not.
+    pub fn about_if_denied(self, what: &str) -> Failure {
+        match self.code {
+            DENIED => self.about(what),
+            _ => self,
+        }
+    }
+
     pub fn advised_if_corruption(self, advice: &str) -> Failure {
         match self.code {
             CORRUPTION => self.advised(advice),

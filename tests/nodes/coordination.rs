@@ -96,7 +96,7 @@ async fn whoever_lost_a_lock_without_noticing_is_refused_by_the_log() {
     send_signal(worker, Signal::Continue);
     wait_for("the first to be refused", || there("first.ended"));
     let refused = fs::read_to_string(format!("{dir}/first.said")).expect("what it was told");
-    assert!(refused.contains("is fenced off by"), "{refused}");
+    assert!(refused.contains("a later lock holder has token"), "{refused}");
     send_signal(first.id(), Signal::Continue);
     assert_eq!(first.wait().expect("it ends").code(), Some(4), "it is told that it lost the lock");
     assert_eq!(printed(&cluster.balsa(&["read", "jobs"])), "second\n");
@@ -135,7 +135,8 @@ async fn a_command_runs_once_at_a_time_and_its_code_is_passed_on() {
         begin(&cluster, &["lock", "it", "--lease", "6s", "--", "sh", "-c", "echo $BALSA_LOCK_TOKEN; exec sleep 600"]);
     let mut told = lines(&mut held);
     let first: u64 = told.next().expect("its token").parse().expect("a number");
-    expect(&cluster.balsa(&["lock", "it", "--wait", "200ms", "--", "true"]), 4, &["held by another client"]);
+    let (holder, token) = (format!("process {} on ", held.id()), format!("fencing token {first}"));
+    expect(&cluster.balsa(&["lock", "it", "--wait", "200ms", "--", "true"]), 4, &[&holder, &token]);
     // A change of leader does not cost the lock.
     let leader = json_lines(&cluster.balsa(&["status", "-o", "json"]))[0]["partitions"][0]["leader"].as_u64();
     let leader = leader.expect("the keys have a leader") as usize - 1;

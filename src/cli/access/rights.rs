@@ -110,7 +110,7 @@ fn show(out: &mut Out, rules: &AccessRules) -> Result<(), Failure> {
         (false, true) => "on, but not for keys",
         (false, false) => "off: all requests are allowed",
     };
-    let caller = if rules.caller.is_empty() { "nobody" } else { &rules.caller };
+    let caller = if rules.caller.is_empty() { "not logged in" } else { &rules.caller };
     out.line(&format!(
         "access control is {state}; you are {caller}; administrators: {}",
         or_dash(&administrators(rules))
@@ -137,7 +137,7 @@ fn show_refusals(out: &mut Out, refusals: &Refusals) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["USER", "HOST", "TIMES", "LACKS"]);
     for (one, count) in counts {
-        table.row(&[&one.user.as_deref().unwrap_or("(nobody)"), &one.host, &grouped(*count), &one.permission]);
+        table.row(&[&one.user.as_deref().unwrap_or("(anonymous)"), &one.host, &grouped(*count), &one.permission]);
     }
     out.line(&if counts.is_empty() { "no request would have been denied".to_owned() } else { table.text() })?;
     out.flush()?;

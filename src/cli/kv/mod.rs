@@ -1,6 +1,7 @@
 //! `balsa kv`: coordination data, one key or several at a time.
 
 mod import;
+mod lease;
 mod quota;
 mod script;
 mod source;
@@ -12,6 +13,7 @@ use super::json_record::texts;
 use super::output::Out;
 use super::{signals, values, Common};
 use balsa_client::{ClientOptions, KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
+use balsa_common::telemetry::listed;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::io::{self, Read};
@@ -42,19 +44,26 @@ enum Verb {
         #[arg(long)]
         prefix: bool,
         /// Read at this revision
-        #[arg(long, value_name = "N", value_parser = values::between::<i64>(1, i64::MAX))]
+        #[arg(long, alias = "rev", value_name = "N", value_parser = values::between::<i64>(1, i64::MAX))]
         revision: Option<i64>,
         /// Maximum number of keys
         #[arg(long, value_name = "N", requires = "prefix", value_parser = values::between::<u32>(1, u32::MAX.into()))]
         limit: Option<u32>,
     },
     /// Set the value of a key
-    #[command(after_help = "Examples:\n  balsa kv put /app/leader node-7\n  balsa kv put /app/config < config.json")]
+    #[command(after_help = "\
+Examples:
+  balsa kv put /app/leader node-7
+  balsa kv put /app/config < config.json
+  balsa kv put /app/maintenance on --lease 10m")]
     Put {
         /// The key
         key: String,
         /// The value [default: standard input, unchanged]
         value: Option<String>,
+        /// Delete the key after this time, or with this lease of etcdctl
+        #[arg(long, value_name = "TIME|ID", value_parser = lease::parse)]
+        lease: Option<lease::LeaseArgument>,
     },
     /// Delete a key, or all keys with a prefix
     #[command(after_help = "\
@@ -62,6 +71,7 @@ More than 420,000 keys are deleted in parts, which is not atomic.
 
 Example:
   balsa kv delete /app/ --prefix")]
+    #[command(alias = "del")]
     Delete {
         /// The key, or the prefix with --prefix
         key: String,
@@ -98,7 +108,7 @@ Example:
         #[arg(long)]
         prefix: bool,
         /// Start at this revision [default: the next one]
-        #[arg(long, value_name = "N", value_parser = values::between::<i64>(1, i64::MAX))]
+        #[arg(long, alias = "rev", value_name = "N", value_parser = values::between::<i64>(1, i64::MAX))]
         revision: Option<i64>,
     },
     Quota(quota::QuotaArgs),
@@ -106,6 +116,17 @@ Example:
 }
 
 pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
+    let named = |key: &str, prefix: bool| format!("{} {key:?}", if prefix { "the keys with prefix" } else { "key" });
+    let action = match &args.verb {
+        Verb::Get { key, prefix, .. } | Verb::Watch { key, prefix, .. } => format!("read {}", named(key, *prefix)),
+        Verb::Put { key, .. } => format!("put key {key:?}, which needs the permissions read and write"),
+        Verb::Delete { key, prefix } => format!("delete {}", named(key, *prefix)),
+        Verb::Txn | Verb::Quota(_) | Verb::Import(_) => return execute(common, args).await,
+    };
+    execute(common, args).await.map_err(|failure| failure.about_if_denied(&format!("cannot {action}")))
+}
+
+async fn execute(common: &Common, args: KvArgs) -> Result<(), Failure> {
     // An import keeps the cluster busy, and early retries would only add to its work.
     let mut options = ClientOptions { timeout: common.timeout, ..ClientOptions::default() };
     if matches!(args.verb, Verb::Import(_)) {
@@ -124,13 +145,16 @@ pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
             let entry = keys.read(&range(&key, false)?, revision, None).await?.keys.pop();
             print(&mut out, &entry.ok_or_else(|| Failure::not_found(format!("there is no key {key:?}")))?, false)?;
         }
-        Verb::Put { key, value } => {
+        Verb::Put { key, value, lease } => {
             let value = match value {
                 Some(value) => value.into_bytes(),
                 None => from_stdin()?,
             };
             range(&key, false)?;
-            keys.put(key.into_bytes(), value, 0).await?;
+            match lease {
+                Some(lease) => lease::put(&mut out, &keys, key.into_bytes(), value, lease).await?,
+                None => drop(keys.put(key.into_bytes(), value, 0).await?),
+            }
         }
         Verb::Delete { key, prefix } => {
             let deleted = keys.delete_in_parts(&range(&key, prefix)?).await?;
@@ -170,7 +194,10 @@ async fn transact(keys: &Keys, out: &mut Out) -> Result<(), Failure> {
     let text = String::from_utf8(from_stdin()?)
         .map_err(|_| Failure::usage("standard input is not UTF-8; see `balsa kv txn --help`"))?;
     let transaction = script::read(&text).map_err(Failure::usage)?;
-    let done = keys.transact(&transaction).await?;
+    let done = keys.transact(&transaction).await.map_err(|error| {
+        let named = transaction.named_keys().into_iter().map(|key| format!("{:?}", String::from_utf8_lossy(key)));
+        Failure::from(error).about_if_denied(&format!("cannot run a transaction on {}", listed(named)))
+    })?;
     if out.is_json() {
         let outcomes: Vec<Value> = done.outcomes.iter().map(outcome_json).collect();
         let (succeeded, revision) = (done.succeeded, done.revision);

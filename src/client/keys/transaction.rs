@@ -9,6 +9,7 @@ use balsa_common::wire::etcd::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
 };
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// What a key is compared by.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -126,6 +127,20 @@ impl Transaction {
     pub fn then(mut self, operation: Operation) -> Transaction {
         self.request.success.push(operation.into());
         self
+    }
+
+    /// The keys that it names; of a range, the start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn named_keys(&self) -> BTreeSet<&Bytes> {
+        let TxnRequest { compare, success, failure } = &self.request;
+        let used = success.iter().chain(failure).filter_map(|operation| match operation.request.as_ref()? {
+            Request::RequestRange(range) => Some(&range.key),
+            Request::RequestPut(put) => Some(&put.key),
+            Request::RequestDeleteRange(delete) => Some(&delete.key),
+            Request::RequestTxn(_) => None,
+        });
+        compare.iter().map(|compare| &compare.key).chain(used).collect()
     }
 
     /// Does this if not.
