@@ -3,9 +3,10 @@
 use super::exit::Failure;
 use super::output::{cell, counted, Format, Table};
 use super::place::{self, offset_at};
-use super::Common;
+use super::{settings, Common};
 use balsa_client::{Client, ConsumerGroup, GroupPosition, QueueStatus, Tail};
 use balsa_common::ids::Offset;
+use balsa_common::wire::Settings;
 use balsa_state::partition::LEVEL_OF_TALLIES;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -34,8 +35,9 @@ pub(super) struct ConsumersArgs {
 enum Verb {
     /// List all groups
     #[command(after_help = "Examples:\n  balsa consumers list\n  balsa consumers list -o json")]
+    #[command(alias = "ls")]
     List,
-    /// Show a group's committed offsets, lag and assignments
+    /// Show a group's committed offsets, lag, assignments and settings
     #[command(after_help = "Example:\n  balsa consumers describe billing")]
     Describe {
         /// The group
@@ -49,21 +51,7 @@ all records from there on again, including those that it has finished.
 Examples:
   balsa consumers reset billing access --to earliest
   balsa consumers reset billing access --partition 2 --to 1000")]
-    Reset {
-        /// The group
-        group: String,
-        /// The topic
-        topic: String,
-        /// The next record to be read: earliest, latest, an offset, or a time
-        #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
-        to: String,
-        /// Only this partition
-        #[arg(long, short, value_name = "N")]
-        partition: Option<u32>,
-        /// Create a share group, not a consumer group, if the group does not exist
-        #[arg(long)]
-        share_group: bool,
-    },
+    Reset(ResetArgs),
     /// Set a share group's dead-letter topic, with your permissions
     #[command(after_help = "\
 Failed records are copied as long as you may read their topic and write
@@ -86,14 +74,32 @@ Example:
     },
 }
 
+#[derive(Debug, Args)]
+struct ResetArgs {
+    /// The group
+    group: String,
+    /// The topic
+    topic: String,
+    /// The next record to be read: earliest, latest, an offset, or a time
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    to: String,
+    /// Only this partition
+    #[arg(long, short, value_name = "N")]
+    partition: Option<u32>,
+    /// Create a share group, not a consumer group, if the group does not exist
+    #[arg(long)]
+    share_group: bool,
+    /// Only show the current and the new offsets
+    #[arg(long)]
+    dry_run: bool,
+}
+
 pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Failure> {
     let client = common.client()?;
     match args.verb {
         Verb::List => list(common, &client).await?,
         Verb::Describe { group } => describe(common, &client, &group).await?,
-        Verb::Reset { group, topic, to, partition, share_group } => {
-            reset(&client, &group, &topic, &to, partition, share_group).await?;
-        }
+        Verb::Reset(args) => reset(common, &client, &args).await?,
         Verb::Alter { group, dead_letters } => set_dead_letters(&client, &group, &dead_letters).await?,
         Verb::Delete { group } => {
             existing(&client, &group).await?;
@@ -104,14 +110,9 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
     Ok(())
 }
 
-async fn reset(
-    client: &Client,
-    group: &str,
-    topic: &str,
-    to: &str,
-    partition: Option<u32>,
-    is_share_group: bool,
-) -> Result<(), Failure> {
+async fn reset(common: &Common, client: &Client, args: &ResetArgs) -> Result<(), Failure> {
+    let ResetArgs { group, topic, to, .. } = args;
+    let is_share_group = args.share_group;
     let (to, known) = (place::OffsetArgument::parse("--to", to)?, client.consumer_group(group).await?);
     if let Some(members) = known.as_ref().map(|known| known.members.len() as u64).filter(|members| *members > 0) {
         return Err(Failure::failed(format!(
@@ -127,9 +128,12 @@ async fn reset(
         return Err(Failure::failed("--share-group needs feature level 5; finish upgrading all nodes to 0.5.0"));
     }
     let mut positions = Vec::new();
-    for partition in to.partitions(client, topic, partition).await? {
+    for partition in to.partitions(client, topic, args.partition).await? {
         let offset = offset_at(client, topic, partition, to.at).await?;
         positions.push(GroupPosition { topic: topic.to_owned(), partition, offset });
+    }
+    if args.dry_run {
+        return preview_reset(common, args, known.as_ref(), &positions);
     }
     client.set_positions_of_type(group, is_share_group.then_some(true), &positions).await?;
     if known.is_none() && !is_share_group {
@@ -138,6 +142,31 @@ async fn reset(
     for GroupPosition { topic, partition, offset } in positions {
         eprintln!("{topic}/{partition}: {group} resumes at offset {offset}");
     }
+    Ok(())
+}
+
+fn preview_reset(
+    common: &Common,
+    args: &ResetArgs,
+    known: Option<&ConsumerGroup>,
+    new: &[GroupPosition],
+) -> Result<(), Failure> {
+    let group = &args.group;
+    if args.share_group && known.is_some_and(|known| !known.is_share_group) {
+        return Err(Failure::usage(format!("{group} is a consumer group, not a share group")));
+    }
+    let (mut table, mut lines) = (Table::new(&["TOPIC", "PARTITION", "COMMITTED-OFFSET", "NEW-OFFSET"]), Vec::new());
+    for GroupPosition { topic, partition, offset } in new {
+        let mut committed = known.iter().flat_map(|known| &known.positions);
+        let old = committed.find(|old| old.topic == *topic && old.partition == *partition).map(|old| old.offset.0);
+        table.row(&[topic, partition, &cell(old, "-"), offset]);
+        lines.push(json!({"topic": topic, "partition": partition, "position": old, "new_position": offset.0}));
+    }
+    common.print_list(lines, &table)?;
+    if known.is_none() {
+        eprintln!("there is no group {group}; the reset would create it");
+    }
+    eprintln!("nothing was changed");
     Ok(())
 }
 
@@ -169,10 +198,10 @@ async fn set_dead_letters(client: &Client, group: &str, topic: &str) -> Result<(
     Ok(())
 }
 
-async fn existing(client: &Client, name: &str) -> Result<ConsumerGroup, Failure> {
+async fn existing(client: &Client, name: &str) -> Result<(ConsumerGroup, Option<Settings>), Failure> {
     let missing =
         || Failure::not_found(format!("there is no group {name}; `balsa consumers list` lists the consumer groups"));
-    client.consumer_group(name).await?.ok_or_else(missing)
+    client.group_with_settings(name).await?.ok_or_else(missing)
 }
 
 /// A partition that a group reads, or has a position in.
@@ -219,7 +248,7 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
         return Ok(());
     }
     let columns = if groups.iter().any(|group| group.is_share_group) { 6 } else { 5 };
-    let head: &[&str] = &["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND", "TYPE"];
+    let head: &[&str] = &["GROUP", "STATE", "MEMBERS", "PARTITIONS", "LAG", "TYPE"];
     let (mut table, mut lines) = (Table::new(&head[..columns]), Vec::new());
     let mut known = KnownEnds::new();
     for group @ ConsumerGroup { name, state, .. } in &groups {
@@ -283,7 +312,8 @@ fn queue_remarks(group: &ConsumerGroup) -> String {
 }
 
 fn queue_rows(group: &ConsumerGroup, ends: &KnownEnds) -> (Table, Vec<Value>) {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "START", "TAIL", "WAITING", "LOCKED", "FAILED", "DROPPED"]);
+    let mut table =
+        Table::new(&["TOPIC", "PARTITION", "START", "END-OFFSET", "WAITING", "LOCKED", "FAILED", "DROPPED"]);
     let mut positions = Vec::new();
     for queue in &group.queues {
         let (topic, partition, start) = (&queue.topic, queue.partition, queue.start.0);
@@ -302,7 +332,7 @@ fn queue_rows(group: &ConsumerGroup, ends: &KnownEnds) -> (Table, Vec<Value>) {
 }
 
 fn offset_rows(group: &ConsumerGroup, places: &[PartitionLag]) -> (Table, Vec<Value>) {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "POSITION", "TAIL", "BEHIND", "CLIENT", "HOST"]);
+    let mut table = Table::new(&["TOPIC", "PARTITION", "COMMITTED-OFFSET", "END-OFFSET", "LAG", "CLIENT", "HOST"]);
     let mut positions = Vec::new();
     for place @ PartitionLag { topic, partition, position, ends } in places {
         let reader = group.members.iter().find(|member| member.partitions.contains(&(topic.clone(), *partition)));
@@ -318,7 +348,7 @@ fn offset_rows(group: &ConsumerGroup, places: &[PartitionLag]) -> (Table, Vec<Va
 }
 
 async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
-    let (group, mut ends) = (existing(client, name).await?, KnownEnds::new());
+    let ((group, config), mut ends) = (existing(client, name).await?, KnownEnds::new());
     let places = places(client, &group, &mut ends).await;
     let (kind, (table, positions)) = match group.is_share_group {
         true => ("share group", queue_rows(&group, &ends)),
@@ -327,6 +357,8 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
     let members: Vec<Value> =
         group.members.iter().map(|one| json!({"id": one.id, "client": one.client, "host": one.host})).collect();
     let head = format!("{kind} {}, {}, {}", group.name, group.state, counted(members.len() as u64, "member"));
-    let json = json!({"group": group.name, "state": group.state, "members": members, "positions": positions});
-    common.print(with_queue_totals(json, &group), &format!("{head}\n{}{}", table.text(), queue_remarks(&group)))
+    let mut json = json!({"group": group.name, "state": group.state, "members": members, "positions": positions});
+    settings::add_to(&mut json, config.as_ref());
+    let text = format!("{head}\n{}{}{}", table.text(), queue_remarks(&group), settings::text(config.as_ref()));
+    common.print(with_queue_totals(json, &group), &text)
 }

@@ -39,6 +39,7 @@ mod quota;
 mod recover;
 mod restore;
 mod schema;
+mod settings;
 mod similar_topic;
 mod start;
 mod status;

@@ -184,7 +184,7 @@ fn nodes_table(status: &ClusterStatus, zones: &BTreeMap<u32, String>) -> Table {
 }
 
 fn partitions_table(status: &ClusterStatus) -> Table {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "LEADER", "TERM", "REPLICAS", "START", "TAIL", "BEHIND"]);
+    let mut table = Table::new(&["TOPIC", "PARTITION", "LEADER", "TERM", "REPLICAS", "START", "END-OFFSET", "LAG"]);
     for one @ PartitionStatus { topic, partition, leader, replicas, start, tail, .. } in &status.partitions {
         let node = cell(leader.as_ref().map(|leader| format!("node {}", leader.node)), "none");
         let term = cell(leader.as_ref().map(|leader| leader.term), "-");

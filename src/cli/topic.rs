@@ -1,4 +1,7 @@
-//! `balsa topic`: create, list, describe, alter, delete; compaction, trimming and defaults have files of their own.
+//! `balsa topic`: list, describe and alter. The other subcommands have files of their own.
+
+mod create;
+mod delete;
 
 use super::compaction::{self, CompactionArgs, Description};
 use super::exit::Failure;
@@ -6,9 +9,9 @@ use super::moment::duration_text;
 use super::moves::Standing;
 use super::output::{bytes_text, cell, counted, Format, Out, Table};
 use super::values::{age, bytes, Limit};
-use super::{defaults, fence, moves, trim, values, Common};
-use balsa_client::{Client, ClientError, CompactionSettings, NewTopic, Partition, Reason, Retention, Topic};
-use balsa_common::wire::TopicSize;
+use super::{defaults, fence, moves, settings, trim, values, Common};
+use balsa_client::{Client, ClientError, CompactionSettings, Partition, Retention, Topic};
+use balsa_common::wire::{Setting, TopicSize};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
@@ -23,29 +26,7 @@ pub(super) struct TopicArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Create a topic
-    #[command(
-        after_help = "Examples:\n  balsa topic create access --partitions 4\n  balsa topic create users --compact"
-    )]
-    Create {
-        /// Its name: letters, digits, `.`, `_` and `-`
-        topic: String,
-        /// Number of partitions
-        ///
-        /// Records are ordered within each partition.
-        #[arg(long, short, value_name = "N", default_value_t = 1, value_parser = values::partition_count())]
-        partitions: u32,
-        /// Replication factor [default: 3, or all nodes if there are fewer]
-        #[arg(long, short, alias = "replication-factor", value_name = "N", value_parser = values::replication())]
-        replication: Option<u32>,
-        /// Maximum batch size, up to 16MiB [default: 1MiB]
-        #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
-        batch_bytes_max: Option<u32>,
-        #[command(flatten)]
-        kept: Kept,
-        #[command(flatten)]
-        compaction: CompactionArgs,
-    },
+    Create(create::CreateArgs),
     /// List topics with their sizes and retention
     #[command(after_help = "\
 SIZE counts one replica of each partition; ON-DISK counts all reachable
@@ -54,14 +35,15 @@ replicas. ? means that a partition has no reachable replica.
 Examples:
   balsa topic list
   balsa topic list -o json")]
+    #[command(alias = "ls")]
     List,
-    /// Show each partition's leader, replicas, offsets and compaction
+    /// Show a topic's settings, leaders, replicas, offsets and compaction
     #[command(after_help = "Example:\n  balsa topic describe access")]
     Describe {
         /// The topic
         topic: String,
     },
-    /// Add partitions, or change replication, retention or compaction
+    /// Add partitions, or change replication, retention or other settings
     #[command(
         after_help = "Examples:\n  balsa topic alter access --partitions 8\n  balsa topic alter access --replication 3"
     )]
@@ -84,6 +66,12 @@ Examples:
         /// Stop compacting; removed records do not come back
         #[arg(long, conflicts_with = "compact")]
         no_compact: bool,
+        /// Set a Kafka topic setting; repeatable
+        #[arg(long, short, alias = "add-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
+        config: Vec<Setting>,
+        /// Remove a Kafka topic setting; repeatable
+        #[arg(long, value_name = "KEY", value_delimiter = ',')]
+        delete_config: Vec<String>,
         /// Only show the moves that --replication would cause
         #[arg(long, requires = "replication")]
         dry_run: bool,
@@ -102,22 +90,13 @@ Example:
     Defaults(defaults::DefaultsArgs),
     Trim(trim::TrimArgs),
     Fence(fence::FenceArgs),
-    /// Permanently delete a topic and its records
-    #[command(after_help = "Example:\n  balsa topic delete access")]
-    Delete {
-        /// The topic
-        topic: String,
-        /// Allow deleting an internal topic: `:keys` stores all keys, leases and locks, `:consumers` all committed
-        /// offsets
-        #[arg(long)]
-        force: bool,
-    },
+    Delete(delete::DeleteArgs),
 }
 
 /// How long records are kept.
 #[derive(Clone, Copy, Debug, Args)]
 struct Kept {
-    /// Delete records older than this: 12h, 7d; none or -1 for no limit [default: none]
+    /// Delete records older than this: 12h, 7d; none or -1 for no limit
     #[arg(long, value_name = "TIME", value_parser = age, allow_negative_numbers = true)]
     retention: Option<Limit>,
     /// Delete a partition's oldest records beyond this size: 10GB, 500MiB, none or -1 [default: none]
@@ -139,29 +118,37 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
     let client = common.client()?;
     let mut out = common.out();
     match args.verb {
-        Verb::Create { topic, partitions, replication, batch_bytes_max, kept, compaction } => {
-            let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
-            let retention = kept.with(Retention::default()).unwrap_or_default();
-            let topic = match compaction.change(false) {
-                None => client.create_topic_kept(&topic, &new, retention).await?,
-                Some(settings) if settings.enabled.is_none() => {
-                    return Err(Failure::usage("the compaction options have no effect without --compact"));
-                }
-                Some(settings) => client.create_topic_with_compaction(&topic, &new, settings, retention).await?,
-            };
-            done(&mut out, "created", &topic)?;
-        }
+        Verb::Create(args) => create::run(&mut out, &client, &args).await?,
         Verb::List => list(common, &client).await?,
         Verb::Describe { topic } => describe(common, &client, &topic).await?,
-        Verb::Alter { topic, partitions, batch_bytes_max, replication, kept, compaction, no_compact, dry_run } => {
+        Verb::Alter {
+            topic,
+            partitions,
+            batch_bytes_max,
+            replication,
+            kept,
+            compaction,
+            no_compact,
+            mut config,
+            delete_config,
+            dry_run,
+        } => {
+            config.extend(delete_config.into_iter().map(|name| Setting { name, value: None }));
             let compaction = compaction.change(no_compact);
             let limits = partitions.is_some() || batch_bytes_max.is_some();
             let keeps = kept.retention.or(kept.retention_bytes).is_some() || compaction.is_some();
-            if !limits && !keeps && replication.is_none() {
+            if !limits && !keeps && replication.is_none() && config.is_empty() {
                 return Err(Failure::usage(
                     "nothing to alter: give --partitions, --replication, --retention, --retention-bytes, --compact, \
-                     --no-compact or --batch-bytes-max",
+                     --no-compact, --batch-bytes-max, --config or --delete-config",
                 ));
+            }
+            if keeps {
+                settings::refuse_cleanup(&config)?;
+            }
+            // First, so that an invalid setting or an older server changes nothing.
+            if !config.is_empty() && !dry_run {
+                client.configure_topic(&topic, config).await?;
             }
             if keeps && !dry_run {
                 alter_cleanup(&client, &topic, kept, compaction).await?;
@@ -196,19 +183,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         Verb::Defaults(args) => defaults::run(common, &client, args).await?,
         Verb::Trim(args) => trim::run(&mut out, &client, &args).await?,
         Verb::Fence(args) => fence::raise(&client, &args).await?,
-        Verb::Delete { topic, force } => {
-            let deleted = match force {
-                true => client.force_delete_topic(&topic).await,
-                false => client.delete_topic(&topic).await,
-            };
-            deleted.map_err(|error| match error.reason() {
-                // The server's own words say how to create it.
-                Some(Reason::UnknownTopic) => Failure::not_found(format!("there is no topic {topic:?}"))
-                    .advised("`balsa topic list` shows the existing topics"),
-                _ => error.into(),
-            })?;
-            eprintln!("deleted topic {topic}");
-        }
+        Verb::Delete(args) => delete::run(&mut out, &client, &args).await?,
     }
     Ok(out.flush()?)
 }
@@ -312,17 +287,18 @@ fn listed_json(topic: &Topic, retention: Retention, size: Option<&TopicSize>) ->
 }
 
 async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
-    let topic = client.describe_topic(name).await?;
+    let (topic, retention, config) = client.topic_with_settings(name).await?;
     let mut out = common.out();
     if out.is_json() {
         let mut line = topic_json(&topic);
+        settings::add_to(&mut line, config.as_ref());
         if let Some(compaction) = Description::of(client, &topic).await? {
             compaction.add_to(&mut line);
         }
         out.json(&line)?;
         return Ok(out.flush()?);
     }
-    let mut table = Table::new(&["PARTITION", "LEADER", "TERM", "REPLICAS", "START", "TAIL"]);
+    let mut table = Table::new(&["PARTITION", "LEADER", "TERM", "REPLICAS", "START", "END-OFFSET"]);
     let tails = topic.partitions.iter().map(|partition| client.tail(name, partition.partition, false));
     let (tails, compaction) = futures::join!(futures::future::join_all(tails), Description::of(client, &topic));
     let mut failure = None;
@@ -338,9 +314,9 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
         let (node, term) = (cell(leader.map(|leader| leader.node), "-"), cell(leader.map(|leader| leader.term), "-"));
         table.row(&[&partition.partition, &node, &term, &moves::nodes_text(&partition.replicas), &start, &tail]);
     }
-    let kept = retention_text(client.retention(name).await?);
+    let kept = retention_text(retention);
     out.line(&format!("topic {}, id {}, batches up to {} bytes{kept}", topic.name, topic.id, topic.batch_bytes_max))?;
-    out.line(&table.text())?;
+    out.line(&(table.text() + &settings::text(config.as_ref())))?;
     if let Some(compaction) = compaction? {
         out.line(&format!("\n{}", compaction.text()))?;
         failure = failure.or(compaction.into_error());

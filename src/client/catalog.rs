@@ -21,7 +21,7 @@ pub(super) fn creation(name: &str, new: &NewTopic, retention: Retention) -> wire
         partitions: new.partitions.unwrap_or(0),
         replication: new.replication.unwrap_or(0),
         batch_bytes_max: new.batch_bytes_max.unwrap_or(0),
-        compaction: None,
+        ..Default::default()
     }
 }
 
@@ -72,12 +72,12 @@ impl Client {
     /// If a number is not allowed, the cluster is being upgraded, or the outcome is unknown.
     pub async fn topic_defaults(&self, change: TopicDefaults) -> Result<TopicDefaults, ClientError> {
         let TopicDefaults { create_topics, topic_partitions } = change;
-        let request = wire::TopicDefaults { create_topics, topic_partitions, leader_zones: None };
+        let request = wire::TopicDefaults { create_topics, topic_partitions, ..Default::default() };
         let wire::TopicDefaults { create_topics, topic_partitions, .. } = self.ask_defaults(request).await?;
         Ok(TopicDefaults { create_topics, topic_partitions })
     }
 
-    /// The same with the leader zones.
+    /// The same with the leader zones and the retention.
     #[doc(hidden)]
     pub async fn ask_defaults(&self, request: wire::TopicDefaults) -> Result<wire::TopicDefaults, ClientError> {
         let call = |channel, request| async move { topics(channel).defaults(request).await };
@@ -86,7 +86,7 @@ impl Client {
         self.call(None, repeat, request, call).await
     }
 
-    /// Creates a topic and its partitions.
+    /// Creates a topic and its partitions. It keeps all records, whatever the cluster's default retention.
     ///
     /// # Errors
     /// If there is one of that name, the name or a number is not allowed, or the outcome is unknown.
@@ -104,9 +104,7 @@ impl Client {
         new: &NewTopic,
         retention: Retention,
     ) -> Result<Topic, ClientError> {
-        let request = creation(name, new, retention);
-        let call = |channel, request| async move { topics(channel).create_topic(request).await };
-        self.remembered(self.call(None, Repeat::Harmful, request, call).await?)
+        Ok(self.create_topic_as(creation(name, new, retention)).await?.0)
     }
 
     /// All topics, by name.

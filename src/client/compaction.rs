@@ -133,8 +133,7 @@ impl Client {
     ) -> Result<Topic, ClientError> {
         let request =
             wire::CreateTopicRequest { compaction: Some(compaction.into()), ..creation(name, new, retention) };
-        let call = |channel, request| async move { topics(channel).create_topic(request).await };
-        self.remembered(with_settings(self.call(None, Repeat::Harmful, request, call).await?, "created")?)
+        Ok(self.create_topic_as(request).await?.0)
     }
 
     /// A topic's compaction settings; `None` from a server before 0.4.0.
@@ -194,7 +193,7 @@ impl Client {
 }
 
 /// Refuses the response of a server that ignored the compaction settings.
-fn with_settings(topic: wire::Topic, done: &str) -> Result<wire::Topic, ClientError> {
+pub(super) fn with_settings(topic: wire::Topic, done: &str) -> Result<wire::Topic, ClientError> {
     if topic.compaction.is_some() {
         return Ok(topic);
     }

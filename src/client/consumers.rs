@@ -112,10 +112,19 @@ impl Client {
     /// # Errors
     /// If nobody coordinates them now.
     pub async fn consumer_group(&self, name: &str) -> Result<Option<ConsumerGroup>, ClientError> {
+        Ok(self.group_with_settings(name).await?.map(|(group, _)| group))
+    }
+
+    /// The same with its settings, which a server before 0.5.0 does not report.
+    #[doc(hidden)]
+    pub async fn group_with_settings(
+        &self,
+        name: &str,
+    ) -> Result<Option<(ConsumerGroup, Option<wire::Settings>)>, ClientError> {
         let request = wire::DescribeGroupRequest { name: name.to_string() };
         let call = |channel, request| async move { consumers(channel).describe_group(request).await };
         let answer = self.ask(None, request, call).await?;
-        Ok(answer.group.map(ConsumerGroup::from))
+        Ok(answer.group.map(|group| (group.into(), answer.settings)))
     }
 
     /// Sets positions of a group that nobody is in. It is made if it is not there.

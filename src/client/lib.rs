@@ -43,6 +43,7 @@ mod recovery;
 mod retry;
 #[cfg(all(feature = "server", not(madsim)))]
 mod schemas;
+mod settings;
 mod silence;
 mod subscription;
 #[cfg(all(test, not(madsim)))]

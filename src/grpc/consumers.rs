@@ -1,6 +1,6 @@
 //! The service for consumer groups. Other nodes forward requests to the coordinator, at most once.
 
-use super::GrpcService;
+use super::{encode, GrpcService};
 use balsa_common::access::Operation;
 use balsa_common::ids::Offset;
 use balsa_common::wire::{self, consumers_client::ConsumersClient};
@@ -36,7 +36,8 @@ impl wire::consumers_server::Consumers for GrpcService {
     async fn describe_group(&self, request: Request<wire::DescribeGroupRequest>) -> Reply<wire::DescribeGroupResponse> {
         let is_passed_on = is_passed_on(&request);
         let group = consumer_group(&self.service, request.into_inner().name, is_passed_on).await?;
-        Ok(Response::new(wire::DescribeGroupResponse { group }))
+        let visible = group.as_ref().map(|group| self.service.consumer_groups().visible_settings(&group.name));
+        Ok(Response::new(wire::DescribeGroupResponse { group, settings: visible.map(encode::settings) }))
     }
 
     async fn set_positions(&self, request: Request<wire::SetPositionsRequest>) -> Reply<wire::SetPositionsResponse> {

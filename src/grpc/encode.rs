@@ -42,7 +42,14 @@ pub(super) fn topic(topic: Topic) -> wire::Topic {
         replication: topic.replication,
         retention: None,
         compaction: None,
+        settings: None,
     }
+}
+
+/// `None` if the caller may not see the values.
+pub(super) fn settings(values: Option<Vec<(&str, String)>>) -> wire::Settings {
+    let setting = |(name, value): (&str, String)| wire::Setting { name: name.to_owned(), value: Some(value) };
+    wire::Settings { is_hidden: values.is_none(), values: values.into_iter().flatten().map(setting).collect() }
 }
 
 fn partition(partition: Partition) -> wire::Partition {

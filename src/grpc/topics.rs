@@ -21,6 +21,10 @@ fn cleanup_change(retention: Option<wire::Retention>, compaction: Option<wire::C
     CleanupChange { retention: retention.map(Into::into), compaction: compaction.unwrap_or_default().into() }
 }
 
+fn named(settings: Vec<wire::Setting>) -> Vec<(String, Option<String>)> {
+    settings.into_iter().map(|setting| (setting.name, setting.value)).collect()
+}
+
 fn compaction_status(raft_group: GroupId, report: CompactionReport) -> wire::CompactionStatus {
     let status = wire::CompactionStatus {
         enabled: report.is_enabled,
@@ -55,6 +59,11 @@ impl GrpcService {
         let (retention, compaction) = self.service.topics().cleanup_settings(&topic.name).unwrap_or_default();
         wire::Topic { retention: Some(retention.into()), compaction: Some(compaction.into()), ..encode::topic(topic) }
     }
+
+    fn to_wire_with_settings(&self, topic: Topic) -> wire::Topic {
+        let settings = encode::settings(self.service.topics().visible_settings(&topic.name));
+        wire::Topic { settings: Some(settings), ..self.to_wire(topic) }
+    }
 }
 
 impl wire::topics_server::Topics for GrpcService {
@@ -66,8 +75,10 @@ impl wire::topics_server::Topics for GrpcService {
             batch_bytes_max: chosen(asked.batch_bytes_max),
         };
         let cleanup = cleanup_change(asked.retention, asked.compaction);
-        let created = self.service.topics().create_with_cleanup(&asked.name, &new, cleanup).await?;
-        Ok(Response::new(self.to_wire(created)))
+        let (topics, settings) = (self.service.topics(), named(asked.settings));
+        let created =
+            topics.create_with_cleanup(&asked.name, &new, cleanup, &settings, asked.use_default_retention).await?;
+        Ok(Response::new(self.to_wire_with_settings(created)))
     }
 
     async fn list_topics(&self, _: Request<wire::ListTopicsRequest>) -> Reply<wire::ListTopicsResponse> {
@@ -88,17 +99,18 @@ impl wire::topics_server::Topics for GrpcService {
 
     async fn describe_topic(&self, request: Request<wire::DescribeTopicRequest>) -> Reply<wire::Topic> {
         let described = self.service.topics().topic_for(Operation::Describe, &request.into_inner().name).await?;
-        Ok(Response::new(self.to_wire(described)))
+        Ok(Response::new(self.to_wire_with_settings(described)))
     }
 
     async fn alter_topic(&self, request: Request<wire::AlterTopicRequest>) -> Reply<wire::Topic> {
-        let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention, compaction } = request.into_inner();
-        let cleanup = cleanup_change(retention, compaction);
-        let altered = match cleanup == CleanupChange::default() {
-            true => self.service.topics().alter_topic(&name, partitions, batch_bytes_max).await?,
-            false => self.service.topics().alter_with_cleanup(&name, partitions, batch_bytes_max, cleanup).await?,
+        let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention, compaction, settings } =
+            request.into_inner();
+        let (topics, cleanup) = (self.service.topics(), cleanup_change(retention, compaction));
+        let altered = match cleanup == CleanupChange::default() && settings.is_empty() {
+            true => topics.alter_topic(&name, partitions, batch_bytes_max).await?,
+            false => topics.alter_with_cleanup(&name, partitions, batch_bytes_max, cleanup, &named(settings)).await?,
         };
-        Ok(Response::new(self.to_wire(altered)))
+        Ok(Response::new(self.to_wire_with_settings(altered)))
     }
 
     async fn delete_topic(&self, request: Request<wire::DeleteTopicRequest>) -> Reply<wire::DeleteTopicResponse> {
@@ -131,10 +143,14 @@ impl wire::topics_server::Topics for GrpcService {
     }
 
     async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
-        let wire::TopicDefaults { create_topics, topic_partitions, leader_zones } = request.into_inner();
+        let wire::TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms } = request.into_inner();
         // Checked first, so that an invalid request changes nothing.
         let zones = match leader_zones {
             Some(zones) => Some(self.service.topics().check_leader_zones(&zones.names).await?),
+            None => None,
+        };
+        let retention = match retention_ms {
+            Some(ms) => Some(self.service.topics().check_default_retention(ms).await?),
             None => None,
         };
         let said = TopicDefaults { create_topics, topic_partitions };
@@ -145,8 +161,12 @@ impl wire::topics_server::Topics for GrpcService {
         if let Some(zones) = zones {
             self.service.topics().set_leader_zones(zones).await?;
         }
+        if let Some(retention) = retention {
+            self.service.topics().set_default_retention(retention).await?;
+        }
+        let retention_ms = Some(self.service.topics().default_retention_ms().unwrap_or(0));
         let names = self.service.topics().leader_zones();
         let leader_zones = (!names.is_empty()).then_some(wire::ZoneList { names });
-        Ok(Response::new(wire::TopicDefaults { create_topics, topic_partitions, leader_zones }))
+        Ok(Response::new(wire::TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms }))
     }
 }

@@ -12,7 +12,9 @@ use balsa_common::limits::{
     TRANSACTIONAL_ID_KEPT_MS, TRANSACTION_TIMEOUT_MS_MAX,
 };
 use balsa_server::service::ServiceError;
-use balsa_state::catalog::{Cleanup, SettingType, TopicSettingType, GROUP_SETTINGS, REPLICATION_DEFAULT};
+use balsa_state::catalog::{
+    Cleanup, SettingType, TopicSettingType, TopicSettings, GROUP_SETTINGS, REPLICATION_DEFAULT,
+};
 
 /// A broker's names for the defaults of the topic settings that have an effect.
 const TOPIC_DEFAULTS: [(&str, &str); 12] = [
@@ -108,9 +110,11 @@ impl Handlers {
             configs.extend(self.service.nodes().rack_of(*node).map(|zone| fixed("broker.rack", zone, TEXT)));
         }
         configs.extend(CONSTANTS.map(|(name, value, kind)| fixed(name, value, kind)));
+        let settings =
+            TopicSettings { retention_ms: self.service.topics().default_retention_ms(), ..Default::default() };
         configs.extend(TOPIC_DEFAULTS.into_iter().filter_map(|(name, setting)| {
             let kind = TopicSettingType::of(setting)?;
-            let (value, _) = kind.value(setting, Default::default(), BATCH_BYTES_DEFAULT as u32, &Default::default());
+            let (value, _) = kind.value(setting, settings, BATCH_BYTES_DEFAULT as u32, &Default::default());
             Some(fixed(name, value, type_code(kind)))
         }));
         configs.extend(group_configs());

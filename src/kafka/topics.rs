@@ -50,7 +50,9 @@ impl Handlers {
     pub(super) async fn make_with_first_use(&self, name: &str) -> Result<(), ServiceError> {
         let partitions = Some(self.defaults().partitions());
         let new = NewTopic { partitions, ..NewTopic::default() };
-        match self.service.topics().create_topic(name, &new, TopicSettings::default()).await {
+        let mut configure = ConfigureTopic::default();
+        self.service.topics().add_default_retention(name, &mut configure).await?;
+        match self.service.topics().create_topic(name, &new, TopicSettings::default().with(configure.change)).await {
             Ok(_) | Err(ServiceError { cause: Cause::TopicExists(_), .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -85,6 +87,7 @@ impl Handlers {
             change_of(&name, value.as_deref(), &mut configure)?;
         }
         self.check_settings(&Default::default(), &configure, replication.unwrap_or(REPLICATION_DEFAULT)).await?;
+        self.service.topics().add_default_retention(&name, &mut configure).await.map_err(to_refusal)?;
         let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {

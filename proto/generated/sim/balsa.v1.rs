@@ -20,6 +20,27 @@ pub struct Topic {
     /// with defaults filled in; absent in catalog events, and from nodes before 0.4.0
     #[prost(message, optional, tag = "8")]
     pub compaction: ::core::option::Option<CompactionSettings>,
+    /// absent in lists and catalog events, and from nodes before 0.5.0
+    #[prost(message, optional, tag = "9")]
+    pub settings: ::core::option::Option<Settings>,
+}
+/// The settings that are set on a topic or group, under Kafka's names. All others have their defaults.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Settings {
+    #[prost(message, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<Setting>,
+    /// the caller lacks the permission describe-configs, so there are no values
+    #[prost(bool, tag = "2")]
+    pub is_hidden: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Setting {
+    /// such as retention.ms
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// absent in a request: restore the default
+    #[prost(string, optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A compacted topic keeps the newest record of each key. In a request, an absent field stays as it is. Nodes before 0.4.0 ignore
 /// these settings, and do not implement DescribeCompaction.
@@ -91,6 +112,12 @@ pub struct CreateTopicRequest {
     pub retention: ::core::option::Option<Retention>,
     #[prost(message, optional, tag = "6")]
     pub compaction: ::core::option::Option<CompactionSettings>,
+    /// they override the fields above. Since 0.5.0
+    #[prost(message, repeated, tag = "7")]
+    pub settings: ::prost::alloc::vec::Vec<Setting>,
+    /// apply TopicDefaults.retention_ms unless the request has a retention time. Since 0.5.0
+    #[prost(bool, tag = "8")]
+    pub use_default_retention: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTopicsRequest {}
@@ -142,6 +169,9 @@ pub struct AlterTopicRequest {
     pub retention: ::core::option::Option<Retention>,
     #[prost(message, optional, tag = "5")]
     pub compaction: ::core::option::Option<CompactionSettings>,
+    /// they override the fields above. Since 0.5.0
+    #[prost(message, repeated, tag = "6")]
+    pub settings: ::prost::alloc::vec::Vec<Setting>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTopicRequest {
@@ -245,6 +275,11 @@ pub struct TopicDefaults {
     /// where the leaders of all topics are preferred; an empty list removes the preference
     #[prost(message, optional, tag = "3")]
     pub leader_zones: ::core::option::Option<ZoneList>,
+    /// The retention time of new topics that Kafka clients create, or that ask for it. Never of compacted or dead-letter topics.
+    ///
+    /// 0: none. Every response since 0.5.0 has it
+    #[prost(uint64, optional, tag = "4")]
+    pub retention_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumerGroup {
@@ -336,8 +371,12 @@ pub struct DescribeGroupRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeGroupResponse {
+    /// left out if there is none
     #[prost(message, optional, tag = "1")]
     pub group: ::core::option::Option<ConsumerGroup>,
+    /// the same. Since 0.5.0
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<Settings>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetPositionsRequest {

@@ -82,6 +82,8 @@ async fn create(client: &mut Client, name: String) -> Option<Own> {
         replication,
         batch_bytes_max,
         retention: Some(long()),
+        settings: draw_settings(client),
+        use_default_retention: client.rng.gen(),
         ..Default::default()
     });
     client.began("operation.create-topic", &[]);
@@ -101,6 +103,12 @@ async fn create(client: &mut Client, name: String) -> Option<Own> {
 /// So long that no jump of the clocks comes to an end of it.
 fn long() -> wire::Retention {
     wire::Retention { age_ms: Some(1 << 50), bytes: Some(1 << 50) }
+}
+
+/// Sometimes a setting that has no effect. Low feature levels refuse it.
+fn draw_settings(client: &mut Client) -> Vec<wire::Setting> {
+    let setting = wire::Setting { name: "flush.ms".to_owned(), value: Some("1000".to_owned()) };
+    Vec::from_iter(client.rng.gen_bool(0.25).then_some(setting))
 }
 
 fn id_of(topic: &wire::Topic) -> u128 {
@@ -139,6 +147,7 @@ async fn alter(client: &mut Client, own: &mut Own) {
         partitions,
         batch_bytes_max,
         retention: Some(long()),
+        settings: draw_settings(client),
         ..Default::default()
     });
     client.began("operation.alter-topic", &[]);
@@ -330,8 +339,13 @@ async fn look_at_cluster(client: &mut Client) {
     let status = sent(wire::StatusRequest { local_only, nodes_only, with_work: client.rng.gen() });
     let Ok(status) = ask(client, stubs::cluster(node).status(status)).await else { return };
     if client.rng.gen_bool(0.2) {
-        let defaults =
-            wire::TopicDefaults { create_topics: Some(false), topic_partitions: Some(2), leader_zones: None };
+        let retention_ms = [None, Some(0), long().age_ms][client.rng.gen_range(0..3_usize)];
+        let defaults = wire::TopicDefaults {
+            create_topics: Some(false),
+            topic_partitions: Some(2),
+            leader_zones: None,
+            retention_ms,
+        };
         let _ = ask(client, stubs::topics(node).defaults(sent(defaults))).await;
     }
     // A run without this fault knows no planned change of leaders.

@@ -99,7 +99,7 @@ pub async fn create(options: &Options, stage: &Stage, client: &balsa::client::Cl
     let wire::AlterTopicRequest { name, retention, compaction, .. } = settings.alteration();
     let replication = options.nodes;
     let request =
-        wire::CreateTopicRequest { name, partitions: 1, replication, retention, compaction, batch_bytes_max: 0 };
+        wire::CreateTopicRequest { name, partitions: 1, replication, retention, compaction, ..Default::default() };
     let log = create_topic(stage, client, request).await?.pop()?;
     stage.lock().compacted = Some((log, Model::new(settings.permitted, settings.retention_ms)));
     Some(())

@@ -15,8 +15,7 @@ fn new(name: &str, partitions: u32, replication: u32, batch_bytes_max: u32) -> R
         partitions,
         replication,
         batch_bytes_max,
-        retention: None,
-        compaction: None,
+        ..Default::default()
     })
 }
 
@@ -43,6 +42,8 @@ async fn a_creation_waits_for_all_leaders_and_everybody_is_told_the_same_topic()
     node.lead_new_partitions();
     let created = answer(calls.create_topic(request)).await;
     let partition = |partition, group| wire::Partition { partition, group, replicas: vec![1, 2], leader: leader(1, 1) };
+    let settings = [("retention.ms", "5"), ("retention.bytes", "6"), ("max.message.bytes", "700")]
+        .map(|(name, value)| wire::Setting { name: name.into(), value: Some(value.into()) });
     let expected = wire::Topic {
         name: "t".into(),
         id: uuid::Uuid::from_bytes(node.catalog().topic("t").unwrap().id.0).to_string(),
@@ -58,6 +59,7 @@ async fn a_creation_waits_for_all_leaders_and_everybody_is_told_the_same_topic()
             lag_ms_max: Some(i64::MAX as u64),
             dirty_ratio_min: Some(0.5),
         }),
+        settings: Some(wire::Settings { values: settings.into(), is_hidden: false }),
     };
     assert_eq!(created, expected);
     assert_eq!(
@@ -70,7 +72,7 @@ async fn a_creation_waits_for_all_leaders_and_everybody_is_told_the_same_topic()
     node.create_topic_elsewhere("v", 1);
     let list = || calls.list_topics(Request::new(wire::ListTopicsRequest {}));
     let listed = answer(list()).await.topics;
-    assert_eq!((listed.len(), &listed[0]), (3, &expected));
+    assert_eq!((listed.len(), &listed[0]), (3, &wire::Topic { settings: None, ..expected }));
     node.set_majority(CATALOG, false);
     assert_eq!(refusal(list()).await.0, Reason::NoQuorum);
 }
@@ -208,11 +210,12 @@ async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
     let node = ServingNode::among(2).await;
     let calls = calls(&node);
     let said =
-        |create_topics, topic_partitions| wire::TopicDefaults { create_topics, topic_partitions, leader_zones: None };
+        |create_topics, topic_partitions| wire::TopicDefaults { create_topics, topic_partitions, ..Default::default() };
+    let shown = |create, partitions| wire::TopicDefaults { retention_ms: Some(0), ..said(create, partitions) };
     let set = |create, partitions| calls.defaults(Request::new(said(create, partitions)));
-    assert_eq!(answer(set(None, None)).await, said(None, None));
-    assert_eq!(answer(set(None, Some(10_000))).await, said(None, Some(10_000)));
-    assert_eq!(answer(set(Some(false), None)).await, said(Some(false), Some(10_000)));
+    assert_eq!(answer(set(None, None)).await, shown(None, None));
+    assert_eq!(answer(set(None, Some(10_000))).await, shown(None, Some(10_000)));
+    assert_eq!(answer(set(Some(false), None)).await, shown(Some(false), Some(10_000)));
     for partitions in [0, 10_001] {
         assert_refused(set(Some(true), Some(partitions)), Reason::InvalidArgument, "1 to 10000 are allowed").await;
     }
@@ -224,8 +227,22 @@ async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
          --create-topics true --topic-partitions 4`";
     assert_eq!(node.service.topics().notes(), [note]);
     node.agree_elsewhere(CATALOG, &CatalogCommand::SetDefaults { node: NodeId(0), said: file }.encode());
-    assert_eq!(answer(set(None, None)).await, said(Some(true), Some(4)));
+    assert_eq!(answer(set(None, None)).await, shown(Some(true), Some(4)));
     assert_eq!(node.service.topics().notes().len(), 0);
+}
+
+#[tokio::test]
+async fn a_new_topic_never_gets_a_default_retention_that_was_changed_on_another_node() {
+    let node = ServingNode::among(2).await;
+    let calls = calls(&node);
+    let set = |ms| calls.defaults(Request::new(wire::TopicDefaults { retention_ms: Some(ms), ..Default::default() }));
+    assert_eq!(refusal(set(1 << 63)).await.0, Reason::InvalidArgument);
+    assert_eq!(answer(set(5)).await.retention_ms, Some(5));
+    node.lead_new_partitions();
+    node.agree_elsewhere(CATALOG, &balsa_state::catalog::SetDefaultRetention(9).change().command);
+    let mut request = new("t", 1, 0, 0);
+    request.get_mut().use_default_retention = true;
+    assert_eq!(answer(calls.create_topic(request)).await.retention.unwrap().age_ms, Some(9));
 }
 
 /// Lets a call wait for the leaders of these new partitions, which report one after the other.

@@ -7,6 +7,7 @@ mod closed_output;
 mod machine;
 mod records;
 pub mod running;
+mod settings;
 mod start;
 mod suggestions;
 mod transcripts;
@@ -402,7 +403,7 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_before_the_timeout(
     expect(&cluster.balsa_fed(&["append", "t", "--partition", "1"], b"a\nb\n"), 0, &[]);
     let healthy = cluster.balsa(&["status"]);
     let table = printed(&healthy);
-    for part in ["3 of 3 nodes up, 3 partitions", "all is well", "NODE", "TOPIC", "PARTITION", "LEADER", "TAIL"] {
+    for part in ["3 of 3 nodes up, 3 partitions", "all is well", "NODE", "TOPIC", "PARTITION", "LEADER", "END-OFFSET"] {
         assert!(table.contains(part), "{part:?} is not shown: {table}");
     }
     let status = &json_lines(&cluster.balsa(&["status", "-o", "json"]))[0];

@@ -108,3 +108,34 @@ async fn each_file_counts_until_all_nodes_are_upgraded_and_a_node_that_was_down_
     cluster.wait_until_serving().await;
     assert_eq!(look_for(&cluster.nodes[2], "second"), (NONE, 2));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kafka_clients_get_the_default_retention_also_after_a_restart() {
+    let mut cluster = Cluster::start("kafka-default-retention", 1).await;
+    expect(&cluster.balsa(&["topic", "defaults", "--create-topics", "true", "--retention", "1h"]), 0, &[]);
+    restart_with(&mut cluster.nodes[0], "");
+    cluster.wait_until_serving().await;
+    let (node, client) = (&cluster.nodes[0], cluster.client());
+    assert_eq!(look_for(node, "automatic"), (NONE, 1));
+    assert_eq!(client.retention("automatic").await.expect("it exists").age_ms, Some(3_600_000));
+    for (name, value, age_ms) in
+        [("flush.ms", "1", Some(3_600_000)), ("retention.ms", "-1", None), ("cleanup.policy", "compact,delete", None)]
+    {
+        let configs = vec![ConfigValue { name: name.into(), value: Some(value.into()) }];
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            configs,
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
+        let _: CreateTopicsResponse = ask(&mut connect(node.client), apis::CREATE_TOPICS, &request);
+        assert_eq!(client.retention(name).await.expect("it exists").age_ms, age_ms, "{name}");
+    }
+    let configuration_keys = Some(vec!["log.retention.ms".into()]);
+    let broker = DescribeConfigsResource { resource_type: 4, resource_name: "1".into(), configuration_keys };
+    let request = DescribeConfigsRequest { resources: vec![broker], ..Default::default() };
+    let described: DescribeConfigsResponse = ask(&mut connect(node.client), apis::DESCRIBE_CONFIGS, &request);
+    assert_eq!(described.results[0].configs[0].value.as_deref(), Some("3600000"));
+}

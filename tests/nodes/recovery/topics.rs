@@ -51,6 +51,7 @@ async fn a_topic_comes_from_the_newest_backup_that_has_it_and_needs_only_its_own
     done(&cluster, "topic delete orders");
     back_up(&cluster);
 
+    done(&cluster, "topic defaults --retention 1h");
     let report = restore(&cluster, "orders", 0, &["topic alter orders-restored --retention 7d"]);
     assert_eq!(numbers(&cluster, "orders-restored"), Vec::from_iter(3..30));
     assert_eq!(done(&cluster, "read orders-restored -p 1"), "other\n");

@@ -108,7 +108,7 @@ pub const TABLE: &[Row] = &[
     row(REST, "delete topic", &["/balsa.v1.Topics/DeleteTopic", "/balsa.v1.Topics/CompactPartition", "/balsa.v1.Log/Trim", "DeleteTopics", "DeleteRecords"]),
     row(
         REST,
-        "alter topic for partitions, alter-configs topic or group for settings; to set retention or compaction by AlterTopic, describe topic too",
+        "alter topic for partitions, alter-configs topic or group for settings; to set retention, compaction or named settings by AlterTopic, describe topic too",
         &["/balsa.v1.Topics/AlterTopic", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"],
     ),
     row(REST, "describe-configs topic or group, or of the cluster for a node", &["DescribeConfigs"]),

@@ -6,7 +6,9 @@ use crate::service::{Cause, ServiceError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_common::telemetry::listed;
-use balsa_state::catalog::{validate_topic_name, ConfigureGroup, GroupSettings, SettingType, LEVEL_OF_SECTIONS};
+use balsa_state::catalog::{
+    validate_topic_name, ConfigureGroup, GroupSettings, SettingType, GROUP_SETTINGS, LEVEL_OF_SECTIONS,
+};
 use balsa_state::partition::LEVEL_OF_TALLIES;
 use std::sync::Arc;
 
@@ -31,6 +33,14 @@ impl ConsumerGroups<'_> {
     pub async fn group_settings(self, group: &str) -> Result<GroupSettings, ServiceError> {
         self.permit_group_settings(Operation::DescribeConfigs, group)?;
         Ok(self.service.newest_catalog().await?.group_settings(group))
+    }
+
+    /// The settings that are set on a group, as this node knows them. `None` if the caller may not see them.
+    #[must_use]
+    pub fn visible_settings(self, group: &str) -> Option<Vec<(&'static str, String)>> {
+        let settings = self.router.catalog().group_settings(group);
+        let values = GROUP_SETTINGS.into_iter().filter_map(|(name, _)| Some((name, settings.get(name)?.to_owned())));
+        self.service.access().may(Operation::DescribeConfigs, Kind::Group, group).then(|| values.collect())
     }
 
     /// The names of the groups that have a setting.

@@ -3,12 +3,15 @@
 //! Kafka's `cleanup.policy` can suspend a stored retention. Balsa's own API has no such state: it shows only the
 //! retention that applies, and derives the policy from that retention and from whether the topic is compacted.
 
+use super::settings::NamedSetting;
 use super::Topics;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_client::{CompactionSettings, NewTopic, Retention, Topic};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset};
-use balsa_state::catalog::{self, Catalog, Cleanup, ConfigureTopic, SettingsChange, TopicSettings};
+use balsa_state::catalog::{
+    self, Catalog, Cleanup, ConfigureTopic, SettingsChange, TopicSettings, REPLICATION_DEFAULT,
+};
 use balsa_state::partition::Compaction;
 use balsa_state::MachineView;
 use std::sync::Arc;
@@ -89,7 +92,7 @@ impl CleanupChange {
 }
 
 impl Topics<'_> {
-    /// Creates a topic with its retention and compaction settings.
+    /// Creates a topic with its retention and compaction. `settings` override those.
     ///
     /// # Errors
     /// As for [`Topics::create_topic`], or if a setting is invalid.
@@ -98,16 +101,22 @@ impl Topics<'_> {
         name: &str,
         new: &NewTopic,
         cleanup: CleanupChange,
+        settings: &[NamedSetting],
+        uses_default_retention: bool,
     ) -> Result<Topic, ServiceError> {
-        let ConfigureTopic { change, kept, .. } = cleanup.to_command(name, CleanupPolicy::default());
-        let settings = TopicSettings::default().with(change);
-        match kept.is_empty() {
-            true => self.create_topic(name, new, settings).await,
-            false => self.create_configured_topic(name, new, settings, kept).await,
+        self.service.access().permit_creation(name)?;
+        let mut configure = cleanup.to_command(name, CleanupPolicy::default());
+        // A limit on the size alone leaves the time to the default.
+        configure.change.retention_ms = configure.change.retention_ms.filter(Option::is_some);
+        self.add_settings(&mut configure, settings, new.replication.unwrap_or(REPLICATION_DEFAULT)).await?;
+        if uses_default_retention {
+            self.add_default_retention(name, &mut configure).await?;
         }
+        let new = NewTopic { batch_bytes_max: configure.batch_bytes_max.or(new.batch_bytes_max), ..*new };
+        self.create_configured_topic(name, &new, TopicSettings::default().with(configure.change), configure.kept).await
     }
 
-    /// Like [`Topics::alter_and_set_topic`], but also changes compaction, atomically with the retention.
+    /// Like [`Topics::alter_and_set_topic`], but also changes compaction and `settings`, atomically with the retention.
     ///
     /// # Errors
     /// As for that, or if a setting is invalid.
@@ -117,13 +126,18 @@ impl Topics<'_> {
         partitions: Option<u32>,
         batch_bytes_max: Option<u32>,
         cleanup: CleanupChange,
+        settings: &[NamedSetting],
     ) -> Result<Topic, ServiceError> {
         self.service.access().permit(Operation::Describe, Kind::Topic, name)?;
         self.service.access().permit(Operation::AlterConfigs, Kind::Topic, name)?;
         let catalog = self.service.newest_catalog().await?;
         let before = catalog.topic(name).map(|topic| CleanupPolicy::of(&catalog, topic)).unwrap_or_default();
-        let configure = ConfigureTopic { batch_bytes_max, ..cleanup.to_command(name, before) };
-        if configure.kept.is_empty() {
+        let mut configure = cleanup.to_command(name, before);
+        // With new partitions, the first of the two commands has the limit.
+        configure.batch_bytes_max = batch_bytes_max.filter(|_| partitions.is_none());
+        let replication = catalog.topic(name).map_or(REPLICATION_DEFAULT, |topic| topic.replication);
+        self.add_settings(&mut configure, settings, replication).await?;
+        if configure.kept.is_empty() && settings.is_empty() {
             return self.alter_and_set_topic(name, partitions, batch_bytes_max, configure.change).await;
         }
         if partitions.is_some() {

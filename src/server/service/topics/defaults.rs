@@ -7,7 +7,10 @@ use balsa_common::access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::limits::TOPIC_PARTITIONS_MAX;
 use balsa_common::telemetry::listed;
-use balsa_state::catalog::{validate_zone, CatalogCommand, SetLeaderZones, TopicDefaults, LEVEL_OF_SECTIONS};
+use balsa_state::catalog::{
+    validate_zone, CatalogCommand, ConfigureTopic, SetDefaultRetention, SetLeaderZones, TopicDefaults,
+    LEVEL_OF_DEFAULT_RETENTION, LEVEL_OF_SECTIONS,
+};
 
 /// What an operator knows the thing as.
 const WHAT: &str = "the topic defaults";
@@ -44,6 +47,51 @@ impl Topics<'_> {
             .audited(format!("set {WHAT}: {}", defaults_text(said)), self.service.change_catalog(WHAT, change))
             .await?;
         Ok(self.topic_defaults_known())
+    }
+
+    /// The default retention time of new topics, as this node knows it.
+    #[must_use]
+    pub fn default_retention_ms(self) -> Option<u64> {
+        self.router.catalog().default_retention_ms()
+    }
+
+    /// Prepares a change of the default retention time. Zero turns it off.
+    ///
+    /// # Errors
+    /// `Denied`; `Invalid` if Kafka cannot represent it, or below feature level 5; or if the catalog has no majority.
+    pub async fn check_default_retention(self, ms: u64) -> Result<SetDefaultRetention, ServiceError> {
+        self.service.access().permit_cluster(Operation::AlterConfigs)?;
+        if i64::try_from(ms).is_err() {
+            return Err(Cause::Invalid(format!("the retention is {ms} ms; at most {} are allowed", i64::MAX)).into());
+        }
+        let refusal = "a default retention cannot be set until all nodes run 0.5.0 or later (feature level 5)";
+        self.service.catalog_supporting(LEVEL_OF_DEFAULT_RETENTION, refusal).await?;
+        Ok(SetDefaultRetention(ms))
+    }
+
+    /// Commits a change from [`Topics::check_default_retention`].
+    ///
+    /// # Errors
+    /// `Denied`; `Unknown` if it may have happened.
+    pub async fn set_default_retention(self, retention: SetDefaultRetention) -> Result<(), ServiceError> {
+        self.service.access().permit_cluster(Operation::AlterConfigs)?;
+        let action = match retention.0 {
+            0 => format!("set {WHAT}: retention_ms = none"),
+            ms => format!("set {WHAT}: retention_ms = {ms}"),
+        };
+        self.service.access().audited(action, self.service.change_catalog(WHAT, retention.change())).await
+    }
+
+    /// Adds the default retention to the settings of a topic that is about to be created, if it applies.
+    ///
+    /// # Errors
+    /// `Denied`, or if the catalog has no majority: an outdated default could delete records.
+    pub async fn add_default_retention(self, name: &str, configure: &mut ConfigureTopic) -> Result<(), ServiceError> {
+        self.service.access().permit_creation(name)?;
+        if configure.takes_default_retention() {
+            configure.change.retention_ms = Some(self.service.newest_catalog().await?.default_retention_ms());
+        }
+        Ok(())
     }
 
     /// The zones in which leaders are preferred, as this node knows them.

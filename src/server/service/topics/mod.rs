@@ -6,6 +6,7 @@
 mod cleanup;
 mod compaction;
 mod defaults;
+mod settings;
 mod watch;
 
 pub use cleanup::{CleanupChange, CleanupPolicy, CompactionReport};

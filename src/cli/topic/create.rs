@@ -1,0 +1,102 @@
+//! `balsa topic create`.
+
+use super::{done, topic_json, Kept};
+use crate::compaction::CompactionArgs;
+use crate::exit::Failure;
+use crate::moment::duration_text;
+use crate::output::Out;
+use crate::{settings, values};
+use balsa_client::{Client, ClientError, Outcome, Reason, Retention};
+use balsa_common::wire::{CreateTopicRequest, Setting};
+use clap::Args;
+
+/// How often `--if-not-exists` repeats a request whose response was lost.
+const RETRIES: u32 = 3;
+
+/// Create a topic
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Records are kept for ever, unless you give a retention or the cluster has a
+default; see `balsa topic defaults`.
+
+Examples:
+  balsa topic create access --partitions 4
+  balsa topic create users --compact --if-not-exists
+  balsa topic create events --config message.timestamp.type=LogAppendTime")]
+pub(super) struct CreateArgs {
+    /// Its name: letters, digits, `.`, `_` and `-`
+    topic: String,
+    /// Number of partitions
+    ///
+    /// Records are ordered within each partition.
+    #[arg(long, short, value_name = "N", default_value_t = 1, value_parser = values::partition_count())]
+    partitions: u32,
+    /// Replication factor [default: 3, or all nodes if there are fewer]
+    #[arg(long, short, aliases = ["replication-factor", "replicas"], value_name = "N")]
+    #[arg(value_parser = values::replication())]
+    replication: Option<u32>,
+    /// Maximum batch size, up to 16MiB [default: 1MiB]
+    #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
+    batch_bytes_max: Option<u32>,
+    #[command(flatten)]
+    kept: Kept,
+    #[command(flatten)]
+    compaction: CompactionArgs,
+    /// Set a Kafka topic setting; repeatable
+    #[arg(long, short, alias = "topic-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
+    config: Vec<Setting>,
+    /// Succeed if the topic exists, and leave it as it is
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+impl CreateArgs {
+    fn to_request(&self) -> Result<CreateTopicRequest, Failure> {
+        let (retention, compaction) = (self.kept.with(Retention::default()), self.compaction.change(false));
+        if retention.is_some() || compaction.is_some() {
+            settings::refuse_cleanup(&self.config)?;
+        }
+        if compaction.is_some_and(|settings| settings.enabled.is_none()) {
+            return Err(Failure::usage("the compaction options have no effect without --compact"));
+        }
+        let has_time = self.kept.retention.is_some() || self.config.iter().any(|one| one.name == "retention.ms");
+        Ok(CreateTopicRequest {
+            name: self.topic.clone(),
+            partitions: self.partitions,
+            replication: self.replication.unwrap_or(0),
+            batch_bytes_max: self.batch_bytes_max.unwrap_or(0),
+            retention: retention.filter(|retention| *retention != Retention::default()).map(Into::into),
+            compaction: compaction.map(Into::into),
+            settings: self.config.clone(),
+            use_default_retention: !has_time && compaction.is_none(),
+        })
+    }
+}
+
+pub(super) async fn run(out: &mut Out, client: &Client, args: &CreateArgs) -> Result<(), Failure> {
+    let (request, name, mut retries) = (args.to_request()?, &args.topic, 0..RETRIES);
+    let is_lost = |error: &ClientError| error.is_passing() && error.outcome() == Outcome::MayHaveHappened;
+    let (topic, retention) = loop {
+        match client.create_topic_as(request.clone()).await {
+            Ok(created) => break created,
+            Err(error) if args.if_not_exists && error.reason() == Some(Reason::TopicExists) => {
+                if out.is_json() {
+                    out.json(&topic_json(&client.describe_topic(name).await?))?;
+                }
+                eprintln!("topic {name} already exists, and was left as it is");
+                return Ok(());
+            }
+            Err(error) if args.if_not_exists && is_lost(&error) && retries.next().is_some() => {}
+            // An earlier try may have created it.
+            Err(error) if retries.start > 0 => return Err(Failure::from(error).turned_unknown()),
+            Err(error) => return Err(error.into()),
+        }
+    };
+    done(out, "created", &topic)?;
+    if let Some(age) = retention.age_ms.filter(|_| request.use_default_retention).map(duration_text) {
+        eprintln!(
+            "records are deleted after {age}, the cluster's default; to keep them: balsa topic alter {name} --retention none"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! Topic settings under Kafka's names, as Balsa's own API reads and changes them.
+
+use super::Topics;
+use crate::service::{Cause, ServiceError};
+use balsa_common::access::{Kind, Operation};
+use balsa_state::catalog::{
+    check_in_sync_min, ConfigureTopic, TopicSettingType, IN_SYNC_MIN, LEVEL_OF_CONFIGURED_CREATION, TOPIC_SETTINGS,
+};
+
+/// A setting's name and new value. `None` restores the default.
+pub type NamedSetting = (String, Option<String>);
+
+impl Topics<'_> {
+    /// The settings that are set on a topic, as this node knows them. `None` if the caller may not see them.
+    #[must_use]
+    pub fn visible_settings(self, name: &str) -> Option<Vec<(&'static str, String)>> {
+        if !self.service.access().may(Operation::DescribeConfigs, Kind::Topic, name) {
+            return None;
+        }
+        let (catalog, kept) = (self.router.catalog(), self.kept_settings(name));
+        let values = TOPIC_SETTINGS.into_iter().filter_map(|(setting, kind)| {
+            let topic = catalog.topic(name)?;
+            let (value, is_set) = kind.value(setting, topic.settings, topic.batch_bytes_max, &kept);
+            is_set.then_some((setting, value))
+        });
+        Some(values.collect())
+    }
+
+    /// Validates settings for a topic with this replication factor, and adds them to a change.
+    pub(super) async fn add_settings(
+        self,
+        configure: &mut ConfigureTopic,
+        settings: &[NamedSetting],
+        replication: u32,
+    ) -> Result<(), ServiceError> {
+        if settings.is_empty() {
+            return Ok(());
+        }
+        for (name, value) in settings {
+            TopicSettingType::of(name).ok_or_else(|| Cause::Invalid(format!("there is no topic setting {name:?}")))?;
+            configure.set(name, value.as_deref()).map_err(Cause::Invalid)?;
+        }
+        if let Some(Some(value)) = configure.kept.get(IN_SYNC_MIN) {
+            check_in_sync_min(value, replication).map_err(Cause::Invalid)?;
+        }
+        // Lower levels drop some settings, or store them in a second step.
+        let refusal = "settings cannot be given by name until all nodes run 0.4.0 or later (feature level 4)";
+        Box::pin(self.service.catalog_supporting(LEVEL_OF_CONFIGURED_CREATION, refusal)).await?;
+        Ok(())
+    }
+}
