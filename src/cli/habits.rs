@@ -1,4 +1,4 @@
-//! Parses the command line, with aliases and tips for users of etcdctl and Kafka's tools.
+//! Parses the command line, with aliases and tips for users of etcdctl, rpk, kcat and Kafka's tools.
 //!
 //! Invariant: these tables apply only after clap has rejected a command line, so they never change a valid one.
 //! Aliases that merely rename a command or option are declared there.
@@ -9,17 +9,27 @@ use clap::ArgMatches;
 use std::ffi::OsString;
 
 /// Phrases that run another command.
-const ALIASES: &[(&str, &str)] =
-    &[("version", "--version"), ("cluster info|cluster status", "status"), ("acl list|rights list", "rights")];
+const ALIASES: &[(&str, &str)] = &[
+    ("version", "--version"),
+    ("cluster info|cluster status", "status"),
+    ("rights list", "rights"),
+    ("topics", "topic"),
+    ("groups|consumer-groups", "consumers"),
+];
 
-/// Other tools' commands, the closest Balsa command, and a remark. The first match wins.
+/// Other tools' commands, the closest Balsa command, and a remark. The first match wins. An option in a phrase may
+/// be anywhere on the line.
 const COMMAND_TIPS: &[(&str, &str, &str)] = &[
     ("put|set|kv set", "kv put KEY VALUE", ""),
     ("get", "kv get KEY", ""),
-    ("del|kv del", "kv delete KEY", ""),
+    ("del", "kv delete KEY", ""),
     ("watch", "kv watch KEY", ""),
     ("txn", "kv txn", ""),
-    ("lease|kv lease", "lock NAME -- COMMAND", " to hold a lease while a command runs; `etcdctl lease` also works"),
+    ("kv get --keys-only", "kv get KEY --prefix", " and pipe it to `cut -f1`"),
+    ("kv get --print-value-only", "kv get KEY", ", which prints only the value"),
+    ("lease|kv lease", "kv put KEY VALUE --lease 60s", " for a key that expires; `etcdctl lease` also works"),
+    ("elect -l|elect --listen", "kv get NAME/ --prefix -o json", "; the leader has the lowest `created`"),
+    ("defrag|compaction", "kv quota", " to see the space in use, which is reclaimed automatically"),
     ("member add", "start --join HOST:PORT", " on the new machine"),
     ("member remove", "node remove ID", ""),
     ("member|members|broker|brokers", "node list", ""),
@@ -33,22 +43,49 @@ const COMMAND_TIPS: &[(&str, &str, &str)] = &[
     ("check perf", "bench append", ""),
     ("auth enable", "rights on", ""),
     ("auth disable", "rights off", ""),
-    ("auth|acls", "rights", ""),
+    ("rights create|rights add|acls --add|security acl create", "grant USER read topic TOPIC", ""),
+    ("rights delete|rights remove|acls --remove|security acl delete", "revoke USER read topic TOPIC", ""),
+    ("user create|security user create", "user add NAME --password-file FILE", ""),
+    ("auth|acls|security", "rights", ""),
     ("user passwd", "user password NAME --password-file FILE", ""),
     ("user grant-role", "role assign ROLE USER", ""),
     ("user revoke-role", "role unassign ROLE USER", ""),
     ("role grant-permission", "grant role:ROLE read,write keys KEY", ""),
     ("role revoke-permission", "revoke role:ROLE read,write keys KEY", ""),
-    ("acl create|acl add", "grant USER read topic TOPIC", ""),
-    ("acl delete|acl remove", "revoke USER read topic TOPIC", ""),
-    ("topic produce", "append TOPIC", ""),
-    ("topic consume|tail", "read TOPIC --follow", ""),
-    ("topic add-partitions|topic alter-config", "topic alter TOPIC", ""),
+    ("topic produce|console-producer", "append TOPIC", ""),
+    ("topic consume|console-consumer|tail", "read TOPIC --follow", ""),
+    ("append --property|append -K", "append TOPIC --key-separator :", " to split lines into key and value"),
+    ("read --property|read --formatter|read --format|read -K", "read TOPIC --verbose", " or -o json to see keys"),
+    ("read --timeout-ms|read -e", "read TOPIC", ", which exits at the end unless you add --follow"),
+    ("read --isolation-level|read --read-committed", "read TOPIC", ", which returns only committed records"),
+    ("read --num|read -c", "read TOPIC --count 10", ""),
+    ("topic --under-replicated-partitions|topic --unavailable-partitions", "status", ""),
+    ("topic --create", "topic create TOPIC --partitions 3", ""),
+    ("topic --list", "topic list", ""),
+    ("topic --describe|get-offsets", "topic describe TOPIC", ""),
+    ("topic add-partitions|topic --alter", "topic alter TOPIC --partitions 6", ", with the new total"),
+    ("topic alter-config|configs --alter", "topic alter TOPIC --config KEY=VALUE", ""),
+    ("topic --delete", "topic delete TOPIC", ""),
+    ("configs --describe|configs", "topic describe TOPIC", " or `balsa consumers describe GROUP`"),
+    (
+        "topic describe -a|topic describe -c|topic describe -p",
+        "topic describe TOPIC",
+        ", which shows partitions and settings",
+    ),
     ("delete-records|topic trim-prefix", "topic trim TOPIC --before OFFSET", ""),
-    ("consumer-groups", "consumers list", ""),
+    ("consumers seek|consumers --reset-offsets", "consumers reset GROUP TOPIC --to OFFSET", ", first with --dry-run"),
+    ("consumers --list", "consumers list", ""),
+    ("consumers --describe", "consumers describe GROUP", ""),
+    ("consumers --delete", "consumers delete GROUP", ""),
     ("registry schema create|schema create|schema add", "schema register SUBJECT FILE", ""),
     ("registry|subjects", "schema list", ""),
-    ("group seek", "consumers reset GROUP TOPIC --to OFFSET", ""),
+    ("container|redpanda start", "up", ""),
+    ("reassign-partitions", "partition move TOPIC --partition 0 --to 1,2,3", ""),
+    ("producer-perf-test", "bench append", ""),
+    ("-L", "topic list", ", or `balsa status` for the nodes"),
+    ("-P", "append TOPIC", ""),
+    ("-G", "read TOPIC --as GROUP --follow", ""),
+    ("-C", "read TOPIC --follow", ""),
 ];
 
 /// Other tools' options.
@@ -57,36 +94,51 @@ const OPTION_TIPS: &[(&str, &str)] = &[
     ("--create|--list|--describe|--alter|--delete", "actions are subcommands, as in `balsa topic list`"),
     ("--reset-offsets", "use `balsa consumers reset GROUP TOPIC --to OFFSET`"),
     ("--brokers|--broker-list|--zookeeper|-b", "use --servers"),
-    ("--write-out", "use -o json"),
+    ("--to-earliest|--to-latest|--to-offset|--to-datetime", "use --to earliest, latest, an offset or a time"),
+    ("--execute|--yes|-y", "commands take effect without confirmation; many have --dry-run"),
+    ("-X", "use --servers for the brokers, and --credentials for TLS and the login"),
+    ("--write-out|-w|-J", "use -o json"),
     ("--cacert", "use --tls-ca"),
     ("--cert", "use --tls-certificate and --tls-key"),
-    ("--command-config", "use --credentials"),
+    ("--command-config|--producer.config|--consumer.config", "use --credentials"),
 ];
+
+/// In kcat and rpk, `-o` is the offset.
+const OFFSET_TIP: &str = "-o is the output format; to choose the start, use --from earliest, --from OFFSET or --last N";
 
 /// Parses a command line that starts with the program's name.
 pub(super) fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let mut error = match command().try_get_matches_from(&arguments) {
         Err(error) if matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument) => error,
+        Err(error) if error.kind() == ErrorKind::InvalidValue => error,
         parsed => return parsed,
     };
     let words = word_positions(&arguments);
-    let matched_words = |phrases: &str| {
-        let is_typed = |(nth, word): (usize, &str)| words.get(nth).is_some_and(|at| arguments[*at] == word);
-        let phrase = phrases.split('|').find(|phrase| phrase.split(' ').enumerate().all(is_typed))?;
-        Some(phrase.split(' ').count())
+    let first = words.first().map(|at| command_name(&arguments[*at].to_string_lossy()));
+    let is_typed = |(nth, word): (usize, &str)| match nth {
+        _ if word.starts_with('-') => has_option(&arguments, word),
+        0 => first.as_deref() == Some(word),
+        _ => words.get(nth).is_some_and(|at| arguments[*at] == word),
     };
-    if let Some((count, target)) = ALIASES.iter().find_map(|(typed, target)| Some((matched_words(typed)?, target))) {
+    let matched = |phrases: &'static str| phrases.split('|').find(|phrase| phrase.split(' ').enumerate().all(is_typed));
+    if let Some((count, target)) =
+        ALIASES.iter().find_map(|(typed, target)| Some((matched(typed)?.split(' ').count(), target)))
+    {
         arguments[words[0]] = target.into();
         for at in words[1..count].iter().rev() {
             arguments.remove(*at);
         }
-        return command().try_get_matches_from(arguments);
+        return parse(arguments);
     }
-    let for_command = COMMAND_TIPS.iter().find(|(typed, ..)| matched_words(typed).is_some());
+    let for_command = COMMAND_TIPS.iter().find(|(typed, ..)| matched(typed).is_some());
+    // A phrase with a command and an option is more specific than the tip for that option.
+    let is_specific = for_command.is_some_and(|(typed, ..)| matched(typed).is_some_and(|phrase| phrase.contains(" -")));
     let for_command = for_command.map(|(_, command, remark)| format!("use `balsa {command}`{remark}"));
     let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     let for_option = OPTION_TIPS.iter().find(|(options, _)| options.split('|').any(|option| option == unknown));
-    let tips = for_option.map(|(_, tip)| tip.to_string()).into_iter().chain(for_command);
+    let is_offset = matched("read").is_some() && unknown.starts_with("--output ");
+    let for_option = for_option.filter(|_| !is_specific).map(|(_, tip)| *tip).or(is_offset.then_some(OFFSET_TIP));
+    let tips = for_option.map(str::to_owned).into_iter().chain(for_command);
     let tips = Vec::from_iter(tips.map(Into::into));
     if !tips.is_empty() {
         // clap guesses by spelling, which misleads here.
@@ -95,6 +147,19 @@ pub(super) fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Er
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
     Err(error)
+}
+
+/// Resolves an alias, and shortens a name such as `kafka-topics.sh` to `topics`.
+fn command_name(typed: &str) -> String {
+    let name = command().find_subcommand(typed).map(|known| known.get_name().to_owned());
+    name.unwrap_or_else(|| typed.trim_start_matches("kafka-").trim_end_matches(".sh").to_owned())
+}
+
+/// Whether the option is given, with or without an attached value.
+fn has_option(arguments: &[OsString], option: &str) -> bool {
+    let own = arguments.iter().take_while(|argument| *argument != "--");
+    let mut rests = own.filter_map(|argument| argument.to_str()?.strip_prefix(option));
+    rests.any(|rest| rest.is_empty() || rest.starts_with('=') || !option.starts_with("--"))
 }
 
 /// The positions of the arguments that are neither options nor their values. Every global option takes a value.
@@ -136,6 +201,22 @@ mod tests {
             assert_eq!(meaning(alias), meaning(original));
         }
         assert_eq!(parse("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
+    }
+
+    #[test]
+    fn each_habitual_command_works_or_gets_a_tip() {
+        let lines =
+            include_str!("habits/commands.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        assert_eq!(lines.clone().count(), 64);
+        for line in lines {
+            if let Some((typed, original)) = line.split_once(" = ") {
+                assert_eq!(meaning(typed), meaning(original));
+                continue;
+            }
+            let (typed, tip) = line.split_once(" > ").expect(line);
+            let error = parse(typed).expect_err(typed).to_string();
+            assert!(error.lines().any(|line| line.contains("tip:") && line.contains(tip)), "{line}\n{error}");
+        }
     }
 
     #[test]
