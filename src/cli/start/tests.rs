@@ -175,7 +175,7 @@ fn the_reason_why_a_node_ends_is_said_once_and_keeps_its_exit_code() {
 
 #[test]
 fn a_node_that_no_command_has_started_ends_with_none() {
-    assert_eq!(parent_gone().now_or_never(), None);
+    assert_eq!(Parent::gone(Parent::attach()).now_or_never(), None);
 }
 
 #[test]

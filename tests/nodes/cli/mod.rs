@@ -191,6 +191,8 @@ async fn topics_are_created_listed_described_altered_and_deleted() {
     expect(&cluster.balsa(&["topic", "alter", "b", "--partitions", "3"]), 0, &["altered topic b: 3 partitions"]);
     expect(&cluster.balsa(&["append", "b", "x", "--partition", "2"]), 0, &["b/2 at offset 0"]);
     let described = printed(&cluster.balsa(&["topic", "describe", "b"]));
+    let (described, settings) = described.split_once("\n\n").expect("a table and settings");
+    assert!(settings.contains("max.message.bytes=5000"), "{settings}");
     assert!(described.contains("batches up to 5000 bytes") && described.lines().count() == 5, "{described}");
     let last: Vec<&str> = described.lines().last().expect("a line").split_whitespace().collect();
     assert_eq!((last[0], last[4], last[5]), ("2", "0", "1"), "{described}");
