@@ -6,9 +6,10 @@ use super::AppendArgs;
 use crate::exit::Failure;
 use crate::input::{Input, Item};
 use balsa_batch::RecordRef;
-use balsa_client::{check_partition, partition_of_key, ClientError, Outgoing, Producer};
+use balsa_client::{check_partition, partition_of_key, Client, ClientError, Outgoing, Producer};
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
+use futures::future::join_all;
 use std::future::Future;
 
 /// A header, as a batch takes it.
@@ -65,24 +66,33 @@ impl<'a> Feed<'a> {
     }
 
     /// Learns how far an earlier run of the same session got in each partition.
-    pub(super) async fn skip_appended(&mut self, args: &AppendArgs, producer: &Producer) -> Result<(), Failure> {
+    pub(super) async fn skip_appended(
+        &mut self,
+        args: &AppendArgs,
+        client: &Client,
+        producer: &Producer,
+    ) -> Result<(), Failure> {
         if args.session.is_none() {
             return Ok(());
         }
         self.to_skip = vec![0; self.partitions as usize];
         let wanted = args.partition.map_or(0..self.partitions, |partition| partition..partition + 1);
         let opened = wanted.map(|partition| async move { (partition, producer.session(partition).await) });
-        let (mut new, mut old) = (None, None);
-        for (partition, session) in futures::future::join_all(opened).await {
-            let session = session?;
-            self.to_skip[partition as usize] = session.records;
-            if session.records > 0 {
-                old = Some(partition);
-            } else if session.epoch == 0 {
-                new = Some(partition);
+        let (mut created, mut failure) = (Vec::new(), None);
+        for (partition, session) in join_all(opened).await {
+            match session {
+                Ok(session) if session.records == 0 && session.epoch == 0 => created.push((partition, session)),
+                Ok(session) => self.to_skip[partition as usize] = session.records,
+                Err(error) => failure = failure.or(Some(error)),
             }
         }
-        if let (Some(new), Some(old)) = (new, old) {
+        let old = self.to_skip.iter().rposition(|records| *records > 0);
+        if old.is_some() || failure.is_some() {
+            // If they stayed, the next run would find the session in all partitions, and pass the check below.
+            join_all(created.iter().map(|(partition, session)| client.close_session(&args.topic, *partition, session)))
+                .await;
+        }
+        if let (Some((new, _)), Some(old)) = (created.last(), old) {
             // Lines would go to other partitions than they did: some would be appended twice, others never.
             let name = args.session.as_deref().unwrap_or_default();
             return Err(Failure::precondition(format!(
@@ -92,7 +102,7 @@ impl<'a> Feed<'a> {
                 args.topic
             )));
         }
-        Ok(())
+        failure.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Counts each record of the input and gives it to `send`, until the input or `send` ends that. If `failed` completes,

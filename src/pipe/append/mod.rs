@@ -312,7 +312,7 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let (producer, deliveries) = Producer::open_fenced(client, &args.topic, options, args.fence.clone()).await?;
     let form = args.form(producer.partitions())?;
     let mut feed = Feed::new(args, producer.partitions())?;
-    feed.skip_appended(args, &producer).await?;
+    feed.skip_appended(args, client, &producer).await?;
     feed.progress = FileProgress::new(common, args);
     let tally: Arc<Mutex<Tally>> = Arc::default();
     let failed = Arc::new(Notify::new());

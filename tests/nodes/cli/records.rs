@@ -75,3 +75,15 @@ async fn csv_json_objects_and_headers_work_with_every_way_to_append() {
         expect(&cluster.balsa_fed(&[&["append", "t"], options].concat(), input.as_bytes()), code, &[advice]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_from_before_partitions_were_added_is_refused_however_often_it_is_run() {
+    let (cluster, input) = (Cluster::start("cli-session-refused", 1).await, "a\nb\nc\n");
+    run(&cluster, "topic create t", "");
+    run(&cluster, "append t --session s", input);
+    run(&cluster, "topic alter t --partitions 3", "");
+    for _ in 0..3 {
+        expect(&cluster.balsa_fed(&["append", "t", "--session", "s"], input.as_bytes()), 4, &[]);
+        assert_eq!(printed(&cluster.balsa(&["read", "t"])), input);
+    }
+}
