@@ -86,7 +86,7 @@ enum CliCommand {
     Topic(topic::TopicArgs),
     Partition(partition::PartitionArgs),
     #[command(visible_alias = "produce")]
-    Append(append::AppendArgs),
+    Append(Box<append::AppendArgs>),
     #[command(visible_alias = "consume")]
     Read(read::ReadArgs),
     Work(work::WorkArgs),
@@ -196,7 +196,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Node(args) => node::run(common, args).await,
         CliCommand::Topic(args) => topic::run(common, args).await,
         CliCommand::Partition(args) => partition::run(common, args).await,
-        CliCommand::Append(args) => append::run(common, args).await,
+        CliCommand::Append(args) => append::run(common, *args).await,
         CliCommand::Read(args) => read::run(common, args).await,
         CliCommand::Work(args) => work::run(common, args).await,
         CliCommand::Consumers(args) => consumers::run(common, args).await,

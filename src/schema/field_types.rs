@@ -33,9 +33,10 @@ impl FieldType {
     }
 }
 
-/// An Avro logical type that stores a time as a number.
+/// How a field stores a time: as a number in Avro, and as text in Protobuf's JSON.
 #[derive(Clone, Copy, Debug)]
 pub enum TimeType {
+    Rfc3339,
     Date,
     TimeOfDay { unit_ns: u32 },
     Timestamp { unit_ns: u32 },

@@ -3,7 +3,7 @@
 use super::field::Mapping;
 use super::names::declared;
 use super::ProtobufSchema;
-use crate::{FieldType, FieldTypes, Violation};
+use crate::{FieldType, FieldTypes, TimeType, Violation};
 use prost_reflect::{FieldDescriptor, Kind};
 
 impl ProtobufSchema {
@@ -27,6 +27,9 @@ fn field_type(field: &FieldDescriptor) -> FieldType {
     let nullable = FieldType { null: true, ..FieldType::default() };
     match field.kind() {
         _ if field.is_list() || field.is_map() => FieldType { nested: true, ..nullable },
+        Kind::Message(message) if message.full_name() == "google.protobuf.Timestamp" => {
+            FieldType { time: Some(TimeType::Rfc3339), ..nullable }
+        }
         Kind::Message(message) => match (Mapping::of(&message), message.get_field(1)) {
             (Mapping::Wrapper, Some(value)) => field_type(&value),
             _ => FieldType { nested: true, ..nullable },

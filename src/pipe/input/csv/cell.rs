@@ -6,14 +6,19 @@ use balsa_schema::{FieldType, TimeType};
 use jiff::civil::{DateTime, Time};
 use jiff::Timestamp;
 use serde::de::IgnoredAny;
+use std::cell::Cell;
+use std::ops::Range;
 
 const DAY_NS: i128 = 86_400_000_000_000;
+/// About 1980 to 2200. A timestamp's number outside these years has another unit, or is a date without separators.
+const PLAUSIBLE_NS: Range<i128> = 3_652 * DAY_NS..84_000 * DAY_NS;
 
 /// What is known about the decimal mark.
 #[derive(Clone, Copy)]
 pub(super) enum DecimalMark {
-    Given(char),
-    /// In a comma-separated file, 1.234 is a fraction.
+    /// From the option or an earlier cell. All numbers must use it.
+    Known(char),
+    /// In a comma-separated file, 1.234 is a fraction, but 2.000 is in doubt.
     ProbablyPoint,
     Unknown,
 }
@@ -22,7 +27,7 @@ pub(super) fn write_string(text: &str, json: &mut Vec<u8>) {
     serde_json::to_writer(json, text).expect("writing to memory succeeds");
 }
 
-pub(super) fn write(cell: &str, field: FieldType, mark: DecimalMark, json: &mut Vec<u8>) -> Result<(), String> {
+pub(super) fn write(cell: &str, field: FieldType, mark: &Cell<DecimalMark>, json: &mut Vec<u8>) -> Result<(), String> {
     match convert(cell, field, mark).map_err(|problem| format!("{:?} {problem}", beginning(cell.as_bytes())))? {
         Some(converted) => json.extend(converted.as_bytes()),
         None => write_string(cell, json),
@@ -30,7 +35,7 @@ pub(super) fn write(cell: &str, field: FieldType, mark: DecimalMark, json: &mut 
     Ok(())
 }
 
-fn convert(cell: &str, field: FieldType, mark: DecimalMark) -> Result<Option<String>, &'static str> {
+fn convert(cell: &str, field: FieldType, mark: &Cell<DecimalMark>) -> Result<Option<String>, &'static str> {
     if cell.is_empty() && field.null {
         return Ok(Some("null".into()));
     }
@@ -39,7 +44,7 @@ fn convert(cell: &str, field: FieldType, mark: DecimalMark) -> Result<Option<Str
     }
     let cell = cell.trim();
     if let Some(kind) = field.time {
-        return time(cell, kind).map(|count| Some(count.to_string()));
+        return time(cell, kind).map(Some);
     }
     if let Some(number) = field.number.then(|| number(cell, mark)).transpose()?.flatten() {
         return Ok(Some(number));
@@ -55,19 +60,21 @@ fn convert(cell: &str, field: FieldType, mark: DecimalMark) -> Result<Option<Str
     })
 }
 
-fn number(cell: &str, mark: DecimalMark) -> Result<Option<String>, &'static str> {
-    match mark {
-        DecimalMark::Given(mark) => match number_with(cell, mark) {
-            // Protobuf would accept it as a string.
-            None if number_with(cell, '.').is_some() => Err("does not use the --decimal-mark"),
-            number => Ok(number),
-        },
-        DecimalMark::ProbablyPoint if !cell.contains(',') => Ok(number_with(cell, '.')),
-        _ => match (number_with(cell, '.'), number_with(cell, ',')) {
-            (Some(one), Some(other)) if one != other => Err("is ambiguous; add --decimal-mark . or --decimal-mark ,"),
-            (one, other) => Ok(one.or(other)),
-        },
+fn number(cell: &str, known: &Cell<DecimalMark>) -> Result<Option<String>, &'static str> {
+    let (with_point, with_comma) = (number_with(cell, '.'), number_with(cell, ','));
+    if with_point == with_comma {
+        return Ok(with_point);
     }
+    let mark = match known.get() {
+        DecimalMark::Known(mark) => mark,
+        _ if with_comma.is_none() => '.',
+        _ if with_point.is_none() => ',',
+        DecimalMark::ProbablyPoint if !cell.contains(',') && !cell.ends_with(".000") => '.',
+        _ => return Err("is ambiguous; add --decimal-mark . or --decimal-mark ,"),
+    };
+    known.set(DecimalMark::Known(mark));
+    let number = if mark == '.' { with_point } else { with_comma };
+    number.map(Some).ok_or("has another decimal mark than --decimal-mark gives, or than earlier numbers were read with")
 }
 
 /// Rewrites a number in JSON's syntax, without rounding it.
@@ -97,25 +104,34 @@ fn number_with(cell: &str, mark: char) -> Option<String> {
 }
 
 /// A date must not be a number, because spreadsheets count days from 1900 and Avro from 1970.
-fn time(cell: &str, kind: TimeType) -> Result<i128, &'static str> {
+fn time(cell: &str, kind: TimeType) -> Result<String, &'static str> {
     let civil = || Some(cell.parse::<DateTime>().ok()?.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0)));
     let not_a_timestamp = "is not a time such as 2026-12-21 19:35:43";
-    let (since, unit_ns) = match (kind, cell.parse()) {
+    let instant = || {
+        let with_offset = cell.parse().ok().map(Timestamp::as_duration);
+        // The parser of civil times would ignore a zone in brackets.
+        with_offset.or_else(|| civil().filter(|_| !cell.contains('['))).ok_or(not_a_timestamp)
+    };
+    let (since, unit_ns) = match (kind, cell.parse::<i64>()) {
+        (TimeType::Rfc3339, _) => {
+            return Ok(format!("\"{}\"", Timestamp::from_duration(instant()?).or(Err(not_a_timestamp))?));
+        }
         (TimeType::Date, _) => (civil().ok_or("is not a date such as 2026-12-21")?, DAY_NS),
-        (_, Ok(count)) => return Ok(count),
+        (TimeType::TimeOfDay { .. }, Ok(count)) => return Ok(count.to_string()),
+        (TimeType::Timestamp { unit_ns } | TimeType::LocalTimestamp { unit_ns }, Ok(count))
+            if count == 0 || PLAUSIBLE_NS.contains(&(i128::from(count) * i128::from(unit_ns))) =>
+        {
+            return Ok(count.to_string());
+        }
         (TimeType::TimeOfDay { unit_ns }, _) => {
             let time: Time = cell.parse().or(Err("is not a time such as 19:35:43"))?;
             (time.duration_since(Time::midnight()), unit_ns.into())
         }
         (TimeType::LocalTimestamp { unit_ns }, _) => (civil().ok_or(not_a_timestamp)?, unit_ns.into()),
-        (TimeType::Timestamp { unit_ns }, _) => {
-            let with_offset = cell.parse().ok().map(Timestamp::as_duration);
-            // The parser of civil times would ignore a zone in brackets.
-            (with_offset.or_else(|| civil().filter(|_| !cell.contains('['))).ok_or(not_a_timestamp)?, unit_ns.into())
-        }
+        (TimeType::Timestamp { unit_ns }, _) => (instant()?, unit_ns.into()),
     };
     match since.as_nanos() % unit_ns {
-        0 => Ok(since.as_nanos() / unit_ns),
+        0 => Ok((since.as_nanos() / unit_ns).to_string()),
         _ => Err("is more precise than its field"),
     }
 }

@@ -6,6 +6,7 @@ use crate::input::lines::beginning;
 use crate::input::{listed, KeyField};
 use balsa_schema::{FieldType, FieldTypes};
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 /// In `--columns`, the name of a column to leave out.
@@ -18,7 +19,7 @@ pub(super) struct Columns {
     header_cells: usize,
     fields: Vec<Field>,
     key: Option<Key>,
-    mark: DecimalMark,
+    mark: Cell<DecimalMark>,
 }
 
 struct Field {
@@ -54,7 +55,7 @@ impl Columns {
             }
             Some(types) => Key::Record(Field::new(column, &names[column], Some(types))),
         });
-        Ok(Columns { names, header_cells: header.len(), fields, key, mark })
+        Ok(Columns { names, header_cells: header.len(), fields, key, mark: Cell::new(mark) })
     }
 
     /// Whether a row repeats the header, as after `cat *.csv`.
@@ -113,7 +114,7 @@ impl Columns {
     }
 
     fn write_cell(&self, field: &Field, cells: &[Cow<'_, str>], json: &mut Vec<u8>) -> Result<(), String> {
-        cell::write(&cells[field.column], field.accepts, self.mark, json)
+        cell::write(&cells[field.column], field.accepts, &self.mark, json)
             .map_err(|problem| format!("in column {:?}, {problem}", self.names[field.column]))
     }
 }

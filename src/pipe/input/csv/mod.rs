@@ -83,7 +83,7 @@ impl Csv {
             return Ok(());
         }
         let mark = match (rules.decimal_mark, self.rows.delimiter) {
-            (Some(mark), _) => DecimalMark::Given(mark),
+            (Some(mark), _) => DecimalMark::Known(mark),
             (None, Some(b',') | None) => DecimalMark::ProbablyPoint,
             (None, Some(_)) => DecimalMark::Unknown,
         };
@@ -112,7 +112,7 @@ impl Csv {
 }
 
 fn header_warning(names: &[String], rules: &CsvRules) -> Option<String> {
-    if names.iter().any(|name| name.parse().is_ok_and(f64::is_finite)) {
+    if names.iter().any(|name| name.parse().is_ok_and(f64::is_finite) || name.find('@') > Some(0)) {
         return Some(format!(
             "has the column names {}; if that row is data, name the columns with --columns",
             listed(names)

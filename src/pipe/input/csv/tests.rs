@@ -178,6 +178,10 @@ fn a_number_or_time_is_converted_only_if_it_has_one_meaning() {
         (time("int", "date"), "1969-12-31", None, Some(json!(-1))),
         (time("int", "date"), "01/02/2024", None, None),
         (time("int", "date"), "45366", None, None),
+        (time("long", "timestamp-millis"), "1797881743250", None, Some(json!(1_797_881_743_250_u64))),
+        (time("long", "timestamp-millis"), "1797881743", None, None),
+        (time("long", "timestamp-millis"), "20261221193543", None, None),
+        (time("long", "timestamp-millis"), "19700102", None, Some(json!(86_400_000))),
         (time("int", "time-millis"), "00:01", None, Some(json!(60_000))),
         (time("long", "timestamp-millis"), "1970-01-01T01:00:02+01:00", None, Some(json!(2_000))),
         (time("long", "timestamp-micros"), "1970-01-01 00:00:02", None, Some(json!(2_000_000))),
@@ -188,4 +192,28 @@ fn a_number_or_time_is_converted_only_if_it_has_one_meaning() {
         let record = typed(Format::Avro, &schema, &format!("a;b\nx;{cell}"), mark);
         assert_eq!(record.map(|record| record["b"].clone()), expected, "{cell} as {field}");
     }
+}
+
+#[test]
+fn all_numbers_of_a_file_have_one_decimal_mark() {
+    for (input, expected) in [
+        ("a,b\n\"1,5\",1.200", Some(json!({"a": 1.5, "b": 1200}))),
+        ("a;b\n1.5;1.125", Some(json!({"a": 1.5, "b": 1.125}))),
+        ("a,b\n1,1.125", Some(json!({"a": 1, "b": 1.125}))),
+        ("a,b\n1,1.200\n2,\"1,5\"", None),
+        ("a,b\n1,2.000", None),
+    ] {
+        assert_eq!(
+            typed(Format::Json, r#"{"additionalProperties":{"type":"number"}}"#, input, None),
+            expected,
+            "{input}"
+        );
+    }
+}
+
+#[test]
+fn a_protobuf_timestamp_accepts_a_spreadsheets_time() {
+    let schema = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; message R { google.protobuf.Timestamp at = 1; }"#;
+    let record = typed(Format::Protobuf, schema, "at\n2026-12-21 19:35:43", None);
+    assert_eq!(record, Some(json!({"at": "2026-12-21T19:35:43Z"})));
 }
