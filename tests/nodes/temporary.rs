@@ -43,7 +43,8 @@ impl Up {
     fn balsa(&self, line: &str) -> Output {
         let mut command = Command::new(BALSA);
         command.env("BALSA_SERVERS", self.addresses().join(",")).env("BALSA_CLUSTER_DIR", &self.dir);
-        command.envs(self.json["credentials"].as_str().map(|file| ("BALSA_CREDENTIALS", file)));
+        let credentials = self.json["credentials"].as_str().filter(|_| !line.starts_with("fault")); // it finds them
+        command.envs(credentials.map(|file| ("BALSA_CREDENTIALS", file)));
         command.args(line.split(' ')).output().unwrap()
     }
 
@@ -205,6 +206,14 @@ fn a_lasting_cluster_in_a_long_path_survives_the_loss_of_all_nodes() {
     }
     assert_eq!(printed(&up.run("read orders")), "tea\n");
 
+    // A replaced node counts towards the majority as soon as it is restored.
+    up.run("fault kill 3");
+    fs::remove_dir_all(up.dir.join("node3/data")).unwrap();
+    expect(&up.balsa("fault restore"), 1, &["balsa node replace 3"]);
+    for line in ["node replace 3", "fault restore", "fault kill 1", "append orders mugs", "fault restore"] {
+        up.run(line);
+    }
+
     // A node that is started as in production has no faults.
     up.run("fault kill 3");
     let mut start = Command::new(BALSA);
@@ -215,6 +224,26 @@ fn a_lasting_cluster_in_a_long_path_survives_the_loss_of_all_nodes() {
 
     up.child.kill().and_then(|()| up.child.wait()).unwrap();
     expect(&up.balsa("fault restore"), 5, &["not running"]);
+}
+
+#[test]
+fn a_requested_fault_ends_a_random_one() {
+    let (_admission, scratch) = (admit(3), Scratch::new("fault-random"));
+    let up = Up::temporary(&scratch, "--faults kill --fault-every 100ms --fault-for 1h");
+    let is_down = || json_lines(&up.run("fault list -o json")).into_iter().map(|node| node["state"] == "down");
+    let other = (wait_for("a random fault", || is_down().position(|is_down| is_down)) + 1) % 3;
+    up.run(&format!("fault kill {}", other + 1));
+    assert!(is_down().eq((0..3).map(|index| index == other)));
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk; run: cargo test --test nodes -- --ignored temporary::"]
+fn a_cluster_does_not_start_where_it_would_refuse_all_writes() {
+    let scratch = Scratch::new("temporary-small");
+    let script = "mount -t tmpfs -o size=64m none \"$TMPDIR\" && timeout 60 \"$0\" up --temporary";
+    let output =
+        Command::new("unshare").args(["--mount", "sh", "-c", script, BALSA]).env("TMPDIR", &scratch.0).output();
+    expect(&output.unwrap(), 1, &["64 MiB", "TMPDIR"]);
 }
 
 #[test]

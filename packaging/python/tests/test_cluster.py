@@ -46,6 +46,13 @@ def test_a_cluster_outlives_its_thread_and_ignores_the_developers_variables(monk
         cluster.run("status")
 
 
+@pytest.mark.balsa(nodes=2, secure=True)
+class TestMarkers:
+    @pytest.mark.balsa(nodes=1)
+    def test_the_closest_marker_wins_for_each_option(self, balsa_cluster):
+        assert list(balsa_cluster.nodes) == [1] and balsa_cluster.ca_file
+
+
 def test_a_failed_start_names_its_cause():
     with pytest.raises(BalsaError, match="--zones") as refused:
         Cluster(nodes=2, zones=3)

@@ -1,12 +1,14 @@
 //! Compares the states of a local cluster's processes with what its nodes believe, to find leaders and to wait for the
 //! cluster's reaction to a fault.
 
+use crate::credentials::Credentials;
 use crate::exit::Failure;
 use crate::local::control::{self, Process, Request, State};
-use crate::local::{node_dir, probe_options, ClusterDir};
+use crate::local::{administrator, node_dir, probe_options, ClusterDir};
 use crate::Common;
 use balsa_client::{ClusterStatus, NodeState, PartitionStatus};
 use balsa_common::ids::NodeId;
+use balsa_common::wire::{StatusRequest, StatusResponse};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -14,6 +16,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
 
 const POLL: Duration = Duration::from_millis(50);
+/// The problems during which a restored node may not count towards a majority yet.
+const REJOINING: [&str; 3] = ["catching_up", "partitions_moving", "metadata_moving"];
 
 pub(super) struct Observer<'a> {
     cluster: &'a ClusterDir,
@@ -68,7 +72,7 @@ impl<'a> Observer<'a> {
             }
             if let Some(view) = observation.responses().next().filter(|_| !is_known) {
                 // Unlike a node's own view, this includes a topic that was created a moment ago.
-                let newest = self.status(view.answered_by.0, false).await;
+                let newest = self.status(view.answered_by.0, false).await.map(ClusterStatus::from);
                 is_known = newest.as_ref().is_ok_and(|newest| find(newest, topic, partition).is_some());
                 if newest.is_ok() && !is_known {
                     return Err(no_such_partition(topic, partition));
@@ -89,11 +93,17 @@ impl<'a> Observer<'a> {
             let observation = self.observe().await?;
             let has_failed = |id: &&u32| observation.states[id] == State::Down && !observation.is_removed(**id);
             if let Some(&id) = restored.iter().find(has_failed) {
-                let (log, config) = (self.cluster.log_file(id), self.cluster.config_file(id));
-                return Err(Failure::failed(format!("node {id} is still down; its log: {}", log.display()))
-                    .advised(&format!("to start it by hand, run: balsa start --config {}", config.display())));
+                let log = self.cluster.log_file(id);
+                let text = std::fs::read_to_string(&log).unwrap_or_default();
+                return Err(Failure::failed(format!("node {id} is still down; {} ends with:", log.display()))
+                    .advised(text.lines().last().unwrap_or_default()));
             }
-            let Some(cause) = observation.unsettled() else { return Ok(()) };
+            let cause = match (observation.unsettled(), restored.first()) {
+                // Another node's fault could block a move for ever.
+                (None, Some(&id)) if observation.states.values().copied().all(is_healthy) => self.rejoining(id).await,
+                (cause, _) => cause,
+            };
+            let Some(cause) = cause else { return Ok(()) };
             if began.elapsed() > self.common.timeout {
                 return Err(Failure::failed(format!("the request was carried out, but {cause}"))
                     .advised("repeat it with the node's id to wait longer, or raise --timeout"));
@@ -102,22 +112,37 @@ impl<'a> Observer<'a> {
         }
     }
 
+    async fn rejoining(&self, id: u32) -> Option<String> {
+        let mut problems = match self.status(id, false).await {
+            Ok(status) => status.problem_details.into_iter(),
+            Err(failure) => return Some(format!("node {id} does not serve: {}", failure.message())),
+        };
+        problems.find(|problem| REJOINING.contains(&problem.kind.as_str())).map(|problem| problem.text)
+    }
+
     async fn observe(&self) -> Result<Observation, Failure> {
         let mut states = BTreeMap::new();
         for id in self.cluster.ids() {
             states.insert(id, self.request(id, Request::Describe).await?.state);
         }
         let healthy = self.cluster.ids().filter(|id| is_healthy(states[id]));
-        let views = join_all(healthy.map(|id| async move { (id, self.status(id, true).await) })).await;
+        let views =
+            join_all(healthy.map(|id| async move { (id, self.status(id, true).await.map(ClusterStatus::from)) })).await;
         Ok(Observation { states, views: views.into_iter().collect() })
     }
 
-    /// Asks with the node's own certificate, and then as the user. Each client is new, so that it knows no other node.
-    async fn status(&self, id: u32, local_only: bool) -> Result<ClusterStatus, Failure> {
-        match self.cluster.client(id)?.status(local_only).await {
+    /// Asks with the directory's credentials, and then as the user. Each client is new, so that it knows no other node.
+    async fn status(&self, id: u32, local_only: bool) -> Result<StatusResponse, Failure> {
+        let (servers, request) =
+            (vec![self.cluster.client_address(id)], StatusRequest { local_only, ..Default::default() });
+        let client = match self.cluster.credentials() {
+            Some(file) => administrator(&Credentials::read(&file)?, servers.clone(), probe_options())?,
+            None => self.cluster.client(id)?,
+        };
+        match client.ask_status(request).await {
             Err(error) if error.is_denied() || error.is_unauthenticated() => {
-                let common = Common { servers: vec![self.cluster.client_address(id)], ..self.common.clone() };
-                Ok(common.client_with(probe_options())?.status(local_only).await?)
+                let common = Common { servers, ..self.common.clone() };
+                Ok(common.client_with(probe_options())?.ask_status(request).await?)
             }
             status => Ok(status?),
         }

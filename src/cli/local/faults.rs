@@ -171,11 +171,15 @@ async fn await_all(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failure
     Ok(false)
 }
 
-/// Lets time pass, serves `balsa fault`, and reports nodes that die by themselves.
+/// Lets time pass, serves `balsa fault`, and reports nodes that die by themselves. A requested fault ends the wait, and
+/// so a random fault: together they would take away the majority.
 async fn watch(nodes: &mut Nodes<'_>, time: Duration) {
     let began = Instant::now();
     while let Some(left) = time.checked_sub(began.elapsed()).filter(|_| !nodes.are_gone()) {
         nodes.supervise(left.min(LOOK)).await;
+        if !nodes.with_requested_faults().is_empty() {
+            return;
+        }
     }
 }
 

@@ -14,7 +14,7 @@ pub(super) mod temporary;
 pub(super) use faults::{FaultArgs, Faults};
 pub(super) use nodes::{probe_options, Nodes};
 pub(super) use parent::Parent;
-pub(super) use secure::{make_certificates, ADMINISTRATOR};
+pub(super) use secure::{administrator, make_certificates, ADMINISTRATOR};
 
 use super::exit::Failure;
 use super::output::counted;

@@ -76,9 +76,7 @@ impl ClusterDir {
         }
         let file = Credentials::read(&pending)?;
         let password = file.password.clone().unwrap_or_default();
-        let tls = TlsArgs::of_file(&file)?.with_password(ADMINISTRATOR, &password);
-        let tls = tls.map_err(|error| Failure::failed(error.to_string()))?;
-        let client = Client::connect_by_tls(self.servers(), ClientOptions::default(), &tls)?;
+        let client = administrator(&file, self.servers(), ClientOptions::default())?;
         let began = Instant::now();
         // Nobody tells when all nodes have registered but by taking the change.
         while let Err(failure) = switch_rights_on(&client, &password).await {
@@ -90,6 +88,16 @@ impl ClusterDir {
         fs::rename(&pending, self.dir.join(CREDENTIALS))
             .map_err(|error| Failure::failed(format!("cannot rename {}: {error}", pending.display())))
     }
+}
+
+/// A client that uses only this file, whatever options and the environment say.
+pub(crate) fn administrator(
+    file: &Credentials,
+    servers: Vec<String>,
+    options: ClientOptions,
+) -> Result<Client, Failure> {
+    let tls = TlsArgs::of_file(file)?.with_password(ADMINISTRATOR, file.password.as_deref().unwrap_or_default());
+    Ok(Client::connect_by_tls(servers, options, &tls.map_err(|error| Failure::failed(error.to_string()))?)?)
 }
 
 async fn switch_rights_on(client: &Client, password: &str) -> Result<(), Failure> {

@@ -26,6 +26,9 @@ const PREFIX: &str = "balsa-temporary-";
 /// Contains the directory's name, so that a copy is never removed. It is locked while `balsa up` runs.
 const MARKER: &str = "TEMPORARY";
 const PARENT_POLL: Duration = Duration::from_millis(100);
+const FIRST_JOURNAL_BYTES: u64 = 1 << 20;
+const JOURNAL_BYTES: u64 = 4 << 20;
+const RESERVE_BYTES: u64 = 64 << 20;
 
 pub(crate) struct TemporaryDir {
     pub path: PathBuf,
@@ -36,10 +39,10 @@ pub(crate) struct TemporaryDir {
 }
 
 impl TemporaryDir {
-    pub(crate) fn create() -> Result<TemporaryDir, Failure> {
+    pub(crate) fn create(nodes: u32) -> Result<TemporaryDir, Failure> {
         let base = Some(std::env::temp_dir()).filter(|base| base != Path::new("")).unwrap_or_else(|| "/tmp".into());
         fs::read_dir(&base).into_iter().flatten().flatten().for_each(|entry| remove_if_abandoned(&entry.path()));
-        TemporaryDir::create_in(&base).map_err(|error| {
+        check_space(&base, nodes).and_then(|()| TemporaryDir::create_in(&base)).map_err(|error| {
             Failure::failed(format!("cannot create a temporary cluster in {}: {error}", base.display()))
                 .advised("set TMPDIR to a writable directory with free space")
         })
@@ -69,6 +72,17 @@ impl Drop for TemporaryDir {
         }
         let _ = self.cleaner.kill();
         let _ = self.cleaner.wait();
+    }
+}
+
+/// With less space the nodes would start, but refuse all writes.
+fn check_space(base: &Path, nodes: u32) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(base)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let needed = RESERVE_BYTES + u64::from(nodes) * (FIRST_JOURNAL_BYTES + 2 * JOURNAL_BYTES);
+    match free >= needed {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("it needs {} MiB, and {} MiB are free", needed >> 20, free >> 20))),
     }
 }
 
@@ -154,7 +168,7 @@ fn is_adopted() -> bool {
 
 /// Makes a node start with small journal files, which grow under load. It syncs as any node does.
 pub(crate) fn use_little_disk(config: &mut NodeConfig, sizes: &mut Sizes) {
-    sizes.journal.first_file_bytes = 1 << 20;
-    sizes.journal.file_bytes = 4 << 20;
-    config.reserve_bytes = 64 << 20;
+    sizes.journal.first_file_bytes = FIRST_JOURNAL_BYTES;
+    sizes.journal.file_bytes = JOURNAL_BYTES;
+    config.reserve_bytes = RESERVE_BYTES;
 }

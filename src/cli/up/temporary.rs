@@ -17,7 +17,7 @@ pub(super) async fn run(common: &Common, args: &UpArgs) -> Result<(), Failure> {
     let parent_exit = parent_exit()?;
     let count = args.nodes.unwrap_or(NODES_DEFAULT);
     args.faults.hold_nodes(count)?;
-    let (dir, mut ports) = (TemporaryDir::create()?, ReservedPorts::default());
+    let (dir, mut ports) = (TemporaryDir::create(count)?, ReservedPorts::default());
     let cluster = match args.port {
         None => ClusterDir::create(&dir.path, &ports.reserve(count)?, args.secure, args.zones)?,
         port => {

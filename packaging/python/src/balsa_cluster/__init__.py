@@ -52,7 +52,7 @@ class Cluster:
     """A cluster on free ports, which serves once it is created.
 
     `stop`, the end of a `with` block, or the end of this process removes it with its data. `secure` turns on TLS and
-    access control. `timeout` limits the start and each operation, in seconds.
+    access control. `timeout` limits each operation, in seconds, and the start, which gets at least 30.
     """
 
     def __init__(self, nodes: int = 3, *, secure: bool = False, zones: int | None = None, timeout: float = 60):

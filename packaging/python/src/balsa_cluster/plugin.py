@@ -17,8 +17,10 @@ def pytest_configure(config):
 @pytest.fixture
 def balsa_cluster(request) -> Iterator[Cluster]:
     """A new cluster of three nodes for this test. `@pytest.mark.balsa` passes arguments to `Cluster`."""
-    marker = request.node.get_closest_marker("balsa")
-    with Cluster(*marker.args, **marker.kwargs) if marker else Cluster() as cluster:
+    options = {}
+    for marker in request.node.iter_markers("balsa"):  # a test's own marker comes first, and wins
+        options = {**dict(zip(["nodes"], marker.args)), **marker.kwargs, **options}
+    with Cluster(**options) as cluster:
         yield cluster
 
 
