@@ -155,9 +155,13 @@ fn hunt_down(args: &PlantedArgs, plant: &Plant) -> Hunted {
     let (name, places) = (plant.name, places(args.world, plant).unwrap_or(args.world));
     let restless = plants::FOUND_BY_RESTLESS.iter().find(|(one, _)| *one == name);
     let narrowed = restless.or(plants::FOUND_UNDER_FEW_FAULTS.iter().find(|(one, _)| *one == name));
-    let faults = narrowed.map(|(_, faults)| FaultSet(faults.iter().copied().collect()));
+    let focused = plants::FOUND_WITH_FOCUS.iter().find(|(one, ..)| *one == name);
+    let focus = focused.map(|(_, focus, _)| *focus);
+    let faults = narrowed.map(|(_, faults)| faults).or(focused.map(|(.., faults)| faults));
+    let faults = faults.map(|faults| FaultSet(faults.iter().copied().collect()));
     let disasters = plants::FOUND_IN_DISASTERS.contains(&name);
-    let without = Conditions { faults, over_budget: false, restless: restless.is_some(), disasters, plant: None };
+    let without =
+        Conditions { faults, over_budget: false, restless: restless.is_some(), disasters, focus, plant: None };
     let with = Conditions { plant: Some(name.to_owned()), ..without.clone() };
     let began = Instant::now();
     let mut hunted = Hunted { find: None, took: Duration::ZERO, held: [0; 2], passed_over: 0 };

@@ -63,6 +63,7 @@ fn history_of(seed: u64) -> Option<History> {
         over_budget: false,
         restless: false,
         disasters: false,
+        focus: None,
         detail: Detail::Hash,
     };
     // On a thread of its own, like every run.

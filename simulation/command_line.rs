@@ -2,7 +2,7 @@
 
 use crate::campaign::{self, HuntArgs, PlantedArgs};
 use crate::checker;
-use crate::faults::{FaultClass, FaultSet};
+use crate::faults::{FaultClass, FaultSet, Focus};
 use crate::list::{self, Names};
 use crate::print::{self, Progress};
 use crate::rule;
@@ -11,6 +11,7 @@ use crate::seen;
 use crate::sweep::{self, Plan, Swept};
 use crate::trace::Detail;
 use crate::worlds;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -121,6 +122,9 @@ pub struct Conditions {
     /// Make runs short, take backups in all of them, and end each with a disaster; whole world only
     #[arg(long)]
     pub disasters: bool,
+    /// Make runs short, with one workload that repeats a rare race; whole world only
+    #[arg(long, value_name = "NAME", value_parser = focus(), conflicts_with_all = ["over_budget", "restless", "disasters"])]
+    pub focus: Option<Focus>,
     /// Enable the planted bug with this name
     #[arg(long, value_name = "NAME")]
     pub plant: Option<String>,
@@ -133,8 +137,8 @@ impl Conditions {
 
     /// The request for a run under them.
     pub fn request(&self, seed: u64, detail: Detail) -> Request {
-        let Conditions { over_budget, restless, disasters, .. } = *self;
-        Request { seed, allowed: self.allowed(), over_budget, restless, disasters, detail }
+        let Conditions { over_budget, restless, disasters, focus, .. } = *self;
+        Request { seed, allowed: self.allowed(), over_budget, restless, disasters, focus, detail }
     }
 
     /// As they are written on the command line.
@@ -152,6 +156,9 @@ impl Conditions {
         }
         if self.disasters {
             text.push_str(" --disasters");
+        }
+        if let Some(focus) = self.focus {
+            text.push_str(&format!(" --focus {focus}"));
         }
         if let Some(name) = &self.plant {
             text.push_str(&format!(" --plant {name}"));
@@ -221,6 +228,11 @@ fn fault_set(list: &str) -> Result<FaultSet, String> {
     list.split(',').map(class).collect::<Result<_, _>>().map(FaultSet)
 }
 
+fn focus() -> impl TypedValueParser<Value = Focus> {
+    PossibleValuesParser::new(Focus::ALL.iter().map(|focus| PossibleValue::new(focus.name()).help(focus.what())))
+        .try_map(|name| Focus::ALL.iter().copied().find(|focus| focus.name() == name).ok_or("unknown workload"))
+}
+
 /// A time in minutes, parts of one included.
 pub fn minutes(text: &str) -> Result<Duration, String> {
     let minutes: f64 = text.parse().map_err(|_| "expected a number of minutes".to_owned())?;
@@ -288,6 +300,7 @@ fn plan(args: &SweepArgs, world: Registered, time: Option<Duration>) -> Plan {
         over_budget: args.conditions.over_budget,
         restless: args.conditions.restless,
         disasters: args.conditions.disasters,
+        focus: args.conditions.focus,
         twice: args.twice,
         jobs: args.jobs.count(),
         failures_max: args.failures.max(1),
@@ -308,7 +321,8 @@ fn tell(plan: &Plan, conditions: &Conditions, swept: &Swept) -> u8 {
     }
     print::line(&print::summary(swept));
     // Some requests are part of a fault.
-    let unset = if conditions.faults.is_none() { seen::unset_fields(swept) } else { Vec::new() };
+    let sends_all = conditions.faults.is_none() && conditions.focus.is_none();
+    let unset = if sends_all { seen::unset_fields(swept) } else { Vec::new() };
     unset.iter().for_each(|name| print::line(&format!("NEVER  {name}: no client has set it")));
     if swept.failures.is_empty() && unset.is_empty() {
         HELD

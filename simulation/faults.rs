@@ -135,6 +135,20 @@ named! {
     }
 }
 
+named! {
+    /// A small workload that repeats a race which mixed workloads rarely reach.
+    Focus {
+        Retries = "retries" => "the client times out while it retries an append whose outcome is unknown",
+        Trims = "trims" => "a log is trimmed past its subscriptions while they reconnect",
+        Leases = "leases" => "leases are renewed just as they expire",
+        Compaction = "compaction" => "a topic's settings change during a compaction pass",
+        Orphans = "orphans" => "the sweep for orphaned transactions is delayed, or runs beside a stale coordinator replica",
+        Aborts = "aborts" => "aborted records are trimmed while a slow disk reads them",
+        Recovery = "recovery" => "transactions run during backups, and then partitions lose their majority",
+        Subscribers = "subscribers" => "consumers with `group.protocol=consumer` keep rebalancing six partitions",
+    }
+}
+
 /// Classes that are switched on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultSet(pub BTreeSet<FaultClass>);

@@ -9,7 +9,7 @@
 //! One bug has no natural location. Replicas apply an entry in the turn in which Raft delivers it, so only the disk
 //! separates "committed" from "applied". `campaign-with-unapplied-change` therefore creates that gap first.
 
-use crate::faults::FaultClass;
+use crate::faults::{FaultClass, Focus};
 use crate::rule::{self, Rule};
 use crate::run::World;
 
@@ -1536,8 +1536,6 @@ pub const FOUND_IN_DISASTERS: &[&str] = &[
     "producer-outlives-a-restore",
     "orphans-never-swept",
     "restore-keeps-later-commits",
-    "restore-keeps-later-trims",
-    "transaction-outlives-its-records",
 ];
 
 /// Those that are hunted where operators never rest, and the faults that strike meanwhile: elsewhere what these bugs take
@@ -1559,19 +1557,29 @@ pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] = &[
     ("unknown-command-skipped", &[FaultClass::Upgrade]),
     ("level-raised-before-it-is-written", &[FaultClass::Upgrade]),
     ("deposed-coordinator-tells-positions", &[FaultClass::SplitBrain, FaultClass::Pause]),
-    ("last-try-speaks-for-all", &[FaultClass::LeaderFromFollowers, FaultClass::Kill]),
     ("holder-trusts-its-uptime", &[FaultClass::Pause]),
     ("unknown-groups-remembered", &[FaultClass::Pause]),
     ("idle-leases-gone-through", &[FaultClass::Pause]),
-    ("lease-expired-though-renewed", &[FaultClass::DiskSlow]),
     ("missing-piece-read-as-gap", &[FaultClass::SplitBrain]),
     ("retention-trims-a-table", &[FaultClass::Transfer]),
     ("completed-after-one-marker", &[FaultClass::Pause]),
     ("late-request-accepted", &[FaultClass::Delay]),
-    ("sweep-asks-the-local-replica", &[FaultClass::Delay]),
     ("abort-forgotten-with-its-first-record", &[FaultClass::Delay]),
-    ("aborts-read-after-the-batches", &[FaultClass::Delay]),
-    ("marker-ends-any-transaction", &[FaultClass::Delay]),
     ("former-holder-acknowledges", &[FaultClass::Delay]),
     ("former-owner-commits", &[FaultClass::Delay]),
+];
+
+/// Those that need a rare race, each with the workload that repeats it and the random faults that help.
+pub const FOUND_WITH_FOCUS: &[(&str, Focus, &[FaultClass])] = &[
+    ("last-try-speaks-for-all", Focus::Retries, &[FaultClass::LeaderFromFollowers]),
+    ("subscription-goes-on-behind-a-trim", Focus::Trims, &[FaultClass::NodeFromClients]),
+    ("lease-expired-though-renewed", Focus::Leases, &[FaultClass::Delay]),
+    ("pass-outlives-its-settings", Focus::Compaction, &[FaultClass::Delay]),
+    ("sweep-asks-the-local-replica", Focus::Orphans, &[]),
+    ("marker-ends-any-transaction", Focus::Orphans, &[]),
+    ("aborts-read-after-the-batches", Focus::Aborts, &[]),
+    ("restore-keeps-later-trims", Focus::Recovery, &[]),
+    ("transaction-outlives-its-records", Focus::Recovery, &[]),
+    ("partition-freed-before-revoked", Focus::Subscribers, &[]),
+    ("older-epoch-never-commits", Focus::Subscribers, &[]),
 ];

@@ -1,7 +1,7 @@
 //! The parameters and the outcome of one run, common to both worlds.
 
 use super::coverage::Coverage;
-use super::faults::{FaultClass, FaultSet, Trigger};
+use super::faults::{FaultClass, FaultSet, Focus, Trigger};
 use super::rule::Rule;
 use super::trace::Detail;
 use std::fmt;
@@ -62,6 +62,8 @@ pub struct Request {
     pub restless: bool,
     /// The run is short, has backups, and ends with a disaster; whole world only.
     pub disasters: bool,
+    /// Replaces the workloads that the seed would select; whole world only.
+    pub focus: Option<Focus>,
     /// How much of what happened is kept as text.
     pub detail: Detail,
 }

@@ -6,7 +6,7 @@
 
 use crate::coverage::Coverage;
 use crate::deadline::Deadline;
-use crate::faults::FaultSet;
+use crate::faults::{FaultSet, Focus};
 use crate::memory;
 use crate::panics;
 use crate::rule::{self, Rule};
@@ -48,6 +48,7 @@ pub struct Plan {
     pub restless: bool,
     /// Runs are short, and end with a disaster.
     pub disasters: bool,
+    pub focus: Option<Focus>,
     /// Each seed is run twice, and the hashes must be equal.
     pub twice: bool,
     /// Worker threads.
@@ -117,8 +118,8 @@ impl Swept {
 impl Plan {
     /// The request for one of its seeds.
     pub fn request(&self, seed: u64, detail: Detail) -> Request {
-        let Plan { over_budget, restless, disasters, .. } = *self;
-        Request { seed, allowed: self.allowed.clone(), over_budget, restless, disasters, detail }
+        let Plan { over_budget, restless, disasters, focus, .. } = *self;
+        Request { seed, allowed: self.allowed.clone(), over_budget, restless, disasters, focus, detail }
     }
 }
 
@@ -304,6 +305,7 @@ mod tests {
             over_budget: false,
             restless: false,
             disasters: false,
+            focus: None,
             twice: false,
             jobs: 3,
             failures_max: 1,

@@ -63,8 +63,15 @@ pub struct Guests {
 impl Guests {
     /// A world with the groups 1 and 2.
     pub fn new(seed: u64, allowed: FaultSet) -> Guests {
-        let request =
-            Request { seed, allowed, over_budget: false, restless: false, disasters: false, detail: Detail::Hash };
+        let request = Request {
+            seed,
+            allowed,
+            over_budget: false,
+            restless: false,
+            disasters: false,
+            focus: None,
+            detail: Detail::Hash,
+        };
         let mut chance = Chance::new(seed);
         let options = Options {
             groups: 2,

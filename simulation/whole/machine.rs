@@ -78,6 +78,10 @@ pub enum Happened {
     Produces { group: u64 },
     /// A watch at this node is about to ask for progress, again and again, while its keys change.
     AsksProgress { node: u32 },
+    /// A client asks for two nodes to be disconnected for a while.
+    Disconnect { nodes: [u32; 2], ms: u64 },
+    /// A client asks for a node's disk to read slowly for a while.
+    SlowReads { node: u32, ms: u64 },
     /// The event has come that a meeting waited for.
     Came { meeting: Meeting, node: u32, group: GroupId },
 }

@@ -2,7 +2,7 @@
 //! fault classes.
 
 use super::recovery::Disaster;
-use crate::faults::{FaultClass, FaultSet};
+use crate::faults::{FaultClass, FaultSet, Focus};
 use crate::run::Request;
 use balsa::node::Sizes;
 use balsa::storage::journal::JournalOptions;
@@ -27,7 +27,7 @@ const PROTOCOLS_SALT: u64 = 0x9a0_7c01;
 const STATUS_SALT: u64 = 0x57a7_05;
 const COMPACTED_SALT: u64 = 0xc0_3ac7;
 
-/// Simulated time in which faults strike; and the same where the disaster at the end is what the run is for.
+/// Simulated time in which faults strike; and the same with `--disasters` or `--focus`.
 const RUN_US: u64 = 60_000_000;
 const SHORT_RUN_US: u64 = 20_000_000;
 /// Machines that may join where operators never rest.
@@ -99,6 +99,7 @@ pub struct Options {
     /// Mean time between two operations of one client, in milliseconds.
     pub think_ms: u64,
     pub over_budget: bool,
+    pub focus: Option<Focus>,
 }
 
 impl Options {
@@ -118,7 +119,7 @@ impl Options {
         }
         let restless = request.restless;
         let mut of_disaster = StdRng::seed_from_u64(request.seed ^ DISASTER_SALT);
-        if request.disasters {
+        if request.disasters || request.focus == Some(Focus::Recovery) {
             faults.remove(&FaultClass::Upgrade);
         }
         // The rehearsal of the next release founds no clusters.
@@ -142,7 +143,7 @@ impl Options {
             false => (pick(&mut rng, &[40, 60, 100]), rng.gen_range(6..=12)),
         };
         let members = StdRng::seed_from_u64(request.seed ^ MEMBERS_SALT).gen_bool(0.4);
-        Options {
+        let drawn = Options {
             nodes,
             topics: (0..rng.gen_range(1..=2)).map(|_| rng.gen_range(1..=3)).collect(),
             tick_ms,
@@ -179,6 +180,45 @@ impl Options {
             think_ms: rng.gen_range(500..=1_200),
             loops: pick(&mut rng, &[1, 1, 2, 3]),
             over_budget: request.over_budget,
+            focus: request.focus,
+        };
+        match request.focus {
+            Some(focus) => drawn.focused(focus),
+            None => drawn,
+        }
+    }
+
+    /// Keeps the seed's timing and faults, but only what one workload needs.
+    fn focused(self, focus: Focus) -> Options {
+        let bare = Options {
+            nodes: 3,
+            topics: vec![1],
+            keys: false,
+            kafka: false,
+            one_address: None,
+            settles_under_load: false,
+            members: false,
+            subscribers: false,
+            workers: false,
+            rights: false,
+            retention_ms: None,
+            compacted: false,
+            bank: false,
+            asks_status: false,
+            run_us: SHORT_RUN_US,
+            backups: false,
+            disaster: None,
+            ..self
+        };
+        match focus {
+            Focus::Retries | Focus::Trims => bare,
+            Focus::Leases => Options { keys: true, ..bare },
+            Focus::Compaction => Options { compacted: true, ..bare },
+            Focus::Orphans => Options { bank: true, ..bare },
+            // Cached records are read without the disk.
+            Focus::Aborts => Options { bank: true, sizes: Sizes { tail_cache_bytes: 1 << 10, ..bare.sizes }, ..bare },
+            Focus::Recovery => Options { bank: true, backups: true, disaster: Some(Disaster::Partitions), ..bare },
+            Focus::Subscribers => Options { subscribers: true, topics: vec![3, 3], ..bare },
         }
     }
 

@@ -335,6 +335,8 @@ impl Strikes {
             Happened::Healed { node, life } => self.healed(node, life),
             Happened::Produces { group } => self.deafens_leader(group),
             Happened::AsksProgress { node } => self.awaits_keys(node),
+            Happened::Disconnect { nodes, ms } => self.disconnect(nodes, ms),
+            Happened::SlowReads { node, ms } => self.delay_reads(node, ms),
             Happened::Came { meeting, node, group } => self.came(meeting, node, group),
             Happened::EndAll { end } => {
                 for machine in self.machines.clone() {

@@ -95,7 +95,8 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         tell,
     });
     let mut end_us = now_us() + options.run_us;
-    if rng.gen_bool(0.6) && strikes.may_calm() {
+    let is_mixed = options.focus.is_none();
+    if is_mixed && rng.gen_bool(0.6) && strikes.may_calm() {
         let calm_us = now_us() + rng.gen_range(options.run_us / 5..options.run_us * 3 / 5);
         if rng.gen_bool(0.5) {
             strikes.spare();
@@ -114,8 +115,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     if within_budget {
         judge(&stage, "after all was healed", resumed);
     }
-    let enough = desk.spawn(until_enough(stage.clone()));
-    wait(&mut strikes, &mut told, enough).await;
+    if is_mixed {
+        let enough = desk.spawn(until_enough(stage.clone()));
+        wait(&mut strikes, &mut told, enough).await;
+    }
     if options.settles_under_load && within_budget {
         settle(&mut strikes, &mut told, &shared, &desk, &desk_client).await;
         settle_in_trouble(&mut strikes, &mut told, &shared, &desk, &desk_client).await;
@@ -211,7 +214,8 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
             madsim::time::sleep(Duration::from_micros(LINKS_MADE_US)).await;
         }
     }
-    if options.disaster.is_none() && !options.has(FaultClass::Upgrade) && within_budget && !stage.is_broken() {
+    let may_forge = is_mixed && options.disaster.is_none() && !options.has(FaultClass::Upgrade);
+    if may_forge && within_budget && !stage.is_broken() {
         let forging = desk.spawn(forgery::strike(shared.clone(), machines.clone(), watch, seed));
         if let Some(Err(what)) = wait(&mut strikes, &mut told, forging).await {
             stage.broke(rule::FORGED_MADE_ANEW, what, &[]);
@@ -234,7 +238,9 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     }
     let took_ms = now_us() / 1_000;
     end_all(&machines, &clients, &desk);
-    maintenance::run(&options, &stage, seed).await;
+    if is_mixed {
+        maintenance::run(&options, &stage, seed).await;
+    }
     madsim::time::sleep(Duration::from_millis(5)).await;
     took_ms
 }

@@ -11,6 +11,7 @@
 //! | `native` | the same in `balsa.v1` |
 //! | `readers` | read committed records and stable offsets |
 //! | `operator` | creates, trims and compacts the topics, and aborts transactions |
+//! | `orphans` | makes live transactions look orphaned to the sweep |
 //! | `ending` | checks that every transaction ends once the faults have |
 
 pub mod book;
@@ -18,6 +19,7 @@ pub mod ending;
 pub mod kafka;
 pub mod native;
 pub mod operator;
+pub mod orphans;
 pub mod raw;
 pub mod readers;
 pub mod statement;

@@ -2,8 +2,10 @@
 
 use super::super::clients::kafka::{done, to_coordinator, to_leader};
 use super::super::clients::{Client, Log, Shared};
+use super::super::compacted::operator::trim_to;
 use super::super::compacted::readers::stream;
 use super::super::compacted::table::Reading;
+use super::super::machine::Happened;
 use super::super::recovery::trimmed;
 use super::super::stage::now_us;
 use super::raw::{self, Part};
@@ -46,6 +48,26 @@ pub async fn run(mut client: Client) {
         let tellers = shared.stage.lock().bank.tellers();
         if let Some(teller) = tellers.into_iter().choose(&mut client.rng) {
             stable_offset(&mut client, teller).await;
+        }
+    }
+}
+
+/// Reads a log from a slow disk, and trims it meanwhile. The trim forgets the aborts of the records that are being read.
+pub async fn read_during_trims(mut client: Client) {
+    while !client.stopped() {
+        client.rest().await;
+        let (shared, at, node) = (client.shared.clone(), client.rng.gen_range(0..=COMPACTED), client.node());
+        let (log, group) = (&shared.bank[at], GroupId(shared.bank[at].group));
+        let (from, stable) = (trimmed(&shared, group), raw::stable(shared.stage.lock().ledger.of(group), 0));
+        let _ = shared.tell.send(Happened::SlowReads { node, ms: 500 });
+        client.began("operation.read-committed", &[node.into()]);
+        let mut reading = Reading::default();
+        reading.next = from;
+        let request = wire::ReadRequest { stale: true, ..request(log, From::Offset(from)) };
+        let read = stream(node, request, client.wait_max(), &mut reading);
+        let _ = futures::join!(read, trim_to(&mut client, log, stable));
+        if let Err((rule, what)) = check(&shared, at, &reading, from) {
+            shared.stage.broke(rule, format!("client {}: {what}", client.id), &[]);
         }
     }
 }

@@ -22,14 +22,14 @@ pub fn may_forget_offsets(shared: &Shared) -> bool {
 }
 
 impl Statement {
-    /// Each transfer is whole or absent. Those that were acknowledged before `owed_us` are whole.
+    /// Each transfer is whole or absent. Those that were acknowledged by `owed_us`, even at that instant, are whole.
     pub fn check(&self, shared: &Shared, owed_us: u64) -> Result<(), String> {
         let owed_us = owed_us.max(self.last_trim_us(shared));
         let book = &shared.stage.lock().bank;
         self.check_none_aborted(book)?;
         for transfer in book.transfers.values() {
             let (offset, found) = (transfer.pending.map(|it| it.0), self.offsets.get(&transfer.teller).copied());
-            let is_owed = transfer.committed_us.is_some_and(|us| us < owed_us);
+            let is_owed = transfer.committed_us.is_some_and(|us| us <= owed_us);
             if !(is_owed || self.shows(transfer) || (offset.is_some() && offset == found)) {
                 continue;
             }

@@ -14,6 +14,7 @@ use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::ids::{GroupId, TimestampMs};
 use madsim::time::sleep;
 use rand::Rng;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub const TIMEOUT_MS: u32 = 2_500;
@@ -56,6 +57,18 @@ pub async fn transfer(client: &mut Client, producer: &mut impl Producer) -> Opti
     purge(client, untouched).await
 }
 
+/// Commits to one log and then trims another, in which no marker of that commit precedes the trim.
+pub async fn commit_and_purge(mut client: Client, mut producer: impl Producer) {
+    let input = home_of(client.id + 1);
+    while !client.stopped() {
+        client.pause().await;
+        let Some(legs) = open_at_home(&mut client, &mut producer).await else { continue };
+        if finish(&mut client, &mut producer, &legs, true).await.is_some() {
+            purge(&mut client, input).await;
+        }
+    }
+}
+
 /// Trims a record right after a commit, as Kafka Streams purges its input.
 async fn purge(client: &mut Client, log: usize) -> Option<()> {
     let (log, shared) = (client.shared.bank[log].clone(), &client.shared);
@@ -82,12 +95,22 @@ async fn troubled_transfer(client: &mut Client, producer: &mut impl Producer) ->
 
 /// Begins a transfer, and appends its first leg.
 pub async fn open(client: &mut Client, producer: &mut impl Producer) -> Option<Vec<Leg>> {
+    open_in(client, producer, 0..=COMPACTED).await
+}
+
+/// The same for a transfer whose legs all go to the teller's own log.
+pub async fn open_at_home(client: &mut Client, producer: &mut impl Producer) -> Option<Vec<Leg>> {
+    let home = home_of(client.id);
+    open_in(client, producer, home..=home).await
+}
+
+async fn open_in(client: &mut Client, producer: &mut impl Producer, logs: RangeInclusive<usize>) -> Option<Vec<Leg>> {
     producer.begin(client).await?;
     let count = client.rng.gen_range(2..=4);
     let first = client.shared.payloads(count);
     client.began("operation.transfer", &[first]);
     let draw = |number| {
-        let log = if number == first { home_of(client.id) } else { client.rng.gen_range(0..=COMPACTED) };
+        let log = if number == first { home_of(client.id) } else { client.rng.gen_range(logs.clone()) };
         Leg { number, log, account: client.rng.gen_range(0..ACCOUNTS), offset: None }
     };
     let mut legs: Vec<Leg> = (first..first + u64::from(count)).map(draw).collect();

@@ -1,6 +1,7 @@
 //! Clients that append with raw requests: one batch at a time, on a stream, or in a session that they manage
 //! themselves.
 
+use super::super::machine::Happened;
 use super::super::stage::now_us;
 use super::{fields, stubs, Client, Log};
 use crate::history::{Append, Fence, Fenced, Opened, Outcome, Raise, Receipt, SessionPlace, Stamp};
@@ -365,6 +366,28 @@ async fn in_session(client: &mut Client, shipped: &client::Client, log: &Log, mu
         if appended {
             place.sequence += u64::from(sent.count);
         }
+    }
+}
+
+/// Appends with a short timeout to a leader that receives nothing from its followers. Each batch has its own session and
+/// a single call, so only the production client's retries determine the recorded outcome.
+pub async fn impatiently(mut client: Client) {
+    while !client.stopped() {
+        client.think().await;
+        let (log, node) = (client.log(), client.node());
+        client.began("operation.open-session", &[log.group, u64::from(node)]);
+        let open = wire::OpenSessionRequest { topic: log.topic.clone(), partition: log.partition, name: String::new() };
+        let Ok(Ok(session)) = timeout(client.wait_max(), stubs::producers(node).open_session(open)).await else {
+            continue;
+        };
+        let wire::Session { producer_id: producer, epoch, next_sequence, .. } = session.into_inner();
+        let mut sent = client.new_batch(&log, Some(SessionPlace { producer, epoch, sequence: next_sequence.into() }));
+        let patience = Duration::from_millis(client.rng.gen_range(800..2_000));
+        let shipped = client.shipped(patience);
+        // This connects, and finds the leader.
+        let _ = shipped.tail(&log.topic, log.partition, false).await;
+        let _ = client.shared.tell.send(Happened::Produces { group: log.group });
+        client.send_shipped(&shipped, &mut sent).await;
     }
 }
 

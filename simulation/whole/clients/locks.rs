@@ -5,7 +5,7 @@ use super::{stubs, Client};
 use crate::history::{Fence, Held, LeaseTold};
 use balsa::client::LockOptions;
 use balsa::common::wire::etcd::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
 };
 use bytes::Bytes;
 use futures::stream;
@@ -23,13 +23,7 @@ pub async fn leases(mut client: Client) {
     while !client.stopped() {
         client.think().await;
         let (seconds, node) = (client.rng.gen_range(1..=4), client.node());
-        let asked_us = client.began("operation.lease-grant", &[seconds as u64]);
-        let grant = LeaseGrantRequest { ttl: seconds, id: 0 };
-        let Ok(Ok(granted)) = timeout(client.wait_max(), stubs::leases(node).lease_grant(grant)).await else {
-            continue;
-        };
-        let granted = granted.into_inner();
-        note(&client, granted.id, asked_us, Some(granted.ttl));
+        let Some(granted) = grant(&mut client, node, seconds).await else { continue };
         let key: Bytes = format!("leased/{}", granted.id).into();
         let put = PutRequest { key: key.clone(), lease: granted.id, ..PutRequest::default() };
         let is_put = matches!(timeout(client.wait_max(), stubs::keys(node).put(put)).await, Ok(Ok(_)));
@@ -51,6 +45,28 @@ pub async fn leases(mut client: Client) {
             }
         }
     }
+}
+
+/// Renews each lease at about the time when the leader expires it. A second renewal shows whether the first one counted.
+pub async fn renew_at_expiry(mut client: Client) {
+    while !client.stopped() {
+        client.pause().await;
+        let node = client.node();
+        let Some(granted) = grant(&mut client, node, 1).await else { continue };
+        sleep(Duration::from_millis(granted.ttl as u64 * 1_000 + client.rng.gen_range(0..200))).await;
+        renew(&mut client, granted.id).await;
+        if renew(&mut client, granted.id).await {
+            note(&client, granted.id, now_us(), None);
+        }
+    }
+}
+
+async fn grant(client: &mut Client, node: u32, seconds: i64) -> Option<LeaseGrantResponse> {
+    let asked_us = client.began("operation.lease-grant", &[seconds as u64]);
+    let request = LeaseGrantRequest { ttl: seconds, id: 0 };
+    let granted = timeout(client.wait_max(), stubs::leases(node).lease_grant(request)).await.ok()?.ok()?.into_inner();
+    note(client, granted.id, asked_us, Some(granted.ttl));
+    Some(granted)
 }
 
 fn note(client: &Client, lease: i64, at_us: u64, seconds: Option<i64>) {

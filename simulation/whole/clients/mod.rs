@@ -25,6 +25,7 @@ use super::machine::{client_address, Happened};
 use super::options::Options;
 use super::queues;
 use super::stage::{now_us, Stage};
+use crate::faults::Focus;
 use crate::history::PartitionKey;
 use crate::rule::Rule;
 use balsa::client::{self, ClientOptions};
@@ -270,6 +271,13 @@ enum Kind {
     KafkaWorker,
     NativeWorker,
     QueueOperator,
+    Impatient,
+    Trimmer,
+    LateRenewals,
+    PassInterrupter,
+    SweptTeller,
+    PurgingTeller,
+    TrimmedReader,
 }
 
 impl Kind {
@@ -329,6 +337,21 @@ const KINDS_OF_BANK: &[Kind] =
 const WORKERS: &[Kind] =
     &[Kind::KafkaWorker, Kind::KafkaWorker, Kind::NativeWorker, Kind::NativeWorker, Kind::QueueOperator];
 
+/// All clients of a focused run.
+fn kinds_of(focus: Focus) -> &'static [Kind] {
+    match focus {
+        Focus::Retries => &[Kind::Impatient],
+        Focus::Trims => &[Kind::Trimmer, Kind::Trimmer, Kind::Follows, Kind::Follows, Kind::Follows, Kind::Follows],
+        Focus::Leases => &[Kind::LateRenewals; 6],
+        Focus::Compaction => &[Kind::TableWriter, Kind::TableWriter, Kind::TableReader, Kind::PassInterrupter],
+        Focus::Orphans => &[Kind::SweptTeller, Kind::BankReader],
+        Focus::Aborts => &[Kind::NativeTeller, Kind::KafkaTeller, Kind::TrimmedReader],
+        // Plain appends supply the times for point-in-time restores.
+        Focus::Recovery => &[Kind::PurgingTeller, Kind::PurgingTeller, Kind::Unary],
+        Focus::Subscribers => &[Kind::Subscriber; 3],
+    }
+}
+
 impl Clients {
     pub fn start(shared: &Arc<Shared>, seed: u64) -> Clients {
         let mut clients = Clients { machines: Vec::new(), tasks: Vec::new() };
@@ -349,7 +372,11 @@ impl Clients {
         let native = || NativeProducer::new((1..=shared.options.nodes).collect(), bank::tellers::TIMEOUT_MS);
         let table = || shared.compacted.clone().expect("the run has the topic");
         let kinds = usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet);
-        for (id, kind) in (1..).zip(kinds.chain(of_compacted).chain(of_bank).chain(subscribers).chain(workers)) {
+        let kinds = match shared.options.focus {
+            Some(focus) => kinds_of(focus).to_vec(),
+            None => kinds.chain(of_compacted).chain(of_bank).chain(subscribers).chain(workers).collect(),
+        };
+        for (id, kind) in (1..).zip(kinds) {
             let address = [10, 0, 1, id as u8].into();
             let machine = Handle::current().create_node().name(format!("c{id}")).ip(address).build();
             if let Some(name) = kind.certified_as().filter(|_| rights) {
@@ -397,6 +424,13 @@ impl Clients {
                 Kind::KafkaWorker => machine.spawn(queues::kafka::run(client)),
                 Kind::NativeWorker => machine.spawn(queues::native::run(client)),
                 Kind::QueueOperator => machine.spawn(queues::operator::run(client)),
+                Kind::Impatient => machine.spawn(appends::impatiently(client)),
+                Kind::Trimmer => machine.spawn(reads::append_and_trim(client)),
+                Kind::LateRenewals => machine.spawn(locks::renew_at_expiry(client)),
+                Kind::PassInterrupter => machine.spawn(compacted::operator::interrupt_passes(client, table())),
+                Kind::PurgingTeller => machine.spawn(bank::tellers::commit_and_purge(client, native())),
+                Kind::SweptTeller => machine.spawn(bank::orphans::run(client)),
+                Kind::TrimmedReader => machine.spawn(bank::readers::read_during_trims(client)),
             });
             clients.machines.push(machine);
         }

@@ -176,6 +176,16 @@ async fn trim(client: &mut Client, log: &Log, node: u32, wait_max: Duration) {
     futures::join!(reading, trimming);
 }
 
+/// Keeps a log so short that a subscription falls behind its start during any interruption.
+pub async fn append_and_trim(mut client: Client) {
+    while !client.stopped() {
+        let (log, node, wait_max) = (client.log(), client.node(), client.wait_max());
+        client.append_to(&log, node).await;
+        client.pause().await;
+        trim(&mut client, &log, node, wait_max).await;
+    }
+}
+
 /// What a read gave.
 pub struct Got {
     pub records: Vec<(u64, u64)>,

@@ -152,6 +152,30 @@ pub async fn run(mut client: Client, log: Log) {
     }
 }
 
+/// Requests a pass, and forbids it as soon as it has begun: with the policy `delete`, or with a long minimum lag.
+pub async fn interrupt_passes(mut client: Client, log: Log) {
+    let stage = client.shared.stage.clone();
+    let open_pass = || stage.lock().rules.agreed(GroupId(log.group))?.view()?.partition()?.compaction?.pass;
+    while !client.stopped() {
+        configure(&mut client, Settings::ON_REQUEST).await;
+        client.think().await;
+        client.began("operation.request-pass", &[]);
+        let _ = request_pass(client.node()).await;
+        let begun = async {
+            while open_pass().is_none() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let _ = timeout(PATIENCE, begun).await;
+        let permitted = match client.rng.gen() {
+            true => Permitted { compacts: false, deletes: true, ..Settings::ON_REQUEST.permitted },
+            false => Permitted { lag_ms_min: 4_000, ..Settings::ON_REQUEST.permitted },
+        };
+        configure(&mut client, Settings { permitted, ..Settings::ON_REQUEST }).await;
+        client.think().await;
+    }
+}
+
 /// Asks once. `None` unless the change is acknowledged.
 pub async fn configure(client: &mut Client, settings: Settings) -> Option<()> {
     client.began("operation.configure-compaction", &[]);

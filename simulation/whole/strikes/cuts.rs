@@ -64,6 +64,13 @@ impl Strikes {
         Some((node, String::new()))
     }
 
+    pub(super) fn disconnect(&mut self, [one, other]: [u32; 2], ms: u64) {
+        if !self.healing {
+            self.event(one, "arranged", || format!("is disconnected from node {other} for {ms} ms"));
+            self.cut_for(between(&self.sims(&[one]), &self.sims(&[other])), ms..ms + 1);
+        }
+    }
+
     /// Cuts pairs so that nobody is alone.
     pub(super) fn partial_partition(&mut self, ms: std::ops::Range<u64>) -> (u32, String) {
         let nodes: Vec<u32> = self.taking_part().collect();

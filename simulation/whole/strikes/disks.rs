@@ -65,6 +65,16 @@ impl Strikes {
         Some((node, format!("reads, up to {longest:?} for {ms} ms")))
     }
 
+    /// For `ms`, each read takes up to that long.
+    pub(super) fn delay_reads(&mut self, node: u32, ms: u64) {
+        let machine = self.machine(node);
+        if !self.healing && machine.is_running() {
+            self.event(node, "arranged", || format!("reads slowly for {ms} ms"));
+            machine.disk().set_delays(OperationKind::Read, Duration::ZERO..=Duration::from_millis(ms));
+            self.later(ms, Action::UsualDisk { node, life: machine.life() });
+        }
+    }
+
     pub(super) fn slows_disk(&mut self, node: u32, ms: Range<u64>) -> Option<Struck> {
         let machine = self.machine(node);
         let longest = Duration::from_millis(self.rng.gen_range(20..1_500));
