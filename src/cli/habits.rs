@@ -92,6 +92,8 @@ const COMMAND_TIPS: &[(&str, &str, &str)] = &[
 const OPTION_TIPS: &[(&str, &str)] = &[
     ("--topic|-t", "the topic is a positional argument, as in `balsa read TOPIC`"),
     ("--create|--list|--describe|--alter|--delete", "actions are subcommands, as in `balsa topic list`"),
+    ("--shift-by", "use --to OFFSET; `balsa consumers describe GROUP` shows the committed offsets"),
+    ("--ttl", "use --lease, as in --lease 60s"),
     ("--reset-offsets", "use `balsa consumers reset GROUP TOPIC --to OFFSET`"),
     ("--brokers|--broker-list|--zookeeper|-b", "use --servers"),
     ("--to-earliest|--to-latest|--to-offset|--to-datetime", "use --to earliest, latest, an offset or a time"),
@@ -145,6 +147,11 @@ pub(super) fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Er
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    } else if unknown.starts_with("--")
+        && error.get(ContextKind::Suggested).is_some_and(|tip| tip.to_string().contains("as a value"))
+    {
+        // Following that tip would store the option as a record or value.
+        error.remove(ContextKind::Suggested);
     }
     Err(error)
 }

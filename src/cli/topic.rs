@@ -148,7 +148,12 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             }
             // First, so that an invalid setting or an older server changes nothing.
             if !config.is_empty() && !dry_run {
+                let changes_policy = config.iter().any(|setting| setting.name == "cleanup.policy");
                 client.configure_topic(&topic, config).await?;
+                if changes_policy {
+                    // As in Kafka, that can revive a retention that compaction had suspended.
+                    warn_of_retention(&client, &topic).await;
+                }
             }
             if keeps && !dry_run {
                 alter_cleanup(&client, &topic, kept, compaction).await?;
@@ -186,6 +191,17 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         Verb::Delete(args) => delete::run(&mut out, &client, &args).await?,
     }
     Ok(out.flush()?)
+}
+
+/// For a topic whose retention the user may not expect.
+pub(crate) async fn warn_of_retention(client: &Client, topic: &str) {
+    if let Some(retention) = client.retention(topic).await.ok().filter(|it| *it != Retention::default()) {
+        eprintln!(
+            "warning: {topic} deletes records beyond its retention ({}); to keep them, run: balsa topic alter {topic} \
+             --retention none --retention-bytes none",
+            retention_cell(retention, false)
+        );
+    }
 }
 
 async fn alter_limits(

@@ -84,6 +84,11 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &CreateArgs) -> Re
                     out.json(&topic_json(&client.describe_topic(name).await?))?;
                 }
                 eprintln!("topic {name} already exists, and was left as it is");
+                let asks_for_limit =
+                    request.retention.is_some() || args.config.iter().any(|it| it.name.starts_with("retention."));
+                if !asks_for_limit {
+                    super::warn_of_retention(client, name).await;
+                }
                 return Ok(());
             }
             Err(error) if args.if_not_exists && is_lost(&error) && retries.next().is_some() => {}

@@ -45,20 +45,32 @@ impl Contents {
 
     fn text(&self) -> String {
         let partitions = counted(self.topic.partitions.len() as u64, "partition");
-        match (TopicKind::of(&self.topic.name), &self.size) {
-            (TopicKind::Keys, _) => "all keys, leases and locks".to_owned(),
-            (TopicKind::Consumers, _) => "all consumer groups and their committed offsets".to_owned(),
-            (TopicKind::Schemas, _) => "all schemas".to_owned(),
-            (TopicKind::Records, None) => format!("{partitions} of unknown size"),
-            (TopicKind::Records, Some(size)) => {
-                format!("{partitions}, {}, {}", counted(size.records, "record"), bytes_text(size.bytes))
-            }
+        match &self.size {
+            None => format!("{partitions} of unknown size"),
+            Some(size) => format!("{partitions}, {}, {}", counted(size.records, "record"), bytes_text(size.bytes)),
         }
     }
 }
 
+/// Nodes do not describe internal topics.
+fn internal_contents(name: &str) -> Option<&'static str> {
+    match TopicKind::of(name) {
+        TopicKind::Keys => Some("all keys, leases and locks"),
+        TopicKind::Consumers => Some("all consumer groups and their committed offsets"),
+        TopicKind::Schemas => Some("all schemas"),
+        TopicKind::Records => None,
+    }
+}
+
 pub(super) async fn run(out: &mut Out, client: &Client, args: &DeleteArgs) -> Result<(), Failure> {
-    let name = &args.topic;
+    let (name, internal) = (&args.topic, internal_contents(&args.topic));
+    if let Some(contents) = internal.filter(|_| args.dry_run) {
+        if out.is_json() {
+            out.json(&json!({"topic": name, "records": null, "bytes": null}))?;
+        }
+        eprintln!("with --force, would delete topic {name}: {contents}; nothing was changed");
+        return Ok(());
+    }
     let result = if args.dry_run { Contents::of(client, name).await.map(Some) } else { delete(client, args).await };
     match result {
         Ok(Some(contents)) if args.dry_run => {
@@ -68,12 +80,10 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &DeleteArgs) -> Re
                 line["bytes"] = json!(contents.size.as_ref().map(|size| size.bytes));
                 out.json(&line)?;
             }
-            let needs_force = TopicKind::of(name) != TopicKind::Records && !args.force;
-            let condition = if needs_force { "with --force, " } else { "" };
-            eprintln!("{condition}would delete topic {name}: {}; nothing was changed", contents.text());
+            eprintln!("would delete topic {name}: {}; nothing was changed", contents.text());
         }
         Ok(Some(contents)) => eprintln!("deleted topic {name}: {}", contents.text()),
-        Ok(None) => eprintln!("deleted topic {name}"),
+        Ok(None) => eprintln!("deleted topic {name}{}", internal.map(|it| format!(": {it}")).unwrap_or_default()),
         Err(error) if error.reason() != Some(Reason::UnknownTopic) => return Err(error.into()),
         Err(_) if args.if_exists => eprintln!("there is no topic {name:?}; nothing was changed"),
         // The server's message says how to create it.

@@ -265,6 +265,7 @@ async fn configure(client: &Client, args: &WorkArgs) -> Result<(), Failure> {
 }
 
 async fn ensure_dead_letter_topic(client: &Client, name: &str, source: &Topic) -> Result<(), Failure> {
+    crate::topic::warn_of_retention(client, name).await;
     match client.describe_topic(name).await {
         Ok(topic) if topic.batch_bytes_allowed() < source.batch_bytes_allowed() => report(&format!(
             "large records of {} do not fit into {name}; run: balsa topic alter {name} --batch-bytes-max 16MiB",

@@ -58,6 +58,15 @@ async fn only_new_plain_topics_get_the_default_retention() {
     let topics = json_lines(&run(&cluster, "topic list -o json"));
     let limited = topics.iter().filter_map(|topic| Some((topic["topic"].as_str()?, topic["retention_ms"].as_u64()?)));
     assert_eq!(Vec::from_iter(limited), [("own", 1_000), ("plain", 3_600_000), ("sized", 3_600_000)]);
+
+    done(&cluster, "topic alter plain --config cleanup.policy=compact");
+    for surprised in [
+        "topic alter plain --delete-config cleanup.policy",
+        "topic create plain --if-not-exists --retention none",
+        "work old --as g --dead-letters plain --until-empty -- true",
+    ] {
+        expect(&run(&cluster, surprised), 0, &["warning", "1h"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
