@@ -374,7 +374,7 @@ mod tests {
             (CommandResult::Done { value: 3, extra: 5 }, ["done (3, 5)", ""]),
             (CommandResult::Stepped { value: 3, tail: five }, ["done (3)", "up to 5"]),
             (refused(R::WrongExpectedOffset { expected: three, tail: five }), ["offset 3", "ends at 5; nothing was"]),
-            (refused(R::Fenced { token: 3, highest: 5 }), ["token 3", "off by 5; nothing was"]),
+            (refused(R::Fenced { token: 3, highest: 5 }), ["token 3", "has token 5; nothing was"]),
             (refused(R::SessionUnknown { producer: 3 }), ["session 3", "may have been"]),
             (refused(R::SessionEpochOld { epoch: 3, current: 5 }), ["with epoch 5", "epoch 3 can no longer append"]),
             (refused(R::SequenceGap { sequence: 5, expected: 3 }), ["sequence 5 is out of order", "expected 3"]),
