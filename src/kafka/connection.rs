@@ -66,6 +66,8 @@ pub(super) struct Caller {
     pub delays: DelayGuard,
     pub read_routes: ReadRoutes,
     pub is_librdkafka: AtomicBool,
+    /// When this node, while isolated, first failed to name a leader.
+    pub leaderless_since: Mutex<Option<Instant>>,
     /// Identifies the user whose quotas apply. Unset on the peer port.
     pub charged: OnceLock<Service>,
     pub share: QuotaShare,
@@ -105,6 +107,9 @@ pub(super) enum End {
     NoMechanism,
     #[error("the client sent another request during SASL authentication")]
     LoginBrokenOff,
+    /// The client is not at fault, so this is not logged.
+    #[error("this node reaches no majority and knows no leader, so the client has to ask another")]
+    Isolated,
     /// This is routine, and is not logged.
     #[error("another connection has used the transactional id since this one did")]
     Overtaken,
@@ -171,7 +176,7 @@ impl Kafka {
         let writing = async {
             while let Some(answer) = answers_end.recv().await {
                 let answer = match answer.await {
-                    Err(End::Overtaken) => break,
+                    Err(End::Overtaken | End::Isolated) => break,
                     answer => answer.map_err(to_io)?,
                 };
                 if let Some((parts, rooms)) = answer {
@@ -407,6 +412,10 @@ impl Handlers {
                 let response = self.$handler(header, header.body(body)?).await?;
                 header.answer(&response, Vec::new())
             }};
+            (lookup $handler:ident) => {{
+                let response = self.$handler(header, header.body(body)?).await;
+                header.answer(&self.unless_isolated(header, response)?, Vec::new())
+            }};
         }
         match header.api.key {
             apis::FETCH => {
@@ -418,10 +427,10 @@ impl Handlers {
                 header.answer(&fetched, rooms)
             }
             apis::LIST_OFFSETS => answer!(list_offsets),
-            apis::METADATA => answer!(metadata),
+            apis::METADATA => answer!(lookup metadata),
             apis::OFFSET_COMMIT => answer!(offset_commit),
             apis::OFFSET_FETCH => answer!(offset_fetch),
-            apis::FIND_COORDINATOR => answer!(find_coordinator),
+            apis::FIND_COORDINATOR => answer!(lookup find_coordinator),
             apis::JOIN_GROUP => answer!(join_group),
             apis::HEARTBEAT => answer!(heartbeat),
             apis::LEAVE_GROUP => answer!(leave_group),

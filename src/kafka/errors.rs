@@ -163,11 +163,13 @@ pub fn code_of(error: &ServiceError) -> i16 {
     }
 }
 
-/// What a producer is told whose batch came to the log.
+/// The error code for a produced batch.
 pub(crate) fn code_of_produced(error: &ServiceError) -> i16 {
     match &error.cause {
         // It sends everything again, in order, and is at work as before.
         Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => NOT_LEADER_OR_FOLLOWER,
+        // The majority may have a new leader. After `NOT_ENOUGH_REPLICAS`, producers retry here without looking for it.
+        Cause::NoQuorum { .. } => NOT_LEADER_OR_FOLLOWER,
         _ => code_of(error),
     }
 }

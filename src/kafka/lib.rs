@@ -19,6 +19,7 @@ pub mod errors;
 mod inbox;
 mod login;
 pub mod messages;
+mod minority;
 mod node_configs;
 mod one_address;
 mod parts;

@@ -83,7 +83,7 @@ impl Handlers {
                     None => {
                         let submitted =
                             patience::before(deadline, self.submit(header, id, &name, index, records)).await;
-                        submitted.map_err(|error| match name.code_of(&error, code_of(&error)) {
+                        submitted.map_err(|error| match name.code_of(&error, code_of_produced(&error)) {
                             code @ errors::UNKNOWN_TOPIC_ID => {
                                 failed(index, code, "no topic has this id: it was deleted".into())
                             }

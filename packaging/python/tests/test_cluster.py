@@ -1,9 +1,10 @@
 """Tests of the installed wheel; test.sh runs them."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 
 from balsa_cluster import BalsaError, Cluster
 
@@ -27,6 +28,18 @@ def test_a_producer_survives_each_fault_of_its_leader(balsa_cluster):
         send(producer, fault)
         balsa_cluster.restore(former)
     assert balsa_cluster.run("read", "orders").split() == [value for fault in faults for value in ("before", fault)]
+
+
+def test_clients_that_know_only_an_isolated_node_find_the_others(balsa_cluster):
+    balsa_cluster.create_topic("orders")
+    config = {"bootstrap.servers": balsa_cluster.nodes[balsa_cluster.leader("orders")]}
+    producer = Producer({**config, "enable.idempotence": True})
+    send(producer, "tea")
+    balsa_cluster.isolate_leader("orders")
+    send(producer, "mugs")
+    with closing(Consumer({**config, "group.id": "shop", "auto.offset.reset": "earliest"})) as consumer:
+        consumer.subscribe(["orders"])
+        assert [record.value() for record in consumer.consume(2, 120)] == [b"tea", b"mugs"]
 
 
 def test_a_cluster_outlives_its_thread_and_ignores_the_developers_variables(monkeypatch):

@@ -257,3 +257,28 @@ async fn librdkafka_gets_unreachable_nodes_too_unless_it_asks_for_no_topics() {
         assert_eq!(client.ask(metadata(&[])).await.brokers.len(), 2, "{name}");
     }
 }
+
+#[tokio::test]
+async fn only_an_isolated_node_disconnects_clients_and_only_those_that_keep_finding_no_leader() {
+    let node = ServingNode::among(3).await;
+    node.topic("led", 1, 1);
+    for group in [node.topic("t", 1, 3)[0], node.coordinate()] {
+        node.driver().group(group).step_down(None);
+    }
+    let find = || FindCoordinatorRequest { coordinator_keys: texts(&["g"]), ..Default::default() };
+    let code = async |client: &mut Client, name| client.ask(metadata(&[name])).await.topics[0].partitions[0].error_code;
+    let [mut producer, mut consumer, mut patient] = [(); 3].map(|()| Client::of(&node));
+    for client in [&mut producer, &mut consumer, &mut patient] {
+        assert_eq!(code(client, "t").await, LEADER_NOT_AVAILABLE);
+    }
+
+    // This waits for an election, which outlasts the grace period of all three.
+    consumer.send(find()).await;
+    assert_eq!(consumer.end().await, "");
+    assert_eq!(code(&mut producer, "led").await, NONE);
+    producer.send(metadata(&["t"])).await;
+    assert_eq!(producer.end().await, "");
+
+    node.reach(&[3]);
+    assert_eq!(code(&mut patient, "t").await, LEADER_NOT_AVAILABLE);
+}

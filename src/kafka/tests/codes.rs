@@ -56,10 +56,12 @@ fn what_clients_repeat_by_themselves_is_told_apart_from_what_ends_them() {
         (Cause::FewerPartitions { topic: what(), wanted: 1, present: 2 }, 37, -1),
         (Cause::TooFewNodes { topic: what(), wanted: 2, nodes: 1 }, 38, -1),
     ] {
+        // Producers must look for the majority's leader.
+        let to_producers = if matches!(cause, Cause::NoQuorum { .. }) { 6 } else { to_others };
         let error = ServiceError::from(cause);
         assert_eq!(
             (code_of(&error), code_of_produced(&error), code_of_read(&error)),
-            (to_others, to_others, to_readers),
+            (to_others, to_producers, to_readers),
             "{error:?}"
         );
         assert!([-1, 3, 6, 29, 56, 100].contains(&code_of_share_fetch(&error)), "Java expects no other: {error:?}");

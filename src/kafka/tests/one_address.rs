@@ -253,7 +253,7 @@ async fn an_older_node_is_asked_at_its_clients_port_and_told_to_pass_nothing_on(
     other.give_away(groups[0], 3);
     let response =
         Client::with(&node, ONE_ADDRESS, Proof::Plain).ask(produce([0, 1].map(|it| ("t", it, small(1))))).await;
-    assert_eq!(produced(&response), [("t", 0, NOT_ENOUGH_REPLICAS, -1), ("t", 1, NONE, 0)], "it reaches nobody");
+    assert_eq!(produced(&response), [("t", 0, NOT_LEADER_OR_FOLLOWER, -1), ("t", 1, NONE, 0)], "it reaches nobody");
 }
 
 #[tokio::test]

@@ -116,4 +116,10 @@ impl Service {
     pub fn up(&self) -> BTreeSet<NodeId> {
         self.router().up()
     }
+
+    /// Whether this node may be on the minority side of a network partition. Nodes that refuse connections count as stopped.
+    #[must_use]
+    pub fn may_be_isolated(&self) -> bool {
+        self.router().peers().is_any_silent() && self.up().len() <= self.router().catalog().nodes().count() / 2
+    }
 }
