@@ -23,7 +23,7 @@ pub(super) struct News {
     /// The keys behind the changes.
     pub keys: Arc<Keys>,
     /// By watch, in their order.
-    pub changes: BTreeMap<i64, Vec<Change>>,
+    pub changes: Vec<(i64, Vec<Change>)>,
 }
 
 /// The watches of this node on one replica of the keys.
@@ -113,19 +113,24 @@ impl Watched {
 
     /// Gives each change to the watches that it concerns.
     fn tell<'a>(&mut self, told: i64, changes: impl Iterator<Item = &'a Change>) {
-        let mut news: BTreeMap<u64, BTreeMap<i64, Vec<Change>>> = BTreeMap::new();
+        let mut matches: Vec<(WatchAt, &Change)> = Vec::new();
         for change in changes {
             let key = &change.shared_key();
             let on_it = (key.clone(), (0, i64::MIN))..=(key.clone(), (u64::MAX, i64::MAX));
             let singles = self.singles.range(on_it).map(|(_, watch)| watch);
             let ranges = self.ranges.iter().filter(|(_, range)| range.contains(key)).map(|(watch, _)| watch);
-            for (stream, watch) in singles.chain(ranges) {
-                news.entry(*stream).or_default().entry(*watch).or_default().push(change.clone());
-            }
+            matches.extend(singles.chain(ranges).map(|watch| (*watch, change)));
         }
-        for (stream, changes) in news {
+        // The sort is stable, so each watch's changes keep their order.
+        matches.sort_by_key(|(watch, _)| *watch);
+        for of_stream in matches.chunk_by(|((one, _), _), ((next, _), _)| one == next) {
+            let ((stream, _), _) = of_stream[0];
             let Some(stream) = self.streams.get_mut(&stream) else { continue };
-            let news = News { keys: self.keys.clone(), changes };
+            let changes = of_stream.chunk_by(|(one, _), (next, _)| one == next).map(|of_watch| {
+                let ((_, id), _) = of_watch[0];
+                (id, of_watch.iter().map(|&(_, change)| change.clone()).collect())
+            });
+            let news = News { keys: self.keys.clone(), changes: changes.collect() };
             if stream.queue.as_ref().is_some_and(|queue| queue.try_send(news).is_err()) {
                 stream.leave_out(told);
             }
@@ -245,7 +250,8 @@ mod tests {
         assert_eq!(passed, KEYS + 2, "each change once, for a thousand watches");
         for stream in &mut streams {
             let news = stream.news.try_recv().expect("something concerns it");
-            let told = |id| news.changes[&id].iter().map(|change| change.shared_key()).collect::<Vec<Bytes>>();
+            let changes = BTreeMap::from_iter(news.changes);
+            let told = |id| changes[&id].iter().map(|change| change.shared_key()).collect::<Vec<Bytes>>();
             (0..KEYS).for_each(|id| assert_eq!(told(id), [key(id)]));
             assert_eq!(told(KEYS), (0..=KEYS).map(key).collect::<Vec<String>>());
             assert!(stream.news.try_recv().is_err());
@@ -264,13 +270,13 @@ mod tests {
         (0..puts).for_each(|_| feed.watched().advance_to(&put(&mut machine, "a")));
         let mut told = Vec::new();
         while let Ok(news) = slow.news.try_recv() {
-            told.extend(news.changes[&1].iter().map(|change| change.mod_revision()));
+            told.extend(news.changes[0].1.iter().map(|change| change.mod_revision()));
         }
         let (through, keys) = slow.come_back().expect("the keys are there");
         assert_eq!((told.len(), told.last()), (NEWS_QUEUED_MAX, Some(&through)));
         told.extend(keys.changes_from(through + 1).map(|change| change.mod_revision()));
         feed.watched().advance_to(&put(&mut machine, "a"));
-        told.extend(slow.news.try_recv().expect("it is back").changes[&1].iter().map(|change| change.mod_revision()));
+        told.extend(slow.news.try_recv().expect("it is back").changes[0].1.iter().map(|change| change.mod_revision()));
         assert_eq!(told, (first..=first + puts).collect::<Vec<i64>>());
     }
 

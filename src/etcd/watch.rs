@@ -21,9 +21,10 @@ use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, LocalKeys, ServiceError};
 use balsa_state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt};
+use futures::stream::{once, select_all, unfold, BoxStream, SelectAll, StreamExt};
 use prost::Message;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{self, error::TryRecvError};
@@ -71,6 +72,14 @@ struct Watching {
     requires_leader: bool,
 }
 
+/// What a stream must react to, besides changes to keys.
+enum Signal {
+    Request(WatchRequest),
+    PermissionsChanged,
+    ClientGone,
+    NodeStopped,
+}
+
 /// The client is gone, or the stream has to end with this error.
 struct Ended(Option<Status>);
 
@@ -101,28 +110,40 @@ impl Watching {
         let _ = answers.send(Err(status)).await;
     }
 
-    async fn serve(mut self, mut requests: Streaming<WatchRequest>) -> Ended {
-        let (mut view, mut rights) = (self.keys.follow(), self.keys.service().access().access_changes());
+    /// Each source is polled only when it is ready, so none adds to the cost of delivering a change.
+    fn signals(&self, requests: Streaming<WatchRequest>) -> SelectAll<BoxStream<'static, Signal>> {
+        let (answers, service) = (self.answers.clone(), self.keys.service().clone());
+        let permissions = unfold(service.access().access_changes(), |mut changes| async move {
+            changes.changed().await.ok().map(|()| (Signal::PermissionsChanged, changes))
+        });
+        select_all([
+            // A client that has closed its sending side still receives events.
+            requests.map(|request| request.map_or(Signal::ClientGone, Signal::Request)).boxed(),
+            once(async move { answers.closed().await }).map(|()| Signal::ClientGone).boxed(),
+            once(async move { service.stopped().await }).map(|()| Signal::NodeStopped).boxed(),
+            permissions.boxed(),
+        ])
+    }
+
+    async fn serve(mut self, requests: Streaming<WatchRequest>) -> Ended {
+        let (mut view, mut signals) = (self.keys.follow(), self.signals(requests));
         let mut progress = Instant::now() + PROGRESS_EVERY;
+        let mut timer = pin!(tokio::time::sleep_until(progress));
         let mut leaderless_since: Option<Instant> = None;
-        let mut asks = true;
         loop {
             let leaderless = leaderless_since.filter(|_| self.requires_leader).map(|since| since + LEADERLESS);
             let wakes = leaderless.map_or(progress, |at| at.min(progress));
+            if timer.deadline() != wakes {
+                timer.as_mut().reset(wakes);
+            }
             let step = tokio::select! {
                 biased;
-                request = requests.message(), if asks => match request {
-                    Ok(Some(request)) => self.asked(request).await,
-                    // A client that has closed its sending side still receives events.
-                    Ok(None) => {
-                        asks = false;
-                        Ok(())
-                    }
-                    Err(_) => Err(Ended(None)),
+                Some(signal) = signals.next() => match signal {
+                    Signal::Request(request) => self.asked(request).await,
+                    Signal::PermissionsChanged => self.judge_all().await,
+                    Signal::ClientGone => Err(Ended(None)),
+                    Signal::NodeStopped => Err(Ended(Some(STOPPED.into()))),
                 },
-                () = self.answers.closed() => Err(Ended(None)),
-                () = self.keys.service().stopped() => Err(Ended(Some(STOPPED.into()))),
-                _ = rights.changed() => self.judge_all().await,
                 news = self.feed.news.recv() => match news {
                     Some(news) => self.tell(&news).await,
                     None => self.read_missed().await.map(drop),
@@ -131,7 +152,7 @@ impl Watching {
                     Ok(()) => Ok(()),
                     Err(_) => Err(Ended(Some(STOPPED.into()))),
                 },
-                () = tokio::time::sleep_until(wakes) => Ok(()),
+                () = &mut timer => Ok(()),
             };
             let now = Instant::now();
             leaderless_since = if self.keys.leader().is_some() { None } else { leaderless_since.or(Some(now)) };
@@ -152,8 +173,12 @@ impl Watching {
     }
 
     async fn send(&self, answer: WatchResponse) -> Result<(), Ended> {
+        if let Ok(permit) = self.answers.try_reserve() {
+            permit.send(Ok(answer));
+            return Ok(());
+        }
         let sent = self.answers.send(Ok(answer));
-        let may_stall = self.answers.capacity() == 0 && self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64;
+        let may_stall = self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64;
         let sent = match may_stall {
             true => tokio::time::timeout(STALL_MAX, sent).await.map_err(|_| Ended(Some(STALLED.into())))?,
             false => sent.await,
@@ -343,7 +368,7 @@ impl Watching {
             self.forget(id);
             return Some(WatchResponse { canceled: true, compact_revision: keys.compacted(), ..about });
         }
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let (mut events, mut bytes) = (Vec::with_capacity(1), 0);
         let mut through = keys.revision();
         let (first, read) = (watcher.next, news.is_none().then(|| keys.changes_from(watcher.next)));
         let news = news.into_iter().flatten().filter(|change| change.mod_revision() >= first);
