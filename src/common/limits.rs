@@ -112,6 +112,8 @@ pub const PICKED_RECORDS_MAX: u64 = 1_000;
 pub const KAFKA_REQUEST_BYTES_MAX: usize = (16 << 20) - 1;
 /// The same for batches to be appended, unless it is a connection's first: as Kafka takes them.
 pub const KAFKA_PRODUCE_BYTES_MAX: usize = 100 << 20;
+/// The memory of all Kafka fetch sessions on a node.
+pub const FETCH_SESSIONS_BYTES_MAX: usize = 32 << 20;
 /// Largest request or answer between client and server, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The same if it carries records.

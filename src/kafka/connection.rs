@@ -11,6 +11,7 @@ use super::client_side::Asked;
 use super::codec::{Field, Malformed, Reader, Writer};
 use super::delayed::{Age, DelayGuard};
 use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
+use super::fetch_session::FetchSession;
 use super::inbox::Inbox;
 use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
 use super::one_address::{self, Others};
@@ -65,6 +66,7 @@ pub(super) struct Caller {
     retries: Mutex<Retries>,
     pub delays: DelayGuard,
     pub read_routes: ReadRoutes,
+    pub fetch_session: Mutex<Option<FetchSession>>,
     pub is_librdkafka: AtomicBool,
     /// When this node, while isolated, first failed to name a leader.
     pub leaderless_since: Mutex<Option<Instant>>,
@@ -150,7 +152,8 @@ impl Kafka {
         let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
         let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
         let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
-        let mut handlers = Handlers { service, options, sessions: ConnectionSessions::new(self.sessions.clone()) };
+        let sessions = ConnectionSessions::new(self.sessions.clone());
+        let mut handlers = Handlers { service, options, sessions, fetch_sessions: self.fetch_sessions.clone() };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         if handlers.service.access().user().is_some() {
             arrival.mark_as_named();
@@ -419,7 +422,7 @@ impl Handlers {
         }
         match header.api.key {
             apis::FETCH => {
-                let (fetched, rooms) = self.fetch_within_quota(header, header.body(body)?).await;
+                let (fetched, rooms) = self.fetch_in_session(header, header.body(body)?).await;
                 header.answer(&fetched, rooms)
             }
             apis::SHARE_FETCH => {

@@ -16,6 +16,7 @@ mod consume;
 mod consumers;
 mod delayed;
 pub mod errors;
+mod fetch_session;
 mod inbox;
 mod login;
 pub mod messages;
@@ -45,7 +46,9 @@ use balsa_common::ids::{NodeId, Offset};
 use balsa_server::rpc::Entrance;
 use balsa_server::service::Service;
 use balsa_state::catalog::TopicDefaults;
+use fetch_session::FetchSessions;
 use queues::{ConnectionSessions, ShareSessions};
+use std::sync::Arc;
 
 /// Answers Kafka's clients. Cheap to clone.
 #[derive(Clone)]
@@ -53,11 +56,12 @@ pub struct Kafka {
     pub entrance: Entrance,
     pub options: KafkaOptions,
     sessions: ShareSessions,
+    fetch_sessions: Arc<FetchSessions>,
 }
 
 impl Kafka {
     pub fn new(entrance: Entrance, options: KafkaOptions) -> Kafka {
-        Kafka { entrance, options, sessions: ShareSessions::default() }
+        Kafka { entrance, options, sessions: ShareSessions::default(), fetch_sessions: Arc::default() }
     }
 }
 
@@ -75,6 +79,7 @@ struct Handlers {
     service: Service,
     options: KafkaOptions,
     sessions: ConnectionSessions,
+    fetch_sessions: Arc<FetchSessions>,
 }
 
 /// Where clients reach a node: host and port.

@@ -9,6 +9,7 @@ mod configs;
 mod connection;
 mod consume;
 mod consumers;
+mod fetch_sessions;
 mod login;
 mod one_address;
 mod produce;

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 pub const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
+const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
 /// What tools call themselves that read like a consumer.
 const DEBUGGING: i32 = -2;
 
@@ -31,12 +32,22 @@ struct Position {
 
 type Positions = BTreeMap<u64, Position>;
 
+/// The fetch session of a connection.
+#[derive(Default)]
+struct Session {
+    id: i32,
+    epoch: i32,
+    /// What the node has cached.
+    topics: Vec<FetchTopic>,
+}
+
 pub async fn run(mut client: Client) {
     let mut positions = Positions::new();
     while !client.stopped() {
         client.think().await;
         let logs = some_logs(&mut client);
         let Some(mut connection) = to_leader(&mut client, &logs[0].topic, logs[0].partition).await else { continue };
+        let mut session = Session::default();
         // A connection outlives its leader.
         for _ in 0..client.rng.gen_range(1..8) {
             let (client, connection) = (&mut client, &mut connection);
@@ -46,7 +57,7 @@ pub async fn run(mut client: Client) {
                 4 => find_by_time(client, connection, &logs[0], *position).await,
                 5..7 => check_epoch(client, connection, &logs[0], *position).await,
                 7 => delete_records(client, connection, &logs[0], position.next / 2).await,
-                _ => fetch(client, connection, &logs, &mut positions).await,
+                _ => fetch(client, connection, &mut session, &logs, &mut positions).await,
             };
             if answered.is_none() || client.stopped() {
                 break;
@@ -63,8 +74,15 @@ fn trimmed(client: &Client, log: &Log) -> u64 {
     trims.map(|trim| trim.offset).max().unwrap_or_default()
 }
 
-async fn fetch(client: &mut Client, connection: &mut Connection, logs: &[Log], at: &mut Positions) -> Option<()> {
-    let bytes_max = client.rng.gen_range(1..20_000);
+async fn fetch(
+    client: &mut Client,
+    connection: &mut Connection,
+    session: &mut Session,
+    logs: &[Log],
+    at: &mut Positions,
+) -> Option<()> {
+    let Session { id, epoch, topics: cached } = std::mem::take(session);
+    let bytes_max = cached.first().map_or(client.rng.gen_range(1..20_000), |it| it.partitions[0].partition_max_bytes);
     let topics = logs.iter().map(|log| {
         let Position { next, last } = *at.entry(log.group).or_default();
         let epoch = last.map_or(-1, |(epoch, _)| epoch);
@@ -78,22 +96,26 @@ async fn fetch(client: &mut Client, connection: &mut Connection, logs: &[Log], a
         };
         FetchTopic { topic: log.topic.as_str().into(), partitions: vec![partition] }
     });
-    // No session is ever given, so all that concerns one is passed over.
+    let topics = Vec::from_iter(topics);
     let request = FetchRequest {
         replica_id: if client.rng.gen_bool(0.1) { DEBUGGING } else { -1 },
         max_wait_ms: client.rng.gen_range(0..400),
         min_bytes: client.rng.gen_range(0..200),
         max_bytes: client.rng.gen_range(1..40_000),
         isolation_level: client.rng.gen_range(0..=1),
-        session_id: client.rng.gen_range(0..=1),
-        session_epoch: 0,
-        topics: topics.collect(),
+        session_id: id,
+        session_epoch: epoch,
+        topics: topics.iter().filter(|topic| !cached.contains(topic)).cloned().collect(),
         forgotten_topics: vec![ForgottenTopic { topic: "forgotten".into(), partitions: vec![0] }],
         rack_id: "rack".into(),
     };
     let invoked_us = client.began("operation.kafka-fetch", &[logs[0].group]);
     let mut is_served = true;
-    for topic in connection.ask(&request).await?.responses {
+    let response = connection.ask_from(if id == 0 { 0 } else { FIRST_VERSION_WITH_SESSIONS }, &request).await?;
+    if response.session_id != 0 {
+        *session = Session { id: response.session_id, epoch: epoch + 1, topics };
+    }
+    for topic in response.responses {
         let log = logs.iter().find(|log| log.topic == topic.topic.name()).expect("it was asked for");
         let (answer, position) = (&topic.partitions[0], at.entry(log.group).or_default());
         let (from, start) = (position.next, trimmed(client, log));
