@@ -403,7 +403,9 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_before_the_timeout(
     let mut cluster = Cluster::start_with("cli-status", 3, FAST_ELECTIONS).await;
     expect(&cluster.balsa(&["topic", "create", "t", "--partitions", "3"]), 0, &[]);
     expect(&cluster.balsa_fed(&["append", "t", "--partition", "1"], b"a\nb\n"), 0, &[]);
-    let healthy = cluster.balsa(&["status"]);
+    let healthy = wait_for("the third replicas to catch up", || {
+        Some(cluster.balsa(&["status", "--check"])).filter(|checked| checked.status.success())
+    });
     let table = printed(&healthy);
     for part in ["3 of 3 nodes up, 3 partitions", "all is well", "NODE", "TOPIC", "PARTITION", "LEADER", "END-OFFSET"] {
         assert!(table.contains(part), "{part:?} is not shown: {table}");
@@ -434,8 +436,6 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_before_the_timeout(
     let expected = ["lag", "leader", "partition", "replicas", "start", "tail", "term", "topic"];
     assert_eq!(keys(&status["partitions"][0]), expected.into(), "{status}");
     assert_eq!((&status["nodes"][0]["state"], number(&status["partitions"][1]["tail"])), (&"up".into(), 2));
-
-    expect(&cluster.balsa(&["status", "--check"]), 0, &[]);
 
     // One is gone: a survivor says so in words, and everything goes on.
     cluster.nodes[1].kill();

@@ -65,7 +65,7 @@ async fn a_node_that_is_added_has_the_clusters_settings_whatever_its_file_says()
         || Some(notes(&cluster)).filter(|notes| notes.contains("create_topics = true in the configuration of node 4"));
     assert!(wait_for("the status to name the file", told).contains(command));
     wait_for("the log to name it", || cluster.nodes[3].logged().contains(command).then_some(()));
-    expect(&cluster.balsa(&["status", "--check"]), 0, &[]);
+    wait_for("a healthy cluster", || cluster.balsa(&["status", "--check"]).status.success().then_some(()));
 
     let change = ["topic", "defaults", "--create-topics", "true", "--topic-partitions", "3"];
     expect(&cluster.balsa(&change), 0, &[]);
