@@ -153,7 +153,8 @@ impl Kafka {
         let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
         let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
         let sessions = ConnectionSessions::new(self.sessions.clone());
-        let mut handlers = Handlers { service, options, sessions, fetch_sessions: self.fetch_sessions.clone() };
+        let mut handlers =
+            Handlers { service, options, sessions, fetch_sessions_opened: self.fetch_sessions_opened.clone() };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         if handlers.service.access().user().is_some() {
             arrival.mark_as_named();

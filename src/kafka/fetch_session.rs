@@ -8,12 +8,11 @@ use super::errors::{FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, NON
 use super::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, RecordsTopic};
 use super::topic_ref::RECORDS_BY_ID;
 use super::Handlers;
-use balsa_common::limits::{FETCH_SESSIONS_BYTES_MAX, PARTITIONS_MAX};
+use balsa_common::limits::PARTITIONS_MAX;
 use balsa_server::service::Reservation;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, PoisonError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::sync::atomic::Ordering;
+use std::sync::PoisonError;
 
 const NO_SESSION: i32 = 0;
 /// The epochs of full requests, which open a session or use none.
@@ -23,18 +22,6 @@ const FINAL_EPOCH: i32 = -1;
 const TOPIC_BYTES: usize = 1_024;
 const PARTITION_BYTES: usize = 160;
 
-/// What the sessions of a node share.
-pub(super) struct FetchSessions {
-    opened: AtomicU32,
-    memory: Arc<Semaphore>,
-}
-
-impl Default for FetchSessions {
-    fn default() -> Self {
-        FetchSessions { opened: AtomicU32::new(0), memory: Arc::new(Semaphore::new(FETCH_SESSIONS_BYTES_MAX)) }
-    }
-}
-
 #[derive(Default)]
 pub(super) struct FetchSession {
     id: i32,
@@ -43,7 +30,7 @@ pub(super) struct FetchSession {
     has_topic_ids: bool,
     topics: BTreeMap<RecordsTopic, BTreeMap<i32, CachedPartition>>,
     last_rank: u64,
-    memory: Option<OwnedSemaphorePermit>,
+    memory: Option<Reservation>,
 }
 
 struct CachedPartition {
@@ -52,57 +39,6 @@ struct CachedPartition {
     reported: Option<[i64; 3]>,
     /// Partitions are read in this order. One that returns records moves to the end, so that none starves.
     rank: u64,
-}
-
-impl FetchSessions {
-    /// `None` if there is no memory for it.
-    fn open(&self, has_topic_ids: bool, topics: &[FetchTopic]) -> Option<FetchSession> {
-        let id = (self.opened.fetch_add(1, Ordering::Relaxed) % i32::MAX as u32) as i32 + 1;
-        self.update(FetchSession { id, has_topic_ids, ..FetchSession::default() }, topics, &[])
-    }
-
-    /// Expands an incremental request to a full one. An error ends the session.
-    fn resume(&self, mut session: FetchSession, request: &mut FetchRequest) -> Result<FetchSession, i16> {
-        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
-        if request.session_epoch != session.epoch {
-            return Err(INVALID_FETCH_SESSION_EPOCH);
-        }
-        let session = self.update(session, &request.topics, &request.forgotten_topics);
-        session.inspect(|session| request.topics = session.in_order()).ok_or(FETCH_SESSION_ID_NOT_FOUND)
-    }
-
-    /// `None` if the session becomes too large.
-    fn update(
-        &self,
-        mut session: FetchSession,
-        changed: &[FetchTopic],
-        forgotten: &[ForgottenTopic],
-    ) -> Option<FetchSession> {
-        if changed.iter().map(|topic| topic.partitions.len().max(1)).sum::<usize>() > PARTITIONS_MAX {
-            return None;
-        }
-        for FetchTopic { topic, partitions } in changed {
-            let cached = session.topics.entry(topic.clone()).or_default();
-            for request in partitions {
-                session.last_rank += 1;
-                let new = CachedPartition { request: request.clone(), reported: None, rank: session.last_rank };
-                cached.entry(request.partition).and_modify(|known| known.request = request.clone()).or_insert(new);
-            }
-        }
-        for ForgottenTopic { topic, partitions } in forgotten {
-            let Some(cached) = session.topics.get_mut(topic) else { continue };
-            partitions.iter().for_each(|partition| _ = cached.remove(partition));
-        }
-        session.topics.retain(|_, partitions| !partitions.is_empty());
-
-        // Names count for each partition, because a full request may repeat them that often.
-        let sizes =
-            session.topics.iter().map(|(topic, it)| TOPIC_BYTES + it.len() * (PARTITION_BYTES + topic.name().len()));
-        let bytes = u32::try_from(sizes.sum::<usize>()).ok()?;
-        drop(session.memory.take());
-        session.memory = Some(self.memory.clone().try_acquire_many_owned(bytes).ok()?);
-        Some(session)
-    }
 }
 
 impl FetchSession {
@@ -154,11 +90,11 @@ impl Handlers {
         let session = match (id, request.session_epoch) {
             // The node that forwards a request has expanded it.
             _ if header.caller.others.is_forwarded() => None,
-            (_, INITIAL_EPOCH) => self.fetch_sessions.open(has_topic_ids, &request.topics),
+            (_, INITIAL_EPOCH) => self.open_fetch_session(has_topic_ids, &request.topics),
             (_, FINAL_EPOCH) | (NO_SESSION, _) => None,
             _ => {
                 let named = named.ok_or(FETCH_SESSION_ID_NOT_FOUND);
-                match named.and_then(|session| self.fetch_sessions.resume(session, &mut request)) {
+                match named.and_then(|session| self.resume_fetch_session(session, &mut request)) {
                     Ok(session) => Some(session),
                     Err(error_code) => return (FetchResponse { error_code, ..FetchResponse::default() }, Vec::new()),
                 }
@@ -173,5 +109,53 @@ impl Handlers {
             *slot() = Some(session);
         }
         (response, rooms)
+    }
+
+    /// `None` if there is no memory for it.
+    fn open_fetch_session(&self, has_topic_ids: bool, topics: &[FetchTopic]) -> Option<FetchSession> {
+        let id = (self.fetch_sessions_opened.fetch_add(1, Ordering::Relaxed) % i32::MAX as u32) as i32 + 1;
+        self.update_fetch_session(FetchSession { id, has_topic_ids, ..FetchSession::default() }, topics, &[])
+    }
+
+    /// Expands an incremental request to a full one. An error ends the session.
+    fn resume_fetch_session(&self, mut session: FetchSession, request: &mut FetchRequest) -> Result<FetchSession, i16> {
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        if request.session_epoch != session.epoch {
+            return Err(INVALID_FETCH_SESSION_EPOCH);
+        }
+        let session = self.update_fetch_session(session, &request.topics, &request.forgotten_topics);
+        session.inspect(|session| request.topics = session.in_order()).ok_or(FETCH_SESSION_ID_NOT_FOUND)
+    }
+
+    /// `None` if the session becomes too large.
+    fn update_fetch_session(
+        &self,
+        mut session: FetchSession,
+        changed: &[FetchTopic],
+        forgotten: &[ForgottenTopic],
+    ) -> Option<FetchSession> {
+        if changed.iter().map(|topic| topic.partitions.len().max(1)).sum::<usize>() > PARTITIONS_MAX {
+            return None;
+        }
+        for FetchTopic { topic, partitions } in changed {
+            let cached = session.topics.entry(topic.clone()).or_default();
+            for request in partitions {
+                session.last_rank += 1;
+                let new = CachedPartition { request: request.clone(), reported: None, rank: session.last_rank };
+                cached.entry(request.partition).and_modify(|known| known.request = request.clone()).or_insert(new);
+            }
+        }
+        for ForgottenTopic { topic, partitions } in forgotten {
+            let Some(cached) = session.topics.get_mut(topic) else { continue };
+            partitions.iter().for_each(|partition| _ = cached.remove(partition));
+        }
+        session.topics.retain(|_, partitions| !partitions.is_empty());
+
+        // Names count for each partition, because a full request may repeat them that often.
+        let sizes =
+            session.topics.iter().map(|(topic, it)| TOPIC_BYTES + it.len() * (PARTITION_BYTES + topic.name().len()));
+        drop(session.memory.take());
+        session.memory = Some(self.service.memory().room_for_fetch_session(sizes.sum())?);
+        Some(session)
     }
 }

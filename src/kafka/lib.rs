@@ -46,8 +46,8 @@ use balsa_common::ids::{NodeId, Offset};
 use balsa_server::rpc::Entrance;
 use balsa_server::service::Service;
 use balsa_state::catalog::TopicDefaults;
-use fetch_session::FetchSessions;
 use queues::{ConnectionSessions, ShareSessions};
+use std::sync::atomic::AtomicU32;
 use std::sync::Arc;
 
 /// Answers Kafka's clients. Cheap to clone.
@@ -56,12 +56,12 @@ pub struct Kafka {
     pub entrance: Entrance,
     pub options: KafkaOptions,
     sessions: ShareSessions,
-    fetch_sessions: Arc<FetchSessions>,
+    fetch_sessions_opened: Arc<AtomicU32>,
 }
 
 impl Kafka {
     pub fn new(entrance: Entrance, options: KafkaOptions) -> Kafka {
-        Kafka { entrance, options, sessions: ShareSessions::default(), fetch_sessions: Arc::default() }
+        Kafka { entrance, options, sessions: ShareSessions::default(), fetch_sessions_opened: Arc::default() }
     }
 }
 
@@ -79,7 +79,7 @@ struct Handlers {
     service: Service,
     options: KafkaOptions,
     sessions: ConnectionSessions,
-    fetch_sessions: Arc<FetchSessions>,
+    fetch_sessions_opened: Arc<AtomicU32>,
 }
 
 /// Where clients reach a node: host and port.

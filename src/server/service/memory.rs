@@ -9,8 +9,9 @@
 
 use super::{Cause, Service, ServiceError};
 use balsa_common::limits::{
-    APPENDS_HELD_BYTES_MAX, BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, LARGE_APPENDS_INFLIGHT_BYTES,
-    LARGE_READS_HELD_BYTES_MAX, LARGE_REQUESTS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX, SMALL_BYTES_MAX,
+    APPENDS_HELD_BYTES_MAX, BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, FETCH_SESSIONS_BYTES_MAX,
+    LARGE_APPENDS_INFLIGHT_BYTES, LARGE_READS_HELD_BYTES_MAX, LARGE_REQUESTS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX,
+    SMALL_BYTES_MAX,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +68,7 @@ pub(super) struct MemoryState {
     request_room: MemoryBudget,
     read_room: MemoryBudget,
     read_ahead: MemoryBudget,
+    fetch_sessions: MemoryBudget,
     large: LargeBudgets,
 }
 
@@ -76,6 +78,7 @@ impl Default for MemoryState {
             request_room: MemoryBudget::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
             read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
             read_ahead: MemoryBudget::new(READ_AHEAD_BYTES_MAX, "waiting requests"),
+            fetch_sessions: MemoryBudget::new(FETCH_SESSIONS_BYTES_MAX, "fetch sessions"),
             large: LargeBudgets::default(),
         }
     }
@@ -108,6 +111,12 @@ impl Memory<'_> {
     #[must_use]
     pub fn room_to_read_ahead(self, bytes: usize) -> Option<Reservation> {
         self.state.read_ahead.take_now(bytes).ok()
+    }
+
+    /// Memory for a Kafka fetch session, if there is any now.
+    #[must_use]
+    pub fn room_for_fetch_session(self, bytes: usize) -> Option<Reservation> {
+        self.state.fetch_sessions.take_now(bytes).ok()
     }
 
     /// Room for an answer that another node gives.
