@@ -254,7 +254,10 @@ fn lose_what_was_read(history: &mut History, rng: &mut StdRng) -> bool {
 }
 
 fn tail_beyond_the_end(history: &mut History, rng: &mut StdRng) -> bool {
-    let Some(at) = (0..history.tails.len()).max_by_key(|at| history.tails[*at].invoked_us) else { return false };
+    // A deleted topic has no final log, so its end is unknown.
+    let has_end = |at: &usize| history.final_logs.iter().any(|log| log.partition == history.tails[*at].partition);
+    let latest = (0..history.tails.len()).filter(has_end).max_by_key(|at| history.tails[*at].invoked_us);
+    let Some(at) = latest else { return false };
     history.tails[at].tail = end_of_log(history, history.tails[at].partition) + rng.gen_range(1..3);
     true
 }
