@@ -19,13 +19,32 @@ fi
 export CARGO_PROFILE_DEV_OPT_LEVEL=0 RUSTFLAGS="-C opt-level=0" CFLAGS=-O0 CARGO_INCREMENTAL=0
 options=(--locked --target "$target" --target-dir "$built" --bin balsa)
 [[ $* != check ]] || exec cargo-zigbuild check "${options[@]}"
-cargo-zigbuild rustc --package balsa "${options[@]}"
+
+# Zig lacks Apple's frameworks. This declares the functions with which iana-time-zone finds the local zone.
+mkdir -p "$built/frameworks/CoreFoundation.framework"
+cat > "$built/frameworks/CoreFoundation.framework/CoreFoundation.tbd" << 'END'
+--- !tapi-tbd
+tbd-version: 4
+targets: [ arm64-macos ]
+install-name: /System/Library/Frameworks/CoreFoundation.framework/Versions/A/CoreFoundation
+exports:
+  - targets: [ arm64-macos ]
+    symbols: [ _CFRelease, _CFStringGetBytes, _CFStringGetCStringPtr, _CFStringGetLength,
+               _CFTimeZoneCopySystem, _CFTimeZoneGetName, _CFTimeZoneResetSystem ]
+...
+END
+cargo-zigbuild rustc --package balsa "${options[@]}" -- -L "framework=$built/frameworks"
 
 # On macOS, these two calls leave data in the drive's cache. Rust's standard library uses fcntl(F_FULLFSYNC) instead.
+# The linker keeps the imports of code that it removes, so rustix may wrap them if its wrappers are not in the program.
 program=$built/$target/debug/balsa
-symbols=$(LC_ALL=C grep -azxE '_(fcntl|fsync|fdatasync)' "$program" | tr '\0' '\n' | sort -u)
-if [[ $symbols != _fcntl ]]; then
-    echo "macOS: the program must sync only through fcntl, but it imports: $symbols" >&2
+callers=$(
+    export LC_ALL=C
+    grep -lazxE '_(fsync|fdatasync)' --exclude='librustix-*' "$built/$target"/debug/deps/*.rlib || true
+    grep -azE '6rustix.*(5fsync|9fdatasync)' "$program" | tr '\0' '\n' || true
+)
+if [[ -n $callers ]]; then
+    echo "macOS: the program must sync only through fcntl, but these do not: $callers" >&2
     exit 1
 fi
 echo "macOS: linked $program"
