@@ -16,6 +16,7 @@ use balsa::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ProducerId, Te
 use balsa::state::catalog::command::{Bootstrap, CatalogCommand, NodeRegistration};
 use balsa::state::catalog::TopicSettings;
 use balsa::state::partition::command::{opened, AppendCommand, Fence, PartitionCommand};
+use balsa::state::partition::{IdempotencyKey, IdempotentCommand};
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use std::sync::Arc;
 enum Purpose {
     /// Appends in a session; retries until it knows.
     Producer,
-    /// Appends without a session; never retries what may have happened.
+    /// Appends without a session; retries what may have happened only if it has an idempotency key.
     Plain,
     /// Numbers its records by itself, as Kafka's producers do, and retries until it knows. Goes without a word.
     Numbered,
@@ -48,6 +49,7 @@ struct Operation {
     /// How many of them are in the first batch.
     first: usize,
     in_session: bool,
+    has_key: bool,
     opens: bool,
     /// Records of an earlier batch that is under way, and that this one can't precede.
     before: Vec<u64>,
@@ -299,7 +301,7 @@ impl Clients {
         let Some(operation) = &client.operation else { return };
         client.node = hint.unwrap_or(1 + self.chance.below(nodes) as u32);
         let is_append = !operation.payloads.is_empty();
-        let may_repeat = !operation.is_unknown || operation.in_session || !is_append;
+        let may_repeat = !operation.is_unknown || operation.in_session || operation.has_key || !is_append;
         if may_repeat && (operation.in_session || operation.attempts < 20) {
             let wait_us = self.chance.within(5_000..200_000);
             shared.after(wait_us, Event::Client { client: number });
@@ -423,6 +425,7 @@ fn command(command: Bytes) -> Operation {
         payloads: Vec::new(),
         first: 0,
         in_session: false,
+        has_key: false,
         opens: false,
         before: Vec::new(),
         token: 0,
@@ -461,6 +464,11 @@ fn append(number: u64, client: &Client, ledger: &Ledger, record_bytes_max: u64, 
     let fence = chance.ratio(1, 12).then(|| Fence { name: "fence".into(), token: chance.below(2 + client.made) });
     let expected_offset = chance.ratio(1, 12).then_some(Offset(ledger.log.len() as u64));
     let first = batches[0].len();
+    if client.purpose == Purpose::Plain && client.made % 4 == 3 {
+        let key = IdempotencyKey::of([&payloads[0].to_le_bytes()[..]]);
+        let once = PartitionCommand::Idempotent(IdempotentCommand::Append(key, batches.remove(0).build()));
+        return Operation { payloads, first, has_key: true, ..command(once.encode()) };
+    }
     let (mut together, several) = (CommandsBuilder::default(), batches.len() > 1);
     for batch in batches {
         // What is expected of the offset is true of one batch alone.

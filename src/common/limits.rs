@@ -102,6 +102,11 @@ pub const HTTP1_CONNECTION_MS_MAX: u64 = 30_000;
 pub const HTTP1_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Streams that a node sends over plain HTTP at a time. Each holds one answer of a read at most.
 pub const HTTP_STREAMS_MAX: usize = 256;
+/// Records that one HTTP request appends.
+pub const HTTP_RECORDS_MAX: usize = 10_000;
+/// A partition remembers its newest idempotency keys, up to this number and for this long in log time.
+pub const IDEMPOTENCY_KEYS_MAX: usize = bound(20_000, 16);
+pub const IDEMPOTENCY_KEY_KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Token buckets of one node, for each kind of client quota.
 pub const QUOTA_BUCKETS_MAX: usize = 10_000;
 /// Partitions in a stream of events: the id of an event names an offset of each, and comes back in a header.

@@ -116,13 +116,12 @@ impl Handlers {
     async fn configs_of_group(&self, group: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
         let settings = self.service.consumer_groups().group_settings(group).await?;
         let configs = GROUP_SETTINGS.map(|(name, kind)| {
-            let default = match kind {
-                SettingType::Number { default, .. } => set(name, default.to_string(), INT, false),
-                SettingType::Flag { default } => set(name, default.to_string(), BOOL, false),
-                SettingType::Start => set(name, "latest".into(), TEXT, false),
-                SettingType::Isolation => set(name, "read_uncommitted".into(), TEXT, false),
-                SettingType::Topic => set(name, String::new(), TEXT, false),
+            let code = match kind {
+                SettingType::Number { .. } => INT,
+                SettingType::Flag { .. } => BOOL,
+                SettingType::Start | SettingType::Isolation | SettingType::Topic => TEXT,
             };
+            let default = set(name, kind.default_text(), code, false);
             match settings.get(name) {
                 Some(value) => DescribedConfig { value: Some(value.into()), config_source: SET_ON_GROUP, ..default },
                 None => default,

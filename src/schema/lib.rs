@@ -1,9 +1,11 @@
-//! Avro, Protobuf and JSON Schema: parsing, compatibility, and conversion between records and JSON.
+//! Avro, Protobuf and JSON Schema: parsing, compatibility, and conversion between records and JSON. `filter` searches
+//! that JSON.
 //!
 //! This crate is pure. A schema can refer only to the texts that are passed with it, never to a file or a URL.
 
 mod avro;
 mod field_types;
+mod filter;
 mod framing;
 mod json;
 mod number;
@@ -14,6 +16,7 @@ mod value;
 
 pub use avro::AvroOutline;
 pub use field_types::{FieldType, FieldTypes, TimeType};
+pub use filter::{Displayed, Filter, FilterError, FILTER_BYTES_MAX, FILTER_TERMS_MAX};
 pub use framing::{find_schema, schema_headers, split_record, SchemaName, SCHEMA_HEADERS};
 pub use protobuf::{has_disputed_indexes, has_unknown_indexes, unmarked};
 pub use types::*;

@@ -1,10 +1,11 @@
 //! Numbers in decimal notation, without the rounding of `f64`.
 
+use std::cmp::Ordering;
 use std::fmt::LowerExp;
 use std::str::FromStr;
 
 /// `digits` times ten to the power of `exponent`. Equal numbers have equal fields, apart from the sign of zero.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decimal {
     is_negative: bool,
     /// Without zeros at either end.
@@ -29,6 +30,13 @@ impl Decimal {
             exponent: if digits.is_empty() { 0 } else { exponent },
             digits,
         })
+    }
+
+    pub fn compare(&self, other: &Decimal) -> Ordering {
+        let sign = |number: &Decimal| i8::from(!number.digits.is_empty()) * if number.is_negative { -1 } else { 1 };
+        let magnitude = |number: &Decimal| number.exponent + number.digits.len() as i64;
+        let by_size = (magnitude(self), &self.digits).cmp(&(magnitude(other), &other.digits));
+        sign(self).cmp(&sign(other)).then(if self.is_negative { by_size.reverse() } else { by_size })
     }
 
     /// Without an exponent; `None` if that takes more than `zeros_max` zeros.

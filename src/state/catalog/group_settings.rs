@@ -65,6 +65,17 @@ pub const GROUP_SETTINGS: [(&str, SettingType); 16] = [
 ];
 
 impl SettingType {
+    #[must_use]
+    pub fn default_text(self) -> String {
+        match self {
+            SettingType::Number { default, .. } => default.to_string(),
+            SettingType::Flag { default } => default.to_string(),
+            SettingType::Start => "latest".into(),
+            SettingType::Isolation => "read_uncommitted".into(),
+            SettingType::Topic => String::new(),
+        }
+    }
+
     /// `None` if there is no such setting.
     #[must_use]
     pub fn of(name: &str) -> Option<SettingType> {

@@ -17,6 +17,7 @@
 //! compaction    14 to 17 and 23 to 25, see `compaction`
 //! transactions  18 to 21, see `transactions`
 //! queues        22 and 26, see `queues`
+//! idempotency   27 and 28, see `idempotency`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -26,6 +27,7 @@
 //! validated the batch.
 
 use super::compaction::CompactionCommand;
+use super::idempotency::{IdempotentCommand, KIND_APPEND_ONCE, KIND_CLAIM, LEVEL_OF_IDEMPOTENCY};
 use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
@@ -160,6 +162,7 @@ pub enum PartitionCommand {
     Compaction(CompactionCommand),
     Transaction(TransactionCommand),
     Queue(QueueCommand),
+    Idempotent(IdempotentCommand),
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -182,6 +185,7 @@ impl Command for PartitionCommand {
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
+            Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
@@ -199,6 +203,7 @@ impl Command for PartitionCommand {
     /// A compaction pass checks the disk space itself, because it may be the way out of a full disk.
     fn adds_data(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
+            || matches!(command.first(), Some(&(KIND_CLAIM | KIND_APPEND_ONCE)))
             || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
@@ -220,6 +225,7 @@ impl PartitionCommand {
         match self {
             PartitionCommand::Append(append) => append.encode(&mut into),
             PartitionCommand::Transaction(command) => command.encode(&mut into),
+            PartitionCommand::Idempotent(command) => command.encode(&mut into),
             PartitionCommand::Queue(command) => return command.encode(),
             PartitionCommand::Compaction(command) => command.encode(&mut into),
             PartitionCommand::OpenSession { name } => {
@@ -311,6 +317,9 @@ impl PartitionCommand {
                 has_log_time: decode_type(&mut reader)?,
             },
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
+            kind @ (KIND_CLAIM | KIND_APPEND_ONCE) => {
+                PartitionCommand::Idempotent(IdempotentCommand::decode(kind, &mut reader)?)
+            }
             kind @ (queues::KIND | queues::KIND_OF_TALLIES) => {
                 PartitionCommand::Queue(QueueCommand::decode(kind, &mut reader)?)
             }

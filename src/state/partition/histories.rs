@@ -92,6 +92,9 @@ impl History for PartitionHistory {
         if rng.gen_bool(if partition.queues.is_some() { 0.5 } else { 0.005 }) {
             return super::queues::tests::random_command(rng, partition).encode();
         }
+        if rng.gen_bool(if partition.idempotency_keys.is_empty() { 0.005 } else { 0.2 }) {
+            return super::idempotency::tests::random_command(rng).encode();
+        }
         any_command(rng, &self.0)
     }
 

@@ -8,6 +8,7 @@
 //! - `proposals`: typed results of session commands.
 //! - [`session`]: deduplicates retries.
 //! - `producers`: the same for Kafka's idempotent producers, which open no session.
+//! - `idempotency`: the same by a key, for HTTP requests.
 //! - [`state`]: applies commands.
 //! - `compaction`: which entries hold the compacted records.
 //! - `transactions`: which are open, and which were aborted.
@@ -18,6 +19,7 @@
 
 pub mod command;
 mod compaction;
+mod idempotency;
 pub(crate) mod jumps;
 mod producers;
 mod proposals;
@@ -37,6 +39,7 @@ pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
 pub use compaction::{
     Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES,
 };
+pub use idempotency::{Claim, IdempotencyKey, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
 pub use jumps::Jumps;
 pub use queues::{
     Ack, AckType, Acquire, Delivery, Holder, Lock, Queue, QueueChange, QueueCommand, QueueCounts, Queues, RecordSizes,

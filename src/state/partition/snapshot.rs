@@ -31,11 +31,13 @@
 //! In version 6 (level 4), `has compaction u8` precedes that state, and the state of `transactions` follows.
 //! In version 7 (level 4), `has transactions u8` precedes that state, and the state of `queues` follows.
 //! Version 8 (level 5) adds the tallies of `queues`.
+//! Version 9 (level 5) is its own byte, a whole snapshot of an earlier version, and the keys of `idempotency`.
 //!
 //! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
 //! invariant, and reports the violation: a replica must not continue from an unreachable state.
 
 use super::compaction::{self, Compaction};
+use super::idempotency::{self, IdempotencyKeys};
 use super::jumps::{Jump, JUMPS_MAX};
 use super::producers::{Producer, Recent, RECENT_MAX};
 use super::queues::{self, Queues};
@@ -64,6 +66,7 @@ pub(super) const VERSION_WITH_COMPACTION: u8 = 5;
 pub(super) const VERSION_WITH_TRANSACTIONS: u8 = 6;
 pub(super) const VERSION_WITH_QUEUES: u8 = 7;
 pub(super) const VERSION_WITH_TALLIES: u8 = 8;
+pub(super) const VERSION_WITH_IDEMPOTENCY: u8 = 9;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -81,6 +84,7 @@ const LEN_MAX: usize = HEADER_LEN
     + (1 + compaction::LEN_MAX)
     + (1 + transactions::LEN_MAX)
     + (1 + queues::LEN_MAX)
+    + (1 + idempotency::LEN_MAX)
     + timestamp_types::LEN_MAX
     + (1 + JUMPS_MAX * JUMP_LEN)
     + (1 + 4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN))
@@ -91,6 +95,15 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
+        if self.idempotency_keys.is_empty() {
+            return self.encode_without_keys(into);
+        }
+        into.put_u8(VERSION_WITH_IDEMPOTENCY);
+        self.encode_without_keys(into);
+        self.idempotency_keys.encode(into);
+    }
+
+    fn encode_without_keys(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
             _ if self.queues.as_ref().is_some_and(|queues| queues.sizes.is_some()) => VERSION_WITH_TALLIES,
             _ if self.queues.is_some() => VERSION_WITH_QUEUES,
@@ -243,9 +256,10 @@ impl PartitionMachine {
 
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
-        let version = reader.u8("version")?;
+        let outer = reader.u8("version")?;
+        let version = if outer == VERSION_WITH_IDEMPOTENCY { reader.u8("inner version")? } else { outer };
         ensure((VERSION..=VERSION_WITH_TALLIES).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_TALLIES}")
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_IDEMPOTENCY}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -290,6 +304,9 @@ impl PartitionMachine {
                 queues.decode_tallies(&mut reader, partition.tail)?;
             }
             partition.queues = Some(Arc::new(queues));
+        }
+        if outer == VERSION_WITH_IDEMPOTENCY {
+            partition.idempotency_keys = IdempotencyKeys::decode(&mut reader, partition.timestamp, partition.tail)?;
         }
         reader.finish()?;
         Ok(partition)

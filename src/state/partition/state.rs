@@ -11,6 +11,7 @@
 
 use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, PRODUCED_AT};
 use super::compaction::{Compaction, LEVEL_OF_COMPACTION};
+use super::idempotency::{self, IdempotencyKeys, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
 use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
 use super::queues::{Queues, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
@@ -148,6 +149,7 @@ pub struct PartitionMachine {
     pub(super) compaction: Option<Arc<Compaction>>,
     pub(super) transactions: Option<Arc<Transactions>>,
     pub(super) queues: Option<Arc<Queues>>,
+    pub(super) idempotency_keys: IdempotencyKeys,
 }
 
 /// The approximate sizes of a producer and of a session in a snapshot.
@@ -185,6 +187,7 @@ impl PartitionMachine {
             compaction: None,
             transactions: None,
             queues: None,
+            idempotency_keys: IdempotencyKeys::default(),
         }
     }
 
@@ -430,6 +433,7 @@ impl PartitionMachine {
         if by > 0 {
             let later = |used: TimestampMs| TimestampMs(used.0.saturating_add(by)).min(now);
             self.sessions.values_mut().for_each(|session| session.used = later(session.used));
+            self.idempotency_keys.postpone(later);
             let mut producers = Producers::default();
             for (id, producer, is_remembered) in self.producers.iter() {
                 let producer = Producer { used: later(producer.used), ..producer.clone() };
@@ -488,7 +492,7 @@ impl PartitionMachine {
 /// Reads the record count and session of a batch; `None` if the batch could not have passed the service's validation. A
 /// header with a producer id but no epoch or sequence is rejected: treated as a batch without a session, it could be
 /// appended twice.
-fn peek(batch: &[u8]) -> Option<(u32, Option<BatchProducer>)> {
+pub(super) fn peek(batch: &[u8]) -> Option<(u32, Option<BatchProducer>)> {
     let summary = batch::peek(batch)?;
     if summary.count == 0 || summary.count as usize > BATCH_RECORDS_MAX {
         return None;
@@ -532,6 +536,10 @@ impl StateMachine for PartitionMachine {
                 Ok((result, answer)) => return Applied { result, batch_at: None, answer },
                 Err(rejection) => Err(rejection),
             },
+            Ok(PartitionCommand::Idempotent(decoded)) => {
+                batch_at = matches!(decoded, IdempotentCommand::Append(..)).then_some(idempotency::BATCH_AT);
+                self.apply_idempotent(decoded)
+            }
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
                 let types = self.timestamp_types.get_or_insert_with(|| Arc::new(TimestampTypes::all(was_log_time)));
@@ -547,6 +555,9 @@ impl StateMachine for PartitionMachine {
                 self.check_outside_transaction(&batch).and_then(|()| self.produce(&batch, true))
             }
         };
+        if decided.is_ok() {
+            self.idempotency_keys.expire(self.timestamp);
+        }
         if let (Some(at), Ok(CommandResult::Appended { .. })) = (batch_at, &decided) {
             let bytes = command.len() as u64 - u64::from(at);
             self.measure_for_queues(bytes);
@@ -566,6 +577,7 @@ impl StateMachine for PartitionMachine {
             Some(&super::snapshot::VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
             Some(&super::snapshot::VERSION_WITH_QUEUES) => LEVEL_OF_QUEUES,
             Some(&super::snapshot::VERSION_WITH_TALLIES) => LEVEL_OF_TALLIES,
+            Some(&super::snapshot::VERSION_WITH_IDEMPOTENCY) => LEVEL_OF_IDEMPOTENCY,
             _ => Level::FIRST,
         }
     }
@@ -596,7 +608,8 @@ impl StateMachine for PartitionMachine {
         let pieces = self.compaction.as_ref().map_or(0, |compaction| compaction.snapshot_bytes());
         let transactions = self.transactions.as_ref().map_or(0, |transactions| transactions.snapshot_bytes());
         let queues = self.queues.as_ref().map_or(0, |queues| queues.snapshot_bytes());
-        queues + transactions + self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES + pieces
+        let producers = self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES;
+        queues + transactions + producers + pieces + self.idempotency_keys.snapshot_bytes()
     }
 
     fn has_readers(&self) -> bool {

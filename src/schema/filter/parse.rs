@@ -1,0 +1,196 @@
+//! Parses a filter.
+//!
+//! ```text
+//! expression = term { [AND] term } | term { OR term }
+//! term       = NOT term | "(" expression ")" | field operator literal | literal
+//! field      = name { "." name }
+//! ```
+//!
+//! AIP-160 binds OR tighter than AND, and SQL does the opposite. So mixing them needs parentheses.
+
+use super::{Expression, Filter, Part, Test};
+use crate::number::Decimal;
+use std::cmp::Ordering::{self, Equal, Greater, Less};
+use std::str::FromStr;
+
+pub const FILTER_BYTES_MAX: usize = 4 << 10;
+/// Each NOT and each pair of parentheses counts too.
+pub const FILTER_TERMS_MAX: usize = 32;
+
+pub(super) const UNEQUAL: &[Ordering] = &[Less, Greater];
+/// Longer operators come before their prefixes.
+const COMPARISONS: [(&str, &[Ordering]); 8] = [
+    ("<=", &[Less, Equal]),
+    (">=", &[Greater, Equal]),
+    ("!=", UNEQUAL),
+    ("<>", UNEQUAL),
+    ("==", &[Equal]),
+    ("=", &[Equal]),
+    ("<", &[Less]),
+    (">", &[Greater]),
+];
+/// Phones and word processors replace straight quotes.
+const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
+/// Operators of other languages. Taken as text to search for, they would silently find nothing.
+const FOREIGN: [&str; 7] = ["like", "in", "is", "between", "contains", "matches", "where"];
+
+#[derive(Debug, thiserror::Error)]
+#[error("{problem} (at character {position})")]
+pub struct FilterError {
+    problem: String,
+    /// From 1.
+    position: usize,
+}
+
+type Parsed<T> = Result<T, String>;
+
+struct Parser<'a> {
+    rest: &'a str,
+    terms: usize,
+}
+
+impl FromStr for Filter {
+    type Err = FilterError;
+
+    fn from_str(text: &str) -> Result<Filter, FilterError> {
+        let mut parser = Parser { rest: text, terms: 0 };
+        parser.filter().map_err(|problem| FilterError {
+            problem,
+            position: text[..text.len() - parser.rest.len()].chars().count() + 1,
+        })
+    }
+}
+
+impl Parser<'_> {
+    fn filter(&mut self) -> Parsed<Filter> {
+        if self.rest.len() > FILTER_BYTES_MAX {
+            return Err(format!("the filter has {} bytes; at most {FILTER_BYTES_MAX} are allowed", self.rest.len()));
+        }
+        let expression = self.expression()?;
+        self.rest.is_empty().then_some(Filter(expression)).ok_or_else(|| "this parenthesis was never opened".into())
+    }
+
+    fn expression(&mut self) -> Parsed<Expression> {
+        let (mut terms, mut is_any) = (vec![self.term()?], None);
+        loop {
+            self.rest = self.rest.trim_start();
+            if self.rest.is_empty() || self.rest.starts_with(')') {
+                return Ok(if is_any == Some(true) { Expression::Any(terms) } else { Expression::All(terms) });
+            }
+            let is_and = self.keyword("and") || self.symbol("&&");
+            let is_or = !is_and && (self.keyword("or") || self.symbol("||"));
+            if *is_any.get_or_insert(is_or) != is_or {
+                return Err("use parentheses to combine AND with OR".into());
+            }
+            terms.push(self.term()?);
+        }
+    }
+
+    fn term(&mut self) -> Parsed<Expression> {
+        self.terms += 1;
+        if self.terms > FILTER_TERMS_MAX {
+            return Err(format!("the filter has more than {FILTER_TERMS_MAX} terms"));
+        }
+        if self.keyword("not") {
+            return Ok(Expression::Not(self.term()?.into()));
+        }
+        if self.symbol("(") {
+            let inner = self.expression()?;
+            return self.symbol(")").then_some(inner).ok_or_else(|| "a closing parenthesis is missing".into());
+        }
+        let (is_quoted, mut path) = (self.closing_quote().is_some(), vec![self.text(".:")?]);
+        let is_time = path[0].parse::<u8>().is_ok() && self.rest.starts_with(':');
+        if !is_quoted && (path[0].starts_with('-') || path[0] == "$" || is_time) {
+            return Err("put this text in quotes; negate with NOT, and name fields without $".into());
+        }
+        while let Some(rest) = self.rest.strip_prefix('.') {
+            self.rest = rest;
+            path.push(self.text(".:")?);
+        }
+        if self.symbol(":") {
+            let test = if self.symbol("*") { Test::Exists } else { Test::Contains(self.text("")?.to_lowercase()) };
+            return Ok(field(path, test));
+        }
+        if let Some((_, accepted)) = COMPARISONS.into_iter().find(|(operator, _)| self.symbol(operator)) {
+            return self.comparison(path, accepted);
+        }
+        let text = path.join(".").to_lowercase();
+        if !is_quoted && FOREIGN.iter().chain(&["and", "or"]).any(|word| *word == text) {
+            return Err(format!(
+                "unexpected {text}: the operators are = != < <= > >= and : (contains); quote a word to search for it"
+            ));
+        }
+        Ok(Expression::Mentions(text))
+    }
+
+    fn comparison(&mut self, path: Vec<String>, accepted: &'static [Ordering]) -> Parsed<Expression> {
+        if self.keyword("null") {
+            return match accepted {
+                [Equal] => Ok(Expression::Not(field(path, Test::Exists).into())),
+                UNEQUAL => Ok(field(path, Test::Exists)),
+                _ => Err("null can only be compared with = or !=".into()),
+            };
+        }
+        let (is_quoted, text) = (self.closing_quote().is_some(), self.text("")?);
+        Ok(field(path, Test::Compares { accepted, number: Decimal::parse(&text).filter(|_| !is_quoted), text }))
+    }
+
+    fn symbol(&mut self, symbol: &str) -> bool {
+        self.rest = self.rest.trim_start();
+        self.rest.strip_prefix(symbol).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn keyword(&mut self, keyword: &str) -> bool {
+        self.rest = self.rest.trim_start();
+        let (word, rest) = self.rest.split_at(self.word_len(""));
+        word.eq_ignore_ascii_case(keyword).then(|| self.rest = rest).is_some()
+    }
+
+    fn word_len(&self, ends: &str) -> usize {
+        let is_end =
+            |letter: char| letter.is_whitespace() || "()[]<>=!&|~*,\"".contains(letter) || ends.contains(letter);
+        self.rest.find(is_end).unwrap_or(self.rest.len())
+    }
+
+    fn closing_quote(&self) -> Option<char> {
+        QUOTES.into_iter().find(|(opening, _)| self.rest.starts_with(*opening)).map(|(_, closing)| closing)
+    }
+
+    /// Quoted text, or a word that also ends at one of `ends`.
+    fn text(&mut self, ends: &str) -> Parsed<String> {
+        let Some(closing) = self.closing_quote() else {
+            let word;
+            (word, self.rest) = self.rest.split_at(self.word_len(ends));
+            return match self.rest.chars().next() {
+                _ if !word.is_empty() => Ok(word.to_owned()),
+                Some(other) => Err(format!("expected a name or value, but found {other:?}; put text in quotes")),
+                None => Err("expected a name or value, as in total > 200".into()),
+            };
+        };
+        let (mut letters, mut text) = (self.rest.chars(), String::new());
+        letters.next();
+        loop {
+            match letters.next().ok_or("this quote is never closed")? {
+                '\\' => text.extend(letters.next().map(|next| match next {
+                    'n' => '\n',
+                    't' => '\t',
+                    other => other,
+                })),
+                letter if letter == closing => break,
+                letter => text.push(letter),
+            }
+        }
+        self.rest = letters.as_str();
+        Ok(text)
+    }
+}
+
+fn field(mut path: Vec<String>, test: Test) -> Expression {
+    match path[0].as_str() {
+        "key" => Expression::Field(Part::Key, path.split_off(1), test),
+        "value" => Expression::Field(Part::Value, path.split_off(1), test),
+        // Header names often contain dots.
+        "headers" if path.len() > 1 => Expression::Field(Part::Header(path[1..].join(".")), Vec::new(), test),
+        _ => Expression::Field(Part::Value, path, test),
+    }
+}

@@ -1,0 +1,225 @@
+//! Deduplicates appends by a key that the client chooses, for clients that keep no session.
+//!
+//! ```text
+//! claim        27 | key 16 B | fingerprint u64 | partitions u32
+//! append once  28 | key 16 B | record batch to the end
+//! snapshot     claims u32 x { key | log time u64 | fingerprint u64 | partitions u32 }      oldest first
+//!              appends u32 x { key | log time u64 | offset u64 | records u32 }             oldest first
+//! ```
+//!
+//! A retry must reach the same partitions, although the topic may have grown. So a request first *claims* its key in
+//! partition 0, which remembers the partition count of the first attempt.
+
+use super::state::{peek, PartitionMachine};
+use crate::codec::{ensure, DecodeError, Reader};
+use crate::proposal::Proposal;
+use balsa_batch as batch;
+use balsa_common::ids::{Offset, TimestampMs};
+use balsa_common::level::Level;
+use balsa_common::limits::{IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEY_KEPT_MS};
+use balsa_common::results::{CommandResult, Rejection};
+use bytes::{BufMut, Bytes, BytesMut};
+use std::collections::{BTreeMap, VecDeque};
+
+pub const LEVEL_OF_IDEMPOTENCY: Level = Level(5);
+
+pub(super) const KIND_CLAIM: u8 = 27;
+pub(super) const KIND_APPEND_ONCE: u8 = 28;
+/// Where the batch starts in an encoded append.
+pub(super) const BATCH_AT: u32 = 17;
+const ENTRY_LEN: usize = 36;
+pub(super) const LEN_MAX: usize = 2 * (4 + IDEMPOTENCY_KEYS_MAX * ENTRY_LEN);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct IdempotencyKey(pub [u8; 16]);
+
+impl IdempotencyKey {
+    /// A hash of the parts and their boundaries. It must never change: retries span upgrades.
+    #[must_use]
+    pub fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> IdempotencyKey {
+        let (mut hasher, mut key) = (blake3::Hasher::new(), [0; 16]);
+        for part in parts {
+            hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+        }
+        hasher.finalize_xof().fill(&mut key);
+        IdempotencyKey(key)
+    }
+
+    #[must_use]
+    pub fn to_number(self) -> u64 {
+        u128::from_le_bytes(self.0) as u64
+    }
+}
+
+/// What the first request with a key was like.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Claim {
+    /// A hash of its contents.
+    pub fingerprint: u64,
+    /// The topic's partition count at that time.
+    pub partitions: u32,
+}
+
+impl Claim {
+    /// The reply is the first claim of this key.
+    #[must_use]
+    pub fn propose(self, key: IdempotencyKey) -> Proposal<Claim> {
+        let command = super::PartitionCommand::Idempotent(IdempotentCommand::Claim(key, self)).encode();
+        Proposal {
+            command,
+            read: |fingerprint, partitions, _| Some(Claim { fingerprint, partitions: partitions as u32 }),
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum IdempotentCommand {
+    /// `Done { value: fingerprint, extra: partitions }` of the key's first claim.
+    Claim(IdempotencyKey, Claim),
+    /// `Appended`, or `Repeated` with the offsets of the key's first batch.
+    Append(IdempotencyKey, Bytes),
+}
+
+impl IdempotentCommand {
+    pub(super) fn encode(&self, into: &mut BytesMut) {
+        match self {
+            IdempotentCommand::Claim(key, claim) => {
+                into.put_u8(KIND_CLAIM);
+                into.put_slice(&key.0);
+                into.put_u64_le(claim.fingerprint);
+                into.put_u32_le(claim.partitions);
+            }
+            IdempotentCommand::Append(key, batch) => {
+                into.put_u8(KIND_APPEND_ONCE);
+                into.put_slice(&key.0);
+                batch::put_unstamped(batch, into);
+            }
+        }
+    }
+
+    pub(super) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<IdempotentCommand, DecodeError> {
+        let key = IdempotencyKey(reader.array("idempotency key")?);
+        if kind == KIND_APPEND_ONCE {
+            return Ok(IdempotentCommand::Append(key, reader.rest()));
+        }
+        let claim = Claim { fingerprint: reader.u64("fingerprint")?, partitions: reader.u32("partitions")? };
+        ensure(claim.partitions > 0, || "a claim has no partitions".into())?;
+        Ok(IdempotentCommand::Claim(key, claim))
+    }
+}
+
+/// The newest keys, each with a number and a count above zero.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct RecentKeys {
+    values: BTreeMap<IdempotencyKey, (u64, u32)>,
+    /// Invariant: has exactly the keys of `values`, oldest first.
+    added: VecDeque<(IdempotencyKey, TimestampMs)>,
+}
+
+impl RecentKeys {
+    fn add(&mut self, key: IdempotencyKey, value: (u64, u32), now: TimestampMs) {
+        self.values.insert(key, value);
+        self.added.push_back((key, now));
+    }
+
+    fn expire(&mut self, now: TimestampMs) {
+        while let Some(&(key, added)) = self.added.front() {
+            if self.added.len() <= IDEMPOTENCY_KEYS_MAX && now.0 - added.0 <= IDEMPOTENCY_KEY_KEPT_MS {
+                return;
+            }
+            self.added.pop_front();
+            self.values.remove(&key);
+        }
+        self.added.shrink_to_fit();
+    }
+
+    fn decode(reader: &mut Reader<'_>, now: TimestampMs) -> Result<RecentKeys, DecodeError> {
+        let (mut keys, mut previous) = (RecentKeys::default(), TimestampMs::ZERO);
+        for _ in 0..reader.count("idempotency keys", IDEMPOTENCY_KEYS_MAX, ENTRY_LEN)? {
+            let (key, added) = (IdempotencyKey(reader.array("idempotency key")?), TimestampMs(reader.u64("log time")?));
+            let (number, count) = (reader.u64("fingerprint or offset")?, reader.u32("count")?);
+            let is_valid = (previous..=now).contains(&added) && count > 0 && !keys.values.contains_key(&key);
+            ensure(is_valid, || "an idempotency key is repeated, out of order or without a count".into())?;
+            keys.add(key, (number, count), added);
+            previous = added;
+        }
+        Ok(keys)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct IdempotencyKeys {
+    claims: RecentKeys,
+    appends: RecentKeys,
+}
+
+impl IdempotencyKeys {
+    pub fn is_empty(&self) -> bool {
+        self.snapshot_bytes() == 0
+    }
+
+    pub fn snapshot_bytes(&self) -> usize {
+        (self.claims.added.len() + self.appends.added.len()) * ENTRY_LEN
+    }
+
+    pub fn expire(&mut self, now: TimestampMs) {
+        self.claims.expire(now);
+        self.appends.expire(now);
+    }
+
+    /// After a clock jump, so that it expires no key.
+    pub fn postpone(&mut self, later: impl Fn(TimestampMs) -> TimestampMs) {
+        for (_, added) in self.claims.added.iter_mut().chain(&mut self.appends.added) {
+            *added = later(*added);
+        }
+    }
+
+    pub fn encode(&self, into: &mut BytesMut) {
+        for keys in [&self.claims, &self.appends] {
+            into.put_u32_le(keys.added.len() as u32);
+            for (key, added) in &keys.added {
+                let (number, count) = keys.values[key];
+                into.put_slice(&key.0);
+                into.put_u64_le(added.0);
+                into.put_u64_le(number);
+                into.put_u32_le(count);
+            }
+        }
+    }
+
+    pub fn decode(reader: &mut Reader<'_>, now: TimestampMs, tail: Offset) -> Result<IdempotencyKeys, DecodeError> {
+        let keys =
+            IdempotencyKeys { claims: RecentKeys::decode(reader, now)?, appends: RecentKeys::decode(reader, now)? };
+        ensure(!keys.is_empty(), || "it should have been encoded as an earlier version".into())?;
+        let mut ends = keys.appends.values.values().map(|(offset, count)| offset.saturating_add((*count).into()));
+        ensure(ends.all(|end| end <= tail.0), || "an idempotency key has offsets beyond the log".into())?;
+        Ok(keys)
+    }
+}
+
+impl PartitionMachine {
+    pub(super) fn apply_idempotent(&mut self, command: IdempotentCommand) -> Result<CommandResult, Rejection> {
+        match command {
+            IdempotentCommand::Claim(key, claim) => {
+                let claims = &mut self.idempotency_keys.claims;
+                if !claims.values.contains_key(&key) {
+                    claims.add(key, (claim.fingerprint, claim.partitions), self.timestamp);
+                }
+                let (fingerprint, partitions) = claims.values[&key];
+                Ok(CommandResult::Done { value: fingerprint, extra: partitions.into() })
+            }
+            IdempotentCommand::Append(key, batch) => {
+                let Some((count, None)) = peek(&batch) else { return Err(Rejection::Malformed) };
+                if let Some(&(offset, count)) = self.idempotency_keys.appends.values.get(&key) {
+                    return Ok(CommandResult::Repeated { offset: Offset(offset), count });
+                }
+                let offset = self.extend(count)?;
+                self.idempotency_keys.appends.add(key, (offset.0, count), self.timestamp);
+                Ok(CommandResult::Appended { offset, count })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;
