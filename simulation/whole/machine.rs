@@ -558,6 +558,7 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         topic_defaults: TopicDefaults { create_topics: Some(false), topic_partitions: Some(id) },
         one_address: options.one_address == Some(id),
         origins: Vec::new(),
+        read_only_page: false,
         zone: None,
         // Rights need it. Simulated nodes read no files for that.
         tls: options.rights.then(|| TlsOptions { nodes: TlsMode::Only, ..TlsOptions::default() }),

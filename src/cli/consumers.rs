@@ -66,6 +66,22 @@ Example:
         #[arg(long, value_name = "TOPIC")]
         dead_letters: String,
     },
+    /// Send a share group's dead letters back to their queues
+    #[command(after_help = "\
+Each job is appended to its topic again, where every other reader sees it too.
+The letters remain. The consumer group GROUP.requeue records which were sent,
+so repeating the command sends only new ones.
+
+Examples:
+  balsa consumers requeue crawlers --dry-run
+  balsa consumers requeue crawlers")]
+    Requeue {
+        /// The group
+        group: String,
+        /// Only count the letters
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Delete a group without active members, and its committed offsets
     #[command(after_help = "Example:\n  balsa consumers delete billing")]
     Delete {
@@ -101,6 +117,7 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
         Verb::Describe { group } => describe(common, &client, &group).await?,
         Verb::Reset(args) => reset(common, &client, &args).await?,
         Verb::Alter { group, dead_letters } => set_dead_letters(&client, &group, &dead_letters).await?,
+        Verb::Requeue { group, dry_run } => super::requeue::run(common, &client, group, dry_run).await?,
         Verb::Delete { group } => {
             existing(&client, &group).await?;
             client.delete_consumer_group(&group).await?;

@@ -37,6 +37,7 @@ mod outage;
 mod partition;
 mod quota;
 mod recover;
+mod requeue;
 mod restore;
 mod schema;
 mod settings;

@@ -40,6 +40,8 @@ mod producer;
 mod queues;
 mod quotas;
 mod recovery;
+#[cfg(all(feature = "server", not(madsim)))]
+mod requeue;
 mod retry;
 #[cfg(all(feature = "server", not(madsim)))]
 mod schemas;

@@ -7,6 +7,8 @@
 mod access;
 mod cluster;
 mod consumers;
+#[cfg(not(madsim))]
+mod dead_letters;
 mod encode;
 mod entrance;
 mod log;

@@ -70,7 +70,7 @@ impl wire::records_server::Records for GrpcService {
     }
 }
 
-fn plain_record(record: wire::Record) -> PlainRecord {
+pub(super) fn plain_record(record: wire::Record) -> PlainRecord {
     PlainRecord {
         key: record.key,
         value: record.value,

@@ -1,7 +1,7 @@
 //! HTTP routes, health checks and `/metrics`. An HTTP/1 connection closes after one response, so it needs no idle
-//! timeout. Only the schema registry and etcd's gateway keep theirs open.
+//! timeout. Only appends, the schema registry and etcd's gateway keep theirs open.
 
-use super::{files, origins, overview, records, schemas, table, Http, Shared};
+use super::{append, console, files, origins, overview, records, schemas, table, Http, Shared};
 use axum::extract::{Path, Request, State};
 use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, VARY};
 use axum::http::request::Parts;
@@ -9,7 +9,7 @@ use axum::http::{StatusCode, Uri, Version};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::Router;
+use axum::{Extension, Router};
 use balsa_common::access::Kind;
 use balsa_server::service::table::{judged, open};
 use std::sync::atomic::Ordering;
@@ -29,6 +29,7 @@ Try: balsa status --servers HOST:PORT
 HTTP endpoints:
   /metrics   Prometheus metrics
   /healthz   200 while the process is running
+  /topics/NAME/records   GET reads a topic, and POST appends to it
   /v3/...    etcd's API as JSON
   /subjects  the schema registry, with Confluent's REST API
   /readyz    200 while the node is ready, otherwise 503 with the reasons
@@ -41,9 +42,10 @@ const CHECKS: [(&str, bool); 4] =
     [("data_corruption", false), ("linearizable_read", true), ("non_learner", false), ("serializable_read", false)];
 
 impl Http {
-    /// The paths, with those that `others` have over plain HTTP, and what is answered where there is none.
+    /// The paths, with those that `others` have over plain HTTP, and what is answered where there is none. The web page
+    /// calls `services`.
     #[must_use]
-    pub fn routes(&self, others: Router) -> Routes {
+    pub fn routes(&self, others: Router, services: Routes) -> Routes {
         let router = Router::new()
             .route(const { open("/") }, get(welcome))
             .route(const { open("/page/{file}") }, get(files::file))
@@ -57,8 +59,13 @@ impl Http {
             .route(const { open("/metrics") }, get(metrics))
             .route(const { open("/health") }, get(health))
             .route(const { judged("/topics/{topic}/records") }, get(records::answer))
+            .route(
+                const { judged("/console/{call}") },
+                post(console::answer).layer(Extension(console::Gateway(services))),
+            )
             .fallback(nothing_here)
-            .layer(middleware::from_fn(last_on_its_connection));
+            .layer(middleware::from_fn(last_on_its_connection))
+            .route("/topics/{topic}/records", post(append::answer));
         let router = router.merge(schemas::router()).with_state(self.0.clone()).merge(others);
         Routes::from(router.layer(middleware::from_fn_with_state(self.0.clone(), origins::guard)))
     }

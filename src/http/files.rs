@@ -16,7 +16,7 @@ use tonic::Status;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
-const PAGE_BYTES_MAX: usize = 100_000;
+const PAGE_BYTES_MAX: usize = 150_000;
 
 macro_rules! files {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("page/", $name)))),*] };
@@ -24,8 +24,9 @@ macro_rules! files {
 
 const INDEX: &str = include_str!("page/index.html");
 const FILES: &[(&str, &str)] = files![
-    "cluster.js" "connection.js" "dom.js" "entries.js" "group.js" "history.js" "icon.svg" "keys.js" "main.js"
-    "page.css" "parts.js" "topic.js"
+    "access.js" "actions.js" "cluster.js" "connection.js" "dialog.js" "diff.js" "dom.js" "entries.js" "group.js"
+    "history.js" "icon.svg" "keys.js" "loaded.js" "main.js" "page.css" "parts.js" "records.js" "schemas.js"
+    "settings.js" "topic.js" "transactions.js"
 ];
 
 const _: () = {

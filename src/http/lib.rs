@@ -1,10 +1,17 @@
-//! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), the web page
-//! (`files`, `overview`), and the schema registry (`schemas`). `origins` rejects cross-origin requests.
+//! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), appends
+//! (`append`), the web page (`files`, `overview`, `console`), and the schema registry (`schemas`). `origins` rejects
+//! cross-origin requests.
 //!
 //! This crate only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
 
 #[cfg(not(madsim))]
 mod answers;
+#[cfg(not(madsim))]
+mod append;
+#[cfg(not(madsim))]
+mod body;
+#[cfg(not(madsim))]
+mod console;
 #[cfg(not(madsim))]
 mod files;
 #[cfg(not(madsim))]
@@ -29,7 +36,7 @@ use balsa_common::ids::TimestampMs;
 use balsa_common::metrics::Metrics;
 use balsa_server::rpc::Entrance;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +55,8 @@ struct Shared {
     origins: Origins,
     /// How many streams are open.
     streams: AtomicUsize,
+    /// Counts the appends without an idempotency key, so that they take turns among the partitions.
+    appends: AtomicU64,
     /// A stream of events says something so often: proxies close silent ones.
     heartbeat: Duration,
     /// One look at the cluster is taken at a time: many pages wait for each other, and appends don't wait for them.
@@ -59,16 +68,24 @@ struct Shared {
 pub struct Origins {
     /// Beside the node's own.
     pages: Vec<String>,
-    /// Addresses and origins whose hosts count beside loopback. `None`: any, since the node listens beyond loopback.
-    names: Option<Vec<String>>,
+    /// Addresses and origins whose hosts count beside loopback.
+    names: Vec<String>,
+    /// Otherwise any host name may read.
+    is_on_loopback: bool,
+    is_page_read_only: bool,
 }
 
 impl Origins {
     /// Of a node that listens at `address`, and whose configuration has these origins and addresses for clients.
     #[must_use]
     pub fn new(address: SocketAddr, pages: Vec<String>, addresses: &[String]) -> Origins {
-        let names = address.ip().to_canonical().is_loopback().then(|| [addresses, &pages].concat());
-        Origins { pages, names }
+        let (names, is_on_loopback) = ([addresses, &pages].concat(), address.ip().to_canonical().is_loopback());
+        Origins { pages, names, is_on_loopback, is_page_read_only: false }
+    }
+
+    #[must_use]
+    pub fn with_read_only_page(self, is_page_read_only: bool) -> Origins {
+        Origins { is_page_read_only, ..self }
     }
 }
 
@@ -76,8 +93,18 @@ impl Http {
     /// Of a node that starts now, and counts in `metrics`.
     #[must_use]
     pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins) -> Http {
-        let (started, (stopping, streams, looking)) = (Clock::default().now(), Default::default());
-        Http(Arc::new(Shared { metrics, started, entrance, stopping, origins, streams, heartbeat: HEARTBEAT, looking }))
+        let (started, (stopping, streams, appends, looking)) = (Clock::default().now(), Default::default());
+        Http(Arc::new(Shared {
+            metrics,
+            started,
+            entrance,
+            stopping,
+            origins,
+            streams,
+            appends,
+            heartbeat: HEARTBEAT,
+            looking,
+        }))
     }
 
     /// The node is about to stop.

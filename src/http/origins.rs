@@ -2,7 +2,8 @@
 //!
 //! - A request's `Origin` must be the node's own, or listed in the configuration.
 //! - Images, scripts and frames send no origin. They are rejected if the browser marks them as cross-site.
-//! - DNS rebinding gives a page the node's own origin, so a node on loopback also checks the host name.
+//! - DNS rebinding gives a page the node's own origin, so a node on loopback also checks the host name. Other nodes
+//!   check it when a browser appends, or uses an action of the web page.
 //!
 //! Other clients do not send these headers. gRPC calls bypass this module; `rpc::transport` protects them.
 
@@ -10,24 +11,30 @@ use super::answers::end_connection;
 use super::{Origins, Shared};
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderValue};
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, Version};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use balsa_server::arrival::Arrival;
 use std::net::IpAddr;
 use std::sync::Arc;
+use tonic::Status;
 
 const FOREIGN_PAGE: &str =
     "requests from another origin are not allowed; add the page's origin to `origins` in the node's configuration\n";
 const FOREIGN_NAME: &str =
     "this node listens on loopback and does not accept that host name; use localhost or 127.0.0.1, or add \
  http://NAME:PORT to `origins` in the node's configuration\n";
+const READ_ONLY: &str = "this node's configuration has `read_only_page = true`";
 
 /// Refuses foreign pages, answers what browsers ask before a request, and marks the answers that a named page may read.
 pub(super) async fn guard(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let origins = &shared.origins;
     let origin = request.headers().get(header::ORIGIN).filter(|origin| origins.has_page(origin.as_bytes())).cloned();
-    let mut response = match origins.refusal(&request) {
+    let (head, body) = request.into_parts();
+    let refusal = origins.refusal(&head);
+    let request = Request::from_parts(head, body);
+    let mut response = match refusal {
         Some(why) => end_connection(request.version(), (StatusCode::FORBIDDEN, why).into_response()),
         None if request.method() == Method::OPTIONS => end_connection(request.version(), ().into_response()),
         None => next.run(request).await,
@@ -41,7 +48,7 @@ pub(super) async fn guard(State(shared): State<Arc<Shared>>, request: Request, n
         // Without it a browser presents no certificate.
         headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, OPTIONS"));
-        let allowed = HeaderValue::from_static("accept, content-type, authorization, last-event-id");
+        let allowed = HeaderValue::from_static("accept, content-type, authorization, last-event-id, idempotency-key");
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     }
     response
@@ -52,37 +59,97 @@ impl Origins {
         self.pages.iter().any(|page| page.as_bytes().eq_ignore_ascii_case(origin))
     }
 
-    fn refusal(&self, request: &Request) -> Option<&'static str> {
-        // What is no ASCII must not count as absent.
-        let header = |name| request.headers().get(name).map(|value: &HeaderValue| value.to_str().unwrap_or("?"));
-        let authority = request.uri().authority().map(|authority| authority.as_str()).or(header("host"));
-        let is_by_tls = request.extensions().get::<Arrival>().is_some_and(Arrival::is_by_tls);
+    fn refusal(&self, head: &Parts) -> Option<&'static str> {
         // Within TLS the browser holds the name against the certificate. Without, it never speaks HTTP/2.
-        let is_grpc = request.version() == Version::HTTP_2
-            && header("content-type").is_some_and(|kind| kind.starts_with("application/grpc"));
-        if !is_by_tls && !is_grpc && authority.is_some_and(|authority| !self.has_name(host_in(authority))) {
+        let is_grpc = head.version == Version::HTTP_2
+            && header(head, "content-type").is_some_and(|kind| kind.starts_with("application/grpc"));
+        let has_foreign_name = authority(head).is_some_and(|authority| !self.has_name(host_in(authority)));
+        if self.is_on_loopback && !is_by_tls(head) && !is_grpc && has_foreign_name {
             return Some(FOREIGN_NAME);
         }
-        let is_foreign = match header("origin") {
-            Some(origin) => {
-                let of_page = origin.strip_prefix(if is_by_tls { "https://" } else { "http://" });
-                let is_own = of_page.zip(authority).is_some_and(|(page, node)| page.eq_ignore_ascii_case(node));
-                !is_own && !self.has_page(origin.as_bytes())
-            }
+        let is_foreign = match header(head, "origin") {
+            Some(origin) => !has_own_origin(head) && !self.has_page(origin.as_bytes()),
             None => {
-                let follows_link = request.method() == Method::GET && header("sec-fetch-dest") == Some("document");
-                matches!(header("sec-fetch-site"), Some("cross-site" | "same-site")) && !follows_link
+                let follows_link = head.method == Method::GET && header(head, "sec-fetch-dest") == Some("document");
+                matches!(header(head, "sec-fetch-site"), Some("cross-site" | "same-site")) && !follows_link
             }
         };
-        is_foreign.then_some(FOREIGN_PAGE)
+        // Behind a proxy, only the browser knows that the page is the node's own.
+        let is_own_page = has_own_origin(head) || header(head, "sec-fetch-site") == Some("same-origin");
+        let is_read_only = self.is_page_read_only && is_own_page && !is_read(head);
+        is_foreign.then_some(FOREIGN_PAGE).or(is_read_only.then_some(READ_ONLY))
+    }
+
+    /// Refuses a browser that uses a host name that may have been rebound to this node. Programs send no origin.
+    pub(super) fn permit_change(&self, head: &Parts) -> Result<(), Status> {
+        match header(head, "origin") {
+            Some(origin) if !self.has_page(origin.as_bytes()) => self.check_name(head),
+            _ => Ok(()),
+        }
+    }
+
+    /// The same for an action that only the web page has.
+    pub(super) fn permit_page_change(&self, head: &Parts) -> Result<(), Status> {
+        if self.is_page_read_only {
+            return Err(Status::permission_denied(READ_ONLY));
+        }
+        self.permit_change(head)
+    }
+
+    /// Why the page that sent this GET, which has no origin, can change nothing.
+    pub(super) fn why_read_only(&self, head: &Parts) -> Option<String> {
+        let is_listed = |url: &str| self.pages.iter().any(|page| url.starts_with(&format!("{page}/")));
+        match header(head, "referer") {
+            _ if self.is_page_read_only => Some(READ_ONLY.into()),
+            Some(url) if is_listed(url) => None,
+            _ => self.check_name(head).err().map(|status| status.message().into()),
+        }
+    }
+
+    fn check_name(&self, head: &Parts) -> Result<(), Status> {
+        let authority = authority(head).unwrap_or_default();
+        let host = host_in(authority);
+        if is_by_tls(head) || host.parse::<IpAddr>().is_ok() || self.has_name(host) {
+            return Ok(());
+        }
+        Err(Status::permission_denied(format!(
+            "to make changes under this host name, add `http://{authority:.300}` to `origins` in the node's configuration"
+        )))
     }
 
     fn has_name(&self, host: &str) -> bool {
-        let Some(names) = &self.names else { return true };
-        let mut known = names.iter().map(|name| host_in(name)).chain(["localhost"]);
+        let mut known = self.names.iter().map(|name| host_in(name)).chain(["localhost"]);
         host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
             || known.any(|name| name.eq_ignore_ascii_case(host))
     }
+}
+
+/// A value that is not ASCII must not count as absent.
+fn header<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
+    head.headers.get(name).map(|value| value.to_str().unwrap_or("?"))
+}
+
+fn authority(head: &Parts) -> Option<&str> {
+    head.uri.authority().map(|authority| authority.as_str()).or(header(head, "host"))
+}
+
+fn is_by_tls(head: &Parts) -> bool {
+    head.extensions.get::<Arrival>().is_some_and(Arrival::is_by_tls)
+}
+
+fn has_own_origin(head: &Parts) -> bool {
+    let of_page =
+        header(head, "origin").and_then(|it| it.strip_prefix(if is_by_tls(head) { "https://" } else { "http://" }));
+    of_page.zip(authority(head)).is_some_and(|(page, node)| page.eq_ignore_ascii_case(node))
+}
+
+/// Whether a read-only page may send this request. `console` checks its own calls.
+fn is_read(head: &Parts) -> bool {
+    let path = head.uri.path();
+    head.method.is_safe()
+        || ["/token", "/v3/kv/range"].contains(&path)
+        || path.starts_with("/console/")
+        || path.starts_with("/compatibility/")
 }
 
 /// Of an address or an origin: without scheme, brackets and port.

@@ -1,7 +1,8 @@
 //! Carries the schema registry's REST API: authentication, bounded bodies and content types. `registry` does the rest.
 
+use super::body::{receive, ReservedBody};
 use super::Shared;
-use axum::body::{Body, HttpBody};
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{HeaderValue, ACCEPT, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
@@ -10,14 +11,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use axum::Router;
 use balsa_common::limits::REQUEST_BYTES_MAX;
-use balsa_registry::{self as registry, Code, Guids, RegistryError};
+use balsa_registry::{self as registry, Guids, RegistryError};
 use balsa_server::arrival::Arrival;
 use balsa_server::service::table::judged;
-use balsa_server::service::{Reservation, Service};
 use bytes::Bytes;
-use futures::StreamExt;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Associations are not supported, but serializers ask for them and need the 404 in the registry's format.
 const ROOTS: [&str; 7] = [
@@ -34,22 +32,8 @@ const CONTENT_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
 /// Confluent's clients send it from version 8 on.
 const ACCEPTS_UNKNOWN: &str = "confluent-accept-unknown-properties";
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A smaller response reserves no memory, so that a lookup does not wait for slow consumers.
 const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
-
-/// A body that counts against the node's memory budget until it is dropped.
-#[derive(Default)]
-struct ReservedBody {
-    bytes: Vec<u8>,
-    reservations: Vec<Reservation>,
-}
-
-impl AsRef<[u8]> for ReservedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
 
 pub(super) fn router() -> Router<Arc<Shared>> {
     let paths = ROOTS.into_iter().flat_map(|root| ["", "/", "/{*rest}"].map(|rest| format!("{root}{rest}")));
@@ -68,11 +52,10 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
     })
 }
 
-async fn call(shared: &Shared, head: &Parts, body: Body) -> Result<Response, RegistryError> {
+async fn call(shared: &Shared, head: &Parts, mut body: Body) -> Result<Response, RegistryError> {
     // All roots have the same gate.
     let service = shared.enter(head, "/subjects").await?;
-    let received = tokio::time::timeout(BODY_TIMEOUT, receive(&service, body)).await;
-    let received = received.map_err(|_| Code::RequestTimeout.because("the body did not arrive in time"))??;
+    let received = receive(&service, &mut body, REQUEST_BYTES_MAX).await?;
     let target = head.uri.path_and_query().map_or("", |target| target.as_str());
     let guids = if head.headers.contains_key(ACCEPTS_UNKNOWN) { Guids::Shown } else { Guids::Hidden };
     let response = registry::handle(&service, head.method.as_str(), target, &received.bytes, guids).await;
@@ -81,28 +64,6 @@ async fn call(shared: &Shared, head: &Parts, body: Body) -> Result<Response, Reg
         body.reservations.push(service.memory().room_for_answer(body.bytes.len()).await?);
     }
     Ok(respond(head, response.status, Bytes::from_owner(body)))
-}
-
-/// Reserves memory as data arrives, so that a client cannot block appends by announcing a body.
-async fn receive(service: &Service, body: Body) -> Result<ReservedBody, RegistryError> {
-    let too_large = || Code::TooLarge.because(format!("the body exceeds the limit of {REQUEST_BYTES_MAX} bytes"));
-    if HttpBody::size_hint(&body).lower() > REQUEST_BYTES_MAX as u64 {
-        return Err(too_large());
-    }
-    let (mut chunks, mut received, mut reserved) = (body.into_data_stream(), ReservedBody::default(), 0);
-    while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|error| Code::BadRequest.because(format!("cannot read the body: {error}")))?;
-        let needed = received.bytes.len() + chunk.len();
-        if needed > REQUEST_BYTES_MAX {
-            return Err(too_large());
-        }
-        if needed > reserved {
-            received.reservations.push(service.memory().room_for(needed.next_power_of_two() - reserved).await?);
-            reserved = needed.next_power_of_two();
-        }
-        received.bytes.extend_from_slice(&chunk);
-    }
-    Ok(received)
 }
 
 fn respond(head: &Parts, status: u16, body: Bytes) -> Response {

@@ -44,7 +44,7 @@ impl Http {
         let (method, path) = line.split_once(' ').unwrap();
         let request = http::Request::builder().method(method).uri(path).extension(client(proof));
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        self.routes(axum::Router::new()).call(request.body(Body::empty()).unwrap()).await.unwrap()
+        self.routes(axum::Router::new(), Default::default()).call(request.body(Body::empty()).unwrap()).await.unwrap()
     }
 
     async fn get(&self, path: &str) -> (u16, String) {
@@ -157,7 +157,11 @@ async fn answers_have_the_headers_that_browsers_go_by() {
         ("OPTIONS /token", "access-control-allow-origin", PAGE),
         ("OPTIONS /token", "access-control-allow-credentials", "true"),
         ("OPTIONS /token", "access-control-allow-methods", "POST, GET, OPTIONS"),
-        ("OPTIONS /token", "access-control-allow-headers", "accept, content-type, authorization, last-event-id"),
+        (
+            "OPTIONS /token",
+            "access-control-allow-headers",
+            "accept, content-type, authorization, last-event-id, idempotency-key",
+        ),
     ] {
         let answer = http.ask(Proof::Plain, line, &[("origin", PAGE)]).await;
         assert_eq!((answer.status().as_u16(), answer.headers()[name].to_str().unwrap()), (200, value), "{line}");
@@ -328,7 +332,7 @@ async fn over_http_2_a_connection_goes_on_and_only_grpc_may_use_a_foreign_name()
     ] {
         let request = http::Request::get(format!("http://{host}/healthz")).version(http::Version::HTTP_2);
         let request = request.header("content-type", kind).body(Body::empty()).unwrap();
-        let answer = http.routes(axum::Router::new()).call(request).await.unwrap();
+        let answer = http.routes(axum::Router::new(), Default::default()).call(request).await.unwrap();
         assert_eq!((answer.status().as_u16(), answer.headers().get("connection")), (status, None), "{host} {kind}");
     }
     let in_the_address = http.ask(Proof::Plain, "GET http://other.invalid/healthz", &[("host", "localhost")]).await;
@@ -484,7 +488,7 @@ async fn a_node_sends_256_streams_and_their_connections_last() {
     let open = async |path| {
         let arrival = client(Proof::Plain);
         let request = http::Request::get(path).extension(arrival.clone()).body(Body::empty()).unwrap();
-        let answer = http.routes(axum::Router::new()).call(request).await.unwrap();
+        let answer = http.routes(axum::Router::new(), Default::default()).call(request).await.unwrap();
         ((answer.status().as_u16(), arrival.stays()), answer)
     };
     let paths = ["/topics/t/records?follow", "/overview"];

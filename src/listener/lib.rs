@@ -77,6 +77,7 @@ pub struct ListenerOptions {
     pub others: Vec<String>,
     /// Pages from these may ask over HTTP, beside the node's own.
     pub origins: Vec<String>,
+    pub read_only_page: bool,
     /// The addresses for clients that the configuration names.
     pub names: Vec<String>,
     pub kafka: KafkaOptions,
@@ -116,7 +117,7 @@ impl Listener {
         let protocols = Protocols {
             etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
             health: standard::Health::default(),
-            http: Http::new(entrance.clone(), metrics.clone(), origins),
+            http: Http::new(entrance.clone(), metrics.clone(), origins.with_read_only_page(options.read_only_page)),
             kafka: Kafka::new(entrance.clone(), options.kafka),
             entrance,
             tls: options.tls,

@@ -89,7 +89,10 @@ fn routes(
     let of_this_port = match links {
         Some(links) => Routes::new(links),
         None => http
-            .routes(Gateway::new(etcd.routes(entrance, port, Routes::default())).router())
+            .routes(
+                Gateway::new(etcd.routes(entrance, port, Routes::default())).router(),
+                grpc::routes(entrance, port, Routes::default()),
+            )
             .add_service(health.service())
             .add_service(standard::reflection_v1())
             .add_service(standard::reflection_v1alpha()),

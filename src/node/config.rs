@@ -61,6 +61,8 @@ pub struct NodeConfig {
     pub one_address: bool,
     /// Pages from these origins may ask over HTTP, beside the node's own.
     pub origins: Vec<String>,
+    /// The web page has no actions.
+    pub read_only_page: bool,
     /// `None`: neither port speaks TLS.
     pub tls: Option<TlsOptions>,
 }
@@ -132,6 +134,8 @@ struct Raw {
     #[serde(default)]
     one_address: bool,
     origins: Option<Spanned<Vec<String>>>,
+    #[serde(default)]
+    read_only_page: bool,
     tls: Option<Spanned<String>>,
     tls_nodes: Option<Spanned<String>>,
     tls_clients_certificate: Option<Spanned<String>>,
@@ -261,6 +265,7 @@ impl NodeConfig {
                 topic_partitions: checker.topic_partitions(&raw.topic_partitions)?,
             },
             one_address: raw.one_address,
+            read_only_page: raw.read_only_page,
             origins: checker.origins(raw.origins.as_ref())?,
             tls,
         })

@@ -571,6 +571,7 @@ fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOpt
         tls,
         others: other_servers(config, dir),
         origins: config.origins.clone(),
+        read_only_page: config.read_only_page,
         names: config.nodes.iter().chain([&config.me]).map(|node| node.client.clone()).collect(),
         kafka: KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address },
     }

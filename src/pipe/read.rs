@@ -10,6 +10,7 @@ use super::schema::Decoder;
 use super::{signals, Common};
 use balsa_batch::Record;
 use balsa_client::{Chunk, Client, ClientError, ReadFrom, Reason, Subscription, SubscriptionOptions};
+use balsa_schema::{schema_headers, Displayed, Filter};
 use clap::Args;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
@@ -41,6 +42,7 @@ Examples:
   balsa read access --partition 2 --from 1000 --count 10 -o json
   balsa read access --as billing --follow
   balsa read orders --decode
+  balsa read orders --decode --where 'customer.country = NO AND total > 200'
   balsa read access --from 15m")]
 pub struct ReadArgs {
     /// The topic
@@ -85,9 +87,23 @@ pub struct ReadArgs {
     /// command finally exits with code 1. See `balsa schema`.
     #[arg(long)]
     decode: bool,
+    /// Print only the records that match
+    ///
+    /// A filter is text to find, or compares fields of the value, `key` or `headers.NAME` with = != < <= > >= or : (contains).
+    /// Combine them with AND, OR, NOT and parentheses. It sees decoded records. --count counts matches; --last and --as
+    /// count all records.
+    #[arg(long = "where", value_name = "FILTER")]
+    filter: Option<Filter>,
     /// Allow a stale read, which needs no majority
     #[arg(long)]
     stale: bool,
+}
+
+impl ReadArgs {
+    /// How many records the servers need to send.
+    fn count_max(&self) -> Option<u64> {
+        self.count.filter(|_| self.filter.is_none())
+    }
 }
 
 /// Records as they come, of all partitions that are read.
@@ -105,7 +121,7 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
         Some(group) => Some(Progress::of(&client, group, &args.topic, &partitions, from.at).await?),
         None => None,
     };
-    let mut decoder = args.decode.then(|| Decoder::new(&client));
+    let mut decoder = (args.decode || args.filter.is_some()).then(|| Decoder::new(&client));
     let reading = read(common, &client, &args, (&from, partitions), &mut progress, &mut decoder);
     let ended = signals::while_wanted(reading).await;
     if let Some(progress) = &mut progress {
@@ -127,11 +143,11 @@ async fn read(
         (None, Some(progress)) => {
             let mut of_each = Vec::new();
             for (partition, offset) in progress.positions() {
-                of_each.push(open(client, args, vec![partition], ReadFrom::Offset(offset), args.count).await?);
+                of_each.push(open(client, args, vec![partition], ReadFrom::Offset(offset), args.count_max()).await?);
             }
             stream::select_all(of_each).boxed()
         }
-        (None, None) => open(client, args, partitions, from.at, args.count).await?,
+        (None, None) => open(client, args, partitions, from.at, args.count_max()).await?,
     };
     let mut out = common.out();
     let mut left = args.count.unwrap_or(u64::MAX);
@@ -151,11 +167,13 @@ async fn read(
         };
         match next {
             Some(Ok(mut chunk)) => {
-                chunk.count = chunk.count.min(left);
-                left -= chunk.count;
                 match decoder {
-                    Some(decoder) => print_decoded(&mut out, args, &chunk, decoder).await?,
-                    None => print(&mut out, args, &chunk)?,
+                    Some(decoder) => left -= print_matches(&mut out, args, &mut chunk, decoder, left).await?,
+                    None => {
+                        chunk.count = chunk.count.min(left);
+                        left -= chunk.count;
+                        chunk.records().try_for_each(|record| print(&mut out, args, &chunk, &record))?;
+                    }
                 }
                 if let Some(progress) = progress {
                     progress.wrote(&chunk);
@@ -204,39 +222,71 @@ async fn open_last(client: &Client, args: &ReadArgs, partitions: &[u32], last: u
     if let [end] = ends[..] {
         // With one partition nothing has to be put in order: records are printed as they are read.
         let from = end.back(client, &args.topic, last, args.stale).await?;
-        let count = if args.follow { args.count } else { Some(last.min(end.stable.0 - from.0)) };
+        let count = if args.follow { args.count_max() } else { Some(last.min(end.stable.0 - from.0)) };
         return Ok(open(client, args, vec![end.partition], ReadFrom::Offset(from), count).await?);
     }
     let newest = newest(client, &args.topic, &ends, last, args.stale).await?;
     let mut behind = Vec::new();
     for end in ends.iter().filter(|_| args.follow) {
-        behind.push(open(client, args, vec![end.partition], ReadFrom::Offset(end.stable), args.count).await?);
+        behind.push(open(client, args, vec![end.partition], ReadFrom::Offset(end.stable), args.count_max()).await?);
     }
     Ok(stream::iter(newest.into_iter().map(Ok)).chain(stream::select_all(behind)).boxed())
 }
 
-fn print(out: &mut Out, args: &ReadArgs, chunk: &Chunk) -> Result<(), Failure> {
-    for record in chunk.records() {
-        match out.is_json() {
-            true => out.json(&JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, &record))?,
-            false => print_line(out, args, chunk, &record, [record.key.as_deref(), record.value.as_deref()])?,
-        }
+fn print(out: &mut Out, args: &ReadArgs, chunk: &Chunk, record: &Record) -> Result<(), Failure> {
+    match out.is_json() {
+        true => out.json(&JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, record))?,
+        false => print_line(out, args, chunk, record, [record.key.as_deref(), record.value.as_deref()])?,
     }
     Ok(())
 }
 
-async fn print_decoded(out: &mut Out, args: &ReadArgs, chunk: &Chunk, decoder: &mut Decoder) -> Result<(), Failure> {
-    for record in chunk.records() {
-        let key = record.key.as_deref().filter(|_| args.verbose || out.is_json());
-        let place = || format!("{}/{} at offset {}", args.topic, chunk.partition, record.offset);
-        let headers = balsa_schema::schema_headers(record.headers.clone().map(|header| (header.key, header.value)));
-        let decoded = decoder.decode(key, record.value.as_deref(), headers, place).await?;
-        match out.is_json() {
-            true => {
-                out.json(&decoded.to_json(JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, &record)))?
-            }
-            false => print_line(out, args, chunk, &record, [decoded.key.bytes(), decoded.value.bytes()])?,
+/// Prints at most `count_max` records, and returns their number. If it stops early, it ends the chunk there.
+async fn print_matches(
+    out: &mut Out,
+    args: &ReadArgs,
+    chunk: &mut Chunk,
+    decoder: &mut Decoder,
+    count_max: u64,
+) -> Result<u64, Failure> {
+    let mut printed = 0;
+    for (record, seen) in chunk.records().zip(1..) {
+        match &args.filter {
+            Some(filter) if !is_match(filter, &record, decoder).await? => continue,
+            _ if args.decode => print_decoded(out, args, chunk, &record, decoder).await?,
+            _ => print(out, args, chunk, &record)?,
         }
+        printed += 1;
+        if printed == count_max {
+            chunk.count = seen;
+            break;
+        }
+    }
+    Ok(printed)
+}
+
+async fn is_match(filter: &Filter, record: &Record, decoder: &mut Decoder) -> Result<bool, Failure> {
+    let headers = Vec::from_iter(record.headers.clone());
+    let schemas = schema_headers(headers.iter().map(|header| (&header.key, header.value.clone())));
+    let decoded = decoder.decode_quietly(record.key.as_deref(), record.value.as_deref(), schemas).await?;
+    let headers = headers.iter().map(|header| (&*header.key, header.value.as_deref())).collect();
+    Ok(filter.matches(&Displayed { key: decoded.key.bytes(), value: decoded.value.bytes(), headers }))
+}
+
+async fn print_decoded(
+    out: &mut Out,
+    args: &ReadArgs,
+    chunk: &Chunk,
+    record: &Record,
+    decoder: &mut Decoder,
+) -> Result<(), Failure> {
+    let key = record.key.as_deref().filter(|_| args.verbose || out.is_json());
+    let place = || format!("{}/{} at offset {}", args.topic, chunk.partition, record.offset);
+    let headers = schema_headers(record.headers.clone().map(|header| (header.key, header.value)));
+    let decoded = decoder.decode(key, record.value.as_deref(), headers, place).await?;
+    match out.is_json() {
+        true => out.json(&decoded.to_json(JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, record)))?,
+        false => print_line(out, args, chunk, record, [decoded.key.bytes(), decoded.value.bytes()])?,
     }
     Ok(())
 }

@@ -96,6 +96,19 @@ pub async fn schema_by_id(service: &Service, id: u32) -> Result<Arc<Schema>> {
     }
 }
 
+/// The id and the parsed schema of a subject's version, or of its latest.
+///
+/// # Errors
+/// If the subject or version is unknown, and as for [`schema_by_id`].
+pub async fn schema_of_subject(service: &Service, subject: &str, version: Option<u32>) -> Result<(u32, Arc<Schema>)> {
+    let subject = percent_encoding::utf8_percent_encode(subject, percent_encoding::NON_ALPHANUMERIC);
+    let path = format!("/subjects/{subject}/versions/{}", version.map_or("latest".into(), |it| it.to_string()));
+    let found = Box::pin(perform(service, "GET", &path, &[], Guids::Hidden)).await?;
+    let id = serde_json::from_str(&found).ok().and_then(|found: serde_json::Value| found["id"].as_u64());
+    let id = id.expect("a version has an id") as u32;
+    Ok((id, schema_by_id(service, id).await?))
+}
+
 async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[u8], guids: Guids) -> Result<String> {
     service.access().admit(Kind::Subject)?;
     let (request, mut options) = if body.len() <= INLINE_BODY_BYTES_MAX {

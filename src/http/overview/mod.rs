@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use balsa_common::access::Kind;
 use balsa_server::service::{Service, TopicFigures};
+use balsa_state::partition::LEVEL_OF_IDEMPOTENCY;
 use look::{Focus, Look};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,7 +39,9 @@ async fn begin(shared: Arc<Shared>, head: &Parts) -> Result<Response, Status> {
     let service = shared.enter(head, "/overview").await?;
     let mut query = Query::of(&head.uri);
     let focus = Focus { topic: query.text("topic"), group: query.text("group") };
-    let records = focus.topic.clone().map(|topic| (topic, Wanted::of(query, head, Format::Events)));
+    let (read_only, has_records) = (shared.origins.why_read_only(head), query.flag("records")?.unwrap_or(true));
+    let records =
+        focus.topic.clone().filter(|_| has_records).map(|topic| (topic, Wanted::of(query, head, Format::Events)));
     let slot = Slot::take(&shared, head)?;
     let permit = |service: &Service| service.access().admit(Kind::Cluster);
     Ok(slot.stream(service.clone(), Format::Events, permit, |sink| async move {
@@ -51,7 +54,7 @@ async fn begin(shared: Arc<Shared>, head: &Parts) -> Result<Response, Status> {
             }
             Ok(())
         };
-        futures::try_join!(watch(&shared, &service, &focus, &sink), reading).map(drop)
+        futures::try_join!(watch(&shared, &service, &focus, read_only.as_deref(), &sink), reading).map(drop)
     }))
 }
 
@@ -59,13 +62,22 @@ async fn read(service: &Service, topic: &str, wanted: Result<Wanted, Status>, si
     Reader::open(service, topic, wanted?).await?.run(sink).await
 }
 
-async fn watch(shared: &Shared, service: &Service, focus: &Focus, sink: &Sink) -> Result<(), Status> {
+async fn watch(
+    shared: &Shared,
+    service: &Service,
+    focus: &Focus,
+    read_only: Option<&str>,
+    sink: &Sink,
+) -> Result<(), Status> {
     let mut earlier: VecDeque<(Instant, Vec<TopicFigures>)> = VecDeque::new();
     loop {
         let turn = shared.looking.lock().await;
         let (begun, version) = (Instant::now(), service.monitoring().placement_version());
         let look = Look::take(service, focus).await?;
-        let json = look.to_json(service, focus, earlier.front().map(|(at, figures)| (begun - *at, &figures[..])));
+        let mut json = look.to_json(service, focus, earlier.front().map(|(at, figures)| (begun - *at, &figures[..])));
+        json["read_only"] = read_only.into();
+        json["has_idempotency"] = service.supports(LEVEL_OF_IDEMPOTENCY).into();
+        json["has_coordinator"] = service.monitoring().has_coordinator().into();
         drop(turn);
         let taken = begun.elapsed();
         sink.send(event("cluster", json)).await;

@@ -1,5 +1,7 @@
 // The cluster view: load, nodes, topics, consumer groups and recent events.
 
+import { createTopic } from "./actions.js";
+import { actionButton } from "./dialog.js";
 import { card, counted, duration, h, link, NOTHING, number, patch, remark, sentence, size, sum, table, when } from "./dom.js";
 import { recentEvents } from "./history.js";
 import { lagsTable, more, nodeName, retention, ROWS_MAX, strip, tile } from "./parts.js";
@@ -24,7 +26,7 @@ export function clusterView() {
     patch(recent, card("Events", h("span.dim", "UTC"), eventsList(look)));
   }
 
-  const tables = h("div.stack", nodes, card("Topics", [count, filter], topics), consumers);
+  const tables = h("div.stack", nodes, card("Topics", [count, actionButton("Create topic", createTopic), filter], topics), consumers);
   return { title: "Cluster", elements: [load, h("div.split", tables, recent)], show };
 }
 
@@ -35,7 +37,7 @@ function tiles({ rates, lags }) {
     tile("Records appended/s", number(rates.appended), [`${size(rates.appendedBytes)}/s`, failed], "appended"),
     tile("Records read/s", number(rates.read), `${size(rates.readBytes)}/s`, "read"),
     tile("Append latency, p99", duration(rates.p99), rates.p50 ? `median ${duration(rates.p50)}` : "no recent appends", "p99"),
-    tile("Consumer lag", number(sum(lags.map((lag) => lag.records))), groups.size ? `records, in ${counted(groups.size, "group")}` : "records", "behind"),
+    tile("Consumer lag", number(sum(lags.map((lag) => lag.records))), groups.size ? `offsets, in ${counted(groups.size, "group")}` : "offsets", "behind"),
   ];
 }
 
@@ -73,8 +75,8 @@ function topicsTable(look, topics) {
   const columns = [
     ["Topic", ({ name }) => (name.startsWith(":") ? h("span.dim", { title: "Internal topic" }, name) : link("topics", name)), "long"],
     ["Partitions, by leader", (topic) => [h("span.count", number(topic.leaders.length)), strip(topic)]],
-    ["Records", (topic) => number(topic.records), "number.wide"],
-    ["Records/s", (topic) => number(topic.records_second), "number"],
+    ["Offsets", (topic) => number(topic.records), "number.wide"],
+    ["Offsets/s", (topic) => number(topic.records_second), "number"],
     ["Size", (topic) => size(topic.bytes), "number.wide"],
     ["Retention", (topic) => h("span.dim", topic.name.startsWith(":") ? NOTHING : retention(topic)), "wide"],
   ];

@@ -1,8 +1,11 @@
-// The page's event stream and the user's login token. `EventSource` cannot send a token, so the events are read with `fetch`.
+// The page's requests, its event stream and the user's login token. `EventSource` cannot send a token, so the events are read
+// with `fetch`.
 
 /** A node that sends nothing for this long is treated as down, because a frozen node keeps its connections open. */
 const SILENCE_MS = 8000;
 const RETRY_MS = 1000;
+/** Longer than the node's own timeouts. */
+const REQUEST_MS = 40_000;
 
 /** It lasts as long as the tab, and no other origin can read it. The password is never kept. */
 export const token = {
@@ -16,11 +19,22 @@ export async function ask(path, options = {}) {
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
   const text = await answer.text();
-  const told = answer.headers.get("content-type") === "application/json" ? JSON.parse(text) : { error: text };
+  const told = answer.headers.get("content-type")?.endsWith("json") ? JSON.parse(text) : { error: text };
   throw refusal({ error: told.error ?? told.message, status: answer.status });
 }
 
 const refusal = ({ error, status }) => Object.assign(new Error(error), { status });
+
+/** GETs JSON, or POSTs `body`. An error says whether the request `mayHaveHappened`. */
+export async function json(path, body, headers) {
+  try {
+    return await (await ask(path, { method: body ? "POST" : "GET", body, headers, signal: AbortSignal.timeout(REQUEST_MS) })).json();
+  } catch (error) {
+    throw Object.assign(error.status ? error : new Error("The node is not responding."), { mayHaveHappened: !(error.status < 500) });
+  }
+}
+
+export const call = (name, request = {}) => json(`console/${name}`, JSON.stringify(request));
 
 export async function logIn(user, password) {
   const pair = String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`));

@@ -42,9 +42,12 @@ export function table(rows, columns) {
   return h("div.scroll", h("table", h("thead", h("tr", head)), h("tbody", rows.map(line))));
 }
 
+/** A query string without the empty parameters. */
+export const parametersOf = (parameters) => new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
+
 /** The address of a view of this page. */
 export function href(view, name, parameters = {}) {
-  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
+  const query = parametersOf(parameters);
   return `#/${view}${name == null ? "" : `/${encodeURIComponent(name)}`}${query && `?${query}`}`;
 }
 

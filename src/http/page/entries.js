@@ -8,9 +8,9 @@ const OPEN_BYTES = 64 << 10;
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"\s*:?|[{[]\s*[}\]]|[{}[\],]|[^\s{}[\],"]+/g;
 
 export const fromBase64 = (text) => Uint8Array.from(atob(text), (letter) => letter.charCodeAt(0));
-export const toBase64 = (bytes) => btoa(String.fromCharCode(...bytes));
+export const toBase64 = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 export const fromText = (text) => new TextEncoder().encode(text);
-const toText = (bytes) => new TextDecoder().decode(bytes);
+export const toText = (bytes) => new TextDecoder().decode(bytes);
 const toHex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
 
 /** The beginning of some bytes, for one line. Null and empty differ, as they do in the log. */
@@ -38,7 +38,7 @@ function dump(bytes) {
 }
 
 /** Indents JSON token by token, because parsing it would round long numbers. Other text is returned unchanged. */
-function indented(text) {
+export function indented(text, mark = h) {
   try {
     JSON.parse(text);
   } catch {
@@ -50,8 +50,8 @@ function indented(text) {
     if (token === "{" || token === "[") return depth++, token + newLine();
     if (token === "}" || token === "]") return depth--, newLine() + token;
     if (token === ",") return token + newLine();
-    if (token.endsWith(":")) return h("span.json-name", `${token} `);
-    return token.startsWith('"') ? h("span.json-text", token.trim()) : token;
+    if (token.endsWith(":")) return mark("span.json-name", `${token} `);
+    return token.startsWith('"') ? mark("span.json-text", token.trim()) : token;
   });
 }
 
@@ -62,10 +62,11 @@ export function entry(cells, contents, buttons) {
   return element;
 }
 
+/** `text` is called on each click. */
 export function copyButton(label, text) {
   const button = h("button", { type: "button", "aria-live": "polite" }, label);
   button.onclick = async () => {
-    button.textContent = (await copy(text)) ? "Copied" : "The browser blocked copying";
+    button.textContent = (await copy(text())) ? "Copied" : "The browser blocked copying";
     setTimeout(() => (button.textContent = label), 1500);
   };
   return button;
@@ -73,10 +74,16 @@ export function copyButton(label, text) {
 
 /** Copies the complete value, even if the row truncates it. The clipboard takes text, so binary data is copied as `base64`. */
 export function copyValueButton(bytes, base64) {
+  const text = exactText(bytes);
+  return copyButton(text == null ? "Copy value as base64" : "Copy value", () => text ?? base64);
+}
+
+/** Null unless the bytes are UTF-8. */
+export function exactText(bytes) {
   try {
-    return copyButton("Copy value", new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes));
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
   } catch {
-    return copyButton("Copy value as base64", base64);
+    return null;
   }
 }
 
@@ -118,7 +125,9 @@ export function controls(view, name, parameters, fields, ...others) {
   form.onsubmit = (event) => {
     event.preventDefault();
     const { live, ...asked } = Object.fromEntries(new FormData(form));
+    const before = location.hash;
     location.hash = href(view, name, { ...asked, paused: !live && "1" });
+    if (location.hash === before) dispatchEvent(new Event("hashchange"));
   };
   form.onchange = ({ target }) => target.type !== "text" && form.requestSubmit();
   return form;

@@ -1,8 +1,11 @@
 // The key view. It reads through etcd's JSON API, and reloads only when the revision changes.
 
+import { putKey } from "./actions.js";
 import { ask } from "./connection.js";
+import { actionButton } from "./dialog.js";
 import { card, counted, h, href, number, patch, remark, sentence, size } from "./dom.js";
-import { arrange, brief, choice, controls, copyValueButton, entry, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
+import { arrange, brief, choice, controls, copyValueButton, entry, exactText, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
+import { changes } from "./loaded.js";
 
 const KEYS_MAX = 200;
 // The node sorts the whole range for each reload in the order of changes.
@@ -17,7 +20,7 @@ export function keysView(_, parameters) {
   const order = parameters.order === "newest" && { sort_order: "DESCEND", sort_target: "MOD" };
   const read = async (more) => (await ask("v3/kv/range", { method: "POST", body: JSON.stringify({ ...range, ...more }) })).json();
   let isLive = !parameters.paused && !parameters.revision;
-  let revision, isAsking, lines = new Map();
+  let revision, isAsking, seen = changes, lines = new Map();
 
   async function refresh() {
     if (revision && (await read({ count_only: true })).header.revision === revision) return;
@@ -32,10 +35,11 @@ export function keysView(_, parameters) {
 
   async function show({ keys, keys_size: use }) {
     patch(quota, use && remark(`All keys use ${size(use.live_bytes)} of their quota of ${size(use.quota_bytes)}.`));
-    // The first key request creates the internal topic, and this page must not change anything.
+    // The first key request creates the internal topic, and looking must not change anything.
     if (!keys.exist) return patch(foot, remark(sentence("There are no keys yet. Create one with `balsa kv put KEY VALUE`.")));
-    if (isAsking || (revision && !isLive)) return;
-    const holds = isHeld(list);
+    if (isAsking || (revision && !isLive && seen === changes)) return;
+    const holds = isHeld(list) && seen === changes;
+    seen = changes;
     isAsking = true;
     try {
       if (!holds) await refresh();
@@ -52,7 +56,7 @@ export function keysView(_, parameters) {
   const fields = [["Prefix", "prefix", "all keys"], ["At revision", "revision", "now"]];
   const form = controls("keys", null, parameters, fields, choice("Order", "order", parameters, [["", "by key"], ["newest", "last changed"]]));
   const columns = h("div.columns", ["Key", "Revision", "Version", "Value"].map((title) => h("span", title)));
-  return { title: "Keys", elements: [h("div.keys", card("Keys", state, form, columns, list, foot, quota))], show };
+  return { title: "Keys", elements: [h("div.keys", card("Keys", [state, actionButton("Create key", putKey)], form, columns, list, foot, quota))], show };
 }
 
 function line(kv, as, isFresh) {
@@ -60,7 +64,11 @@ function line(kv, as, isFresh) {
   const lease = kv.lease ? `, attached to lease ${BigInt(kv.lease).toString(16)}` : "";
   const about = () => h("span.dim", whole(key, "text"), `\ncreated at revision ${kv.create_revision}${lease}\n`);
   const cells = [brief(key), h("span.dim", kv.mod_revision), h("span.dim", kv.version), brief(value, as)];
-  const element = entry(cells, () => [about(), whole(value, as)], () => copyValueButton(value, kv.value));
+  const old = () => ({ ...kv, key: exactText(key), value: exactText(value) });
+  // A text area would replace carriage returns.
+  const isEditable = ({ key, value }) => key != null && value != null && !value.includes("\r");
+  const edit = () => (isEditable(old()) ? actionButton("Edit", () => putKey(old())) : h("span.dim.change", sentence("Use `balsa kv put` for binary data or carriage returns.")));
+  const element = entry(cells, () => [about(), whole(value, as)], () => [copyValueButton(value, kv.value), edit()]);
   element.classList.toggle("fresh", isFresh);
   return element;
 }

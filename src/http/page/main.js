@@ -1,17 +1,20 @@
 // The entry point: routes the URL to a view, connects the event stream, and shows the health banner.
 //
 // A view is `{title, elements, query, show(look), hear(event, data, id)}`. `query` holds the stream's parameters, `show`
-// gets each cluster update, and `hear` all other events.
+// gets each cluster update, and `hear` all other events. A view that changes its query dispatches `reconnect`.
 
+import { accessView } from "./access.js";
 import { clusterView } from "./cluster.js";
 import { follow, logIn, token } from "./connection.js";
 import { clock, counted, h, patch, sentence, sum } from "./dom.js";
 import { groupView } from "./group.js";
 import { forget, remember } from "./history.js";
 import { keysView } from "./keys.js";
+import { schemasView } from "./schemas.js";
 import { topicView } from "./topic.js";
+import { transactionsView } from "./transactions.js";
 
-const VIEWS = new Map([["topics", topicView], ["groups", groupView], ["keys", keysView]]);
+const VIEWS = new Map(Object.entries({ topics: topicView, groups: groupView, keys: keysView, schemas: schemasView, transactions: transactionsView, access: accessView }));
 /** The delay before reading records again after a transient error. */
 const REREAD_MS = 3000;
 
@@ -20,7 +23,10 @@ const [main, healthBanner, source, user, login, loginNote] = ["main", "#health",
 );
 let view, look, hangUp, reread;
 
+const closeDialog = () => document.querySelector("dialog")?.close();
+
 function route() {
+  closeDialog();
   const [, kind = "", name = "", query] = location.hash.match(/^#\/([^/?]*)\/?([^?]*)\??(.*)/) ?? [];
   const focused = main.contains(document.activeElement) && document.activeElement;
   const before = view?.title;
@@ -28,9 +34,9 @@ function route() {
   main.replaceChildren(...view.elements);
   if (before && before !== view.title) scrollTo(0, 0);
   if (focused) ((focused.name && main.querySelector(`[name=${focused.name}]`)) || main).focus({ preventScroll: true });
-  for (const [id, isCurrent] of [["to-keys", kind === "keys"], ["to-cluster", kind !== "keys"]]) {
-    document.getElementById(id).ariaCurrent = isCurrent ? "page" : null;
-  }
+  const tabs = [...document.querySelectorAll("nav a")];
+  const current = tabs.find((tab) => tab.hash === `#/${kind}`) ?? tabs[0];
+  for (const tab of tabs) tab.ariaCurrent = tab === current ? "page" : null;
   if (look) view.show({ ...look, partitions: [] });
   connect();
 }
@@ -52,6 +58,8 @@ function hear(event, data, id) {
   main.hidden = false;
   main.classList.remove("old");
   patch(source, `cluster ${look.cluster.slice(0, 8)}, as node ${look.node} sees it`);
+  document.body.classList.toggle("read-only", !!look.read_only);
+  patch(document.querySelector("footer"), look.read_only && sentence(`This page is read-only: ${look.read_only}.`));
   user.hidden = !look.has_rights;
   user.disabled = !!look.user && !token.get();
   patch(user, user.disabled ? look.user : look.user ? `Log out ${look.user}` : "Log in");
@@ -97,6 +105,7 @@ function lose(error) {
 function askWho(why) {
   token.forget();
   look = null;
+  closeDialog();
   for (const element of [main, healthBanner, source]) element.replaceChildren();
   main.hidden = user.hidden = true;
   document.title = "Log in · Balsa";
@@ -132,11 +141,12 @@ user.onclick = () => {
 
 document.onkeydown = (event) => {
   const field = main.querySelector("input");
-  if (event.key !== "/" || event.target.matches("input") || !field) return;
+  if (event.key !== "/" || event.target.closest("input, dialog") || !field) return;
   event.preventDefault();
   field.focus();
 };
 
 document.onvisibilitychange = connect;
+addEventListener("reconnect", connect);
 onhashchange = route;
 route();

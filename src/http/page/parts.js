@@ -87,7 +87,7 @@ export function lagsTable(lags) {
     ["Group", (lag) => [link("groups", lag.group), lag.is_share && h("span.dim", " share group")], "long"],
     ["Topic", (lag) => link("topics", lag.topic), "long"],
     ["Members", (lag) => number(lag.members), "number.wide"],
-    ["Lag", (lag) => [number(lag.records), silent(lag)], "number"],
+    ["Lag in offsets", (lag) => [number(lag.records), silent(lag)], "number"],
     ["Trend", trend, "wide"],
   ]);
 }

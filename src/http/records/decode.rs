@@ -1,19 +1,22 @@
 //! Decodes the keys and values of a stream that have a schema, with the permissions of the stream's user.
 //!
-//! A failure never closes the stream: the record still has its bytes, and the web page must work without a majority.
+//! A failure closes only a search: the record still has its bytes, and the web page must work without a majority.
 
+use crate::streams::is_passing;
 use balsa_batch::Record;
 use balsa_common::background;
 use balsa_registry::schema_by_id;
-use balsa_schema::{check_limit, find_schema, schema_headers, SchemaName};
+use balsa_schema::{check_limit, find_schema, schema_headers, Schema, SchemaName};
 use balsa_server::service::schemas::state::Registry;
 use balsa_server::service::Service;
 use bytes::Bytes;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{timeout, Instant};
+use tonic::Status;
 
 /// A few bytes can decode to a long text, which the stream keeps until its client reads it.
 const JSON_BYTES_MAX: usize = 1 << 20;
@@ -50,63 +53,84 @@ enum Decoded {
     },
 }
 
+/// A key or value with its schema.
+pub(super) struct Encoded {
+    schema_id: u32,
+    pub schema: Arc<Schema>,
+    pub payload: Vec<u8>,
+}
+
+/// `None` if the part names no schema that is registered. An error has the schema's id, if that is known.
+type Lookup = Option<Result<Encoded, (Option<u32>, Status)>>;
+
 pub(super) struct Decoder {
     service: Service,
     /// Read once per fetch. Big-endian numbers look like schema ids, and each unknown id would cost a linearizable read.
-    registry: Option<Result<Arc<Registry>, String>>,
+    registry: Option<Result<Arc<Registry>, Status>>,
+    /// Also kept for one fetch, so that a lost permission takes effect.
+    schemas: BTreeMap<u32, Result<Arc<Schema>, Status>>,
     retry_at: Instant,
 }
 
 impl Decoder {
     pub fn new(service: Service) -> Decoder {
-        Decoder { service, registry: None, retry_at: Instant::now() }
+        Decoder { service, registry: None, schemas: BTreeMap::new(), retry_at: Instant::now() }
     }
 
     /// The next fetch may contain records with newer schemas.
     pub fn finish_fetch(&mut self) {
         self.registry = None;
+        self.schemas.clear();
     }
 
     pub async fn decode(&mut self, record: &Record) -> DecodedFields {
-        let [of_key, of_value] = schema_headers(record.headers.clone().map(|header| (header.key, header.value)));
-        let decoded_key = self.decode_part(of_key, record.key.as_ref()).await;
-        DecodedFields { decoded_key, decoded_value: self.decode_part(of_value, record.value.as_ref()).await }
+        let [key, value] = self.look_up(record).await;
+        DecodedFields { decoded_key: decode_part(key).await, decoded_value: decode_part(value).await }
     }
 
-    /// `None` if it names no schema that is registered.
-    async fn decode_part(&mut self, header: Option<Bytes>, bytes: Option<&Bytes>) -> Option<Decoded> {
+    /// The key and the value, unless they are displayed as they are stored.
+    pub async fn schemas_to_search(&mut self, record: &Record) -> Result<[Option<Encoded>; 2], Status> {
+        let lookups = self.look_up(record).await;
+        // Not for keys, because big-endian numbers resemble schema ids.
+        if let [_, Some(Err((_, status)))] = &lookups {
+            if status.code() == tonic::Code::PermissionDenied {
+                return Err(status.clone());
+            }
+        }
+        let [key, value] = lookups.map(|lookup| match lookup {
+            Some(Err((_, status))) if is_passing(&status) => Err(status),
+            lookup => Ok(lookup.and_then(Result::ok)),
+        });
+        Ok([key?, value?])
+    }
+
+    async fn look_up(&mut self, record: &Record) -> [Lookup; 2] {
+        let [of_key, of_value] = schema_headers(record.headers.clone().map(|header| (header.key, header.value)));
+        [self.look_up_part(of_key, record.key.as_ref()).await, self.look_up_part(of_value, record.value.as_ref()).await]
+    }
+
+    async fn look_up_part(&mut self, header: Option<Bytes>, bytes: Option<&Bytes>) -> Lookup {
         let (name, payload) = find_schema(header.as_deref(), bytes?)?;
         let given_id = if let SchemaName::Id(id) = name { Some(id) } else { None };
         let registry = match self.registry().await {
             Ok(registry) => registry,
-            Err(error) => return Some(Decoded::Failed { schema_id: given_id, error }),
+            Err(status) => return Some(Err((given_id, status))),
         };
         let is_registered = |id: &u32| registry.definition(*id).is_some();
-        let id = match name {
+        let schema_id = match name {
             SchemaName::Id(id) => Some(id).filter(is_registered)?,
             SchemaName::Guid(guid) => registry.ids_with_guid(guid).filter(is_registered).last()?,
         };
-        let decoded = self.decode_payload(id, payload.into_owned()).await;
-        Some(decoded.unwrap_or_else(|error| Decoded::Failed { schema_id: Some(id), error }))
+        if !self.schemas.contains_key(&schema_id) {
+            let service = self.service.clone();
+            let schema = self.ask(async move { schema_by_id(&service, schema_id).await }).await;
+            self.schemas.insert(schema_id, schema);
+        }
+        let schema = self.schemas[&schema_id].clone().map_err(|status| (Some(schema_id), status));
+        Some(schema.map(|schema| Encoded { schema_id, schema, payload: payload.into_owned() }))
     }
 
-    async fn decode_payload(&mut self, schema_id: u32, payload: Vec<u8>) -> Result<Decoded, String> {
-        let service = self.service.clone();
-        let schema = self.ask(async move { schema_by_id(&service, schema_id).await }).await?;
-        let decoding = background::result_of(async move {
-            let balsa_schema::Decoded { json, message, other_message } = schema.decode(&payload)?;
-            let doubt =
-                message.zip(other_message).map(|(message, other)| format!("shown as {message}, but it may be {other}"));
-            check_limit("the size of the JSON in bytes", json.len(), JSON_BYTES_MAX).map(|()| Decoded::Json {
-                schema_id,
-                json,
-                doubt,
-            })
-        });
-        decoding.await.ok_or("decoding was aborted")?.map_err(|violation| violation.to_string())
-    }
-
-    async fn registry(&mut self) -> Result<Arc<Registry>, String> {
+    async fn registry(&mut self) -> Result<Arc<Registry>, Status> {
         if let Some(known) = &self.registry {
             return known.clone();
         }
@@ -115,18 +139,38 @@ impl Decoder {
         self.registry.insert(snapshot.map(|snapshot| snapshot.registry)).clone()
     }
 
-    async fn ask<T: Send + 'static, E: ToString + Send + 'static>(
+    async fn ask<T: Send + 'static, E: Into<Status> + Send + 'static>(
         &mut self,
         request: impl Future<Output = Result<T, E>> + Send + 'static,
-    ) -> Result<T, String> {
+    ) -> Result<T, Status> {
         if Instant::now() < self.retry_at {
-            return Err(UNAVAILABLE.into());
+            return Err(Status::unavailable(UNAVAILABLE));
         }
         // In its own task, a large registry continues to load after the timeout.
         let Ok(Ok(response)) = timeout(REGISTRY_TIMEOUT, tokio::spawn(request)).await else {
             self.retry_at = Instant::now() + REGISTRY_BACKOFF;
-            return Err(UNAVAILABLE.into());
+            return Err(Status::unavailable(UNAVAILABLE));
         };
-        response.map_err(|error| error.to_string())
+        response.map_err(Into::into)
     }
+}
+
+async fn decode_part(lookup: Lookup) -> Option<Decoded> {
+    let Encoded { schema_id, schema, payload } = match lookup? {
+        Ok(encoded) => encoded,
+        Err((schema_id, status)) => return Some(Decoded::Failed { schema_id, error: status.message().into() }),
+    };
+    let decoding = background::result_of(async move {
+        let balsa_schema::Decoded { json, message, other_message } = schema.decode(&payload)?;
+        let doubt =
+            message.zip(other_message).map(|(message, other)| format!("shown as {message}, but it may be {other}"));
+        check_limit("the size of the JSON in bytes", json.len(), JSON_BYTES_MAX).map(|()| Decoded::Json {
+            schema_id,
+            json,
+            doubt,
+        })
+    });
+    let decoded =
+        decoding.await.map_or(Err("decoding was aborted".into()), |it| it.map_err(|violation| violation.to_string()));
+    Some(decoded.unwrap_or_else(|error| Decoded::Failed { schema_id: Some(schema_id), error }))
 }

@@ -1,12 +1,13 @@
 //! `GET /topics/NAME/records`: a topic as server-sent events or JSON lines, in the format of `balsa read -o json`.
 //!
 //! `wanted` parses the request, `spans` finds each partition's offset range, `reader` iterates over the ranges, and
-//! `partition` fetches from a replica. `decode` applies schemas on request.
+//! `partition` fetches from a replica. `decode` applies schemas on request, and `search` filters.
 
 mod decode;
 mod mark;
 mod partition;
 mod reader;
+mod search;
 mod spans;
 mod wanted;
 
@@ -21,6 +22,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use balsa_common::access::{Kind, Operation};
 use balsa_server::service::Service;
+use serde_json::{json, Value};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -36,4 +38,14 @@ async fn begin(shared: &Arc<Shared>, topic: String, head: &Parts, format: Format
     let reader = Reader::open(&service, &topic, wanted).await?;
     let permit = move |service: &Service| service.access().permit(Operation::Read, Kind::Topic, &topic);
     Ok(slot.stream(service, format, permit, |sink| async move { reader.run(&sink).await }))
+}
+
+/// The offset at which a stream with these parameters would start in each partition. JavaScript would round a number.
+pub(super) async fn offsets_at(service: &Service, topic: &str, query: Query, head: &Parts) -> Result<Value, Status> {
+    let partitions = partition::Partitions::of(service, topic).await?;
+    let spans = spans::find(&partitions, &Wanted::of(query, head, Format::Lines)?).await?;
+    Ok(spans
+        .iter()
+        .map(|span| json!({"topic": topic, "partition": span.partition, "offset": span.next.to_string()}))
+        .collect())
 }

@@ -8,19 +8,22 @@
 use super::decode::{DecodedFields, Decoder};
 use super::mark::{Hashes, Mark};
 use super::partition::{Found, Partitions};
+use super::search;
 use super::spans::{self, Span};
 use super::wanted::{Pick, Wanted};
 use crate::streams::{event, is_passing, Format, Sink};
-use balsa_batch as batch;
+use balsa_batch::{self as batch, Record};
 use balsa_client::json_record::JsonRecord;
-use balsa_common::ids::Offset;
+use balsa_common::ids::{Offset, TimestampMs};
 use balsa_server::service::Service;
+use balsa_storage::segments::ReadBatch;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::fmt::Write;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
 use tonic::{Code, Status};
@@ -43,6 +46,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A stream that skips sends about so many records between two pauses, of so many partitions.
 const GLANCE_RECORDS: usize = 100;
 const GLANCE_PARTITIONS: usize = 20;
+/// The number of records that are searched together.
+const SEARCHED_AT_ONCE: usize = 512;
 
 #[derive(Serialize)]
 struct DecodedRecord<'a> {
@@ -199,7 +204,7 @@ impl Reader {
         let Span { partition, group, next: before, .. } = self.spans[place];
         let fetched = self.fetch(place, newest).await;
         let (tail, failure) = match self.partitions.hold_group(partition, group).await.and(fetched) {
-            Ok(found) => (self.write(place, found, sink).await, None),
+            Ok(found) => (self.write(place, found, sink).await?, None),
             Err(status) if is_passing(&status) => (before, Some(status)),
             Err(status) => return Err(status),
         };
@@ -247,20 +252,24 @@ impl Reader {
     }
 
     /// Returns the tail.
-    async fn write(&mut self, place: usize, found: Found, sink: &Sink) -> Offset {
-        let Span { partition, end, .. } = self.spans[place];
+    async fn write(&mut self, place: usize, found: Found, sink: &Sink) -> Result<Offset, Status> {
+        let Span { partition, next, end, .. } = self.spans[place];
         let end = if self.follows() { Offset(u64::MAX) } else { end };
-        for read in found.batches {
-            for record in batch::records(&read.batch) {
+        let mut unread = records_within(found.batches, next..end);
+        loop {
+            let (records, stamps): (Vec<Record>, Vec<Stamp>) = unread.by_ref().take(SEARCHED_AT_ONCE).unzip();
+            let matches = match &self.wanted.filter {
+                _ if records.is_empty() => break,
+                Some(filter) => search::matches(filter, &mut self.decoder, &records).await?,
+                None => vec![true; records.len()],
+            };
+            for ((record, (timestamp, hash)), is_match) in records.into_iter().zip(stamps).zip(matches) {
                 let span = &mut self.spans[place];
-                if !(span.next..end).contains(&record.offset) {
-                    continue;
-                }
-                (span.next, span.hash) = (record.offset.plus(1), Some(read.hash));
+                (span.next, span.hash) = (record.offset.plus(1), Some(hash));
                 (span.may_start_later, self.has_moved) = (false, true);
-                if self.wanted.matches(record.key.as_deref(), record.value.as_deref()) {
+                if is_match && self.wanted.matches(record.key.as_deref(), record.value.as_deref()) {
                     let topic = self.partitions.topic.clone();
-                    let json = JsonRecord::of(&topic, partition, read.timestamp, &record);
+                    let json = JsonRecord::of(&topic, partition, timestamp, &record);
                     if self.wanted.decodes {
                         let decoded = self.decoder.decode(&record).await;
                         self.push(&DecodedRecord { record: json, decoded });
@@ -279,7 +288,7 @@ impl Reader {
             // The rest is a gap, and the stream's end may be inside it.
             (span.next, span.hash, self.has_moved) = (covered, None, true);
         }
-        found.tail
+        Ok(found.tail)
     }
 
     fn push(&mut self, record: &impl Serialize) {
@@ -327,6 +336,14 @@ impl Reader {
             sink.send(std::mem::take(&mut self.chunk)).await;
         }
     }
+}
+
+/// The log time and hash of a record's batch.
+type Stamp = (TimestampMs, u64);
+
+fn records_within(batches: Vec<ReadBatch>, offsets: Range<Offset>) -> impl Iterator<Item = (Record, Stamp)> + Send {
+    let of_batch = |read: ReadBatch| batch::records(&read.batch).zip(std::iter::repeat((read.timestamp, read.hash)));
+    batches.into_iter().flat_map(of_batch).filter(move |(record, _)| offsets.contains(&record.offset))
 }
 
 #[cfg(test)]

@@ -162,13 +162,14 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         topic_defaults: TopicDefaults { create_topics: None, topic_partitions: None },
         one_address: false,
         origins: Vec::new(),
+        read_only_page: false,
         tls: None,
     };
     assert_eq!(read_with(""), Ok(defaults.clone()));
     let all = read_with(
         "log_level = 'warning'\nlog_format = 'json'\ntick_ms = 50\nelection_ticks = 20\nreserve_bytes = 0\n\
          segment_bytes = 5000000\nlevel_max = 2\ncreate_topics = false\ntopic_partitions = 12\none_address = true\n\
-         origins = ['https://a.example', 'http://b:3000']\nthreads = 6",
+         origins = ['https://a.example', 'http://b:3000']\nread_only_page = true\nthreads = 6",
     );
     let set = NodeConfig {
         log_level: slog::Level::Warning,
@@ -181,6 +182,7 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         level_max: Level(2),
         topic_defaults: TopicDefaults { create_topics: Some(false), topic_partitions: Some(12) },
         one_address: true,
+        read_only_page: true,
         origins: vec!["https://a.example".into(), "http://b:3000".into()],
         ..defaults
     };

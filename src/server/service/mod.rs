@@ -49,7 +49,7 @@ mod verify;
 pub use access::{table, AccessChanged, AccessControl, Scram, Unproven};
 pub use appends::{
     Acknowledgement, AppendRequest, Appends, BatchRange, ClientGone, NumberedAppend, NumberedOutcome, OpenedSession,
-    PlainRecord, SessionPosition,
+    PlainRecord, PreparedBatch, SessionPosition,
 };
 pub use backups::Backups;
 pub use error::{Cause, ServiceError};
@@ -61,6 +61,7 @@ pub use monitoring::{
     TopicFigures, TopicHere, TopicPlacement,
 };
 pub use nodes::{Election, Nodes, Quorum, QuorumMember, Reassignment};
+pub use queues::DEAD_LETTER_PREFIX;
 pub use quotas::{QuotaShare, Quotas};
 pub use reads::{Found, Position, ReadAnswer, ReadRequest, ReadRoutes, Reads, CONFIRMATIONS_AT_ONCE};
 pub use recovery::{Recovery, RecoveryPlan};

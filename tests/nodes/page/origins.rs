@@ -86,3 +86,34 @@ async fn a_node_beyond_loopback_answers_by_any_name() {
     assert_eq!(status_of(address, head), 200);
     assert_eq!(status_of(address, &format!("{head}origin: http://other.example.org\r\n")), 403);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_page_with_a_known_name_changes_a_node_that_listens_on_all_addresses() {
+    let mut cluster =
+        Cluster::laid_out_with("page-rebinding", 1, &format!("origins = [{NAMED:?}]\ninsecure_beyond_loopback = true"));
+    let (address, config) = (cluster.nodes[0].client, cluster.nodes[0].config.clone());
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(config, text.replacen(&address.to_string(), &format!("0.0.0.0:{}", address.port()), 1)).unwrap();
+    cluster.nodes[0].start();
+    cluster.wait_until_up().await;
+    run(&cluster, "topic create t", "");
+    assert_eq!(status_of(address, "GET /healthz HTTP/1.1\r\nhost: rebound.example\r\n"), 200, "any name may read");
+    for (host, origin, status) in [
+        ("rebound.example", Some("http://rebound.example"), 403),
+        ("127.0.0.1.example", Some("http://127.0.0.1.example"), 403),
+        ("localhost", Some("http://foreign.example"), 403),
+        ("localhost", Some("null"), 403),
+        ("10.0.0.7:7400", Some("http://10.0.0.7:7400"), 200),
+        ("behind-a-proxy", Some(NAMED), 200),
+        ("of-a-program.example", None, 200),
+    ] {
+        for path in ["/topics/t/records", "/console/AlterTopic"] {
+            let origin = origin.map(|origin| format!("origin: {origin}\r\n")).unwrap_or_default();
+            let body = r#"{"name": "t", "partitions": 1}"#;
+            let head =
+                format!("POST {path} HTTP/1.1\r\nhost: {host}\r\n{origin}content-length: {}\r\n", body.len() + 2);
+            assert_eq!(status_of(address, &format!("{head}\r\n{body}")), status, "{head}");
+        }
+    }
+    assert_eq!(http::post(address, "/console/DeleteTopic", r#"{"name": "t"}"#).0, 404);
+}

@@ -1,5 +1,6 @@
 //! Work queues on real nodes.
 
 mod api;
+mod requeue;
 mod status;
 mod work;

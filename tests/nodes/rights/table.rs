@@ -176,7 +176,7 @@ fn to_markdown() -> String {
                 "/balsa" => columns[1].push(call),
                 "/etcdserverpb" | "/v3lockpb" | "/v3electionpb" => columns[2].push(call),
                 "/grpc" => columns[3].push(if request.contains("health") { "Health" } else { "ServerReflection" }),
-                path if path.starts_with('/') => columns[3].push(request),
+                path if path.contains('/') => columns[3].push(request),
                 _ => columns[0].push(request),
             }
         }

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 
 /// Would show as an element, and leave a trace, if it were taken for HTML.
-fn markup(what: &str) -> String {
+pub fn markup(what: &str) -> String {
     format!("<img src=x class=planted onerror=window.planted=1>{what}</td><script>window.planted=1</script>")
 }
 
-fn nothing_was_planted(browser: &mut Browser) {
+pub fn nothing_was_planted(browser: &mut Browser) {
     assert_eq!(browser.value("!window.planted && !document.querySelector('.planted')"), true);
 }
 
@@ -127,7 +127,7 @@ async fn records_keys_and_names_are_looked_through_by_keyboard_and_stay_text() {
     browser.shows(&["record-0.", "oldest first", "Later"]);
     browser.press("Tab");
     browser.write(&key, "Enter");
-    assert!(!browser.shows(&["Searched 151 of 151 records", &inner]).contains("record-"));
+    assert!(!browser.shows(&["Searched 151 of 151 offsets", &inner]).contains("record-"));
     browser.value("document.querySelector('summary').focus()");
     browser.press("Enter");
     browser.shows(&[r#""id": 12345678901234567890,"#, &format!("header {header}: {header}")]);
@@ -142,7 +142,7 @@ async fn records_keys_and_names_are_looked_through_by_keyboard_and_stay_text() {
     browser.press("Enter");
     browser.wait_until(&format!("navigator.clipboard.readText().then((text) => JSON.parse(text).key === {key:?})"));
     browser.go(&format!("{page}#/topics/t?contains=ord-14"));
-    assert!(!browser.shows(&["151 records: 11 found", "record-14.", "record-149."]).contains("record-13"));
+    assert!(!browser.shows(&["151 offsets: 11 found", "record-14.", "record-149."]).contains("record-13"));
     browser.go(&format!("{page}#/topics/t?as=bytes"));
     browser.shows(&["3c 69 6d 67"]);
 

@@ -1,5 +1,6 @@
 //! The page in Chromium.
 
 mod browser;
+mod console;
 mod heavy;
 mod in_browser;

@@ -144,7 +144,7 @@ impl Appends<'_> {
     }
 
     /// Has a command agreed on and applied by the partition.
-    async fn acknowledged(self, target: &Target, command: Bytes) -> Result<Acknowledgement, ServiceError> {
+    pub(super) async fn acknowledged(self, target: &Target, command: Bytes) -> Result<Acknowledgement, ServiceError> {
         let receipt = self.receipt(target, self.router.propose(target.group(), command).await)?;
         Ok(Acknowledgement { receipt, leader: self.service.leader(target) })
     }

@@ -2,17 +2,20 @@
 //!
 //! - `append`: one batch, a fencing token or a trim; `stream`: pipelined batches; `records`: plain records.
 //! - `produce`: batches from Kafka-style producers, and their ids; `sessions`: Balsa's own producers.
+//! - `idempotent`: batches that a key deduplicates.
 //!
 //! [`Appends`] owns the unused producer ids and each partition's bytes in flight, and proposes to partitions and the
 //! catalog. It calls these capabilities: `access`, `memory`, `topics`.
 
 mod append;
+mod idempotent;
 mod produce;
 mod records;
 mod sessions;
 mod stream;
 
 pub use append::{Acknowledgement, AppendRequest};
+pub use idempotent::PreparedBatch;
 pub use records::{PlainRecord, SessionPosition};
 pub use sessions::OpenedSession;
 pub use stream::{BatchRange, ClientGone, NumberedAppend, NumberedOutcome};

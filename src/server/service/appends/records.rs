@@ -16,6 +16,7 @@ use bytes::Bytes;
 const SEQUENCES: u64 = 1 << 31;
 
 /// A record to be appended.
+#[derive(Clone)]
 pub struct PlainRecord {
     /// The key; `None` is not the same as an empty one.
     pub key: Option<Bytes>,
@@ -82,7 +83,7 @@ impl ReadAnswer {
 }
 
 /// The batch that holds these records. Those without a time were made now.
-fn batch_of(
+pub(super) fn batch_of(
     records: impl ExactSizeIterator<Item = PlainRecord>,
     session: Option<&SessionPosition>,
     now: TimestampMs,

@@ -73,6 +73,12 @@ impl Monitoring<'_> {
         self.service.internal_partition(TopicKind::Keys).is_some()
     }
 
+    /// The same for the topic of consumer groups and transactions.
+    #[must_use]
+    pub fn has_coordinator(self) -> bool {
+        self.service.internal_partition(TopicKind::Consumers).is_some()
+    }
+
     /// The prefixes of keys that the caller's rights name for reading.
     #[must_use]
     pub fn readable_prefixes(self) -> BTreeSet<String> {

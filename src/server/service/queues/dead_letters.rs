@@ -20,7 +20,7 @@ use slog::warn;
 use std::sync::Arc;
 
 /// The prefix of the headers that Kafka adds.
-const HEADER_PREFIX: &str = "__dlq.errors.";
+pub const DEAD_LETTER_PREFIX: &str = "__dlq.errors.";
 
 struct Letter {
     offset: Offset,
@@ -212,11 +212,11 @@ impl Writer<'_> {
             ("message", message.to_owned()),
         ];
         let context = context.into_iter().chain(letter.reason.as_ref().map(|reason| ("reason", reason.to_string())));
-        let context = Vec::from_iter(context.map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), value)));
+        let context = Vec::from_iter(context.map(|(name, value)| (format!("{DEAD_LETTER_PREFIX}{name}"), value)));
         let original = letter.original.as_ref();
         let own = Vec::from_iter(original.into_iter().flat_map(|record| record.headers.clone()));
         let own = own.iter().map(|header| (header.key_escaped().into_owned(), header.value.as_deref()));
-        let mut headers = Vec::from_iter(own.filter(|(name, _)| !name.starts_with(HEADER_PREFIX)));
+        let mut headers = Vec::from_iter(own.filter(|(name, _)| !name.starts_with(DEAD_LETTER_PREFIX)));
         headers.extend(context.iter().map(|(name, value)| (name.clone(), Some(value.as_bytes()))));
         let headers = Vec::from_iter(headers.iter().map(|(name, value)| (name.as_str(), *value)));
         let (key, value) = (original.and_then(|it| it.key.as_deref()), original.and_then(|it| it.value.as_deref()));

@@ -20,6 +20,7 @@ mod tests;
 mod upkeep;
 
 pub use acquire::{AcquireRequest, Acquired};
+pub use dead_letters::DEAD_LETTER_PREFIX;
 pub use routing::QueueRoute;
 pub use settings::{QueueSettings, QueueStart};
 pub(super) use status::QueueReports;

@@ -175,7 +175,25 @@ fn over_http() -> Vec<Case> {
             (outcome_of_status(status), text)
         })
     };
+    let post = |name: &'static str, path: &'static str, body: Value| {
+        Request::new(name, path.to_owned(), move |caller| {
+            let body = body.clone();
+            async move {
+                let (status, text) = caller.http(path, Some(&body)).await;
+                (outcome_of_status(status), text)
+            }
+        })
+    };
+    let console = |path, body| post("/console/{call}", path, body);
     vec![
+        post("POST /topics/{topic}/records", "/topics/orders/records", json!(1)).needs(&["write topic orders"]),
+        console("/console/TopicSettings?name=orders", json!({})).needs(&["describe-configs topic orders"]),
+        console("/console/GroupSettings?name=billing", json!({})).needs(&["describe-configs group billing"]),
+        console("/console/FindOffsets?name=orders", json!({})).needs(&["read topic orders"]),
+        console("/console/DescribeGroup", json!({"name": GROUP})).needs(&["describe group billing"]),
+        grpc("/balsa.internal.DeadLetters/Requeue", json!({"group": GROUP}))
+            .needs(&["describe-configs group billing", "describe group billing"])
+            .or_fails("not a share group"),
         ask("/topics/{topic}/records", "?first=1").needs(&["read topic orders"]).shows(SECRET),
         Case { needs_a_name: true, ..ask("/token", "").needs(&[]) },
         ask("/overview", "").needs(&[]),

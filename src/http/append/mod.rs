@@ -1,0 +1,262 @@
+//! `POST /topics/NAME/records`: appends one value or many lines, and responds once a majority has them.
+//!
+//! `input` turns the body into records, and `encode` applies schemas. All records are checked before the first is appended.
+//! Those of one partition form one batch; several partitions are not atomic.
+
+mod encode;
+mod input;
+
+use super::body::{discard, receive};
+use super::query::Query;
+use super::Shared;
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::http::header::{HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::request::Parts;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::Json;
+use balsa_batch::BatchError;
+use balsa_client::partition_of_key;
+use balsa_common::access::Operation;
+use balsa_common::background;
+use balsa_common::limits::REQUEST_BYTES_MAX;
+use balsa_registry::RegistryError;
+use balsa_server::arrival::Arrival;
+use balsa_server::rpc::errors::http_status;
+use balsa_server::service::table::judged;
+use balsa_server::service::{Cause, PlainRecord, PreparedBatch, Service, ServiceError};
+use balsa_state::catalog::QuotaKind;
+use balsa_state::partition::IdempotencyKey;
+use encode::Encoder;
+use futures::future::join_all;
+use input::Input;
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use tonic::Status;
+
+const PARAMETERS: &str =
+    "key, partition, format, schema, schema_version, message, key_schema, key_schema_version and key_message";
+/// A larger body is parsed on a background thread, as is any with a schema.
+const INLINE_BYTES_MAX: usize = 16 << 10;
+
+#[derive(Serialize)]
+struct Appended {
+    topic: String,
+    /// In the order of the request.
+    records: Vec<Place>,
+    /// An earlier request had appended them all.
+    repeated: bool,
+}
+
+#[derive(Serialize)]
+struct Place {
+    partition: u32,
+    offset: u64,
+}
+
+/// Decides each record's partition.
+struct Routing {
+    /// The one that the request names.
+    partition: Option<u32>,
+    partitions: u32,
+    /// For records without a key.
+    turn: u64,
+}
+
+#[derive(Default)]
+struct Plan {
+    /// Of each record, with its offset within its batch.
+    places: Vec<Place>,
+    batches: Vec<PreparedBatch>,
+}
+
+#[derive(Debug)]
+struct Failure {
+    status: StatusCode,
+    message: String,
+    may_have_happened: bool,
+}
+
+pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<String>, request: Request) -> Response {
+    let (head, mut body) = request.into_parts();
+    append(&shared, topic, &head, &mut body).await.inspect_err(|_| discard(body)).map(Json).into_response()
+}
+
+async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -> Result<Appended, Failure> {
+    head.extensions.get::<Arrival>().inspect(|arrival| arrival.stay());
+    shared.origins.permit_change(head)?;
+    let service = shared.enter(head, const { judged("POST /topics/{topic}/records") }).await?;
+    let partitions = service.target_for(Operation::Write, &topic, 0).await?.topic_partitions();
+    let mut query = Query::of(&head.uri);
+    let (input, partition) = (Input::of(&mut query, head)?, query.parsed::<u32>("partition", "a number")?);
+    let encoders = [Encoder::of(&service, &mut query, "key_").await?, Encoder::of(&service, &mut query, "").await?];
+    query.finish(PARAMETERS)?;
+    let key = idempotency_key(&service, head)?;
+
+    let body = receive(&service, body, REQUEST_BYTES_MAX).await?;
+    let (body_bytes, has_schema) = (body.bytes.len(), encoders.iter().any(Option::is_some));
+    let parse = move || {
+        let records = input.records(&body.bytes, &encoders)?;
+        let fingerprint = key.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
+        Ok::<_, Failure>((records, fingerprint, body.reservations))
+    };
+    let (records, fingerprint, reservations) = match has_schema || body_bytes > INLINE_BYTES_MAX {
+        true => background::result_of(async move { parse() })
+            .await
+            .ok_or_else(|| Status::internal("parsing was aborted"))?,
+        false => parse(),
+    }?;
+    service.quotas().await_quota_briefly(QuotaKind::Produce, records.iter().map(input::stored_bytes).sum()).await?;
+
+    let turn = key.map_or_else(|| shared.appends.fetch_add(1, Ordering::Relaxed), IdempotencyKey::to_number);
+    let routing = Routing { partition, partitions, turn };
+    // Before the claim, so that a refused request does not use up its key.
+    let mut plan = routing.plan(&service, &topic, &records).await?;
+    if let Some(key) = key {
+        let partitions = claim(&service, &topic, key, fingerprint).await?;
+        if partitions != routing.partitions {
+            plan = Routing { partitions, ..routing }.plan(&service, &topic, &records).await?;
+        }
+    }
+    // A partition may remember a key for longer than its claim lasts, and must not take new records for a retry.
+    let key = key.map(|key| IdempotencyKey::of([&key.0[..], &fingerprint.to_le_bytes()]));
+    drop((records, reservations)); // the batches reserve from the same budget
+    append_all(&service, topic, plan, key).await
+}
+
+/// Users cannot suppress each other's records by using the same key.
+fn idempotency_key(service: &Service, head: &Parts) -> Result<Option<IdempotencyKey>, Failure> {
+    let Some(header) = head.headers.get("idempotency-key").map(HeaderValue::as_bytes) else { return Ok(None) };
+    // The IETF's draft has quotes, and most clients have none.
+    let key = header.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(header);
+    if key.is_empty() {
+        return Err(Failure::invalid("the Idempotency-Key is empty"));
+    }
+    Ok(Some(IdempotencyKey::of([service.access().user().unwrap_or_default().as_bytes(), key])))
+}
+
+/// Covers the body and all that selects partitions. Encoded values are left out: a retry may meet a newer schema.
+fn fingerprint(body: &[u8], partition: Option<u32>, encoders: &[Option<Encoder>], records: &[PlainRecord]) -> u64 {
+    let partition = partition.map_or(-1, i64::from).to_le_bytes();
+    let keys = records.iter().flat_map(|record| record.key.as_deref().map_or([&b""[..]; 2], |key| [b"key", key]));
+    let subjects = encoders.iter().map(|encoder| encoder.as_ref().map_or(&[][..], |it| it.subject.as_bytes()));
+    IdempotencyKey::of([body, &partition].into_iter().chain(subjects).chain(keys)).to_number()
+}
+
+/// Returns the topic's partition count at the key's first use.
+async fn claim(service: &Service, topic: &str, key: IdempotencyKey, fingerprint: u64) -> Result<u32, Failure> {
+    match service.appends().claim_key(topic, key, fingerprint).await {
+        Ok(first) if first.fingerprint == fingerprint => Ok(first.partitions),
+        Ok(_) => {
+            let why = "this Idempotency-Key was already used with another body, partition, record key or schema";
+            Err(Failure::new(StatusCode::UNPROCESSABLE_ENTITY, why))
+        }
+        // A claim appends nothing, even if it took effect.
+        Err(error) if error.may_have_happened() => {
+            Err(Status::unavailable(format!("{topic}/0 did not confirm the Idempotency-Key in time")).into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl Routing {
+    async fn plan(&self, service: &Service, topic: &str, records: &[PlainRecord]) -> Result<Plan, Failure> {
+        let (mut plan, mut shares) = (Plan::default(), BTreeMap::<u32, Vec<PlainRecord>>::new());
+        for record in records {
+            let of_key = || record.key.as_ref().map(|key| partition_of_key(key, self.partitions));
+            let partition = self.partition.or_else(of_key).unwrap_or((self.turn % u64::from(self.partitions)) as u32);
+            let share = shares.entry(partition).or_default();
+            plan.places.push(Place { partition, offset: share.len() as u64 });
+            share.push(record.clone());
+        }
+        for (partition, records) in shares {
+            plan.batches.push(service.appends().prepare(topic, partition, records).await?);
+        }
+        Ok(plan)
+    }
+}
+
+async fn append_all(
+    service: &Service,
+    topic: String,
+    Plan { mut places, batches }: Plan,
+    key: Option<IdempotencyKey>,
+) -> Result<Appended, Failure> {
+    let appends = batches.into_iter().map(|batch| service.appends().append_prepared(batch, key));
+    let (mut receipts, mut errors) = (BTreeMap::new(), Vec::new());
+    for outcome in join_all(appends).await {
+        match outcome {
+            Ok(done) => drop(receipts.insert(done.receipt.partition, done.receipt)),
+            Err(error) => errors.push(error),
+        }
+    }
+    let count = receipts.len() + errors.len();
+    match errors.into_iter().max_by_key(ServiceError::may_have_happened) {
+        Some(error) if receipts.is_empty() => Err(error.into()),
+        Some(error) => Err(Failure {
+            status: StatusCode::GATEWAY_TIMEOUT,
+            message: format!(
+                "{} of {count} partitions have appended their records, but another failed: {error}",
+                receipts.len()
+            ),
+            may_have_happened: true,
+        }),
+        None => {
+            places.iter_mut().for_each(|place| place.offset += receipts[&place.partition].offset.0);
+            Ok(Appended { topic, records: places, repeated: receipts.values().all(|receipt| receipt.repeated) })
+        }
+    }
+}
+
+impl Failure {
+    fn new(status: StatusCode, message: impl Into<String>) -> Failure {
+        Failure { status, message: message.into(), may_have_happened: false }
+    }
+
+    fn invalid(message: impl Into<String>) -> Failure {
+        Failure::new(StatusCode::BAD_REQUEST, message)
+    }
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Failure {
+        Failure::new(http_status(&status), status.message())
+    }
+}
+
+impl From<RegistryError> for Failure {
+    fn from(error: RegistryError) -> Failure {
+        let status = StatusCode::from_u16(error.status()).ok().filter(StatusCode::is_client_error);
+        Failure::new(status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE), error.message)
+    }
+}
+
+impl From<ServiceError> for Failure {
+    fn from(error: ServiceError) -> Failure {
+        match error.cause {
+            Cause::Batch(BatchError::TooLong { .. }) => Failure::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("{error}; see `balsa topic alter --batch-bytes-max`"),
+            ),
+            _ => Failure { may_have_happened: error.may_have_happened(), ..Status::from(error).into() },
+        }
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let outcome = if self.may_have_happened { "may_have_happened" } else { "did_not_happen" };
+        let header = match self.status.as_u16() {
+            401 => Some([(WWW_AUTHENTICATE, "Bearer")]),
+            429 | 503 => Some([(RETRY_AFTER, "1")]),
+            _ => None,
+        };
+        let body =
+            json!({"error": format!("{:.1000}", self.message), "status": self.status.as_u16(), "outcome": outcome});
+        (self.status, header, Json(body)).into_response()
+    }
+}

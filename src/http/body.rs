@@ -1,0 +1,62 @@
+//! Receives a request's body, within limits of size, time and the node's memory.
+
+use axum::body::{Body, HttpBody};
+use balsa_registry::{Code, RegistryError};
+use balsa_server::service::{Reservation, Service};
+use futures::StreamExt;
+use http_body_util::BodyDataStream;
+use std::time::Duration;
+
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A body that counts against the node's memory budget until it is dropped.
+#[derive(Default)]
+pub(super) struct ReservedBody {
+    pub bytes: Vec<u8>,
+    pub reservations: Vec<Reservation>,
+}
+
+impl AsRef<[u8]> for ReservedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Its errors are the registry's, which have an HTTP status.
+pub(super) async fn receive(
+    service: &Service,
+    body: &mut Body,
+    bytes_max: usize,
+) -> Result<ReservedBody, RegistryError> {
+    let received = tokio::time::timeout(BODY_TIMEOUT, receive_chunks(service, body, bytes_max)).await;
+    received.map_err(|_| Code::RequestTimeout.because("the body did not arrive in time"))?
+}
+
+/// Reserves memory as data arrives, so that a client cannot block appends by announcing a body.
+async fn receive_chunks(service: &Service, body: &mut Body, bytes_max: usize) -> Result<ReservedBody, RegistryError> {
+    let too_large = || Code::TooLarge.because(format!("the body exceeds the limit of {bytes_max} bytes"));
+    if HttpBody::size_hint(body).lower() > bytes_max as u64 {
+        return Err(too_large());
+    }
+    let (mut chunks, mut received, mut reserved) = (BodyDataStream::new(body), ReservedBody::default(), 0);
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|error| Code::BadRequest.because(format!("cannot read the body: {error}")))?;
+        let needed = received.bytes.len() + chunk.len();
+        if needed > bytes_max {
+            return Err(too_large());
+        }
+        if needed > reserved {
+            received.reservations.push(service.memory().room_for(needed.next_power_of_two() - reserved).await?);
+            reserved = needed.next_power_of_two();
+        }
+        received.bytes.extend_from_slice(&chunk);
+    }
+    Ok(received)
+}
+
+/// Reads the rest of a refused body for a moment. Many clients see the response only if they can finish sending.
+pub(super) fn discard(body: Body) {
+    let chunks = body.into_data_stream().all(|chunk| std::future::ready(chunk.is_ok()));
+    tokio::spawn(tokio::time::timeout(DISCARD_TIMEOUT, chunks));
+}

@@ -1,0 +1,84 @@
+//! `POST /console/CALL`: the web page's questions and actions, in JSON. They are internal, and may change in any version.
+//!
+//! Most are calls of the gRPC API (`gateway`), so they are authorized, forwarded and audited like those of any client.
+
+mod gateway;
+
+pub(super) use gateway::Gateway;
+
+use super::body::receive;
+use super::query::Query;
+use super::records::offsets_at;
+use super::streams::Format;
+use super::Shared;
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use axum::Extension;
+use balsa_common::access::Operation;
+use balsa_server::arrival::Arrival;
+use balsa_server::service::Service;
+use balsa_state::catalog::{GROUP_SETTINGS, TOPIC_SETTINGS};
+use serde_json::{json, Value};
+use std::sync::Arc;
+use tonic::Status;
+
+/// Enough for the offsets of a topic with the most partitions and a long name.
+const BODY_BYTES_MAX: usize = 2 << 20;
+
+pub(super) async fn answer(
+    State(shared): State<Arc<Shared>>,
+    Extension(gateway): Extension<Gateway>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Response {
+    let (head, body) = request.into_parts();
+    match call(&shared, gateway, &name, &head, body).await {
+        Ok(json) => ([(CONTENT_TYPE, "application/json")], json).into_response(),
+        Err(status) => Format::Lines.refusal(&status),
+    }
+}
+
+async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut body: Body) -> Result<Vec<u8>, Status> {
+    let service = shared.enter(head, "/console/{call}").await?;
+    head.extensions.get::<Arrival>().inspect(|arrival| arrival.stay());
+    let mut query = Query::of(&head.uri);
+    let subject = query.text("name").unwrap_or_default();
+    let answer = match name {
+        "TopicSettings" => topic_settings(&service, &subject).await?,
+        "GroupSettings" => group_settings(&service, &subject).await?,
+        "FindOffsets" => offsets_at(&service, &subject, query, head).await?,
+        _ => {
+            let (method, is_change) =
+                gateway::method(name).ok_or_else(|| Status::not_found("there is no such call"))?;
+            if is_change {
+                shared.origins.permit_page_change(head)?;
+            }
+            let body = receive(&service, &mut body, BODY_BYTES_MAX).await?;
+            return gateway.call(&method, head, &body.bytes).await;
+        }
+    };
+    Ok(answer.to_string().into())
+}
+
+async fn topic_settings(service: &Service, topic: &str) -> Result<Value, Status> {
+    let known = service.topics().topic_for(Operation::DescribeConfigs, topic).await?;
+    let (settings, kept) =
+        (service.topics().settings_of(topic).unwrap_or_default(), service.topics().kept_settings(topic));
+    let rows = TOPIC_SETTINGS.into_iter().map(|(name, kind)| {
+        let (value, is_set) = kind.value(name, settings, known.batch_bytes_max, &kept);
+        json!({"name": name, "value": value, "is_set": is_set})
+    });
+    Ok(rows.collect())
+}
+
+async fn group_settings(service: &Service, group: &str) -> Result<Value, Status> {
+    let settings = service.consumer_groups().group_settings(group).await?;
+    let rows = GROUP_SETTINGS.into_iter().map(|(name, kind)| {
+        let set = settings.get(name);
+        json!({"name": name, "value": set.map_or_else(|| kind.default_text(), String::from), "is_set": set.is_some()})
+    });
+    Ok(rows.collect())
+}

@@ -1,0 +1,146 @@
+// The actions on topics, groups and keys. Each returns a description for `openAction`.
+
+import { call, json } from "./connection.js";
+import { area, checkedPairs, command, DIGITS, input, pairs, select } from "./dialog.js";
+import { diff } from "./diff.js";
+import { counted, h, href, link, parametersOf, table } from "./dom.js";
+import { fromText, toBase64 } from "./entries.js";
+import { more, ROWS_MAX } from "./parts.js";
+
+const repeated = (option, text) => pairs(text).map((pair) => [option, pair.join("=")]);
+
+export const createTopic = () => ({
+  title: "Create a topic",
+  label: "Create",
+  fields: [
+    input("Name", "topic", { required: true }),
+    input("Partitions", "partitions", { ...DIGITS, placeholder: "1" }),
+    input("Replicas", "replication", { ...DIGITS, placeholder: "3, or all nodes if there are fewer" }),
+    area("Settings, one per line", "settings", "", { rows: 2, placeholder: "retention.ms=86400000" }),
+  ],
+  equivalent: ({ topic, partitions, replication, settings }) =>
+    command("topic create", [topic.trim()], ["partitions", partitions], ["replication", replication], ...repeated("config", settings)),
+  async run({ topic, partitions, replication, settings }) {
+    const named = checkedPairs(settings).map(([name, value]) => ({ name, value }));
+    const use_default_retention = !named.some(({ name }) => name === "retention.ms");
+    const { name } = await call("CreateTopic", { name: topic.trim(), partitions: +partitions, replication: +replication, settings: named, use_default_retention });
+    return ["Created ", link("topics", name), "."];
+  },
+});
+
+export function changeSetting(topic, name, before) {
+  const deletes = /retention|cleanup|compaction/.test(name) && h("p.warn", "This setting decides which records are deleted. Deleted records cannot be brought back.");
+  return {
+    title: `Change a setting of ${topic}`,
+    label: "Change",
+    fields: [input(name, "value", { value: before, placeholder: "empty restores the default" })],
+    equivalent: ({ value }) => command("topic alter", [topic], value.trim() ? ["config", `${name}=${value.trim()}`] : ["delete-config", name]),
+    preview: ({ value }) => [h("p", `Change ${name} from ${before || "empty"} to ${value.trim() || "its default"}?`), deletes],
+    run: ({ value }) => call("AlterTopic", { name: topic, settings: [{ name, value: value.trim() || undefined }] }).then(() => "Changed."),
+  };
+}
+
+export function appendRecord(topic, hasIdempotency) {
+  /** The idempotency key of each request that was sent. */
+  const keys = new Map();
+  const asJson = (name, text) => {
+    try {
+      return JSON.parse(text), text;
+    } catch (error) {
+      throw new Error(`With a schema, the ${name} must be JSON: ${error.message}`);
+    }
+  };
+  return {
+    title: `Append a record to ${topic}`,
+    label: "Append",
+    retry: hasIdempotency ? "Press Append again: the record is not appended twice." : undefined,
+    fields: [
+      area("Value", "value", "", { rows: 5 }),
+      h("div.pair", input("Key", "key", { placeholder: "none" }), input("Partition", "partition", { ...DIGITS, placeholder: "by key" })),
+      h("div.pair", input("Encode the value with subject", "schema", { placeholder: "none" }), input("Encode the key with subject", "key_schema", { placeholder: "none" })),
+      area("Headers, one per line", "headers", "", { rows: 2, placeholder: "NAME=VALUE" }),
+    ],
+    equivalent: ({ value, key, partition, schema, key_schema, headers }) =>
+      command("append", [topic, value], ["key", key], ["partition", partition], ["schema", schema], ["key-schema", key_schema], ...repeated("header", headers)),
+    async run({ value, key, partition, schema, key_schema, headers }) {
+      // JSON for a schema is inserted as text, because parsing it would round long numbers.
+      const field = (name, text, subject) => `"${name}":${subject ? asJson(name, text) : JSON.stringify(text)}`;
+      const listed = field("headers", checkedPairs(headers).map(([key, value]) => ({ key, value })));
+      const body = `{${[field("value", value, schema), key && field("key", key, key_schema), listed].filter(Boolean)}}`;
+      const path = `topics/${encodeURIComponent(topic)}/records?${parametersOf({ format: "records", partition, schema, key_schema })}`;
+      if (!keys.has(path + body)) keys.set(path + body, crypto.getRandomValues(new Uint32Array(4)).join("-"));
+      const [at] = (await json(path, body, hasIdempotency && { "idempotency-key": keys.get(path + body) })).records;
+      return ["Appended at ", h("a", { href: href("topics", topic, { partition: `${at.partition}`, from: `${at.offset}` }) }, `partition ${at.partition}, offset ${at.offset}`), "."];
+    },
+  };
+}
+
+export function resetGroup(name, topics) {
+  let positions, isShare;
+  return {
+    title: `Reset the offsets of ${name}`,
+    label: "Reset",
+    fields: [
+      select("Topic", "topic", topics),
+      input("To", "to", { required: true, placeholder: "earliest, latest, 2h, a date or an offset" }),
+      input("Partition", "partition", { ...DIGITS, placeholder: "all" }),
+    ],
+    equivalent: ({ topic, to, partition }) => command("consumers reset", [name, topic], ["to", to.trim()], ["partition", partition]),
+    async preview({ topic, to, partition }) {
+      const { group } = await call("DescribeGroup", { name });
+      if (!group) throw new Error("The group no longer exists.");
+      if (group.members.length) throw new Error(`The group has ${counted(group.members.length, "active member")}. Stop them first.`);
+      positions = await call(`FindOffsets?${parametersOf({ name: topic, from: to.trim() || to, partition })}`);
+      isShare = group.is_share_group;
+      const committed = new Map(group.positions.filter((it) => it.topic === topic).map((it) => [it.partition, it.offset]));
+      const effect = (by) => (by > 0 ? h("span.warn", `skips ${counted(by, "offset")}`) : by < 0 ? `repeats ${counted(-by, "offset")}` : null);
+      const columns = [
+        ["Partition", (row) => row.partition],
+        ["Committed", (row) => committed.get(row.partition), "number"],
+        ["New", (row) => row.offset, "number"],
+        ["Effect", (row) => effect(row.offset - committed.get(row.partition))],
+      ];
+      return [table(positions.slice(0, ROWS_MAX), columns), more(positions.length, "partition")];
+    },
+    run: () => call("SetPositions", { name, positions, is_share_group: isShare }).then(() => `Reset ${counted(positions.length, "partition")}.`),
+  };
+}
+
+export function requeue(group) {
+  async function send(dry_run, report) {
+    const [totals, request] = [{ requeued: 0, repeated: 0, gone: 0, trimmed: 0 }, { group, dry_run }];
+    do {
+      const step = await call("Requeue", request);
+      for (const name in totals) totals[name] += +step[name];
+      request.remaining = step.remaining;
+      report(`${counted(totals.requeued, "dead letter")} so far…`);
+    } while (request.remaining.length);
+    const reasons = { repeated: "already sent", gone: "without a copy, and the job is gone", trimmed: "trimmed from the dead-letter topic" };
+    return [counted(totals.requeued, "dead letter"), Object.entries(reasons).map(([name, why]) => totals[name] > 0 && `\nNot sent: ${totals[name]} ${why}.`)];
+  }
+  return {
+    title: `Send the dead letters of ${group} back`,
+    label: "Send back",
+    retry: "Repeat it to send the rest: no letter is sent twice.",
+    fields: [h("p", "Each job is appended to its topic again, where every other reader sees it too. Letters that were sent back before are left out.")],
+    equivalent: () => command("consumers requeue", [group]),
+    preview: (_, report) => send(true, report).then(([letters, gone]) => h("p", `Send ${letters} back?`, gone)),
+    run: (_, report) => send(false, report).then(([letters, gone]) => [`Sent ${letters} back.`, gone]),
+  };
+}
+
+/** Without `old`, it creates a key. It fails if another client has changed the key meanwhile. */
+export const putKey = (old) => ({
+  title: old ? "Edit a key" : "Create a key",
+  label: old ? "Overwrite" : "Create",
+  fields: [input("Key", "key", { required: true, value: old?.key, disabled: !!old }), area("Value", "value", old?.value)],
+  equivalent: ({ key, value }) => command("kv put", [old?.key ?? key, value], ["lease", old?.lease && BigInt(old.lease).toString(16).padStart(16, "0")]),
+  preview: old && (({ value }) => diff(old.value, value)),
+  async run(values) {
+    const [key, value] = [old?.key ?? values.key, values.value].map((text) => toBase64(fromText(text)));
+    const compare = [{ key, target: "MOD", mod_revision: old?.mod_revision ?? "0" }];
+    const { succeeded, header } = await json("v3/kv/txn", JSON.stringify({ compare, success: [{ request_put: { key, value, lease: old?.lease } }] }));
+    if (!succeeded) throw new Error(old ? "Not saved: the key has changed since you opened it." : "Not saved: this key exists.");
+    return `Saved at revision ${header.revision}.`;
+  },
+});

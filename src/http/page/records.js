@@ -1,0 +1,109 @@
+// A topic's records: the search form, the live list, and one record in detail.
+
+import { card, counted, h, href, moment, number, patch, remark, sum } from "./dom.js";
+import { arrange, brief, controls, copyButton, copyValueButton, entry, fromBase64, fromText, isHeld, whole } from "./entries.js";
+
+/** A search stops at this many matches, until the user continues it. */
+const MATCHES_MAX = 10_000;
+const RECORDS_MAX = 100;
+/** Nobody can read a list that is replaced several times a second. */
+const REDRAW_MS = 150;
+const REDRAW_BUSY_MS = 1000;
+
+/** Text as a literal of a filter. */
+export const literal = (text) => `"${text.replace(/["\\]/g, "\\$&")}"`;
+
+/** A search scans all records from `from`. Otherwise the list shows the first records after `from`, or the newest ones. */
+function queryOf(topic, { from, until, key, contains, where: filter, partition, paused, as }) {
+  const terms = [key && `key = ${literal(key)}`, contains && literal(contains)].filter(Boolean);
+  const where = terms.length && filter?.trim() ? [`(${filter})`, ...terms].join(" AND ") : terms.join(" AND ") || filter?.trim();
+  const follow = !paused && !until && (!!where || !from);
+  const pick = where ? {} : from ? { first: RECORDS_MAX } : { last: RECORDS_MAX, skip: true };
+  const query = { topic, from, until, where, partition, ...pick, follow, decode: !as, stale: true };
+  return Object.fromEntries(Object.entries(query).filter(([, value]) => value != null && value !== ""));
+}
+
+export function recordsCard(name, parameters) {
+  const query = queryOf(name, parameters);
+  const [list, state, foot] = [h("div.entries"), h("span.dim"), h("div")];
+  let read, timer;
+  const stop = h("button", { type: "button", hidden: true }, "Stop");
+  stop.onclick = () => {
+    Object.assign(query, { records: false, follow: false });
+    dispatchEvent(new Event("reconnect"));
+    draw();
+  };
+  const begin = (known) => (read = { records: [], found: 0, skipped: 0, ...known });
+  begin();
+
+  /** Without an event it only draws again: a list that was held may be free by now. */
+  function hear(event, data, id) {
+    if (event === "start") begin({ start: id, total: data.records });
+    if (event === "record" && data) {
+      read.records.push(data);
+      read.found++;
+    }
+    if (event === "skipped") read.skipped += data.records;
+    if (event === "unread") read.failure = data.error;
+    read.id = id ?? read.id;
+    read.hasEnded ||= event === "end";
+    if (query.where && id && read.found >= MATCHES_MAX) stop.onclick();
+    if (read.records.length > 10 * RECORDS_MAX) keepShown();
+    timer ??= setTimeout(draw, read.isBusy ? REDRAW_BUSY_MS : REDRAW_MS);
+  }
+
+  function keepShown() {
+    const order = query.first ? 1 : -1;
+    read.records.sort((a, b) => order * (a.timestamp - b.timestamp || a.partition - b.partition || a.offset - b.offset));
+    read.records.splice(RECORDS_MAX);
+  }
+
+  function draw() {
+    timer = clearTimeout(timer);
+    read.isBusy = read.records.length > 1.2 * RECORDS_MAX;
+    keepShown();
+    const holds = query.follow && isHeld(list);
+    if (!holds) arrange(list, read.records.map((record) => (record.element ??= line(record, parameters.as))));
+    const order = query.first ? "oldest first" : "newest first";
+    const live = holds ? "paused while you read" : query.follow && !read.failure && "live";
+    patch(state, [order, live, read.skipped > 0 && `${number(read.skipped)} skipped: too fast to show`].filter(Boolean).join(" · "));
+    stop.hidden = !query.where || query.records === false || read.hasEnded || !!read.failure;
+    patch(foot, read.failure ? h("p.remark.grave", read.failure) : remark(summary()));
+  }
+
+  function summary() {
+    if (!read.start) return query.records === false ? "Stopped." : "Reading…";
+    const offsets = (id) => sum(id.split("~")[0].split(",").map(Number));
+    const passed = offsets(read.id) - offsets(read.start);
+    const found = `${number(read.found)} found${read.found > RECORDS_MAX ? `, showing the newest ${RECORDS_MAX}` : ""}`;
+    const stopped = query.records === false && [" Stopped.", h("a", { href: href("topics", name, { ...parameters, from: read.id }) }, "Search the rest")];
+    if (query.where) return [`Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "offset")}: ${found}.`, stopped];
+    const { as, partition } = parameters;
+    const turn = (text, place) => h("a", { href: href("topics", name, { as, partition, paused: "1", ...place }) }, text);
+    if (!read.hasEnded) return read.records.length || read.total ? null : "No records yet.";
+    return [`${counted(read.records.length, "record")}.`, turn("Earlier", { until: read.start }), turn("Later", { from: read.id })];
+  }
+
+  const fields = [["From", "from", "10m, date, offset"], ["Key", "key", "any"], ["Contains", "contains", "text"], ["Partition", "partition", "all"], ["Where", "where", 'customer.country = "NO" AND total > 200']];
+  const columns = h("div.columns", ["Time, UTC", "Partition/offset", "Key", "Value"].map((title) => h("span", title)));
+  return { element: card("Records", [state, stop], controls("topics", name, parameters, fields), columns, list, foot), query, hear };
+}
+
+const schemaLink = (id) => (id ? h("a", { href: href("schemas", null, { id }) }, id) : "unknown");
+const schemaNote = (part, decoded) =>
+  decoded && h("span.dim", `${part} schema: `, schemaLink(decoded.schema_id), `${decoded.error ? `, not decoded: ${decoded.error}` : ""}${decoded.doubt ? `, ${decoded.doubt}` : ""}\n`);
+
+function line(record, as) {
+  const bytes = (text, encoding) => (text == null ? null : encoding ? fromBase64(text) : fromText(text));
+  const { decoded_key, decoded_value, ...stored } = record;
+  const shown = (text, decoded) => bytes(decoded?.json) ?? bytes(text, record.encoding);
+  const [key, value] = [shown(record.key, decoded_key), shown(record.value, decoded_value)];
+  const schemas = () => [schemaNote("key", decoded_key), schemaNote("value", decoded_value)];
+  const labelled = (label, content) => [h("span.dim", `${label}:${as === "bytes" ? "\n" : " "}`), whole(content, as === "bytes" ? as : "text"), "\n"];
+  const headers = () => (record.headers ?? []).map((header) => labelled(`header ${header.key}`, bytes(header.value, header.encoding)));
+  const created = h("span.dim", `created: ${moment(record.create_time ?? record.timestamp)}\n`);
+  const place = [h("span.dim", moment(record.timestamp)), h("span.dim", `${record.partition}/${record.offset}`)];
+  const contents = () => [created, schemas(), key && labelled("key", key), headers(), as === "bytes" ? labelled("value", value) : whole(value, as)];
+  const buttons = () => [value && copyValueButton(value, record.value), copyButton("Copy record as JSON", () => JSON.stringify(stored))];
+  return entry([...place, key && brief(key, as), brief(value, as)], contents, buttons);
+}

@@ -1,0 +1,71 @@
+//! `balsa consumers requeue`.
+
+use crate::support::{expect, json_lines, run, wait_for, Cluster};
+use serde_json::{json, Value};
+
+fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
+    let read = json_lines(&cluster.balsa(&["read", topic, "-o", "json"]));
+    read.iter().map(|record| json!([record["key"], record["value"], record["headers"]])).collect()
+}
+
+/// Rejects all waiting jobs.
+fn reject(cluster: &Cluster, group: &str, letters: usize) {
+    let work = ["work", "t", "--as", group, "--until-empty", "--", "sh", "-c", "exit 65"];
+    cluster.balsa(&work);
+    wait_for("the dead letters", || (records(cluster, "failed").len() == letters).then_some(()));
+}
+
+fn requeue(cluster: &Cluster, options: &[&str]) -> Value {
+    let output = cluster.balsa(&[&["consumers", "requeue", "g", "-o", "json"], options].concat());
+    expect(&output, 0, &[]);
+    json_lines(&output).remove(0)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_letter_of_the_group_returns_once_as_the_job_that_it_was() {
+    let cluster = Cluster::start("requeue", 1).await;
+    run(&cluster, "topic create t", "");
+    run(&cluster, "topic create failed --compact", "");
+    run(&cluster, "append t --key k --header h=v", "first\n");
+    run(&cluster, "append t", &"job\n".repeat(29));
+    for (group, letters) in [("other", 30), ("g", 60)] {
+        run(&cluster, &format!("consumers alter {group} --dead-letters failed"), "");
+        reject(&cluster, group, letters);
+    }
+    let jobs = records(&cluster, "t");
+    assert_eq!(requeue(&cluster, &["--dry-run"])["requeued"], 30);
+    assert_eq!(records(&cluster, "t"), jobs);
+    for expected in [30, 0] {
+        assert_eq!(requeue(&cluster, &[])["requeued"], expected);
+    }
+    // As if the node had died between the appends and the commit.
+    run(&cluster, "consumers delete g.requeue", "");
+    assert_eq!(requeue(&cluster, &[])["repeated"], 30);
+    assert_eq!(records(&cluster, "t"), [&jobs[..], &jobs].concat());
+
+    // Letters without a copy need the original.
+    let copies = [("errors.deadletterqueue.copy.record.enable", Some("false"))];
+    cluster.client().configure_group("g", &copies).await.unwrap();
+    reject(&cluster, "g", 90);
+    cluster.client().trim("t", 0, balsa::ids::Offset(58)).await.unwrap();
+    let sent = requeue(&cluster, &[]);
+    assert!(sent["requeued"] == 2 && sent["gone"] == 28, "{sent}");
+    assert_eq!(records(&cluster, "t"), jobs[26..]);
+
+    // A letter that cannot be sent waits until it can.
+    run(&cluster, "consumers alter g --dead-letters failed", "");
+    reject(&cluster, "g", 92);
+    for obstacle in ["topic alter t --compact", "topic delete t"] {
+        run(&cluster, obstacle, "");
+        expect(&cluster.balsa(&["consumers", "requeue", "g"]), 2, &["--to 91"]);
+    }
+    run(&cluster, "topic create t", "");
+    run(&cluster, "consumers reset g t --to earliest --share-group", "");
+    assert_eq!(requeue(&cluster, &[])["requeued"], 2);
+
+    run(&cluster, "topic create payroll", "");
+    let origin =
+        ["group=g", "topic=payroll", "partition=0", "offset=0"].map(|it| format!("--header __dlq.errors.{it}"));
+    run(&cluster, &format!("append failed made-up --key k {}", origin.join(" ")), "");
+    assert!(!cluster.balsa(&["consumers", "requeue", "g"]).status.success() && records(&cluster, "payroll").is_empty());
+}
