@@ -37,9 +37,9 @@ jobs:
           fi
       - name: Install the tools
         run: |
-          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends groff-base python3-venv
+          sudo apt-get install -y --no-install-recommends groff-base kcat python3-venv
       - run: packaging/release.sh
       - run: sudo packaging/test.sh
       - uses: actions/upload-artifact@v6

@@ -14,6 +14,8 @@ if [[ $profile == dev && -z $cross_target ]]; then
         options+=(--extern "$crate=$library")
     done
     rustc --edition 2021 --crate-name balsa -L "dependency=$profile_dir/deps" "${options[@]}" -o "$program" src/main.rs
+elif [[ $profile == dist && -z $cross_target && ${BALSA_PGO:-} != no ]]; then
+    . packaging/parts/guided.sh
 else
     cargo rustc --locked --profile "$profile" ${cross_target:+--target "$cross_target"} --bin balsa -- "${options[@]}"
     cp "$profile_dir/balsa" "$program"
