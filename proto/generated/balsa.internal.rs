@@ -32,7 +32,7 @@ pub struct RequeueRequest {
     pub remaining: ::prost::alloc::vec::Vec<LetterRange>,
 }
 #[allow(clippy::all)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LetterRange {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
@@ -40,6 +40,8 @@ pub struct LetterRange {
     pub next: u64,
     #[prost(uint64, tag = "3")]
     pub end: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub topic_id: ::prost::bytes::Bytes,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]

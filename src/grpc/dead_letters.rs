@@ -41,28 +41,37 @@ impl DeadLetters for GrpcService {
         if remaining.is_empty() {
             (remaining, response.trimmed) = self.unsent_letters(topic, &progress).await?;
         }
-        if let Some(LetterRange { partition, next, end }) = remaining.first_mut() {
-            let topic_id = self.service.target_for(Operation::Read, topic, *partition).await?.topic_id();
-            let found = self.records_at(topic, *partition, *next, if dry_run { 0 } else { LETTERS_PER_CALL }).await?;
-            let is_wanted = |it: &wire::Record| it.offset < *end && header(it, "group").as_ref() == Some(&group.name);
+        if let Some(range) = remaining.first_mut() {
+            let (partition, count_max) = (range.partition, if dry_run { 0 } else { LETTERS_PER_CALL });
+            let found = self.records_at(topic, partition, range.next, count_max).await;
+            self.check_same_topic(topic, range).await?;
+            let (found, end, mut failure) = (found?, range.end, None);
+            range.next = found.next_offset.min(end);
+            let is_wanted = |it: &wire::Record| it.offset < end && header(it, "group").as_ref() == Some(&group.name);
             for letter in found.records.into_iter().filter(is_wanted) {
                 // The time tells it from a letter that had this offset before a restore.
-                let place = [u64::from(*partition), letter.offset, letter.log_time_ms].map(u64::to_le_bytes);
-                let key = IdempotencyKey::of([b"requeue", &topic_id.0[..], place.as_flattened()]);
+                let place = [u64::from(partition), letter.offset, letter.log_time_ms].map(u64::to_le_bytes);
+                let key = IdempotencyKey::of([b"requeue", &range.topic_id[..], place.as_flattened()]);
                 let offset = letter.offset;
-                let outcome = self.send_back(letter, &group, (!dry_run).then_some(key)).await;
-                match outcome.map_err(|status| blocked(status, &progress, (topic, *partition, offset), dry_run))? {
-                    Outcome::Requeued => response.requeued += 1,
-                    Outcome::Repeated => response.repeated += 1,
-                    Outcome::Gone => response.gone += 1,
+                match self.send_back(letter, &group, (!dry_run).then_some(key)).await {
+                    Ok(Outcome::Requeued) => response.requeued += 1,
+                    Ok(Outcome::Repeated) => response.repeated += 1,
+                    Ok(Outcome::Gone) => response.gone += 1,
+                    Err(status) => {
+                        failure = Some(blocked(status, &progress, (topic, partition, offset), dry_run));
+                        range.next = offset;
+                        break;
+                    }
                 }
             }
-            *next = found.next_offset.min(*end);
+            // Also after a failure, which may outlast the idempotency keys of the earlier letters.
             if !dry_run {
-                let positions = vec![wire::GroupPosition { topic: topic.into(), partition: *partition, offset: *next }];
+                self.check_same_topic(topic, range).await?;
+                let positions = vec![wire::GroupPosition { topic: topic.into(), partition, offset: range.next }];
                 let commit = wire::SetPositionsRequest { name: progress, positions, is_share_group: Some(false) };
                 self.set_positions(Request::new(commit)).await?;
             }
+            failure.map_or(Ok(()), Err)?;
         }
         remaining.retain(|range| range.next < range.end);
         Ok(Response::new(RequeueResponse { remaining, ..response }))
@@ -92,18 +101,26 @@ impl GrpcService {
 
     /// With the number of offsets that were trimmed unread.
     async fn unsent_letters(&self, topic: &str, progress: &str) -> Result<(Vec<LetterRange>, u64), Status> {
-        let mut trimmed = 0;
+        let (first, mut trimmed) = (self.service.target_for(Operation::Read, topic, 0).await?, 0);
         let (committed, mut ranges) = (self.group(progress).await?.unwrap_or_default().positions, Vec::new());
-        for partition in 0..self.service.target_for(Operation::Read, topic, 0).await?.topic_partitions() {
+        for partition in 0..first.topic_partitions() {
             let request = wire::TailRequest { topic: topic.into(), partition, ..Default::default() };
             let ends = self.tail(Request::new(request)).await?.into_inner();
             let sent =
                 committed.iter().find(|it| it.topic == topic && it.partition == partition).map_or(0, |it| it.offset);
-            let range = LetterRange { partition, next: sent.max(ends.start), end: ends.stable.unwrap_or(ends.tail) };
+            let (next, end) = (sent.max(ends.start), ends.stable.unwrap_or(ends.tail));
+            let range = LetterRange { partition, next, end, topic_id: first.topic_id().0.to_vec().into() };
             trimmed += range.next - sent;
             ranges.extend((range.next < range.end).then_some(range));
         }
         Ok((ranges, trimmed))
+    }
+
+    /// In another topic, the range's offsets would skip letters.
+    async fn check_same_topic(&self, topic: &str, range: &LetterRange) -> Result<(), Status> {
+        let id = self.service.target_for(Operation::Read, topic, 0).await?.topic_id();
+        let changed = || invalid("the dead-letter topic was replaced while requeuing; start again".into());
+        (range.topic_id == id.0[..]).then_some(()).ok_or_else(changed)
     }
 
     async fn records_at(

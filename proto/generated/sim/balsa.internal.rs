@@ -28,7 +28,7 @@ pub struct RequeueRequest {
     #[prost(message, repeated, tag = "3")]
     pub remaining: ::prost::alloc::vec::Vec<LetterRange>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LetterRange {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
@@ -36,6 +36,8 @@ pub struct LetterRange {
     pub next: u64,
     #[prost(uint64, tag = "3")]
     pub end: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub topic_id: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RequeueResponse {

@@ -1,6 +1,7 @@
 //! `balsa consumers requeue`.
 
-use crate::support::{expect, json_lines, run, wait_for, Cluster};
+use crate::support::{expect, http, json_lines, run, wait_for, Cluster};
+use balsa::common::wire::internal::RequeueRequest;
 use serde_json::{json, Value};
 
 fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
@@ -27,7 +28,8 @@ async fn each_letter_of_the_group_returns_once_as_the_job_that_it_was() {
     run(&cluster, "topic create t", "");
     run(&cluster, "topic create failed --compact", "");
     run(&cluster, "append t --key k --header h=v", "first\n");
-    run(&cluster, "append t", &"job\n".repeat(29));
+    assert_eq!(http::post(cluster.nodes[0].client, "/topics/t/records?format=records", r#"{"value":null}"#).0, 200);
+    run(&cluster, "append t", &"job\n".repeat(28));
     for (group, letters) in [("other", 30), ("g", 60)] {
         run(&cluster, &format!("consumers alter {group} --dead-letters failed"), "");
         reject(&cluster, group, letters);
@@ -68,4 +70,34 @@ async fn each_letter_of_the_group_returns_once_as_the_job_that_it_was() {
         ["group=g", "topic=payroll", "partition=0", "offset=0"].map(|it| format!("--header __dlq.errors.{it}"));
     run(&cluster, &format!("append failed made-up --key k {}", origin.join(" ")), "");
     assert!(!cluster.balsa(&["consumers", "requeue", "g"]).status.success() && records(&cluster, "payroll").is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn progress_is_committed_up_to_a_blocked_letter_and_applies_to_no_other_topic() {
+    let cluster = Cluster::start("requeue-progress", 1).await;
+    for line in ["topic create t", "topic create failed", "consumers alter g --dead-letters failed"] {
+        run(&cluster, line, "");
+    }
+    run(&cluster, "consumers reset g t --to earliest --share-group", "");
+    let add_letters = |topic: &str, count| {
+        let origin = ["group=g", &format!("topic={topic}"), "partition=0", "offset=0"]
+            .map(|it| format!("--header __dlq.errors.{it}"));
+        run(&cluster, &format!("append failed {}", origin.join(" ")), &"job\n".repeat(count));
+    };
+    add_letters("t", 60);
+    let request = RequeueRequest { group: "g".into(), ..Default::default() };
+    let remaining = cluster.client().requeue(request.clone()).await.unwrap().remaining;
+    run(&cluster, "topic delete failed", "");
+    run(&cluster, "topic create failed", "");
+    add_letters("t", 60);
+    assert!(cluster.client().requeue(RequeueRequest { remaining, ..request }).await.is_err());
+    cluster.client().trim("failed", 0, balsa::ids::Offset(4)).await.unwrap();
+    let sent = requeue(&cluster, &[]);
+    assert!(sent["requeued"] == 56 && sent["trimmed"] == 4, "{sent}");
+
+    add_letters("t", 3);
+    add_letters("missing", 1);
+    expect(&cluster.balsa(&["consumers", "requeue", "g"]), 2, &["--to 64"]);
+    let progress = json_lines(&cluster.balsa(&["consumers", "describe", "g.requeue", "-o", "json"]));
+    assert_eq!(progress[0]["positions"][0]["position"], 63);
 }

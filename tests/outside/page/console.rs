@@ -226,14 +226,65 @@ async fn an_append_that_loses_its_node_or_its_response_is_repeated_without_a_dup
     browser.shows(&["All is well"]);
     browser.step("Append", &["Appended at"]);
     assert_eq!(printed(&cluster.balsa(&["read", "t"])), "once\n");
+    browser.had_no_fault();
+}
 
-    browser.activate("Close");
-    cluster.nodes[0].kill();
-    for view in ["Access", "Schemas"] {
-        browser.step(view, &["The node is not responding."]);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium; run: cargo test --test outside -- --ignored"]
+async fn each_action_and_view_reports_a_killed_node_and_works_once_it_is_back() {
+    let mut browser = Browser::start();
+    let mut cluster = Cluster::start("console-kills", 1).await;
+    run(&cluster, "topic create t", "");
+    run(&cluster, "append t", "a\n");
+    cluster.balsa(&[
+        "work",
+        "t",
+        "--as",
+        "g",
+        "--dead-letters",
+        "failed",
+        "--until-empty",
+        "--",
+        "sh",
+        "-c",
+        "exit 65",
+    ]);
+    let node = &mut cluster.nodes[0];
+    browser.go(&format!("http://{}/", node.client));
+    for (opening, fields, preview, label, done) in [
+        (&["Create topic"][..], &[("topic", "u")][..], None, "Create", "Created u"),
+        (&["t", "Change retention.ms"], &[("value", "7200000")], Some("Preview"), "Change", "Changed."),
+        (&["g", "Send back to the queue"], &[], Some("Preview"), "Send back", "Sent 1 dead letter back."),
+        (&["Reset offsets"], &[("to", "latest")], Some("Preview"), "Reset", "Reset 1 partition."),
+        (&["Keys", "Create key"], &[("key", "k")], None, "Create", "Saved at"),
+        (
+            &["Schemas", "Register schema"],
+            &[("subject", "sums"), ("schema", "\"int\"")],
+            Some("Check"),
+            "Register",
+            "id 1",
+        ),
+    ] {
+        let offers =
+            format!("[...document.querySelectorAll('dialog button')].some((it) => it.innerText === {label:?})");
+        opening.iter().for_each(|label| browser.activate(label));
+        browser.fill(fields);
+        preview.iter().for_each(|preview| browser.activate(preview));
+        browser.wait_until(&offers);
+        node.kill();
+        browser.step(label, &["may have happened", "which serves this page, is not responding"]);
+        node.start();
+        browser.shows(&["All is well"]);
+        browser.step(label, &[done]);
+        browser.activate("Close");
     }
-    cluster.nodes[0].start();
-    browser.shows(&["no schemas yet"]);
+    for (view, shown) in [("Access", "no quotas"), ("Transactions", "no transactions"), ("Schemas", "sums")] {
+        node.kill();
+        browser.step(view, &["The node is not responding."]);
+        node.start();
+        browser.shows(&[shown]);
+    }
+    assert_eq!(printed(&cluster.balsa(&["read", "t"])), "a\na\n");
     browser.had_no_fault();
 }
 
@@ -260,12 +311,16 @@ fn a_restricted_user_sees_and_changes_only_what_it_may_and_is_audited() {
     let is_audit = |line: &str| ["create topic orders", "ann", "done"].iter().all(|word| line.contains(word));
     crate::support::wait_for("the audit log", || secure.cluster.nodes[0].logged().lines().any(is_audit).then_some(()));
 
-    secure.administer("consumers reset g orders --to earliest");
+    secure.administer("grant ann describe-configs group g");
+    secure.administer("topic create failed");
+    secure.administer("consumers reset g orders --to earliest --share-group");
+    secure.administer("consumers alter g --dead-letters failed");
     expect(&secure.balsa_fed(&["append", "orders", "--atomic", "--transactional-id", "secret"], b"a\n"), 0, &[]);
     for (opening, fields, submitting) in [
         (&["orders", "Append record"][..], &[("value", "v")][..], &["Append"][..]),
         (&["Change retention.ms"], &[("value", "1000")], &["Preview", "Change"]),
         (&["g", "Reset offsets"], &[("to", "latest")], &["Preview", "Reset"]),
+        (&["Send back to the queue"], &[], &["Preview"]),
         (&["Keys", "Create key"], &[("key", "k")], &["Create"]),
         (&["Schemas", "Register schema"], &[("subject", "s"), ("schema", "\"int\"")], &["Check"]),
     ] {
@@ -278,6 +333,11 @@ fn a_restricted_user_sees_and_changes_only_what_it_may_and_is_audited() {
     for (view, shown) in [("Schemas", "no schemas"), ("Transactions", "no transactions"), ("Access", "User:ann")] {
         assert!(!browser.step(view, &[shown]).contains("secret"), "{view}");
     }
+    // A search that cannot decode a record must not pass for one that found nothing.
+    secure.administer("append orders 7 --schema secret");
+    let search = "import('./page/connection.js').then(({ask}) => ask('topics/orders/records?where=7'))
+        .then((response) => response.json()).catch((error) => error).then((it) => it.status)";
+    assert_eq!(browser.value(search), 403);
     browser.had_no_fault();
 }
 
