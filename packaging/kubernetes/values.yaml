@@ -22,6 +22,9 @@ tls:
 # Must be true as long as plaintext connections are accepted: every pod that reaches a node can then read and write.
 insecure: false
 
+# Gives the nodes a token with which they can fetch the keys of service accounts. See docs/reference/identity-providers.md.
+serviceAccountToken: false
+
 # More top-level lines for the configuration of all nodes.
 settings: ""
 

@@ -50,6 +50,8 @@ fn generate_current(out: &Path) -> Result<(), Box<dyn Error>> {
         // Queues of messages move and grow, and a message is more than 150 bytes.
         .boxed(".balsa.peers.GroupMessage.message")
         .boxed(".balsa.peers.GroupMessage.digest")
+        .boxed(".balsa.v1.AccessChange.change.add_issuer")
+        .boxed(".balsa.v1.AccessChange.change.replace_issuer")
         .extern_path(".eraftpb", "::raft::eraftpb")
         .file_descriptor_set_path(&descriptors)
         .skip_protoc_run()

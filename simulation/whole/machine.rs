@@ -559,6 +559,7 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         one_address: options.one_address == Some(id),
         origins: Vec::new(),
         read_only_page: false,
+        issuer_token_files: Default::default(),
         zone: None,
         // Rights need it. Simulated nodes read no files for that.
         tls: options.rights.then(|| TlsOptions { nodes: TlsMode::Only, ..TlsOptions::default() }),

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Keys and locks", &["kv", "lock", "elect"]),
     ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "quota"]),
     ("Backup and recovery", &["backup", "restore", "recover", "verify", "inspect"]),
-    ("Security", &["certificate", "user", "role", "grant", "revoke", "rights"]),
+    ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights"]),
     ("Tools", &["schema", "fault", "bench", "machine", "completions"]),
 ];
 

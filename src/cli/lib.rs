@@ -111,6 +111,7 @@ enum CliCommand {
     Certificate(certificate::CertificateArgs),
     User(access::user::UserArgs),
     Role(access::role::RoleArgs),
+    Issuer(access::issuer::IssuerArgs),
     /// Grant or deny permissions to a user or role
     Grant(access::grant::GrantArgs),
     /// Revoke permissions from a user or role
@@ -173,6 +174,7 @@ async fn run(Cli { common, command, topic }: Cli) -> Result<(), Failure> {
         CliCommand::Node(args) => args.is_list(),
         CliCommand::User(args) => args.is_list(),
         CliCommand::Role(args) => args.is_list(),
+        CliCommand::Issuer(args) => args.is_list(),
         CliCommand::Rights(args) => args.is_list(),
         CliCommand::Recover(args) => args.is_show(),
         CliCommand::Leaders(args) => !args.follow,
@@ -219,6 +221,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Certificate(args) => certificate::run(common, args).await,
         CliCommand::User(args) => access::user::run(common, args).await,
         CliCommand::Role(args) => access::role::run(common, args).await,
+        CliCommand::Issuer(args) => access::issuer::run(common, args).await,
         CliCommand::Grant(args) => access::grant::grant(common, args).await,
         CliCommand::Revoke(args) => access::grant::revoke(common, args).await,
         CliCommand::Rights(args) => access::rights::run(common, args).await,

@@ -31,6 +31,14 @@ impl Client {
     }
 
     #[doc(hidden)]
+    #[cfg(not(madsim))]
+    pub async fn check_token(&self, token: String) -> Result<wire::internal::CheckTokenResponse, ClientError> {
+        use wire::internal::{tokens_client::TokensClient, CheckTokenRequest};
+        let call = |channel, request| async move { TokensClient::new(channel).check_token(request).await };
+        self.ask(None, CheckTokenRequest { token }, call).await
+    }
+
+    #[doc(hidden)]
     pub async fn refusals(&self) -> Result<Refusals, ClientError> {
         let request = wire::ListRefusalsRequest { local_only: false };
         let call = |channel, request| async move { access(channel).list_refusals(request).await };

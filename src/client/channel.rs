@@ -3,6 +3,8 @@
 #[cfg(not(madsim))]
 use super::connections::{CLIENT_ID_HEADER, THROTTLE_NOTICES_HEADER};
 use super::{Client, ClientError, Reason};
+#[cfg(not(madsim))]
+use futures::future::{ok, BoxFuture, Either};
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
 
@@ -21,9 +23,18 @@ impl Client {
     }
 }
 
-/// The header `authorization`, if there is one. Its `Debug` shows nothing of it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Authorization(#[cfg(not(madsim))] pub(super) Option<http::HeaderValue>);
+/// The source of the header `authorization`, if there is one.
+#[derive(Clone, Default)]
+pub(crate) struct Authorization(#[cfg(not(madsim))] pub(super) Option<std::sync::Arc<HeaderSource>>);
+
+#[cfg(not(madsim))]
+type HeaderSource = dyn Fn() -> Result<http::HeaderValue, String> + Send + Sync;
+
+impl std::fmt::Debug for Authorization {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Authorization").finish_non_exhaustive()
+    }
+}
 
 /// Simulated users send their requests by hand.
 #[cfg(madsim)]
@@ -47,22 +58,46 @@ impl Authorization {
 impl tonic::codegen::Service<http::Request<tonic::body::Body>> for Channel {
     type Response = http::Response<tonic::body::Body>;
     type Error = tonic::transport::Error;
-    type Future = tonic::transport::channel::ResponseFuture;
+    type Future =
+        Either<tonic::transport::channel::ResponseFuture, BoxFuture<'static, Result<Self::Response, Self::Error>>>;
 
     fn poll_ready(&mut self, context: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), Self::Error>> {
         self.0.poll_ready(context)
     }
 
     fn call(&mut self, mut request: http::Request<tonic::body::Body>) -> Self::Future {
-        if let Authorization(Some(header)) = &self.1 {
-            request.headers_mut().insert(http::header::AUTHORIZATION, header.clone());
-        }
         if let Some(client_id) = &self.2 {
             request.headers_mut().insert(CLIENT_ID_HEADER, client_id.clone());
         }
         if request.uri().path() == "/balsa.v1.Log/AppendStream" {
             request.headers_mut().insert(THROTTLE_NOTICES_HEADER, http::HeaderValue::from_static("1"));
         }
-        self.0.call(request)
+        let Authorization(Some(source)) = self.1.clone() else { return Either::Left(self.0.call(request)) };
+        let header = match source() {
+            Ok(header) => header,
+            Err(why) => return Either::Right(Box::pin(ok(retried(why).into_http()))),
+        };
+        request.headers_mut().insert(http::header::AUTHORIZATION, header.clone());
+        let response = self.0.call(request);
+        Either::Right(Box::pin(async move {
+            let response = response.await?;
+            let code = response.headers().get("grpc-status").map(|code| tonic::Code::from_bytes(code.as_bytes()));
+            match code == Some(tonic::Code::Unauthenticated) && source() != Ok(header) {
+                true => Ok(retried("the token expired on its way to the node".into()).into_http()),
+                false => Ok(response),
+            }
+        }))
     }
+}
+
+/// A refusal that is retried, like that of a busy node.
+#[cfg(not(madsim))]
+fn retried(message: String) -> tonic::Status {
+    use balsa_common::wire::{self, ErrorDetail, RpcStatus};
+    use prost::Message;
+    let (reason, outcome) = (wire::Reason::Overloaded.into(), wire::Outcome::DidNotHappen.into());
+    let mut status = RpcStatus { details: vec![Default::default()], ..Default::default() };
+    status.details[0].type_url = "balsa.v1.ErrorDetail".into();
+    status.details[0].value = ErrorDetail { reason, outcome, ..Default::default() }.encode_to_vec().into();
+    tonic::Status::with_details(tonic::Code::Unavailable, message, status.encode_to_vec().into())
 }

@@ -3,6 +3,7 @@
 use super::channel::Authorization;
 use balsa_common::tls::{certificates, Connector, Identity, Unfit};
 use base64::prelude::{Engine, BASE64_STANDARD};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// A certificate, key or authority that can't be used.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -56,7 +57,7 @@ impl Tls {
         self.with_header(&format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
     }
 
-    /// The same with a token of `balsa user token`.
+    /// The same with a token of `balsa user token`, or of an identity provider.
     ///
     /// # Errors
     /// If it can't be one.
@@ -64,9 +65,30 @@ impl Tls {
         self.with_header(&format!("Bearer {}", token.trim()))
     }
 
-    fn with_header(self, text: &str) -> Result<Tls, TlsError> {
-        let mut header = http::HeaderValue::from_str(text).map_err(|_| TlsError("the token is malformed".into()))?;
-        header.set_sensitive(true);
-        Ok(Tls { authorization: Authorization(Some(header)), ..self })
+    /// The same with a token that changes. `source` is called for each request, so it must not block. Streams resume with
+    /// the new token when the old one expires. While `source` fails, requests are retried until their timeout.
+    #[must_use]
+    pub fn with_token_source(self, source: impl Fn() -> Result<Arc<str>, String> + Send + Sync + 'static) -> Tls {
+        let last = Mutex::new(None::<(Arc<str>, http::HeaderValue)>);
+        let source = move || {
+            let (token, mut last) = (source()?, last.lock().unwrap_or_else(PoisonError::into_inner));
+            let header = match last.take().filter(|(known, _)| *known == token) {
+                Some((_, header)) => header,
+                None => header(&format!("Bearer {}", token.trim())).map_err(|TlsError(why)| why)?,
+            };
+            Ok(last.insert((token, header)).1.clone())
+        };
+        Tls { authorization: Authorization(Some(Arc::new(source))), ..self }
     }
+
+    fn with_header(self, text: &str) -> Result<Tls, TlsError> {
+        let header = header(text)?;
+        Ok(Tls { authorization: Authorization(Some(Arc::new(move || Ok(header.clone())))), ..self })
+    }
+}
+
+fn header(text: &str) -> Result<http::HeaderValue, TlsError> {
+    let mut header = http::HeaderValue::from_str(text).map_err(|_| TlsError("the token is malformed".into()))?;
+    header.set_sensitive(true);
+    Ok(header)
 }

@@ -190,6 +190,11 @@ pub const USER_NAME_BYTES_MAX: usize = 255;
 /// A name, a prefix or a bound of a range in a right.
 pub const RIGHT_NAME_BYTES_MAX: usize = 1 << 10;
 pub const PASSWORD_BYTES_MAX: usize = 1 << 10;
+/// A token of an identity provider. As a password in base64, it must still fit the headers of a request.
+pub const JWT_BYTES_MAX: usize = 32 << 10;
+pub const ISSUERS_MAX: usize = 16;
+/// The names of an issuer's groups that have roles, with a separator each. They travel with forwarded requests.
+pub const ISSUER_GROUPS_BYTES_MAX: usize = 16 << 10;
 /// How long a token counts unless another time is asked for, and at most.
 pub const TOKEN_MS: u64 = 24 * 3_600_000;
 pub const TOKEN_MS_MAX: u64 = 366 * TOKEN_MS;

@@ -72,7 +72,12 @@ impl From<AccessFault> for EtcdError {
             AccessFault::NoSuchRole => ROLE_NOT_FOUND,
             AccessFault::NotAssigned => EtcdError(Code::FailedPrecondition, "role is not granted to the user"),
             AccessFault::NoSuchRight => NOT_GRANTED,
-            AccessFault::NoAdministrator => EtcdError(Code::InvalidArgument, "invalid auth management"),
+            AccessFault::NoAdministrator
+            | AccessFault::IssuerExists
+            | AccessFault::NoSuchIssuer
+            | AccessFault::IssuerChanged
+            | AccessFault::PrefixInUse
+            | AccessFault::TooManyIssuers => EtcdError(Code::InvalidArgument, "invalid auth management"),
             AccessFault::Full => NO_SPACE,
         }
     }

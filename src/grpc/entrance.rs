@@ -4,7 +4,9 @@ use super::GrpcService;
 use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 #[cfg(not(madsim))]
-use balsa_common::wire::internal::{dead_letters_server::DeadLettersServer, schemas_server::SchemasServer};
+use balsa_common::wire::internal::{
+    dead_letters_server::DeadLettersServer, schemas_server::SchemasServer, tokens_server::TokensServer,
+};
 use balsa_common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
     log_server::LogServer, nodes_server::NodesServer, producers_server::ProducersServer, queues_server::QueuesServer,
@@ -62,7 +64,10 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(QuotasServer))
         .add_service(guarded!(AccessServer));
     #[cfg(not(madsim))]
-    let routes = routes.add_service(guarded!(SchemasServer)).add_service(guarded!(DeadLettersServer));
+    let routes = routes
+        .add_service(guarded!(SchemasServer))
+        .add_service(guarded!(DeadLettersServer))
+        .add_service(guarded!(TokensServer));
     routes
 }
 

@@ -21,6 +21,8 @@ mod receiving;
 mod records;
 #[cfg(not(madsim))]
 mod schemas;
+#[cfg(not(madsim))]
+mod tokens;
 mod topics;
 mod transactions;
 

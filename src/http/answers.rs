@@ -1,7 +1,7 @@
 //! HTTP routes, health checks and `/metrics`. An HTTP/1 connection closes after one response, so it needs no idle
 //! timeout. Only appends, the schema registry and etcd's gateway keep theirs open.
 
-use super::{append, console, files, origins, overview, records, schemas, table, Http, Shared};
+use super::{append, console, files, origins, overview, records, schemas, sign_on, table, Http, Shared};
 use axum::extract::{Path, Request, State};
 use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, VARY};
 use axum::http::request::Parts;
@@ -50,6 +50,7 @@ impl Http {
             .route(const { open("/") }, get(welcome))
             .route(const { open("/page/{file}") }, get(files::file))
             .route(const { open("/token") }, post(files::token))
+            .route(const { open("/sign-on") }, get(sign_on::answer).post(sign_on::check))
             .route(const { judged("/overview") }, get(overview::answer))
             .route(const { open("/healthz") }, get("the process is running\n"))
             .route(const { open("/livez") }, get("ok\n"))
@@ -99,10 +100,14 @@ fn asks(uri: &Uri, wanted: &str) -> bool {
 }
 
 /// The page for browsers, and some lines for everybody else.
-async fn welcome(headers: HeaderMap) -> Response {
+async fn welcome(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
     let is_browser =
         headers.get(ACCEPT).and_then(|kinds| kinds.to_str().ok()).is_some_and(|it| it.contains("text/html"));
-    ([(VARY, "accept")], if is_browser { files::index() } else { WELCOME.into_response() }).into_response()
+    (
+        [(VARY, "accept")],
+        if is_browser { files::index(&sign_on::token_origins(&shared)) } else { WELCOME.into_response() },
+    )
+        .into_response()
 }
 
 async fn readiness(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {

@@ -13,9 +13,9 @@ use serde_json::json;
 use std::sync::Arc;
 use tonic::Status;
 
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-                      require-trusted-types-for 'script'; trusted-types 'none'";
+                      require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'";
 const PAGE_BYTES_MAX: usize = 150_000;
 
 macro_rules! files {
@@ -26,7 +26,7 @@ const INDEX: &str = include_str!("page/index.html");
 const FILES: &[(&str, &str)] = files![
     "access.js" "actions.js" "cluster.js" "connection.js" "dialog.js" "diff.js" "dom.js" "entries.js" "group.js"
     "history.js" "icon.svg" "keys.js" "loaded.js" "main.js" "page.css" "parts.js" "records.js" "schemas.js"
-    "settings.js" "topic.js" "transactions.js"
+    "settings.js" "sign-on.js" "topic.js" "transactions.js"
 ];
 
 const _: () = {
@@ -37,8 +37,9 @@ const _: () = {
     assert!(bytes < PAGE_BYTES_MAX, "the page has grown too large");
 };
 
-pub(super) fn index() -> Response {
-    answer("text/html; charset=utf-8", INDEX)
+/// The page may also send requests to `origins`.
+pub(super) fn index(origins: &str) -> Response {
+    answer("text/html; charset=utf-8", INDEX, &format!("{POLICY}{origins}"))
 }
 
 pub(super) async fn file(Path(wanted): Path<String>) -> Response {
@@ -50,14 +51,14 @@ pub(super) async fn file(Path(wanted): Path<String>) -> Response {
         Some("svg") => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };
-    answer(kind, text)
+    answer(kind, text, POLICY)
 }
 
 /// A browser keeps none of them: they change with the program, and belong together.
-fn answer(kind: &'static str, text: &'static str) -> Response {
+fn answer(kind: &'static str, text: &'static str, policy: &str) -> Response {
     let headers = [
         (CONTENT_TYPE, kind),
-        (CONTENT_SECURITY_POLICY, POLICY),
+        (CONTENT_SECURITY_POLICY, policy),
         (CACHE_CONTROL, "no-cache"),
         (REFERRER_POLICY, "same-origin"),
     ];

@@ -1,5 +1,5 @@
 //! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), appends
-//! (`append`), the web page (`files`, `overview`, `console`), and the schema registry (`schemas`). `origins` rejects
+//! (`append`), the web page (`files`, `overview`, `console`, `sign_on`), and the schema registry (`schemas`). `origins` rejects
 //! cross-origin requests.
 //!
 //! This crate only translates for the service, the registry and [`Metrics`]. The simulator does not run it.
@@ -24,6 +24,8 @@ mod query;
 mod records;
 #[cfg(not(madsim))]
 mod schemas;
+#[cfg(not(madsim))]
+mod sign_on;
 #[cfg(not(madsim))]
 mod streams;
 #[cfg(not(madsim))]

@@ -147,7 +147,7 @@ fn has_own_origin(head: &Parts) -> bool {
 fn is_read(head: &Parts) -> bool {
     let path = head.uri.path();
     head.method.is_safe()
-        || ["/token", "/v3/kv/range"].contains(&path)
+        || ["/token", "/sign-on", "/v3/kv/range"].contains(&path)
         || path.starts_with("/console/")
         || path.starts_with("/compatibility/")
 }

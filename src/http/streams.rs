@@ -1,7 +1,7 @@
 //! Code shared by all HTTP streams: authentication, the stream limit, the two output formats, and shutdown.
 //!
 //! A stream is a task that writes to a [`Sink`], and waits while the client is slow. It closes when the client
-//! disconnects, the user loses permission or the node stops. It has no time limit.
+//! disconnects, the user loses its permission or login, or the node stops. It has no time limit.
 
 use super::Shared;
 use axum::body::Body;
@@ -97,6 +97,7 @@ impl Slot {
                 biased;
                 () = sink.chunks.closed() => Ok(()),
                 () = service.stopped() => Err(ServiceError::from(Cause::ShuttingDown).into()),
+                ended = service.access().login_ended() => Err(ended.into()),
                 refused = service.access().refused(|| permit(&service)) => Err(refused.into()),
                 ended = writing => ended,
                 () = sink.beat(heartbeat), if format == Format::Events => Ok(()),

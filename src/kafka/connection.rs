@@ -13,9 +13,10 @@ use super::delayed::{Age, DelayGuard};
 use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
 use super::fetch_session::FetchSession;
 use super::inbox::Inbox;
-use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
+use super::messages::{read, ApiVersionsResponse, FetchRequest, ProduceRequest, ProduceResponse, ShareFetchRequest};
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
+use super::renewal::Renewal;
 use super::retries::Retries;
 use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
 use balsa_common::access::Kind;
@@ -105,10 +106,12 @@ pub(super) enum End {
     Unheard(String),
     #[error(transparent)]
     Refused(#[from] ServiceError),
-    #[error("the client requested an unsupported SASL mechanism: use SCRAM-SHA-256, SCRAM-SHA-512, or PLAIN over TLS")]
+    #[error("the client requested an unsupported SASL mechanism: use SCRAM-SHA-256, SCRAM-SHA-512, or PLAIN over TLS. OAUTHBEARER needs TLS and an issuer")]
     NoMechanism,
     #[error("the client sent another request during SASL authentication")]
     LoginBrokenOff,
+    #[error("the token has expired, or its groups or issuer have changed; the client must log in again")]
+    LoginEnded,
     /// The client is not at fault, so this is not logged.
     #[error("this node reaches no majority and knows no leader, so the client has to ask another")]
     Isolated,
@@ -153,9 +156,15 @@ impl Kafka {
         let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
         let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
         let sessions = ConnectionSessions::new(self.sessions.clone());
-        let mut handlers =
-            Handlers { service, options, sessions, fetch_sessions_opened: self.fetch_sessions_opened.clone() };
+        let mut handlers = Handlers {
+            service,
+            options,
+            sessions,
+            renewal: None,
+            fetch_sessions_opened: self.fetch_sessions_opened.clone(),
+        };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
+        handlers.renewal = Renewal::of(&handlers.service);
         if handlers.service.access().user().is_some() {
             arrival.mark_as_named();
         }
@@ -170,6 +179,7 @@ impl Kafka {
             while let Some(len) = inbox.next_len().await? {
                 // As in Kafka: its clients know what it means that a connection ends here.
                 handlers.service.access().admit(Kind::Cluster).map_err(to_io)?;
+                handlers.require_login(&mut inbox, len).await?;
                 let Some(answer) = handlers.take_request(&mut inbox, len, caller).await? else { break };
                 if inbox.during(answers.send(answer)).await.is_err() {
                     break;
@@ -196,6 +206,7 @@ impl Kafka {
             biased;
             ended = writing => ended,
             ended = reading => ended,
+            () = handlers.not_renewed() => Ok(()),
             () = handlers.service.stopped() => Ok(()),
         }
     }
@@ -423,11 +434,15 @@ impl Handlers {
         }
         match header.api.key {
             apis::FETCH => {
-                let (fetched, rooms) = self.fetch_in_session(header, header.body(body)?).await;
+                let mut request: FetchRequest = header.body(body)?;
+                self.limit_wait(&mut request.max_wait_ms);
+                let (fetched, rooms) = self.fetch_in_session(header, request).await;
                 header.answer(&fetched, rooms)
             }
             apis::SHARE_FETCH => {
-                let (fetched, rooms) = self.share_fetch(header, header.body(body)?).await;
+                let mut request: ShareFetchRequest = header.body(body)?;
+                self.limit_wait(&mut request.max_wait_ms);
+                let (fetched, rooms) = self.share_fetch(header, request).await;
                 header.answer(&fetched, rooms)
             }
             apis::LIST_OFFSETS => answer!(list_offsets),
@@ -478,7 +493,7 @@ impl Handlers {
             apis::OFFSET_DELETE => answer!(offset_delete),
             apis::DESCRIBE_CLUSTER => answer!(describe_cluster),
             apis::SASL_HANDSHAKE => answer!(late_handshake),
-            apis::SASL_AUTHENTICATE => answer!(late_authenticate),
+            apis::SASL_AUTHENTICATE => answer!(late_authenticate?),
             apis::DESCRIBE_ACLS => answer!(describe_acls),
             apis::CREATE_ACLS => answer!(create_acls),
             apis::DELETE_ACLS => answer!(delete_acls),

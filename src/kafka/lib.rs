@@ -28,6 +28,7 @@ mod patience;
 mod produce;
 mod queues;
 mod quotas;
+mod renewal;
 mod replicas;
 mod retries;
 mod share_groups;
@@ -79,6 +80,7 @@ struct Handlers {
     service: Service,
     options: KafkaOptions,
     sessions: ConnectionSessions,
+    renewal: Option<std::sync::Mutex<renewal::Renewal>>,
     fetch_sessions_opened: Arc<AtomicU32>,
 }
 

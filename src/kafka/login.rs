@@ -1,14 +1,15 @@
 //! The start of a connection: version negotiation and optional SASL authentication.
 //!
-//! SCRAM works with or without TLS; PLAIN requires TLS. A client authenticates once, before any other request. Until
-//! then its requests must be small, and do not use the memory budget of authenticated clients.
+//! SCRAM works with or without TLS; PLAIN and OAUTHBEARER require TLS. A client authenticates before any other request.
+//! Until then its requests must be small, and do not use the memory budget of authenticated clients. See also `renewal`.
 
 use super::apis::{API_VERSIONS, SASL_AUTHENTICATE, SASL_HANDSHAKE};
 use super::connection::{next_len, read_whole, to_io, write_parts, Answer, Caller, End, Header, BODY_TIMEOUT};
-use super::errors::{ILLEGAL_SASL_STATE, NONE, SASL_AUTHENTICATION_FAILED, UNSUPPORTED_SASL_MECHANISM};
+use super::errors::{NONE, SASL_AUTHENTICATION_FAILED, UNSUPPORTED_SASL_MECHANISM};
 use super::messages::*;
 use super::Handlers;
 use balsa_common::access::Mechanism;
+use balsa_common::limits::JWT_BYTES_MAX;
 use balsa_server::service::{Cause, Service, ServiceError};
 use bytes::Bytes;
 use std::io;
@@ -16,8 +17,9 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-const PLAIN: &str = "PLAIN";
-const REQUEST_BYTES_MAX: usize = 16 << 10;
+pub(super) const PLAIN: &str = "PLAIN";
+pub(super) const OAUTHBEARER: &str = "OAUTHBEARER";
+pub(super) const REQUEST_BYTES_MAX: usize = 2 * JWT_BYTES_MAX;
 
 /// The messages of one mechanism. After version 0 of the handshake they travel bare, else in requests.
 struct Exchange<'a, S> {
@@ -67,16 +69,8 @@ impl Handlers {
 
     pub(super) fn mechanisms(&self) -> Vec<String> {
         let plain = self.service.access().is_by_tls().then_some(PLAIN);
-        Mechanism::ALL.map(Mechanism::name).into_iter().chain(plain).map(str::to_owned).collect()
-    }
-
-    pub(super) async fn late_handshake(&self, _: &Header, _: SaslHandshakeRequest) -> SaslHandshakeResponse {
-        SaslHandshakeResponse { error_code: ILLEGAL_SASL_STATE, mechanisms: Vec::new() }
-    }
-
-    pub(super) async fn late_authenticate(&self, _: &Header, _: SaslAuthenticateRequest) -> SaslAuthenticateResponse {
-        let error_message = Some("a connection can authenticate only once, before any other request".into());
-        SaslAuthenticateResponse { error_code: ILLEGAL_SASL_STATE, error_message, ..Default::default() }
+        let bearer = plain.and(Some(OAUTHBEARER)).filter(|_| !self.service.access().issuers().is_empty());
+        Mechanism::ALL.map(Mechanism::name).into_iter().chain(plain).chain(bearer).map(str::to_owned).collect()
     }
 }
 
@@ -86,15 +80,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
         let first = self.receive().await?;
         let scram = Mechanism::ALL.into_iter().find(|scram| scram.name() == mechanism);
         let result = match scram.map(|scram| service.access().begin_scram(scram, &first)) {
-            None => plain(service, &first).await.map(|user| (user, String::new())),
+            None => log_in_at_once(service, mechanism, &first).await.map(|user| (user, String::new())),
             Some(Err(error)) => Err(error),
             Some(Ok(scram)) => {
-                self.reply(scram.challenge()).await?;
+                self.reply(scram.challenge(), 0).await?;
                 service.access().finish_scram(&scram, &self.receive().await?)
             }
         };
         match result {
-            Ok((user, last)) => self.reply(last).await.map(|()| user),
+            Ok((user, last)) => self.reply(last, session_lifetime_ms(&user)).await.map(|()| user),
             Err(error) => Err(self.refuse(error).await),
         }
     }
@@ -115,21 +109,52 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
         header.body(message).map(|SaslAuthenticateRequest { auth_bytes }| auth_bytes).map_err(to_io)
     }
 
-    async fn reply(&mut self, message: String) -> io::Result<()> {
+    async fn reply(&mut self, message: String, session_lifetime_ms: i64) -> io::Result<()> {
         let Some(header) = self.header.take() else { return write_parts(self.stream, vec![message.into()]).await };
-        let response = SaslAuthenticateResponse { auth_bytes: message.into(), ..Default::default() };
+        let response =
+            SaslAuthenticateResponse { auth_bytes: message.into(), session_lifetime_ms, ..Default::default() };
         send(self.stream, header.answer(&response, Vec::new())).await
     }
 
-    /// A client gives up for good when it hears this. So a node that is only busy says nothing, and its client comes again.
     async fn refuse(self, error: ServiceError) -> io::Error {
-        let is_final = matches!(error.cause, Cause::Unauthenticated(_) | Cause::Invalid(_));
-        if let Some(header) = self.header.filter(|_| is_final) {
-            let (error_code, error_message) = (SASL_AUTHENTICATION_FAILED, Some(error.to_string()));
-            let response = SaslAuthenticateResponse { error_code, error_message, ..Default::default() };
+        if let Some((header, response)) = self.header.zip(refusal(&error)) {
             let _ = send(self.stream, header.answer(&response, Vec::new())).await;
         }
         to_io(error)
+    }
+}
+
+/// A client gives up when it gets this. So a node that is only busy closes the connection instead, and the client retries.
+pub(super) fn refusal(error: &ServiceError) -> Option<SaslAuthenticateResponse> {
+    let (error_code, error_message) = (SASL_AUTHENTICATION_FAILED, Some(error.to_string()));
+    let is_final = matches!(error.cause, Cause::Unauthenticated(_) | Cause::Invalid(_));
+    is_final.then(|| SaslAuthenticateResponse { error_code, error_message, ..Default::default() })
+}
+
+/// Zero means no limit. Clients convert it to nanoseconds, which must not overflow.
+pub(super) fn session_lifetime_ms(user: &Service) -> i64 {
+    user.access().login_lifetime().map_or(0, |left| left.as_millis().clamp(1, i32::MAX as u128) as i64)
+}
+
+/// For the mechanisms that have a single message.
+pub(super) async fn log_in_at_once(
+    service: &Service,
+    mechanism: &str,
+    message: &[u8],
+) -> Result<Service, ServiceError> {
+    match mechanism {
+        OAUTHBEARER => bearer(service, &String::from_utf8_lossy(message)).await,
+        _ => plain(service, message).await,
+    }
+}
+
+/// `n,[a=ACTS-AS], 1 auth=Bearer TOKEN 1 [NAME=VALUE 1]... 1` (RFC 7628). Only the token decides who the user is.
+async fn bearer(service: &Service, message: &str) -> Result<Service, ServiceError> {
+    match message.split('\u{1}').skip(1).find_map(|pair| pair.strip_prefix("auth=")?.split_once(' ')) {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+            service.access().log_in_with_jwt(token.trim()).await
+        }
+        _ => Err(Cause::Invalid("the SASL OAUTHBEARER message has no bearer token".into()).into()),
     }
 }
 

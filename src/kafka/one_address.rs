@@ -32,7 +32,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// Where several nodes have what a client reads, none of them holds up the others for longer.
 const SHORT_WAIT_MS: i32 = 100;
 /// Bounds on what a connection at the nodes' port begins with.
-const MARK_BYTES_MAX: usize = 16 << 10;
+const MARK_BYTES_MAX: usize = 32 << 10;
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One client's forwarding connections by node, each with the caller that it was opened for.

@@ -16,6 +16,7 @@ use balsa_common::telemetry::{listed, LogFormat};
 use balsa_server::tls::{TlsMode, TlsOptions};
 use balsa_state::catalog::{validate_zone, TopicDefaults};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -63,6 +64,8 @@ pub struct NodeConfig {
     pub origins: Vec<String>,
     /// The web page has no actions.
     pub read_only_page: bool,
+    /// Files with bearer tokens for fetching the keys of identity providers, by origin.
+    pub issuer_token_files: BTreeMap<String, PathBuf>,
     /// `None`: neither port speaks TLS.
     pub tls: Option<TlsOptions>,
 }
@@ -136,6 +139,8 @@ struct Raw {
     origins: Option<Spanned<Vec<String>>>,
     #[serde(default)]
     read_only_page: bool,
+    #[serde(default)]
+    issuer_token_files: BTreeMap<String, PathBuf>,
     tls: Option<Spanned<String>>,
     tls_nodes: Option<Spanned<String>>,
     tls_clients_certificate: Option<Spanned<String>>,
@@ -266,6 +271,11 @@ impl NodeConfig {
             },
             one_address: raw.one_address,
             read_only_page: raw.read_only_page,
+            issuer_token_files: raw
+                .issuer_token_files
+                .into_iter()
+                .map(|(origin, file)| (origin, folder.join(file)))
+                .collect(),
             origins: checker.origins(raw.origins.as_ref())?,
             tls,
         })

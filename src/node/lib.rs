@@ -281,6 +281,7 @@ async fn start(
     };
     let (stopping, stopping_seen) = watch::channel(false);
     let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
+    service.access().set_issuer_token_files(config.issuer_token_files.clone());
     let tasks =
         BackgroundTasks::start(reconciler, elected, &service, world.clock.clone(), world.disk.clone(), journal_dir);
     let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);

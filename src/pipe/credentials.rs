@@ -3,8 +3,10 @@
 //! No option takes a password or token directly, because every local user can read a process's arguments.
 
 use super::exit::Failure;
+use super::tokens;
 use balsa_client::Tls;
-use balsa_common::limits::PASSWORD_BYTES_MAX;
+use balsa_common::limits::{JWT_BYTES_MAX, PASSWORD_BYTES_MAX};
+use balsa_oidc::ClientCredentials;
 use clap::Args;
 use rustix::termios::{tcgetattr, tcsetattr, LocalModes, OptionalActions};
 use serde::Deserialize;
@@ -31,7 +33,8 @@ pub struct CredentialsArgs {
     /// to the password
     #[arg(long, global = true, value_name = "FILE")]
     user_password_file: Option<PathBuf>,
-    /// Authenticate with the token in this file. Alternatively, set BALSA_TOKEN to the token
+    /// Authenticate with the token in this file, and reread it when it changes [env: BALSA_TOKEN_FILE]. Alternatively,
+    /// set BALSA_TOKEN to the token
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
 }
@@ -47,6 +50,25 @@ pub struct Credentials {
     pub user: Option<String>,
     pub password: Option<String>,
     pub token: Option<String>,
+    pub token_file: Option<PathBuf>,
+    pub oauth: Option<ClientCredentials>,
+}
+
+enum Login {
+    Token(String),
+    TokenFile(PathBuf),
+    Provider(ClientCredentials),
+    User(String),
+}
+
+fn oauth_of_environment() -> Result<Option<ClientCredentials>, Failure> {
+    let optional = |name| variable(&format!("BALSA_OAUTH_{name}"));
+    let Some(token_url) = optional("TOKEN_URL") else { return Ok(None) };
+    let required =
+        |name| optional(name).ok_or_else(|| Failure::usage(format!("BALSA_OAUTH_TOKEN_URL needs BALSA_OAUTH_{name}")));
+    let (client_id, client_secret) = (required("CLIENT_ID")?, required("CLIENT_SECRET")?);
+    let (scope, audience, ca) = (optional("SCOPE"), optional("AUDIENCE"), optional("CA").map(PathBuf::from));
+    Ok(Some(ClientCredentials { token_url, client_id, client_secret, scope, audience, ca }))
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -58,7 +80,8 @@ impl Credentials {
         // The error's own text would quote the line, which may be the password's.
         let unreadable = |error: toml::de::Error| Failure::usage(format!("{}: {}", file.display(), error.message()));
         let mut read: Credentials = toml::from_str(&read_text(file)?).map_err(unreadable)?;
-        for path in [&mut read.tls_ca, &mut read.tls_certificate, &mut read.tls_key].into_iter().flatten() {
+        let paths = [&mut read.tls_ca, &mut read.tls_certificate, &mut read.tls_key, &mut read.token_file];
+        for path in paths.into_iter().chain(read.oauth.as_mut().map(|oauth| &mut oauth.ca)).flatten() {
             *path = file.parent().unwrap_or(file).join(&path);
         }
         Ok(read)
@@ -77,17 +100,26 @@ impl CredentialsArgs {
 
     /// Adds the user, if there is one, to a client's TLS.
     pub(super) fn add_to(&self, tls: Option<Tls>, file: &Credentials) -> Result<Option<Tls>, Failure> {
-        let token = self.token_file.as_ref().map(|file| read_login(file, "token")).transpose()?;
-        let sources = [
-            (self.user.clone(), token),
-            (variable("BALSA_USER"), variable("BALSA_TOKEN")),
-            (file.user.clone(), file.token.clone()),
+        let logins = [
+            self.token_file.clone().map(Login::TokenFile),
+            self.user.clone().map(Login::User),
+            variable("BALSA_TOKEN").map(Login::Token),
+            variable("BALSA_USER").map(Login::User),
+            variable("BALSA_TOKEN_FILE").map(|file| Login::TokenFile(file.into())),
+            oauth_of_environment()?.map(Login::Provider),
+            file.token.clone().map(Login::Token),
+            file.user.clone().map(Login::User),
+            file.token_file.clone().map(Login::TokenFile),
+            file.oauth.clone().map(Login::Provider),
         ];
-        let Some((user, token)) = sources.into_iter().find(|source| *source != (None, None)) else { return Ok(tls) };
+        let Some(login) = logins.into_iter().flatten().next() else { return Ok(tls) };
         let tls = tls.ok_or_else(|| Failure::usage("passwords and tokens require TLS: add --tls-ca FILE"))?;
-        let tls = match (token, user.unwrap_or_default()) {
-            (Some(token), _) => tls.with_token(&token),
-            (None, user) => tls.with_password(&user, &self.password_of(&user, file)?),
+        let tls = match login {
+            Login::Token(token) => tls.with_token(&token),
+            Login::TokenFile(file) if file.is_file() && file != Path::new("-") => Ok(tokens::from_file(tls, file)?),
+            Login::TokenFile(pipe) => tls.with_token(&read_login(&pipe, "token")?),
+            Login::Provider(credentials) => Ok(tokens::from_provider(tls, credentials)?),
+            Login::User(user) => tls.with_password(&user, &self.password_of(&user, file)?),
         };
         tls.map(Some).map_err(|error| Failure::usage(error.to_string()))
     }
@@ -113,8 +145,8 @@ fn read_login(file: &Path, what: &str) -> Result<String, Failure> {
         return Ok(secret.clone());
     }
     let secret = match file == Path::new("-") {
-        true => secret_in(file, what, || text_in(file, FirstLine::default()))?,
-        false => read_secret(file, what)?,
+        true => secret_in(file, what, JWT_BYTES_MAX, || text_in(file, FirstLine::default()))?,
+        false => secret_in(file, what, JWT_BYTES_MAX, || read_text(file))?,
     };
     Ok(SECRET.get_or_init(|| secret).clone())
 }
@@ -138,11 +170,22 @@ impl Read for FirstLine {
 
 /// The one line of a file, or of standard input for `-`.
 pub fn read_secret(file: &Path, what: &str) -> Result<String, Failure> {
-    secret_in(file, what, || read_text(file))
+    secret_in(file, what, PASSWORD_BYTES_MAX, || read_text(file))
+}
+
+/// The same for a token, which may be longer. It may have been copied with its header's scheme, or its JSON quotes.
+pub fn read_token(file: &Path) -> Result<String, Failure> {
+    let line = secret_in(file, "token", JWT_BYTES_MAX, || Ok(read_text(file)?.trim().into()))?;
+    Ok(line.trim_matches('"').trim_start_matches("Bearer ").into())
 }
 
 /// A terminal is asked for `what`, and does not show it. Anything else is `read`.
-fn secret_in(file: &Path, what: &str, read: impl FnOnce() -> Result<String, Failure>) -> Result<String, Failure> {
+fn secret_in(
+    file: &Path,
+    what: &str,
+    bytes_max: usize,
+    read: impl FnOnce() -> Result<String, Failure>,
+) -> Result<String, Failure> {
     let text = match tcgetattr(io::stdin()).ok().filter(|_| file == Path::new("-")) {
         None => read()?,
         Some(modes) => {
@@ -159,7 +202,7 @@ fn secret_in(file: &Path, what: &str, read: impl FnOnce() -> Result<String, Fail
         "" => "is empty".into(),
         line if line.contains('\n') => "has several lines".into(),
         line if line.trim() != line => "begins or ends with whitespace, which is probably a mistake".into(),
-        line if line.len() > PASSWORD_BYTES_MAX => format!("is longer than {PASSWORD_BYTES_MAX} bytes"),
+        line if line.len() > bytes_max => format!("is longer than {bytes_max} bytes"),
         line => return Ok(line.to_owned()),
     };
     Err(Failure::usage(format!("the {what} in {} {fault}", file.display())))

@@ -26,6 +26,7 @@ pub mod servers;
 pub mod signals;
 pub mod threads;
 pub mod tls;
+mod tokens;
 pub mod values;
 pub mod view;
 

@@ -58,10 +58,15 @@ impl Common {
         self.client_with(ClientOptions { timeout: self.timeout, ..ClientOptions::default() })
     }
 
+    pub fn uses_tls(&self) -> Result<bool, Failure> {
+        Ok(self.tls.tls(&self.login.file()?)?.is_some())
+    }
+
     pub fn client_with(&self, options: ClientOptions) -> Result<Client, Failure> {
         let mut file = self.login.file()?;
         if self.tls.names_certificate() {
-            (file.user, file.token) = (None, None); // they would go before it
+            (file.user, file.token, file.token_file, file.oauth) = Default::default();
+            // they would go before it
         }
         let tls = self.login.add_to(self.tls.tls(&file)?, &file)?;
         let servers =

@@ -7,6 +7,7 @@ mod compaction;
 mod etcd;
 mod full_disks;
 mod honest_sync;
+mod issuers;
 mod kafka;
 mod page;
 mod prometheus;

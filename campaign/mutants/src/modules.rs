@@ -72,6 +72,7 @@ pub const MODULES: [Module; 29] = [
     Module { name: "storage/other", paths: &["src/storage/"], unit_tests: "storage::", suites: &[Unit, Processes] },
     Module { name: "batch", paths: &["src/batch/"], unit_tests: "batch::", suites: &[Unit, Batch, Processes] },
     Module { name: "s3", paths: &["src/s3/"], unit_tests: "s3::", suites: &[Unit] },
+    Module { name: "oidc", paths: &["src/oidc/"], unit_tests: "oidc::", suites: &[Unit] },
     outer("etcd", &["src/etcd/"], "etcd::"),
     outer("kafka", &["src/kafka/"], "kafka::"),
     // The tests of the protocols also cover what is below them.

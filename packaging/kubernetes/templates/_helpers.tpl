@@ -69,6 +69,9 @@ level_max = {{ . }}
 {{- if and (.Values.zones).enabled (not (include "balsa.isRestoring" .)) }}
 zone_file = "/etc/balsa/zone/name"
 {{- end }}
+{{- if .Values.serviceAccountToken }}
+issuer_token_files = { "https://kubernetes.default.svc" = "/etc/balsa/account/token" }
+{{- end }}
 {{ .Values.settings }}
 [listen]
 client = "0.0.0.0:7400"

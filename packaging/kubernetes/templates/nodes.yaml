@@ -135,10 +135,19 @@ spec:
             {{- if $zones.enabled }}
             - {name: zone, mountPath: /etc/balsa/zone, readOnly: true}
             {{- end }}
+            {{- if .Values.serviceAccountToken }}
+            - {name: account, mountPath: /etc/balsa/account, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if .Values.serviceAccountToken }}
+        - name: account
+          projected:
+            sources:
+              - serviceAccountToken: {path: token}
+        {{- end }}
         {{- if and $zones.enabled $zones.kubectlImage }}
         - {name: zone, emptyDir: {}}
-        # Only the init container gets a token.
+        # Only the init container gets this token.
         - name: token
           projected:
             sources:

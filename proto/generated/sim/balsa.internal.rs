@@ -58,6 +58,27 @@ pub struct RequeueResponse {
     #[prost(uint64, tag = "6")]
     pub trimmed: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckTokenRequest {
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckTokenResponse {
+    /// Empty if the token is accepted. Otherwise no other field is set.
+    #[prost(string, tag = "1")]
+    pub refusal: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub rights: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "6")]
+    pub expires_ms: u64,
+}
 /// Generated client implementations.
 pub mod schemas_client {
     #![allow(unused_variables, dead_code, missing_docs)]
@@ -209,6 +230,83 @@ pub mod dead_letters_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.DeadLetters/Requeue",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod tokens_client {
+    #![allow(unused_variables, dead_code, missing_docs)]
+    use tonic::codegen::*;
+    #[derive(Debug, Clone)]
+    pub struct TokensClient<T, F = IdentityInterceptor> {
+        inner: tonic::client::Grpc<T, F>,
+    }
+    impl TokensClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: std::convert::TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl TokensClient<tonic::transport::Channel> {
+        pub fn new(inner: tonic::transport::Channel) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+    }
+    impl<F: tonic::service::Interceptor> TokensClient<tonic::transport::Channel, F> {
+        pub fn with_interceptor(
+            inner: tonic::transport::Channel,
+            interceptor: F,
+        ) -> TokensClient<tonic::transport::Channel, F> {
+            let inner = tonic::client::Grpc::with_interceptor(inner, interceptor);
+            Self { inner }
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        pub async fn check_token(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckTokenRequest>,
+        ) -> Result<tonic::Response<super::CheckTokenResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Tokens/CheckToken",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -483,5 +581,142 @@ pub mod dead_letters_server {
         F: tonic::service::Interceptor,
     {
         const NAME: &'static str = "balsa.internal.DeadLetters";
+    }
+}
+/// Generated server implementations.
+pub mod tokens_server {
+    #![allow(unused_imports, unused_variables, dead_code, missing_docs, unused_mut)]
+    use tonic::codegen::{
+        http::uri::PathAndQuery,
+        futures::{
+            stream::{self, Stream, StreamExt},
+            future::FutureExt,
+        },
+        *,
+    };
+    pub trait Tokens: Send + Sync + 'static {
+        fn check_token(
+            &self,
+            request: tonic::Request<super::CheckTokenRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::CheckTokenResponse>, tonic::Status>> + std::marker::Send;
+    }
+    #[derive(Debug)]
+    pub struct TokensServer<T: Tokens, F> {
+        inner: Arc<T>,
+        interceptor: F,
+    }
+    impl<T: Tokens> TokensServer<T, IdentityInterceptor> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self { inner, interceptor: Ok }
+        }
+    }
+    impl<T: Tokens, F> TokensServer<T, F>
+    where
+        F: tonic::service::Interceptor,
+    {
+        pub fn with_interceptor(inner: T, interceptor: F) -> Self {
+            Self {
+                inner: Arc::new(inner),
+                interceptor,
+            }
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+    }
+    impl<T, F> tonic::codegen::Service<(PathAndQuery, tonic::Request<BoxMessageStream>)>
+    for TokensServer<T, F>
+    where
+        T: Tokens,
+        F: tonic::service::Interceptor,
+    {
+        type Response = tonic::Response<BoxMessageStream>;
+        type Error = tonic::Status;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(
+            &mut self,
+            (path, request): (PathAndQuery, tonic::Request<BoxMessageStream>),
+        ) -> Self::Future {
+            let inner = self.inner.clone();
+            let mut request = match request.intercept(&mut self.interceptor) {
+                Ok(r) => r,
+                Err(e) => return Box::pin(async move { Err(e) }),
+            };
+            match path.path() {
+                "/balsa.internal.Tokens/CheckToken" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::CheckTokenRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .check_token(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                _ => {
+                    Box::pin(async move {
+                        Err(tonic::Status::invalid_argument(format!("no path: {path}")))
+                    })
+                }
+            }
+        }
+    }
+    impl<T, F> Clone for TokensServer<T, F>
+    where
+        T: Tokens,
+        F: Clone,
+    {
+        fn clone(&self) -> Self {
+            Self {
+                inner: self.inner.clone(),
+                interceptor: self.interceptor.clone(),
+            }
+        }
+    }
+    impl<T, F> tonic::transport::NamedService for TokensServer<T, F>
+    where
+        T: Tokens,
+        F: tonic::service::Interceptor,
+    {
+        const NAME: &'static str = "balsa.internal.Tokens";
     }
 }

@@ -2070,9 +2070,12 @@ pub struct Verifier {
     #[prost(bytes = "bytes", tag = "4")]
     pub server_key: ::prost::bytes::Bytes,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AccessChange {
-    #[prost(oneof = "access_change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "access_change::Change",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+    )]
     pub change: ::core::option::Option<access_change::Change>,
 }
 /// Nested message and enum types in `AccessChange`.
@@ -2095,7 +2098,7 @@ pub mod access_change {
         #[prost(string, tag = "2")]
         pub role: ::prost::alloc::string::String,
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Change {
         #[prost(string, tag = "1")]
         AddUser(::prost::alloc::string::String),
@@ -2123,6 +2126,72 @@ pub mod access_change {
         /// whether all other permissions are enforced
         #[prost(bool, tag = "11")]
         SwitchRest(bool),
+        /// these three need feature level 5
+        #[prost(message, tag = "12")]
+        AddIssuer(::prost::alloc::boxed::Box<super::Issuer>),
+        /// fails unless its revision is the stored one
+        #[prost(message, tag = "13")]
+        ReplaceIssuer(::prost::alloc::boxed::Box<super::Issuer>),
+        /// with the roles and permissions of its users
+        #[prost(string, tag = "14")]
+        RemoveIssuer(::prost::alloc::string::String),
+    }
+}
+/// An identity provider whose JSON Web Tokens the cluster accepts. See docs/reference/identity-providers.md.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Issuer {
+    /// its users are named NAME:USER
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// the claim `iss`
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// a token must have one of them
+    #[prost(string, repeated, tag = "3")]
+    pub audiences: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub user_claim: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub groups_claim: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "6")]
+    pub roles: ::prost::alloc::vec::Vec<issuer::GroupRole>,
+    /// empty: found by OpenID Connect discovery
+    #[prost(string, tag = "7")]
+    pub keys_url: ::prost::alloc::string::String,
+    /// PEM; empty: the public CAs
+    #[prost(string, tag = "8")]
+    pub ca: ::prost::alloc::string::String,
+    /// empty: the web page has no single sign-on
+    #[prost(string, tag = "9")]
+    pub page_client_id: ::prost::alloc::string::String,
+    /// NAME=VALUE, for the page's authorization requests
+    #[prost(string, repeated, tag = "10")]
+    pub page_parameters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// ignored in requests: the nodes fetch it from the provider
+    #[prost(message, optional, tag = "11")]
+    pub published: ::core::option::Option<issuer::Published>,
+    /// of the catalog, when it last changed
+    #[prost(uint64, tag = "12")]
+    pub revision: u64,
+}
+/// Nested message and enum types in `Issuer`.
+pub mod issuer {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct GroupRole {
+        #[prost(string, tag = "1")]
+        pub group: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub role: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Published {
+        /// a JSON array of public JSON Web Keys
+        #[prost(string, tag = "1")]
+        pub keys: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub authorization_endpoint: ::prost::alloc::string::String,
+        #[prost(string, tag = "3")]
+        pub token_endpoint: ::prost::alloc::string::String,
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2148,6 +2217,8 @@ pub struct AccessRules {
     /// permissions cannot be enforced until these nodes require TLS from peers
     #[prost(uint32, repeated, tag = "8")]
     pub nodes_without_tls: ::prost::alloc::vec::Vec<u32>,
+    #[prost(message, repeated, tag = "9")]
+    pub issuers: ::prost::alloc::vec::Vec<Issuer>,
 }
 /// Nested message and enum types in `AccessRules`.
 pub mod access_rules {

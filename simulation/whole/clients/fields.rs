@@ -13,8 +13,15 @@ use std::sync::LazyLock;
 
 const OWN_PACKAGE: &str = "balsa.v1";
 
-/// What no client sends, and why.
-const LEFT_OUT: &[(&str, &str)] = &[("call.etcd.authdisable", "the rule of rights takes it that they stay on")];
+/// What no client sends, by prefix, and why.
+const LEFT_OUT: &[(&str, &str)] = &[
+    ("call.etcd.authdisable", "the rule of rights takes it that they stay on"),
+    ("field.balsa.v1.Issuer.", NO_PROVIDER),
+    ("field.balsa.v1.AccessChange.add_issuer", NO_PROVIDER),
+    ("field.balsa.v1.AccessChange.replace_issuer", NO_PROVIDER),
+    ("field.balsa.v1.AccessChange.remove_issuer", NO_PROVIDER),
+];
+const NO_PROVIDER: &str = "the simulated network has no HTTP, and so no identity provider";
 
 // As much of google.protobuf.FileDescriptorSet as is needed.
 #[derive(Clone, PartialEq, Message)]
@@ -110,7 +117,9 @@ static API: LazyLock<Api> = LazyLock::new(|| {
 /// The counters of all calls, and of all fields that a request can have.
 pub fn all() -> impl Iterator<Item = &'static str> {
     let described = API.fields.values().map(|field| &field.counted).chain(&API.calls).map(String::as_str);
-    described.chain(kafka::fields::all()).filter(|name| LEFT_OUT.iter().all(|(left_out, _)| left_out != name))
+    described
+        .chain(kafka::fields::all())
+        .filter(|name| LEFT_OUT.iter().all(|(left_out, _)| !name.starts_with(left_out)))
 }
 
 thread_local! {

@@ -50,6 +50,7 @@ pub(crate) async fn grant(common: &Common, args: GrantArgs) -> Result<(), Failur
     }
     let rules = client.describe_access().await?;
     let stranger = match &args.who {
+        Subject::User(name) if super::is_external(&rules, name) => None,
         Subject::User(name) if !rules.users.iter().any(|user| *user.name == **name) => Some(name.to_string()),
         _ => None,
     };

@@ -1,6 +1,7 @@
-//! `balsa user`, `role`, `grant`, `revoke` and `rights`.
+//! `balsa user`, `role`, `issuer`, `grant`, `revoke` and `rights`.
 
 pub(super) mod grant;
+pub(super) mod issuer;
 pub(super) mod rights;
 pub(super) mod role;
 pub(super) mod user;
@@ -8,8 +9,9 @@ pub(super) mod user;
 use super::exit::Failure;
 use super::Common;
 use balsa_client::Client;
-use balsa_common::access::{AccessChange, Right, Subject};
+use balsa_common::access::{issuer_of, AccessChange, Right, Subject};
 use balsa_common::telemetry::listed;
+use balsa_common::wire::AccessRules;
 use serde_json::json;
 
 /// Makes changes, prints `done`, and names the nodes on which they don't hold yet.
@@ -29,6 +31,16 @@ async fn change(common: &Common, client: &Client, changes: &[AccessChange], done
 async fn denials_of(client: &Client, subject: &Subject) -> Result<Vec<Right>, Failure> {
     let rights = client.describe_access().await?.rights.into_iter().filter_map(|right| Right::try_from(right).ok());
     Ok(rights.filter(|right| right.denies && right.subject == *subject).collect())
+}
+
+fn is_external(rules: &AccessRules, user: &str) -> bool {
+    rules.issuers.iter().any(|issuer| issuer_of(user) == Some(&issuer.name))
+}
+
+/// The issuers' groups that have a role.
+fn groups_with(rules: &AccessRules, role: &str) -> Vec<String> {
+    let all = rules.issuers.iter().flat_map(|issuer| issuer.roles.iter().map(move |it| (&issuer.name, it)));
+    all.filter(|(_, it)| it.role == role).map(|(issuer, it)| format!("group {} of {issuer}", it.group)).collect()
 }
 
 /// A cell of a table.

@@ -75,8 +75,9 @@ async fn check(client: &Client) -> Result<(), Failure> {
     }
 }
 
-fn administrators(rules: &AccessRules) -> Vec<&str> {
-    rules.users.iter().filter(|user| user.roles.iter().any(|role| role == ROOT)).map(|user| &*user.name).collect()
+fn administrators(rules: &AccessRules) -> Vec<String> {
+    let users = rules.users.iter().filter(|user| user.roles.iter().any(|role| role == ROOT));
+    users.map(|user| user.name.clone()).chain(super::groups_with(rules, ROOT)).collect()
 }
 
 /// A row of JSON with a permission's fields.

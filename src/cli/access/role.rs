@@ -98,6 +98,8 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["ROLE", "USERS"]);
     roles.iter().for_each(|(name, users)| table.row(&[name, &or_dash(users)]));
+    let groups = roles.keys().map(|role| super::groups_with(&rules, role));
+    table.optional_column(2, "GROUPS", groups.map(|it| (!it.is_empty()).then(|| or_dash(&it))).collect());
     let roles: Vec<_> = roles.iter().map(|(name, users)| json!({ "name": name, "users": users })).collect();
     common.print(json!({ "roles": roles }), &table.text())
 }

@@ -81,7 +81,10 @@ pub(crate) async fn run(common: &Common, args: UserArgs) -> Result<(), Failure> 
         UserCommand::Add { name, password_file, role } => {
             let mut changes = vec![AccessChange::AddUser(name.clone())];
             changes.extend(role.into_iter().map(|role| AccessChange::Assign { user: name.clone(), role }));
-            let note = if password_file.is_none() { ", without a password: it needs a certificate" } else { "" };
+            let needs_certificate = password_file.is_none()
+                && !(name.contains(':')
+                    && super::is_external(&client.describe_access().await.unwrap_or_default(), &name));
+            let note = if needs_certificate { ", without a password: it needs a certificate" } else { "" };
             changes.extend(password_file.map(|file| set_password(&name, &file)).transpose()?.into_iter().flatten());
             (changes, format!("added user {name}{note}"))
         }

@@ -182,8 +182,11 @@ fn a_password_and_a_token_become_headers_and_a_name_has_no_colon() {
     let pem = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, authority);
     let pem = format!("-----BEGIN CERTIFICATE-----\n{pem}\n-----END CERTIFICATE-----\n");
     let tls = crate::Tls::trusting(pem.as_bytes()).unwrap();
-    assert_eq!(tls.clone().with_password("ann", "a:b").unwrap().authorization.0.unwrap(), "Basic YW5uOmE6Yg==");
-    assert_eq!(tls.clone().with_token(" t\n").unwrap().authorization.0.unwrap(), "Bearer t");
+    assert_eq!(
+        tls.clone().with_password("ann", "a:b").unwrap().authorization.0.unwrap()().unwrap(),
+        "Basic YW5uOmE6Yg=="
+    );
+    assert_eq!(tls.clone().with_token(" t\n").unwrap().authorization.0.unwrap()().unwrap(), "Bearer t");
     let refused = tls.with_password("a:nn", "b").unwrap_err();
     assert_eq!(refused.to_string(), "a user name cannot contain a colon; pass the password separately");
 }

@@ -1,6 +1,6 @@
 //! Changes to users, roles and permissions. Decoding a change performs all stateless validation.
 
-use super::{check_name, Mechanism, Right, Verifier, ITERATIONS};
+use super::{check_name, Issuer, Mechanism, Right, Verifier, ITERATIONS};
 use crate::wire::{
     self,
     access_change::{Change, Membership, SetVerifier},
@@ -33,6 +33,11 @@ pub enum AccessChange {
     SwitchKeys(bool),
     /// Switches those on topics, groups and the cluster.
     SwitchRest(bool),
+    AddIssuer(Issuer),
+    /// Fails unless it has the revision of the stored issuer.
+    ReplaceIssuer(Issuer),
+    /// Its users' roles and permissions go too, so that nobody inherits them with the name.
+    RemoveIssuer(Arc<str>),
 }
 
 impl AccessChange {
@@ -66,6 +71,9 @@ impl fmt::Display for AccessChange {
             AccessChange::Unassign { user, role } => write!(f, "take role {role} from {user}"),
             AccessChange::Grant(right) => write!(f, "grant that {right}"),
             AccessChange::Revoke(right) => write!(f, "revoke that {right}"),
+            AccessChange::AddIssuer(issuer) => write!(f, "add issuer {issuer}"),
+            AccessChange::ReplaceIssuer(issuer) => write!(f, "alter issuer {issuer}"),
+            AccessChange::RemoveIssuer(name) => write!(f, "remove issuer {name}"),
             AccessChange::SwitchKeys(on) => write!(f, "switch permissions on keys {}", state(on)),
             AccessChange::SwitchRest(on) => {
                 write!(f, "switch permissions on topics, groups and the cluster {}", state(on))
@@ -93,6 +101,9 @@ impl From<&AccessChange> for wire::AccessChange {
             AccessChange::Revoke(right) => Change::Revoke(right.into()),
             AccessChange::SwitchKeys(on) => Change::SwitchKeys(*on),
             AccessChange::SwitchRest(on) => Change::SwitchRest(*on),
+            AccessChange::AddIssuer(issuer) => Change::AddIssuer(wire::Issuer::clone(issuer).into()),
+            AccessChange::ReplaceIssuer(issuer) => Change::ReplaceIssuer(wire::Issuer::clone(issuer).into()),
+            AccessChange::RemoveIssuer(name) => Change::RemoveIssuer(name.to_string()),
         };
         wire::AccessChange { change: Some(change) }
     }
@@ -120,6 +131,9 @@ impl TryFrom<wire::AccessChange> for AccessChange {
             Change::Revoke(right) => AccessChange::Revoke(right.try_into()?),
             Change::SwitchKeys(on) => AccessChange::SwitchKeys(on),
             Change::SwitchRest(on) => AccessChange::SwitchRest(on),
+            Change::AddIssuer(issuer) => AccessChange::AddIssuer((*issuer).try_into()?),
+            Change::ReplaceIssuer(issuer) => AccessChange::ReplaceIssuer((*issuer).try_into()?),
+            Change::RemoveIssuer(name) => AccessChange::RemoveIssuer(check_name(&name)?),
         })
     }
 }

@@ -4,11 +4,13 @@
 //! ACLs and etcd permissions both map to it. `state::access` stores and evaluates them.
 
 mod change;
+mod issuer;
 mod names;
 mod right;
 mod verifier;
 
 pub use change::AccessChange;
+pub use issuer::{issuer_of, GroupRole, Issuer, Published};
 pub use names::{behind, Names};
 pub use right::{check_name, Kind, Operation, Permission, Refusal, Refusals, Right, Subject, ROOT};
 pub use verifier::{Mechanism, Verifier, ITERATIONS, ITERATIONS_ALLOWED};

@@ -1,4 +1,4 @@
-// The view of users, roles, ACLs and quotas. A user who may not describe the cluster sees only its own.
+// The view of users, roles, ACLs, quotas and issuers. A user who may not describe the cluster sees only its own.
 
 import { call } from "./connection.js";
 import { h, patch, size } from "./dom.js";
@@ -25,12 +25,16 @@ export function accessView() {
   const users = listCard("Users", [column("User", "name"), column("Roles", "roles"), column("Password", "password", "")], "There are no users. See `balsa user --help`.");
   const roles = listCard("Roles", [column("Role", "name"), column("Members", "members")], "There are no roles.");
   const rules = listCard("ACLs", [column("For", "subject"), column("Effect", "effect", ""), column("Operation", "operation", ""), column("On", "resource")], "There are no ACLs. See `balsa grant --help`.");
+  const issuers = listCard("Issuers", [column("Issuer", "name"), column("URL", "url"), column("Audiences", "audiences")], "There are no identity providers. See `balsa issuer --help`.");
   const quotas = listCard("Quotas", [column("User", "user"), column("Client id", "client"), column("Produce", "produce", "number"), column("Consume", "consume", "number")], "There are no quotas. See `balsa quota --help`.");
 
   function show(access) {
     const enforced = (isOn) => (isOn ? "enforced" : "not enforced");
-    const members = new Map(access.roles.map((role) => [role, []]));
+    const members = new Map(["root", ...access.roles].map((role) => [role, []]));
     for (const user of access.users) for (const role of user.roles) members.get(role)?.push(user.name);
+    for (const issuer of access.issuers) for (const { group, role } of issuer.roles) members.get(role).push(`group ${group} of ${issuer.name}`);
+    if (!members.get("root").length) members.delete("root");
+    issuers.show(access.issuers.map(({ name, url, audiences }) => ({ name, url, audiences: audiences.join(", ") })));
     patch(state, `Permissions are ${enforced(access.is_on_for_keys)} on keys, and ${enforced(access.is_on_for_rest)} on everything else.`);
     users.show(access.users.map(({ name, roles, has_password: has }) => ({ name, roles: roles.join(", "), password: has ? "yes" : "no" })));
     roles.show([...members].map(([name, users]) => ({ name, members: users.join(", ") })));
@@ -38,8 +42,8 @@ export function accessView() {
   }
 
   const polls = [
-    poll(() => call("DescribeAccess"), show, (failure) => [users, roles, rules].forEach((list) => list.fail(failure.cloneNode(true)))),
+    poll(() => call("DescribeAccess"), show, (failure) => [users, roles, rules, issuers].forEach((list) => list.fail(failure.cloneNode(true)))),
     poll(() => call("ListQuotas"), (all) => quotas.show(all.quotas.map(quota)), quotas.fail),
   ];
-  return { title: "Access", elements: [state, h("div.pair", users.element, roles.element), rules.element, quotas.element], show: () => polls.forEach((refresh) => refresh()) };
+  return { title: "Access", elements: [state, h("div.pair", users.element, roles.element), rules.element, quotas.element, issuers.element], show: () => polls.forEach((refresh) => refresh()) };
 }

@@ -1,6 +1,8 @@
 // The page's requests, its event stream and the user's login token. `EventSource` cannot send a token, so the events are read
 // with `fetch`.
 
+import { renew } from "./sign-on.js";
+
 /** A node that sends nothing for this long is treated as down, because a frozen node keeps its connections open. */
 const SILENCE_MS = 8000;
 const RETRY_MS = 1000;
@@ -10,14 +12,16 @@ const REQUEST_MS = 40_000;
 /** It lasts as long as the tab, and no other origin can read it. The password is never kept. */
 export const token = {
   get: () => sessionStorage.getItem("token"),
-  forget: () => sessionStorage.removeItem("token"),
+  forget: () => ["token", "renewal"].forEach((name) => sessionStorage.removeItem(name)),
 };
 
 /** Sends a request with the user's token. If it fails, throws an error with the response's `status`. */
 export async function ask(path, options = {}) {
+  const outage = await renew();
   const headers = { ...(token.get() && { authorization: `Bearer ${token.get()}` }), ...options.headers };
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
+  if (outage && answer.status === 401) throw outage;
   const text = await answer.text();
   const told = answer.headers.get("content-type")?.endsWith("json") ? JSON.parse(text) : { error: text };
   throw refusal({ error: told.error ?? told.message, status: answer.status });
@@ -37,6 +41,7 @@ export async function json(path, body, headers) {
 export const call = (name, request = {}) => json(`console/${name}`, JSON.stringify(request));
 
 export async function logIn(user, password) {
+  token.forget();
   const pair = String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`));
   const answer = await ask("token", { method: "POST", headers: { authorization: `Basic ${btoa(pair)}` } });
   sessionStorage.setItem("token", (await answer.json()).token);
@@ -52,16 +57,23 @@ export function follow(query, hear, lose) {
     clearTimeout(timer);
     timer = setTimeout(work, ms);
   };
-  async function connect() {
+  /** `position` is the id of the last event, if a stream is resumed. */
+  async function connect(position, hasRecords = true) {
     attempt = new AbortController();
     const expectMore = () => later(() => attempt.abort(), SILENCE_MS);
     try {
       expectMore();
-      const answer = await ask(`overview?${query}`, { signal: attempt.signal });
+      const [isResumed, wanted] = [!!position, new URLSearchParams(query)];
+      if (!hasRecords) wanted.set("records", false);
+      const answer = await ask(`overview?${wanted}`, { signal: attempt.signal, headers: position && { "last-event-id": position } });
       for await (const { event = "record", data, id } of events(answer.body, expectMore)) {
         if (isOver) return;
+        // A stream ends with its token. The next one has a renewed token, or is refused.
+        if (event === "failure" && JSON.parse(data).status === 401) return connect(position, hasRecords);
         if (event === "failure") throw refusal(JSON.parse(data));
-        hear(event, data && JSON.parse(data), id);
+        position = id ?? position;
+        hasRecords &&= event !== "end";
+        if (!(isResumed && event === "start")) hear(event, data && JSON.parse(data), id);
       }
       throw new Error("the stream was closed");
     } catch (error) {

@@ -5,12 +5,13 @@
 
 import { accessView } from "./access.js";
 import { clusterView } from "./cluster.js";
-import { follow, logIn, token } from "./connection.js";
+import { follow, json, logIn, token } from "./connection.js";
 import { clock, counted, h, patch, sentence, sum } from "./dom.js";
 import { groupView } from "./group.js";
 import { forget, remember } from "./history.js";
 import { keysView } from "./keys.js";
 import { schemasView } from "./schemas.js";
+import { beginSignOn, finishSignOn } from "./sign-on.js";
 import { topicView } from "./topic.js";
 import { transactionsView } from "./transactions.js";
 
@@ -45,7 +46,7 @@ function route() {
 function connect() {
   hangUp?.();
   clearTimeout(reread);
-  hangUp = document.hidden ? null : follow(new URLSearchParams(view.query), hear, lose);
+  hangUp = document.hidden || !view ? null : follow(new URLSearchParams(view.query), hear, lose);
 }
 
 function hear(event, data, id) {
@@ -117,6 +118,12 @@ function openLogin(why) {
   patch(loginNote, why || "Your permissions determine what you can see.");
   login.hidden = false;
   login.elements[login.elements.user.value ? "password" : "user"].focus();
+  if (location.protocol === "https:") json("sign-on").then(offerSignOn, () => {});
+}
+
+function offerSignOn(issuers) {
+  const button = (issuer) => Object.assign(h("button.primary", { type: "button" }, `Log in with ${issuer.name}`), { onclick: () => beginSignOn(issuer) });
+  login.querySelector("#sign-on").replaceChildren(...issuers.map(button));
 }
 
 login.onsubmit = async (event) => {
@@ -149,4 +156,4 @@ document.onkeydown = (event) => {
 document.onvisibilitychange = connect;
 addEventListener("reconnect", connect);
 onhashchange = route;
-route();
+finishSignOn().then(route, (error) => askWho(error.message));

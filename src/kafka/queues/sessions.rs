@@ -107,6 +107,10 @@ impl ConnectionSessions {
         ConnectionSessions { all, alive: Arc::new(watch::channel(()).0) }
     }
 
+    pub fn is_empty(&self) -> bool {
+        Arc::weak_count(&self.alive) == 0
+    }
+
     /// Opens or continues a session, and returns it with its partitions.
     pub(super) fn update(
         &self,

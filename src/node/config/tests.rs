@@ -163,6 +163,7 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         one_address: false,
         origins: Vec::new(),
         read_only_page: false,
+        issuer_token_files: Default::default(),
         tls: None,
     };
     assert_eq!(read_with(""), Ok(defaults.clone()));

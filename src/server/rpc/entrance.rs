@@ -149,6 +149,11 @@ impl<P: Protocol, S: Handler> Guarded<P, S> {
         let authorization = transport::header(&request, "authorization").or(transport::header(&request, "token"));
         let entered = service.access().enter(&arrival, on_behalf_of, authorization).await;
         match entered.and_then(|service| service.access().admit_request(transport::path(&request)).map(|()| service)) {
+            #[cfg(not(madsim))]
+            Ok(service) if service.access().login_lifetime().is_some() => {
+                let answer = |request| self.protocol.answer(service.clone(), self.handler, request);
+                Box::pin(super::login_end::while_logged_in(service.clone(), request, P::to_status, answer)).await
+            }
             Ok(service) => self.protocol.answer(service, self.handler, request).await,
             Err(error) => transport::refused(P::to_status(error)),
         }

@@ -5,6 +5,8 @@ pub mod deadline;
 mod entrance;
 pub mod errors;
 #[cfg(not(madsim))]
+mod login_end;
+#[cfg(not(madsim))]
 pub mod request_size;
 #[cfg_attr(madsim, path = "simulated.rs")]
 pub mod transport;

@@ -129,7 +129,7 @@ pub fn unless_broken(answer: Answer, status: fn() -> Status) -> Answer {
     answer.map(|body: Body| Body::new(StreamBody::new(frames(body))))
 }
 
-fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
+pub(super) fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
     let mut trailers = http::HeaderMap::new();
     status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
 }

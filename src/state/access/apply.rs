@@ -4,7 +4,7 @@ use super::{Access, AccessCommand, User, LEVEL_OF_ORDER};
 use balsa_common::access::{AccessChange, Mechanism, Right, Subject, ROOT};
 use balsa_common::ids::Revision;
 use balsa_common::level::Level;
-use balsa_common::limits::ACCESS_BYTES_MAX;
+use balsa_common::limits::{ACCESS_BYTES_MAX, ISSUERS_MAX};
 use balsa_common::results::Rejection;
 
 /// Why a change is refused. The log keeps the number.
@@ -24,10 +24,20 @@ pub enum AccessFault {
     NoSuchRight = 6,
     #[error("the user has no such password")]
     NoSuchVerifier = 7,
-    #[error("while permissions are enabled, at least one user must have the role root")]
+    #[error("while permissions are enabled, at least one local user must have the role root")]
     NoAdministrator = 8,
     #[error("users, roles and permissions would exceed {ACCESS_BYTES_MAX} bytes")]
     Full = 9,
+    #[error("the issuer already exists; change it with `balsa issuer alter`")]
+    IssuerExists = 10,
+    #[error("there is no such issuer")]
+    NoSuchIssuer = 11,
+    #[error("the issuer or its keys have just changed; try again")]
+    IssuerChanged = 12,
+    #[error("the issuer's name is the prefix of an existing user, or of a user in a permission; choose another")]
+    PrefixInUse = 13,
+    #[error("a cluster can have at most {ISSUERS_MAX} issuers")]
+    TooManyIssuers = 14,
 }
 
 impl AccessFault {
@@ -46,6 +56,11 @@ impl AccessFault {
             NoSuchVerifier,
             NoAdministrator,
             Full,
+            IssuerExists,
+            NoSuchIssuer,
+            IssuerChanged,
+            PrefixInUse,
+            TooManyIssuers,
         ]
         .into_iter()
         .find_map(|fault| (fault as u64 == number).then_some((fault, change as usize)))
@@ -56,7 +71,7 @@ impl AccessFault {
     }
 }
 
-fn ensure(holds: bool, fault: AccessFault) -> Result<(), AccessFault> {
+pub(super) fn ensure(holds: bool, fault: AccessFault) -> Result<(), AccessFault> {
     holds.then_some(()).ok_or(fault)
 }
 
@@ -80,7 +95,9 @@ impl Access {
 
     /// What must hold of the whole.
     pub(super) fn check(&self) -> Result<(), AccessFault> {
-        let has_administrator = self.users.values().any(|user| user.roles.contains(ROOT));
+        // Somebody must be able to log in while the identity provider is down.
+        let has_administrator =
+            self.users.iter().any(|(name, user)| user.roles.contains(ROOT) && self.issuer_of(name).is_none());
         ensure(has_administrator || !self.is_on(), AccessFault::NoAdministrator)?;
         ensure(self.encoded_len() <= ACCESS_BYTES_MAX, AccessFault::Full)
     }
@@ -112,6 +129,7 @@ impl Access {
             AccessChange::RemoveRole(role) => {
                 ensure(self.roles.remove(&role), AccessFault::NoSuchRole)?;
                 self.users.values_mut().for_each(|user| _ = user.roles.remove(&role));
+                self.unmap_role(&role, revision);
                 self.rights.remove(&Subject::Role(role));
             }
             AccessChange::Assign { user, role } => {
@@ -135,6 +153,9 @@ impl Access {
             }
             AccessChange::SwitchKeys(on) => self.is_on_for_keys = on,
             AccessChange::SwitchRest(on) => self.is_on_for_rest = on,
+            AccessChange::AddIssuer(issuer) => self.add_issuer(issuer, revision)?,
+            AccessChange::ReplaceIssuer(issuer) => self.replace_issuer(issuer, revision)?,
+            AccessChange::RemoveIssuer(name) => self.remove_issuer(&name)?,
         }
         Ok(())
     }

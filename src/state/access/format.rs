@@ -10,9 +10,9 @@
 //!
 //! A snapshot contains the changes that rebuild the state from scratch. The rest of the catalog's snapshot follows it.
 //! A permission on transactional ids or subjects needs level 4, in a command and in a snapshot, which then begins with 108.
-//! A permission for backups needs level 5, and so does a snapshot without the secret. See [`BACKUP_MARK`].
+//! A permission for backups needs level 5, and so do issuers and a snapshot without the secret. See [`LEVEL_5_MARK`].
 
-use super::Access;
+use super::{Access, LEVEL_OF_ISSUERS};
 use crate::codec::{put_bytes, DecodeError, Reader};
 use crate::partition::LEVEL_OF_TRANSACTIONS;
 use crate::proposal::Proposal;
@@ -35,9 +35,9 @@ pub const LEVEL_OF_ORDER: Level = Level(4);
 pub const KIND_WITH_ORDER: u8 = 108;
 /// Since when backups have a permission of their own.
 pub const LEVEL_OF_BACKUPS: Level = Level(5);
-/// Precedes a catalog's snapshot that has such a permission, or lacks the secret. An older program rejects it, where it
+/// Precedes a catalog's snapshot that has such a permission or an issuer, or lacks the secret. An older program rejects it, where it
 /// would otherwise restore a cluster that signs tokens with zeros.
-pub const BACKUP_MARK: u8 = 120;
+pub const LEVEL_5_MARK: u8 = 120;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessCommand {
@@ -61,6 +61,9 @@ impl AccessCommand {
         let changes = AccessCommand::decode(command).map(|command| command.changes).unwrap_or_default();
         let levels = changes.iter().filter_map(|change| match change {
             AccessChange::Grant(right) | AccessChange::Revoke(right) => Some(level_of(right)),
+            AccessChange::AddIssuer(_) | AccessChange::ReplaceIssuer(_) | AccessChange::RemoveIssuer(_) => {
+                Some(LEVEL_OF_ISSUERS)
+            }
             _ => None,
         });
         levels.max().unwrap_or(LEVEL_OF_ACCESS)
@@ -108,6 +111,7 @@ impl Access {
     /// can be switched.
     fn to_command(&self) -> AccessCommand {
         let mut changes: Vec<AccessChange> = self.roles.iter().cloned().map(AccessChange::AddRole).collect();
+        changes.extend(self.issuers().cloned().map(AccessChange::AddIssuer));
         for (name, user) in &self.users {
             changes.push(AccessChange::AddUser(name.clone()));
             changes.extend(user.verifiers.values().map(|one| AccessChange::SetVerifier(name.clone(), one.clone())));
@@ -130,8 +134,8 @@ impl Access {
         }
     }
 
-    pub(crate) fn needs_backup_mark(&self) -> bool {
-        self.lacks_secret() || self.rights().any(|right| level_of(right) == LEVEL_OF_BACKUPS)
+    pub(crate) fn needs_level_5_mark(&self) -> bool {
+        self.lacks_secret() || self.has_issuers() || self.rights().any(|right| level_of(right) == LEVEL_OF_BACKUPS)
     }
 
     fn kind(&self) -> u8 {

@@ -6,16 +6,18 @@
 
 mod apply;
 mod format;
+mod issuers;
 #[cfg(test)]
 mod tests;
 
 pub use apply::AccessFault;
 pub use format::{
-    AccessCommand, BACKUP_MARK, KIND, KIND_WITH_ORDER, LEVEL_OF_ACCESS, LEVEL_OF_BACKUPS, LEVEL_OF_ORDER,
+    AccessCommand, KIND, KIND_WITH_ORDER, LEVEL_5_MARK, LEVEL_OF_ACCESS, LEVEL_OF_BACKUPS, LEVEL_OF_ORDER,
 };
+pub use issuers::LEVEL_OF_ISSUERS;
 
 use crate::catalog::validate_topic_name;
-use balsa_common::access::{Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
+use balsa_common::access::{Issuer, Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
 use balsa_common::ids::Revision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ pub struct Access {
     revision: Revision,
     /// Signs tokens. It comes with the first change. Zeros in a backup that omits it.
     secret: [u8; 32],
-    /// Invariant: while one of the two is on, some user has the role `root`.
+    /// Invariant: while one of the two is on, some local user has the role `root`.
     is_on_for_keys: bool,
     is_on_for_rest: bool,
     users: BTreeMap<Arc<str>, User>,
@@ -34,6 +36,8 @@ pub struct Access {
     roles: BTreeSet<Arc<str>>,
     /// Invariant: no set is empty. A name needs no user to have rights: a certificate may prove it.
     rights: BTreeMap<Subject, BTreeSet<Right>>,
+    /// Invariant: the roles of their groups exist.
+    issuers: BTreeMap<Arc<str>, Issuer>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -131,46 +135,60 @@ impl Access {
         self.rights.values().flatten()
     }
 
+    /// A user's own roles, and those of the `groups` that its token names. Local users have no groups.
+    fn roles_of<'a>(&'a self, user: &str, groups: &'a [String]) -> impl Iterator<Item = &'a str> + Clone {
+        let own = self.users.get(user).into_iter().flat_map(|user| &user.roles).map(|role| &**role);
+        let of_groups = |issuer: &'a Issuer| groups.iter().flat_map(|group| issuer.roles_of(group));
+        own.chain(self.issuer_of(user).into_iter().flat_map(of_groups))
+    }
+
     /// Those that count for a user: its own, its roles', and those of all users.
-    fn rights_of<'a>(&'a self, user: &Arc<str>) -> impl Iterator<Item = &'a Right> + Clone {
-        let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles).cloned().map(Subject::Role);
+    fn rights_of<'a>(&'a self, user: &Arc<str>, groups: &'a [String]) -> impl Iterator<Item = &'a Right> + Clone {
+        let roles = self.roles_of(user, groups).filter_map(|role| self.roles.get(role)).cloned().map(Subject::Role);
         let subjects = [Subject::User(user.clone()), Subject::AllUsers].into_iter().chain(roles);
         subjects.filter_map(|subject| self.rights.get(&subject)).flatten()
     }
 
-    fn is_administrator(&self, user: &str) -> bool {
-        self.users.get(user).is_some_and(|user| user.roles.contains(ROOT))
+    fn is_administrator(&self, user: &str, groups: &[String]) -> bool {
+        self.roles_of(user, groups).any(|role| role == ROOT)
     }
 
     /// Whether a user may do something to every one of these names, were the rights on.
     #[must_use]
     pub fn permits(&self, user: &Arc<str>, wanted: &Permission) -> bool {
-        let rights = self.rights_of(user).filter(|right| right.permission.kind == wanted.kind);
+        self.permits_member(user, &[], wanted)
+    }
+
+    /// The same for a member of its issuer's `groups`.
+    #[must_use]
+    pub fn permits_member(&self, user: &Arc<str>, groups: &[String], wanted: &Permission) -> bool {
+        let rights = self.rights_of(user, groups).filter(|right| right.permission.kind == wanted.kind);
         let denies = |right: &Right| right.forbids(wanted.operation) && right.permission.names.overlaps(&wanted.names);
         let allowing = rights.clone().filter(|right| right.allows(wanted.operation));
-        self.is_administrator(user)
+        self.is_administrator(user, groups)
             || (!rights.clone().any(denies) && wanted.names.is_covered_by(allowing.map(|one| &one.permission.names)))
     }
 
     /// Whether some right allows a user an operation on a name of a kind that is not denied to it.
     #[must_use]
-    pub fn permits_some(&self, user: &Arc<str>, operation: Operation, kind: Kind) -> bool {
-        let mut rights = self.rights_of(user).filter(|right| right.permission.kind == kind);
+    pub fn permits_some(&self, user: &Arc<str>, groups: &[String], operation: Operation, kind: Kind) -> bool {
+        let mut rights = self.rights_of(user, groups).filter(|right| right.permission.kind == kind);
         let denied = rights.clone().filter(|right| right.forbids(operation)).map(|right| &right.permission.names);
         let is_left = |right: &Right| right.allows(operation) && !right.permission.names.is_covered_by(denied.clone());
-        self.is_administrator(user) || rights.any(is_left)
+        self.is_administrator(user, groups) || rights.any(is_left)
     }
 
     /// The part that concerns one user, who may always see it.
     #[must_use]
-    pub fn of_user(&self, name: &Arc<str>) -> Access {
+    pub fn of_user(&self, name: &Arc<str>, groups: &[String]) -> Access {
         let Access { revision, is_on_for_keys, is_on_for_rest, .. } = *self;
         let mut own = Access { revision, is_on_for_keys, is_on_for_rest, ..Access::default() };
-        if let Some(user) = self.users.get(name) {
-            own.users.insert(name.clone(), user.clone());
-            own.roles = &user.roles & &self.roles;
+        if let Some(user) = self.users.get(name).cloned().or_else(|| self.issuer_of(name).map(|_| User::default())) {
+            let roles = BTreeSet::from_iter(self.roles_of(name, groups).map(Arc::from));
+            own.roles = &roles & &self.roles;
+            own.users.insert(name.clone(), User { roles, ..user });
         }
-        self.rights_of(name).for_each(|right| own.insert(right.clone()));
+        self.rights_of(name, groups).for_each(|right| own.insert(right.clone()));
         own
     }
 

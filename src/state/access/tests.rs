@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 
 /// Through the bytes of a command, as replicas do.
-fn change(access: &mut Access, changes: &[AccessChange]) -> Result<(), (AccessFault, usize)> {
+pub(super) fn change(access: &mut Access, changes: &[AccessChange]) -> Result<(), (AccessFault, usize)> {
     change_at(LEVEL_OF_ORDER, access, changes)
 }
 
@@ -23,21 +23,21 @@ fn change_at(level: Level, access: &mut Access, changes: &[AccessChange]) -> Res
     Ok(())
 }
 
-fn snapshot(access: &Access) -> Bytes {
+pub(super) fn snapshot(access: &Access) -> Bytes {
     let mut bytes = BytesMut::new();
     access.encode(&mut bytes);
     bytes.freeze()
 }
 
-fn assign(user: &str, role: &str) -> AccessChange {
+pub(super) fn assign(user: &str, role: &str) -> AccessChange {
     Assign { user: user.into(), role: role.into() }
 }
 
-fn topic(operation: Operation, name: &str) -> Permission {
+pub(super) fn topic(operation: Operation, name: &str) -> Permission {
     Permission { kind: Kind::Topic, names: Names::one(name), operation }
 }
 
-fn right(subject: &str, permission: Permission, denies: bool) -> Right {
+pub(super) fn right(subject: &str, permission: Permission, denies: bool) -> Right {
     Right { subject: subject.parse().unwrap(), permission, denies }
 }
 
@@ -238,7 +238,7 @@ fn a_user_may_do_something_only_if_a_right_of_that_kind_is_not_denied() {
     let reading = |name, denies| Grant(right("User:ann", topic(Operation::Read, name), denies));
     let may = |access: &Access| {
         let wishes = [(Operation::Read, Kind::Topic), (Operation::Write, Kind::Topic), (Operation::Read, Kind::Group)];
-        wishes.map(|(operation, kind)| access.permits_some(&ann, operation, kind))
+        wishes.map(|(operation, kind)| access.permits_some(&ann, &[], operation, kind))
     };
     change(&mut access, &[AddUser("ann".into()), reading("a", false), reading("b", true)]).unwrap();
     assert_eq!(may(&access), [true, false, false]);
@@ -255,7 +255,7 @@ fn a_user_is_shown_its_own_part_and_nothing_else() {
     change(&mut access, &[AddUser("ann".into()), AddUser("bob".into()), AddRole("r".into()), AddRole("s".into())])
         .unwrap();
     change(&mut access, &[assign("ann", "r"), Grant(own.clone()), Grant(other)]).unwrap();
-    let shown = access.of_user(&"ann".into());
+    let shown = access.of_user(&"ann".into(), &[]);
     assert!(shown.users().keys().eq([&Arc::from("ann")]) && shown.roles().iter().eq([&Arc::from("r")]));
     assert!(shown.rights().eq([&own]) && shown.secret == [0; 32]);
 }
@@ -268,7 +268,9 @@ fn each_switch_covers_its_own_kinds_comes_back_alone_and_is_shown_to_users() {
         let mut access = Access::default();
         assert_eq!(access.secret(), None);
         change(&mut access, &[AddUser("ann".into()), assign("ann", ROOT), switch]).unwrap();
-        for access in [Access::decode(&mut Reader::new(&snapshot(&access))).unwrap(), access.of_user(&"bob".into())] {
+        for access in
+            [Access::decode(&mut Reader::new(&snapshot(&access))).unwrap(), access.of_user(&"bob".into(), &[])]
+        {
             assert_eq!([Kind::Keys, Kind::Topic, Kind::Group, Kind::Cluster].map(|kind| access.is_on_for(kind)), is_on);
             assert_eq!((access.is_on(), access.revision()), (true, Revision(1)));
         }

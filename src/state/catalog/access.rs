@@ -1,7 +1,7 @@
 //! Users and permissions in the catalog. The catalog's revision orders all changes to them.
 
 use super::view::{Catalog, Change};
-use crate::access::{Access, AccessCommand, BACKUP_MARK};
+use crate::access::{Access, AccessCommand, LEVEL_5_MARK};
 use crate::codec::{ensure, DecodeError, Reader};
 use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -37,20 +37,20 @@ impl Catalog {
         }
     }
 
-    pub(super) fn encode_backup_mark(&self, into: &mut BytesMut) {
-        if self.access.needs_backup_mark() {
-            into.put_u8(BACKUP_MARK);
+    pub(super) fn encode_level_5_mark(&self, into: &mut BytesMut) {
+        if self.access.needs_level_5_mark() {
+            into.put_u8(LEVEL_5_MARK);
         }
     }
 
     /// Returns whether the snapshot has the mark.
-    pub(super) fn decode_backup_mark(reader: &mut Reader<'_>) -> bool {
-        reader.peek() == Some(BACKUP_MARK) && reader.u8("mark").is_ok()
+    pub(super) fn decode_level_5_mark(reader: &mut Reader<'_>) -> bool {
+        reader.peek() == Some(LEVEL_5_MARK) && reader.u8("mark").is_ok()
     }
 
     pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>, is_marked: bool) -> Result<(), DecodeError> {
         self.access = Arc::new(Access::decode(reader)?);
-        ensure(self.access.needs_backup_mark() == is_marked, || "the mark of backups is missing or needless".into())
+        ensure(self.access.needs_level_5_mark() == is_marked, || "the mark of level 5 is missing or needless".into())
     }
 }
 

@@ -94,7 +94,7 @@ const REVISIONS_LEN: usize = 3 * 8;
 const LEN_MAX: usize = 1
     + (1 + TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN))
     + ACCESS_BYTES_MAX
-    + 1 // the mark of backups
+    + 1 // the mark of level 5
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
     + super::order::LEN_MAX
@@ -125,7 +125,7 @@ impl Catalog {
         self.encode_rehearsed(into);
         self.encode_default_retention(into);
         self.encode_orders(into);
-        self.encode_backup_mark(into);
+        self.encode_level_5_mark(into);
         self.encode_sections(into);
         self.access.encode(into);
         self.encode_defaults(into);
@@ -363,7 +363,7 @@ impl Catalog {
         catalog.decode_rehearsed(&mut reader)?;
         catalog.decode_default_retention(&mut reader)?;
         catalog.decode_orders(&mut reader)?;
-        let is_marked = Catalog::decode_backup_mark(&mut reader);
+        let is_marked = Catalog::decode_level_5_mark(&mut reader);
         catalog.decode_sections(&mut reader)?;
         catalog.decode_access(&mut reader, is_marked)?;
         catalog.decode_defaults(&mut reader)?;

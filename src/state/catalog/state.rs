@@ -151,7 +151,7 @@ impl StateMachine for CatalogMachine {
         match _snapshot.first() {
             Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
             Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
-            Some(&access::BACKUP_MARK) => access::LEVEL_OF_BACKUPS,
+            Some(&access::LEVEL_5_MARK) => access::LEVEL_OF_BACKUPS,
             Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,
             Some(&access::KIND_WITH_ORDER) => access::LEVEL_OF_ORDER,
             Some(&access::KIND) => access::LEVEL_OF_ACCESS,

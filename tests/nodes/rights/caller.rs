@@ -253,6 +253,15 @@ impl Kafka {
         Some(asked.answer(answer.ok()?).expect("the answer can be read"))
     }
 
+    /// `None` if the node closes the connection.
+    pub async fn bear(&mut self, token: &str) -> Option<SaslAuthenticateResponse> {
+        let handshake = SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() };
+        assert_eq!(self.ask::<SaslHandshakeResponse>(apis::SASL_HANDSHAKE, &handshake).await?.error_code, 0);
+        let request =
+            SaslAuthenticateRequest { auth_bytes: format!("n,,\x01auth=Bearer {token}\x01a=b\x01\x01").into() };
+        self.ask(apis::SASL_AUTHENTICATE, &request).await
+    }
+
     /// Returns the code of the answer.
     pub async fn log_in(&mut self, user: &str, password: &str) -> i16 {
         let plain = SaslHandshakeRequest { mechanism: "PLAIN".into() };

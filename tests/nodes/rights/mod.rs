@@ -6,9 +6,11 @@
 pub mod caller;
 pub mod cases;
 mod changes;
+mod issuers;
 mod keys_model;
 mod logins;
 mod operators;
+mod provider;
 mod rows;
 mod streams;
 mod table;

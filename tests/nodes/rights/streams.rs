@@ -15,13 +15,13 @@ use tonic::{Code, Status};
 
 const RIGHTS: &str = "read,write topic orders keys /app/*";
 
-async fn open(ann: &Caller, path: &str, message: Value) -> Call {
+pub async fn open(ann: &Caller, path: &str, message: Value) -> Call {
     let mut call = ann.open(path, &message).await.unwrap_or_else(|status| panic!("{path}: {status}"));
     call.next().await.unwrap_or_else(|status| panic!("{path}: {status}"));
     call
 }
 
-fn code_of(answer: Result<Value, Status>) -> Code {
+pub fn code_of(answer: Result<Value, Status>) -> Code {
     answer.map_or_else(|status| status.code(), |message| panic!("it goes on: {message}"))
 }
 

@@ -4,7 +4,8 @@
 //! A client is a program in a folder of its own, which installs what it needs: `run SERVERS WORK produce TOPIC CODECS
 //! COUNT` prints so many numbers for each codec, each once it is acknowledged, and `run SERVERS WORK consume TOPIC GROUP`
 //! prints what it gets, until it is told to stop. `PORTS` names the first of ten ports that it may use. If `CA` names an
-//! authority, it speaks TLS and logs in by SCRAM as `LOGIN` with `PASSWORD`.
+//! authority, it speaks TLS and logs in by SCRAM as `LOGIN` with `PASSWORD`. If `TOKEN_URL` is set, Java, librdkafka and
+//! franz-go use those as client credentials for OAUTHBEARER. With `SLOW`, they produce 100 records a second.
 
 use crate::support::{free_ports, in_repository, send_signal, tools, wait_for, Cluster, Node, Signal, FAST_ELECTIONS};
 use balsa::client::NewTopic;

@@ -1,6 +1,6 @@
 //! Kafka's clients and tools, unchanged, against real nodes, and beside a real Kafka.
 
-mod clients;
+pub mod clients;
 mod connect;
 mod logins;
 mod logs;

@@ -9,7 +9,7 @@ use std::process::Command;
 
 impl Browser {
     /// Focuses a visible button or link, in the dialog if there is one, and presses Enter.
-    fn activate(&mut self, label: &str) {
+    pub fn activate(&mut self, label: &str) {
         self.wait_until(&format!(
             "{{ const all = [...(document.querySelector('dialog') ?? document).querySelectorAll('button, a')];
                 const it = all.find((it) => (it.ariaLabel ?? it.innerText) === {label:?} && it.checkVisibility());
@@ -18,7 +18,7 @@ impl Browser {
         self.press("Enter");
     }
 
-    fn fill(&mut self, fields: &[(&str, &str)]) {
+    pub fn fill(&mut self, fields: &[(&str, &str)]) {
         for (name, text) in fields {
             self.wait_until(&format!(
                 "{{ const it = (document.querySelector('dialog') ?? document).querySelector('[name={name}]');
@@ -29,7 +29,7 @@ impl Browser {
     }
 
     /// Presses a button, and waits for what it shows. That must be text, and fit the window.
-    fn step(&mut self, label: &str, shown: &[&str]) -> String {
+    pub fn step(&mut self, label: &str, shown: &[&str]) -> String {
         self.activate(label);
         let text = self.shows(shown);
         nothing_was_planted(self);

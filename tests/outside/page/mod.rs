@@ -1,6 +1,6 @@
 //! The page in Chromium.
 
-mod browser;
+pub mod browser;
 mod console;
 mod heavy;
 mod in_browser;

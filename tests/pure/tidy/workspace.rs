@@ -16,7 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["state"],
     &["group", "s3"],
     &["storage", "client", "peers"],
-    &["batch", "schema"],
+    &["batch", "schema", "oidc"],
     &["common"],
     &["wire"],
 ];

@@ -43,6 +43,8 @@ struct Tables {
     repeated: BTreeMap<Who, u64>,
     /// How often each was asked, and when last.
     refusals: BTreeMap<Who, BTreeMap<Permission, (u64, Instant)>>,
+    /// The groups that each of those callers last had. Invariant: only callers in `refusals`.
+    groups: BTreeMap<Who, Vec<String>>,
     /// Invariant: the number of entries in `refusals`.
     len: usize,
     /// The same of all that found no room.
@@ -85,11 +87,14 @@ impl Tables {
 
     /// Forgets what is older than a day, or permitted by now.
     fn thin_out(&mut self, access: &Access, now: Instant) {
-        self.refusals.retain(|(user, _), own| {
-            let is_permitted = |wanted: &Permission| user.as_ref().is_some_and(|user| access.permits(user, wanted));
+        self.refusals.retain(|who @ (user, _), own| {
+            let groups = self.groups.get(who).map_or(&[][..], Vec::as_slice);
+            let is_permitted =
+                |wanted: &Permission| user.as_ref().is_some_and(|user| access.permits_member(user, groups, wanted));
             own.retain(|wanted, (_, last)| now - *last < KEPT && !is_permitted(wanted));
             !own.is_empty()
         });
+        self.groups.retain(|who, _| self.refusals.contains_key(who));
         self.len = self.refusals.values().map(BTreeMap::len).sum();
         self.unlisted = self.unlisted.filter(|(_, last)| now - *last < KEPT);
     }
@@ -160,7 +165,11 @@ impl AccessControl<'_> {
 
     pub(super) fn tally_refusal(self, access: &Access, wanted: &Permission) {
         let who = (self.service.caller.user(access).ok().cloned(), self.service.caller.host.clone());
-        self.guard.audit.tables().count(who, wanted, Instant::now());
+        let mut tables = self.guard.audit.tables();
+        tables.count(who.clone(), wanted, Instant::now());
+        if tables.refusals.contains_key(&who) {
+            tables.groups.insert(who, self.service.caller.groups().to_vec());
+        }
     }
 
     /// Writes the counts down once a minute, and when it is dropped: a node that stops loses none.

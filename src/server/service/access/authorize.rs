@@ -17,7 +17,7 @@ impl AccessControl<'_> {
             return Ok(());
         }
         let user = self.service.caller.user(access).map_err(Cause::Unauthenticated)?;
-        match access.permits(user, wanted) {
+        match access.permits_member(user, self.service.caller.groups(), wanted) {
             true => Ok(()),
             false => Err(Cause::Denied { user: user.clone(), wanted: Box::new(wanted.clone()) }),
         }
@@ -122,7 +122,9 @@ impl AccessControl<'_> {
     pub(in crate::service) fn permit_producer(self) -> Result<(), ServiceError> {
         let access = self.applied_access();
         match self.service.caller.user(&access) {
-            Ok(user) if access.permits_some(user, Operation::Write, Kind::Topic) => Ok(()),
+            Ok(user) if access.permits_some(user, self.service.caller.groups(), Operation::Write, Kind::Topic) => {
+                Ok(())
+            }
             _ => self.permit_cluster(Operation::IdempotentWrite),
         }
     }
@@ -188,6 +190,12 @@ impl AccessControl<'_> {
     #[must_use]
     pub fn user(self) -> Option<Arc<str>> {
         self.service.caller.user(&self.applied_access()).ok().cloned()
+    }
+
+    /// The caller's own roles and permissions.
+    pub(in crate::service) fn own_access(self) -> Result<Access, Cause> {
+        let (access, caller) = (self.applied_access(), &self.service.caller);
+        Ok(access.of_user(caller.user(&access).map_err(Cause::Unauthenticated)?, caller.groups()))
     }
 
     /// Completes once `permit` refuses; it is asked now, and after each change of rights. A stream waits for this while it has

@@ -1,5 +1,6 @@
 //! The identity of a request's caller, and its encoding in forwarded requests.
 
+use super::external::Login;
 use balsa_common::dial::Channels;
 use balsa_common::ids::Revision;
 use balsa_state::access::Access;
@@ -9,6 +10,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(in crate::service) struct Caller {
     pub(super) identity: Identity,
+    /// The provider's token that proved the identity, unless another node has verified it.
+    pub(super) login: Option<Arc<Login>>,
     pub(super) host: Arc<str>,
     pub(super) is_by_tls: bool,
     /// Of its connection, if it has one to this node.
@@ -26,11 +29,13 @@ pub(super) enum Identity {
 }
 
 /// How a user proved its name. A password counts until it changes: the revision says which one it was.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Credential {
     Certificate,
     Password(Revision),
     Token(Revision),
+    /// A token of an identity provider, with those of its groups that have roles.
+    External(Arc<[String]>),
 }
 
 /// Why a caller has no name. That is an error only where rights are on.
@@ -62,6 +67,7 @@ impl Caller {
     pub(super) fn nobody() -> Caller {
         Caller {
             identity: Identity::Nobody(Unproven::Anonymous),
+            login: None,
             host: Arc::default(),
             is_by_tls: false,
             channels: None,
@@ -71,6 +77,11 @@ impl Caller {
     /// The user, if its proof still counts.
     pub(super) fn user(&self, access: &Access) -> Result<&Arc<str>, Unproven> {
         match &self.identity {
+            Identity::User(name, Credential::External(_)) => {
+                access.issuer_of(name).and(Some(name)).ok_or(Unproven::BadToken)
+            }
+            // No certificate may pass for an issuer's user.
+            Identity::User(name, _) if access.issuer_of(name).is_some() => Err(Unproven::Anonymous),
             Identity::User(name, Credential::Certificate) => Ok(name),
             Identity::User(name, Credential::Password(revision) | Credential::Token(revision)) => {
                 let counts = access.users().get(name).is_some_and(|user| user.password_revision == *revision);
@@ -81,7 +92,14 @@ impl Caller {
         }
     }
 
-    /// For another node: `REVISION TLS HOST KIND NUMBER NAME`. The revision is that of the rights which this node knows.
+    pub(super) fn groups(&self) -> &[String] {
+        match &self.identity {
+            Identity::User(_, Credential::External(groups)) => groups,
+            _ => &[],
+        }
+    }
+
+    /// For another node: `REVISION TLS HOST KIND NUMBER NAME GROUPS`. The revision is that of the rights which this node knows.
     pub(super) fn to_header(&self, known: Revision) -> String {
         let (kind, number, name) = match &self.identity {
             Identity::Node => ("node", 0, ""),
@@ -90,10 +108,16 @@ impl Caller {
             Identity::User(name, Credential::Certificate) => ("certificate", 0, &**name),
             Identity::User(name, Credential::Password(revision)) => ("password", revision.0, &**name),
             Identity::User(name, Credential::Token(revision)) => ("token", revision.0, &**name),
+            Identity::User(name, Credential::External(_)) => ("external", 0, &**name),
         };
         [known.to_string(), self.is_by_tls.to_string(), self.host.to_string(), kind.into(), number.to_string()]
             .into_iter()
-            .chain((!name.is_empty()).then(|| BASE64_STANDARD.encode(name)))
+            .chain(
+                [name, &self.groups().join("\n")]
+                    .iter()
+                    .filter(|it| !it.is_empty())
+                    .map(|it| BASE64_STANDARD.encode(it)),
+            )
             .collect::<Vec<String>>()
             .join(" ")
     }
@@ -102,15 +126,19 @@ impl Caller {
         let mut words = header.split(' ');
         let (known, is_by_tls) = (Revision(words.next()?.parse().ok()?), words.next()?.parse().ok()?);
         let (host, kind, number) = (words.next()?.into(), words.next()?, words.next()?.parse().ok()?);
-        let mut name = || Some(Arc::from(String::from_utf8(BASE64_STANDARD.decode(words.next()?).ok()?).ok()?));
+        let mut name = || Some(Arc::<str>::from(String::from_utf8(BASE64_STANDARD.decode(words.next()?).ok()?).ok()?));
         let identity = match kind {
             "node" => Identity::Node,
             "certificate" => Identity::User(name()?, Credential::Certificate),
             "password" => Identity::User(name()?, Credential::Password(Revision(number))),
             "token" => Identity::User(name()?, Credential::Token(Revision(number))),
+            "external" => {
+                let (user, groups) = (name()?, name().unwrap_or_default());
+                Identity::User(user, Credential::External(groups.lines().map(String::from).collect()))
+            }
             _ => Identity::Nobody(*Unproven::ALL.get(number as usize)?),
         };
-        Some((Caller { identity, host, is_by_tls, channels: None }, known))
+        Some((Caller { identity, host, is_by_tls, login: None, channels: None }, known))
     }
 }
 
@@ -120,10 +148,16 @@ mod tests {
 
     #[test]
     fn another_node_reads_the_caller_whatever_its_name_is() {
-        let credentials = [Credential::Certificate, Credential::Password(Revision(7)), Credential::Token(Revision(8))];
+        let credentials = [
+            Credential::Certificate,
+            Credential::Password(Revision(7)),
+            Credential::Token(Revision(8)),
+            Credential::External([].into()),
+            Credential::External(["a b".into(), "é".into()].into()),
+        ];
         let users = credentials.map(|credential| Identity::User("é node 0".into(), credential));
         for identity in Unproven::ALL.map(Identity::Nobody).into_iter().chain(users).chain([Identity::Node]) {
-            let caller = Caller { identity, host: "::1".into(), is_by_tls: true, channels: None };
+            let caller = Caller { identity, host: "::1".into(), is_by_tls: true, ..Caller::nobody() };
             let (read, known) = Caller::from_header(&caller.to_header(Revision(9))).expect("it can be read");
             assert_eq!(
                 (read.identity, read.host, read.is_by_tls, known),
@@ -146,6 +180,7 @@ mod tests {
             (ann(Credential::Certificate), "certificate 0 YW5u"),
             (ann(Credential::Password(Revision(7))), "password 7 YW5u"),
             (ann(Credential::Token(Revision(8))), "token 8 YW5u"),
+            (ann(Credential::External(["a".into(), "b".into()].into())), "external 0 YW5u YQpi"),
         ] {
             let header = Caller { identity, host: "::1".into(), ..Caller::nobody() }.to_header(Revision(9));
             assert_eq!(header, format!("9 false ::1 {words}"));

@@ -47,7 +47,7 @@ impl AccessControl<'_> {
         if !access.is_on() || self.has(&Permission::cluster(Operation::Describe)) {
             return Ok(access);
         }
-        Ok(Arc::new(access.of_user(self.service.caller.user(&access).map_err(Cause::Unauthenticated)?)))
+        Ok(Arc::new(self.own_access()?))
     }
 
     /// The revision at which they last changed.
@@ -69,8 +69,12 @@ impl AccessControl<'_> {
     pub async fn change_access(self, mut changes: Vec<AccessChange>) -> Result<AccessChanged, ServiceError> {
         self.permit_changes(&changes)?;
         changes.iter().try_for_each(AccessChange::check).map_err(Cause::Invalid)?;
+        for change in &mut changes {
+            self.supply_keys(change).await?;
+        }
         // A node that was cut off must not let a deposed administrator give itself its rights back.
         self.service.newest_catalog().await?;
+        self.check_login()?;
         self.permit_changes(&changes)?;
         self.check_switches(&changes)?;
         let access = self.applied_access();
@@ -119,7 +123,7 @@ impl AccessControl<'_> {
         Ok(())
     }
 
-    async fn agree_on_access(self, changes: Vec<AccessChange>) -> Result<(), Cause> {
+    pub(super) async fn agree_on_access(self, changes: Vec<AccessChange>) -> Result<(), Cause> {
         let command = AccessCommand { secret: self.service.new_secret(), changes };
         let proposal = command.change();
         at_most("the size of these changes in bytes", proposal.command.len(), ACCESS_BYTES_MAX)?;

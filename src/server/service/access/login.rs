@@ -4,6 +4,7 @@
 //! sends an authorization header meant for a proxy therefore keeps working while permissions are disabled.
 
 use super::caller::{Caller, Credential, Identity, Unproven};
+use super::external::Login;
 use super::token::{sign, Token};
 use super::AccessControl;
 use crate::arrival::Arrival;
@@ -83,9 +84,9 @@ impl AccessControl<'_> {
             _ => Identity::Nobody(Unproven::Anonymous),
         };
         let (host, is_by_tls, channels) = (arrival.host().clone(), arrival.is_by_tls(), Some(arrival.channels()));
-        let mut service = self.service.of(Caller { identity, host, is_by_tls, channels });
+        let mut service = self.service.of(Caller { identity, login: None, host, is_by_tls, channels });
         if let Some(header) = authorization.filter(|header| !header.is_empty() && self.applied_access().is_in_use()) {
-            service = service.access().with_identity(Box::pin(service.access().identify(header)).await?);
+            service = Box::pin(service.access().identify(header)).await?;
         }
         if !matches!(service.caller.identity, Identity::Nobody(_)) {
             arrival.mark_as_named();
@@ -107,21 +108,45 @@ impl AccessControl<'_> {
     }
 
     fn with_identity(self, identity: Identity) -> Service {
-        self.service.of(Caller { identity, ..Caller::clone(&self.service.caller) })
+        self.with_login(identity, None)
+    }
+
+    pub(super) fn with_login(self, identity: Identity, login: Option<Arc<Login>>) -> Service {
+        self.service.of(Caller { identity, login, ..Caller::clone(&self.service.caller) })
+    }
+
+    fn unproven(self, why: Unproven) -> Service {
+        self.with_identity(Identity::Nobody(why))
     }
 
     /// etcd's clients send a token without a scheme.
-    async fn identify(self, header: &str) -> Result<Identity, Cause> {
+    async fn identify(self, header: &str) -> Result<Service, Cause> {
         match header.split_once(' ') {
-            _ if !self.service.caller.is_by_tls => Ok(Identity::Nobody(Unproven::WithoutTls)),
+            _ if !self.service.caller.is_by_tls => Ok(self.unproven(Unproven::WithoutTls)),
             Some((scheme, pair)) if scheme.eq_ignore_ascii_case("basic") => {
                 let pair = BASE64_STANDARD.decode(pair.trim()).unwrap_or_default();
                 let mut parts = pair.splitn(2, |byte| *byte == b':');
                 let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
-                self.check_password(&name, parts.next().unwrap_or_default()).await
+                self.with_password(&name, parts.next().unwrap_or_default()).await
             }
-            Some((_, token)) => Ok(self.check_token(token.trim()).await),
-            None => Ok(self.check_token(header).await),
+            Some((_, token)) => self.with_token(token.trim()).await,
+            None => self.with_token(header).await,
+        }
+    }
+
+    /// Balsa's own tokens have no dot.
+    async fn with_token(self, token: &str) -> Result<Service, Cause> {
+        match token.contains('.') && self.applied_access().has_issuers() {
+            true => Ok(self.with_jwt(token).await?.unwrap_or_else(|_| self.unproven(Unproven::BadToken))),
+            false => Ok(self.with_identity(self.check_token(token).await)),
+        }
+    }
+
+    /// A provider's token as the password decides alone who the user is. After `BadToken`, etcd's clients would retry forever.
+    async fn with_password(self, name: &str, password: &[u8]) -> Result<Service, Cause> {
+        match self.jwt_in(password) {
+            Some(token) => Ok(self.with_jwt(token).await?.unwrap_or_else(|_| self.unproven(Unproven::WrongPassword))),
+            None => Ok(self.with_identity(self.check_password(name, password).await?)),
         }
     }
 
@@ -173,7 +198,11 @@ impl AccessControl<'_> {
     /// `Unauthenticated` if it is wrong, or came without TLS.
     pub async fn log_in(self, name: &str, password: &[u8]) -> Result<Service, ServiceError> {
         self.require_tls()?;
-        self.logged_in(self.check_password(name, password).await?)
+        let service = self.with_password(name, password).await?;
+        match service.caller.identity {
+            Identity::Nobody(why) => Err(Cause::Unauthenticated(why).into()),
+            _ => Ok(service),
+        }
     }
 
     pub(super) fn logged_in(self, identity: Identity) -> Result<Service, ServiceError> {
@@ -189,7 +218,7 @@ impl AccessControl<'_> {
         self.service.caller.is_by_tls
     }
 
-    fn require_tls(self) -> Result<(), Cause> {
+    pub(super) fn require_tls(self) -> Result<(), Cause> {
         self.is_by_tls().then_some(()).ok_or(Cause::Unauthenticated(Unproven::WithoutTls))
     }
 
@@ -206,13 +235,16 @@ impl AccessControl<'_> {
         Ok(compute(turn, move || AccessChange::set_password(&user, password.as_bytes(), salt)).await?.0)
     }
 
-    /// A token for the caller, and its end.
+    /// A token for the caller, and its end. A caller with a provider's token gets that one back.
     ///
     /// # Errors
     /// Unless the caller came with its password: a token or a certificate must not outlive itself in a new token.
     pub fn issue_token(self, lasts_ms: Option<u64>) -> Result<(String, TimestampMs), ServiceError> {
         let (access, lasts_ms) = (self.applied_access(), lasts_ms.unwrap_or(TOKEN_MS));
         let user = self.service.caller.user(&access).map_err(Cause::Unauthenticated)?.clone();
+        if let Some(login) = &self.service.caller.login {
+            return Ok((login.token.to_string(), login.expires));
+        }
         let (Identity::User(_, Credential::Password(revision)), Some(secret)) =
             (&self.service.caller.identity, access.secret())
         else {

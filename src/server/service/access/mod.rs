@@ -3,7 +3,7 @@
 //! A request enters through [`AccessControl::enter`] (`login`), which returns a service bound to its [`Caller`]. Each
 //! operation then checks every resource with `authorize` before it proposes or reads anything. Both steps use the local
 //! catalog, and never contact a majority. `changes` modifies users and permissions, `audit` writes the audit log, and
-//! `table` lists the permissions that each request needs.
+//! `table` lists the permissions that each request needs. `external` and `issuer_keys` serve identity providers.
 //!
 //! [`AccessControl`] owns the audit log and the password checks, and changes only the catalog. It calls no other
 //! capability.
@@ -13,7 +13,9 @@ mod authorize;
 mod authors;
 mod caller;
 mod changes;
+mod external;
 mod implied;
+mod issuer_keys;
 mod keys;
 mod login;
 mod scram;
@@ -41,6 +43,9 @@ use std::sync::Arc;
 pub(super) struct Guard {
     audit: audit::Audit,
     passwords: login::Passwords,
+    logins: external::Logins,
+    issuer_keys: issuer_keys::IssuerKeys,
+    log: Logger,
     /// Wakes open streams. The catalog's own view would wake them at each change of a leader.
     revision: watch::Sender<Revision>,
 }
@@ -48,7 +53,8 @@ pub(super) struct Guard {
 impl Guard {
     pub fn new(log: Logger) -> Guard {
         let revision = watch::Sender::new(Revision::ZERO);
-        Guard { audit: audit::Audit::new(log), passwords: login::Passwords::default(), revision }
+        let (passwords, logins, issuer_keys) = Default::default();
+        Guard { audit: audit::Audit::new(log.clone()), passwords, logins, issuer_keys, log, revision }
     }
 }
 
@@ -96,7 +102,7 @@ impl AccessControl<'_> {
         self.guard.revision.subscribe()
     }
 
-    /// A task of the node: tells open streams of new rights, and the log of counted refusals.
+    /// A task of the node: tells open streams of new rights, and the log of counted refusals, and refreshes issuers' keys.
     #[must_use]
     pub fn follow_access(self) -> BoxFuture<'static, ()> {
         let service = self.service.clone();
@@ -112,7 +118,7 @@ impl AccessControl<'_> {
                     }
                 }
             };
-            futures::join!(wake_streams, access.sum_up_refusals());
+            futures::join!(wake_streams, access.sum_up_refusals(), access.keep_keys_current());
         })
     }
 }

@@ -56,7 +56,8 @@ pub const TABLE: &[Row] = &[
         ],
     ),
     row(OPEN, "nothing for sums; describe cluster to see the names of topics, and describe group for a group's", &["/metrics"]),
-    row(OPEN, "a user's password", &["/balsa.v1.Access/IssueToken", "/token"]),
+    row(OPEN, "nothing; they show the page's single sign-on settings, and what a token gives", &["/sign-on", "/balsa.internal.Tokens/CheckToken"]),
+    row(OPEN, "a user's password, or a token of an identity provider", &["/balsa.v1.Access/IssueToken", "/token"]),
     row(
         REST,
         "a user; it sees the topics and groups that it may describe",

@@ -82,8 +82,7 @@ impl Monitoring<'_> {
     /// The prefixes of keys that the caller's rights name for reading.
     #[must_use]
     pub fn readable_prefixes(self) -> BTreeSet<String> {
-        let Some(user) = self.service.access().user() else { return BTreeSet::new() };
-        let own = self.router.catalog().access().of_user(&user);
+        let own = self.service.access().own_access().unwrap_or_default();
         let rights = own.rights().filter(|right| right.permission.kind == Kind::Keys && right.allows(Operation::Read));
         let prefixes = rights.filter_map(|right| match &right.permission.names {
             Names::Prefix(prefix) if !prefix.is_empty() => String::from_utf8(prefix.to_vec()).ok(),

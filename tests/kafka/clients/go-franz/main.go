@@ -6,7 +6,10 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/url"
 	"os"
 	"os/signal"
 	"strconv"
@@ -15,6 +18,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
@@ -30,6 +34,19 @@ func check(err error) {
 	}
 }
 
+// Waits until the provider responds.
+func token(context.Context) (oauth.Auth, error) {
+	form := url.Values{"grant_type": {"client_credentials"}, "client_id": {os.Getenv("LOGIN")}, "client_secret": {os.Getenv("PASSWORD")}}
+	for ; ; time.Sleep(200 * time.Millisecond) {
+		if response, err := http.PostForm(os.Getenv("TOKEN_URL"), form); err == nil {
+			defer response.Body.Close()
+			var granted struct{ Access_token string }
+			err = json.NewDecoder(response.Body).Decode(&granted)
+			return oauth.Auth{Token: granted.Access_token}, err
+		}
+	}
+}
+
 func connect(servers []string, options ...kgo.Opt) (*kgo.Client, error) {
 	options = append(options, kgo.SeedBrokers(servers...))
 	if os.Getenv("CA") == "" {
@@ -40,6 +57,9 @@ func connect(servers []string, options ...kgo.Opt) (*kgo.Client, error) {
 	trusted := x509.NewCertPool()
 	trusted.AppendCertsFromPEM(authority)
 	login := scram.Auth{User: os.Getenv("LOGIN"), Pass: os.Getenv("PASSWORD")}.AsSha256Mechanism()
+	if os.Getenv("TOKEN_URL") != "" {
+		login = oauth.Oauth(token)
+	}
 	return kgo.NewClient(append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: trusted}), kgo.SASL(login))...)
 }
 
@@ -56,7 +76,9 @@ func produce(servers []string, topic string, names []string, count int) {
 				check(err)
 				fmt.Println(number)
 			})
-			if next%50 == 0 {
+			if next%50 == 0 && os.Getenv("SLOW") != "" {
+				time.Sleep(500 * time.Millisecond)
+			} else if next%50 == 0 {
 				time.Sleep(20 * time.Millisecond)
 			}
 		}

@@ -11,6 +11,10 @@ LOGIN = {}
 if "CA" in os.environ:
     LOGIN = {"security.protocol": "SASL_SSL", "ssl.ca.location": os.environ["CA"], "sasl.mechanism": "SCRAM-SHA-512"}
     LOGIN |= {"sasl.username": os.environ["LOGIN"], "sasl.password": os.environ["PASSWORD"]}
+if "TOKEN_URL" in os.environ:
+    oauth = {"method": "oidc", "token.endpoint.url": os.environ["TOKEN_URL"]}
+    oauth |= {"client.id": LOGIN.pop("sasl.username"), "client.secret": LOGIN.pop("sasl.password")}
+    LOGIN |= {f"sasl.oauthbearer.{name}": value for name, value in oauth.items()} | {"sasl.mechanism": "OAUTHBEARER"}
 
 
 def produce(servers, topic, codecs, count):
@@ -27,7 +31,7 @@ def produce(servers, topic, codecs, count):
             producer.produce(topic, key=number, value=number, on_delivery=told)
             if int(number) % 50 == 0:
                 producer.poll(0)
-                time.sleep(0.02)
+                time.sleep(0.5 if "SLOW" in os.environ else 0.02)
         assert producer.flush(60) == 0
 
 

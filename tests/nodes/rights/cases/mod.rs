@@ -147,7 +147,7 @@ fn outcome_of_status(status: u16) -> Outcome {
 /// What everybody may ask.
 fn open() -> Vec<Case> {
     let paths = ["/", "/healthz", "/livez", "/livez/serializable_read", "/readyz", "/readyz/{check}", "/health"];
-    let pages = paths.into_iter().chain(["/metrics", "/version", "/page/{file}"]).map(|path| {
+    let pages = paths.into_iter().chain(["/metrics", "/version", "/sign-on", "/page/{file}"]).map(|path| {
         Request::new(path, String::new(), move |caller| async move {
             let (status, text) =
                 caller.http(&path.replace("{check}", "linearizable_read").replace("{file}", "main.js"), None).await;
@@ -155,6 +155,7 @@ fn open() -> Vec<Case> {
         })
     });
     let calls = [
+        grpc("/balsa.internal.Tokens/CheckToken", json!({})),
         grpc("/grpc.health.v1.Health/Check", json!({})),
         grpc("/grpc.health.v1.Health/Watch", json!({})),
         grpc("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", json!({"list_services": ""})),

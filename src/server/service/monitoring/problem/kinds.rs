@@ -143,6 +143,10 @@ kinds! {
     CertificateUnusable = "certificate_unusable", WARNING => {
         text: "node {node} needs new certificate files before it is restarted: {detail}",
     }
+    IssuerUnavailable = "issuer_unavailable", WARNING.local() => {
+        text: "node {node} cannot update the keys of issuer {detail}",
+        advice: "Check the identity provider. Local users and tokens with known keys keep working.",
+    }
     CatchingUp = "catching_up", WARNING.local() => {
         text: "node {node} is catching up on {count} of the Raft groups that node {peer} leads",
         advice: "Do not stop another node until it has caught up.",

@@ -60,6 +60,8 @@ impl Monitoring<'_> {
     pub(super) fn node_problems(self, catalog: &Catalog, driver: &DriverStatus) -> Vec<Problem> {
         let mut problems: Vec<Problem> =
             driver.lost.iter().map(|lost| loss(catalog, self.service.node(), lost)).collect();
+        let unavailable = |detail| Problem { detail, ..Problem::of_node(Kind::IssuerUnavailable, self.service.node()) };
+        problems.extend(self.service.access().issuer_failures().into_iter().map(unavailable));
         problems.extend(rolled_back(catalog, &self.router.peers().rolled_back()));
         if self.service.consumer_groups().applied_consumers().is_some_and(|consumers| consumers.is_nearly_full()) {
             problems.push(Problem::new(Kind::ConsumerGroupsNearlyFull));

@@ -9,6 +9,7 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.SaslAuthenticationException;
 import org.apache.kafka.common.errors.WakeupException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -25,6 +26,16 @@ public class Client {
             settings.put("sasl.mechanism", "SCRAM-SHA-512");
             settings.put("sasl.jaas.config", "org.apache.kafka.common.security.scram.ScramLoginModule required username=\""
                     + System.getenv("LOGIN") + "\" password=\"" + System.getenv("PASSWORD") + "\";");
+        }
+        if (System.getenv("TOKEN_URL") != null) {
+            String oauth = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLogin";
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", System.getenv("TOKEN_URL"));
+            settings.put("sasl.mechanism", "OAUTHBEARER");
+            settings.put("sasl.jaas.config", oauth + "Module required;");
+            settings.put("sasl.login.callback.handler.class", oauth + "CallbackHandler");
+            settings.put("sasl.oauthbearer.token.endpoint.url", System.getenv("TOKEN_URL"));
+            settings.put("sasl.oauthbearer.client.credentials.client.id", System.getenv("LOGIN"));
+            settings.put("sasl.oauthbearer.client.credentials.client.secret", System.getenv("PASSWORD"));
         }
         if (arguments[1].equals("produce")) {
             produce(settings, arguments[2], arguments[3].split(","), Integer.parseInt(arguments[4]));
@@ -48,7 +59,15 @@ public class Client {
             try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
                 for (int end = next + count; next < end; next++) {
                     String number = Integer.toString(next);
+                    Thread sender = Thread.currentThread();
+                    boolean[] isUnsent = {false};
                     producer.send(new ProducerRecord<>(topic, number, number), (place, error) -> {
+                        // While its token is expired, the client refuses some records before it queues them.
+                        if (error instanceof SaslAuthenticationException && Thread.currentThread() == sender
+                                && System.getenv("TOKEN_URL") != null) {
+                            isUnsent[0] = true;
+                            return;
+                        }
                         if (error != null) {
                             error.printStackTrace();
                             Runtime.getRuntime().halt(1);
@@ -56,8 +75,10 @@ public class Client {
                         System.out.println(number);
                         System.out.flush();
                     });
-                    if (next % 50 == 0) {
-                        Thread.sleep(20);
+                    if (isUnsent[0]) {
+                        next--;
+                    } else if (next % 50 == 0) {
+                        Thread.sleep(System.getenv("SLOW") != null ? 500 : 20);
                     }
                 }
             }
@@ -124,8 +145,12 @@ public class Client {
         consumer.subscribe(List.of(topic));
         try {
             while (true) {
-                for (ConsumerRecord<String, String> one : consumer.poll(Duration.ofMillis(200))) {
-                    System.out.println(one.value());
+                try {
+                    for (ConsumerRecord<String, String> one : consumer.poll(Duration.ofMillis(200))) {
+                        System.out.println(one.value());
+                    }
+                } catch (SaslAuthenticationException expired) { // until its provider is back
+                    System.err.println(expired);
                 }
                 System.out.flush();
             }

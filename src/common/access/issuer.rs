@@ -1,0 +1,113 @@
+//! The settings of an identity provider. Its users are named `ISSUER:USER`.
+
+use super::check_name;
+use crate::ids::Revision;
+use crate::limits::ISSUER_GROUPS_BYTES_MAX;
+use crate::telemetry::listed;
+use crate::wire;
+pub use crate::wire::issuer::{GroupRole, Published};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+const NAME_BYTES_MAX: usize = 32;
+
+/// Invariant: the settings are valid, and `roles` is sorted and has no duplicates.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Issuer(Arc<wire::Issuer>);
+
+impl Eq for Issuer {}
+
+/// The issuer that a user would belong to, if there were one of that name.
+#[must_use]
+pub fn issuer_of(user: &str) -> Option<&str> {
+    user.split_once(':').map(|(issuer, _)| issuer)
+}
+
+impl Issuer {
+    pub fn roles_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a str> + Clone {
+        let first = self.roles.partition_point(|it| *it.group < *group);
+        self.roles[first..].iter().take_while(move |it| it.group == group).map(|it| &*it.role)
+    }
+
+    #[must_use]
+    pub fn with_revision(self, revision: Revision) -> Issuer {
+        self.changed(|issuer| issuer.revision = revision.0)
+    }
+
+    #[must_use]
+    pub fn with_published(self, published: Published) -> Issuer {
+        self.changed(|issuer| issuer.published = Some(published))
+    }
+
+    #[must_use]
+    pub fn without_role(self, role: &str) -> Issuer {
+        self.changed(|issuer| issuer.roles.retain(|it| it.role != role))
+    }
+
+    fn changed(mut self, change: impl FnOnce(&mut wire::Issuer)) -> Issuer {
+        change(Arc::make_mut(&mut self.0));
+        self
+    }
+
+    /// All settings that affect what is fetched from the provider.
+    #[must_use]
+    pub fn source(&self) -> [&str; 4] {
+        [&self.url, &self.keys_url, &self.ca, &self.page_client_id]
+    }
+}
+
+impl Deref for Issuer {
+    type Target = wire::Issuer;
+
+    fn deref(&self) -> &wire::Issuer {
+        &self.0
+    }
+}
+
+impl TryFrom<wire::Issuer> for Issuer {
+    type Error = String;
+
+    fn try_from(mut issuer: wire::Issuer) -> Result<Issuer, String> {
+        let is_plain = issuer.name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+        if !is_plain || !(1..=NAME_BYTES_MAX).contains(&issuer.name.len()) {
+            return Err(format!("an issuer's name needs 1 to {NAME_BYTES_MAX} lowercase letters, digits, - or _"));
+        }
+        if ["role", "user"].contains(&&*issuer.name) {
+            return Err(format!("an issuer cannot be named {}, which is a prefix in permissions", issuer.name));
+        }
+        let has_blank = issuer.audiences.iter().chain([&issuer.url, &issuer.user_claim]).any(String::is_empty);
+        if issuer.audiences.is_empty() || has_blank {
+            return Err("an issuer needs a URL, an audience and a user claim".into());
+        }
+        if let Some(parameter) = issuer.page_parameters.iter().find(|it| !it.contains('=')) {
+            return Err(format!("the page parameter {parameter:?} is not of the form NAME=VALUE"));
+        }
+        for GroupRole { group, role } in &issuer.roles {
+            check_name(group).map_err(|why| format!("invalid group: {why}"))?;
+            check_name(role)?;
+        }
+        let groups = BTreeSet::from_iter(issuer.roles.iter().map(|it| &it.group));
+        let bytes: usize = groups.into_iter().map(|group| group.len() + 1).sum();
+        if bytes > ISSUER_GROUPS_BYTES_MAX {
+            return Err(format!("the groups with roles take {bytes} bytes; {ISSUER_GROUPS_BYTES_MAX} are allowed"));
+        }
+        issuer.roles.sort_by(|one, other| (&one.group, &one.role).cmp(&(&other.group, &other.role)));
+        issuer.roles.dedup();
+        Ok(Issuer(Arc::new(issuer)))
+    }
+}
+
+/// For the audit log: all that decides who gets which role.
+impl fmt::Display for Issuer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let wire::Issuer { name, url, keys_url, user_claim, groups_claim, .. } = &**self;
+        let roles = listed(self.roles.iter().map(|it| format!("{}={}", it.group, it.role)));
+        write!(f, "{name} ({url}; audiences {}; claims {user_claim}, {groups_claim}", listed(&self.audiences))?;
+        for (label, value) in [("keys at", keys_url), ("roles", &roles)].iter().filter(|(_, it)| !it.is_empty()) {
+            write!(f, "; {label} {value}")?;
+        }
+        f.write_str(if self.ca.is_empty() { ")" } else { "; private CA)" })
+    }
+}

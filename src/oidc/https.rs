@@ -1,0 +1,92 @@
+//! Requests JSON from a provider, over HTTPS or on loopback. It follows no redirects.
+
+use balsa_common::telemetry::chain;
+use balsa_common::tls;
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use http_body_util::{BodyExt, Limited};
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use serde_json::Value;
+use std::error::Error;
+use std::time::Duration;
+use url::{Host, Url};
+
+const TIMEOUT: Duration = Duration::from_secs(4);
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    #[error("cannot reach {url}: {why}")]
+    Unreachable { url: String, why: String },
+    /// `code` is OAuth's error code. The rest of a response may repeat secrets.
+    #[error("{url} responded with HTTP {status}{}", code.as_ref().map_or(String::new(), |code| format!(" ({code:.40})")))]
+    Status { url: String, status: u16, code: Option<String> },
+    #[error("{0}")]
+    Invalid(String),
+}
+
+pub(crate) fn secure_url(text: &str) -> Result<Url, FetchError> {
+    let invalid = |why: &str| FetchError::Invalid(format!("the URL {text:.200} {why}"));
+    let url = Url::parse(text).map_err(|error| invalid(&format!("is invalid: {error}")))?;
+    match url.scheme() {
+        _ if url.password().is_some() => Err(FetchError::Invalid("a provider's URL cannot contain a password".into())),
+        "https" => Ok(url),
+        "http" if is_loopback(&url) => Ok(url),
+        _ => Err(invalid("must begin with https://, unless it is on loopback")),
+    }
+}
+
+pub(crate) fn is_loopback(url: &Url) -> bool {
+    url.host().is_some_and(|host| match host {
+        Host::Domain(name) => name == "localhost",
+        Host::Ipv4(address) => address.is_loopback(),
+        Host::Ipv6(address) => address.is_loopback(),
+    })
+}
+
+/// Trusts the CAs in the PEM text `ca`, or the public ones if it is empty.
+fn tls_config(ca: &str) -> Result<rustls::ClientConfig, Box<dyn Error + Send + Sync>> {
+    let mut roots = rustls::RootCertStore::empty();
+    match ca {
+        "" => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
+        pem => _ = roots.add_parsable_certificates(tls::certificates(pem.as_bytes())?),
+    }
+    let builder = rustls::ClientConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions()?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// A POST if there is a `form`, and otherwise a GET.
+pub(crate) async fn request(
+    url: &Url,
+    ca: &str,
+    authorization: Option<String>,
+    form: Option<String>,
+) -> Result<Value, FetchError> {
+    let tls = tls_config(ca).map_err(|error| FetchError::Invalid(format!("cannot use the provider's CA: {error}")))?;
+    let mut request = http::Request::get(url.as_str()).header(USER_AGENT, "balsa").header(ACCEPT, "*/*");
+    if form.is_some() {
+        request = request.method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+    }
+    if let Some(authorization) = authorization {
+        request = request.header(AUTHORIZATION, authorization);
+    }
+    let unreachable = |why| FetchError::Unreachable { url: url.to_string(), why };
+    let request = request.body(form.unwrap_or_default()).map_err(|error| unreachable(chain(&error)))?;
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+    let client = Client::builder(TokioExecutor::new()).build(connector);
+    let exchange = async {
+        let (head, body) = client.request(request).await.map_err(|error| chain(&error))?.into_parts();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| chain(&*error))?;
+        Ok((head.status.as_u16(), body.to_bytes()))
+    };
+    let response = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err("timed out".into()));
+    let (status, body) = response.map_err(unreachable)?;
+    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let code = json["error"].as_str().filter(|code| code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_')));
+    match status {
+        200 if json.is_object() => Ok(json),
+        200 => Err(FetchError::Invalid(format!("the response of {url} is not a JSON object"))),
+        _ => Err(FetchError::Status { url: url.to_string(), status, code: code.map(String::from) }),
+    }
+}

@@ -1,0 +1,187 @@
+//! Verifies a JSON Web Token (RFC 7519 and 8725) against an issuer's settings and stored keys.
+//!
+//! Keys and URLs in a token's header are ignored. An error names a setting only once the signature is verified.
+
+use crate::keys::{algorithm, Key};
+use balsa_common::access::{check_name, Issuer};
+use balsa_common::clock::utc_text;
+use balsa_common::ids::TimestampMs;
+use balsa_common::limits::JWT_BYTES_MAX;
+use balsa_common::telemetry::listed;
+use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A new token must work on a node whose clock is a little behind.
+const EARLY_MS_MAX: u64 = 60_000;
+/// The end of the year 9999.
+const TIME_MS_MAX: u64 = 253_402_300_799_000;
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TokenError {
+    #[error("the token has {0} bytes; {JWT_BYTES_MAX} are allowed")]
+    TooLong(usize),
+    #[error("the token is not a JSON Web Token; Balsa cannot verify opaque or encrypted tokens")]
+    Malformed,
+    #[error("the token's algorithm is {0:.40}, but it must be signed with RSA, ES256, ES384 or Ed25519")]
+    Algorithm(String),
+    #[error("the token's header has critical extensions, which are not supported")]
+    Critical,
+    #[error("no issuer of this cluster has the URL {0:.200}")]
+    UnknownIssuer(String),
+    #[error("the token's key (kid {0:.100}) is not among the supported keys that its issuer publishes")]
+    UnknownKey(String),
+    #[error("the token's signature does not match its issuer's key")]
+    Signature,
+    #[error("the token's audience is {found:.200}, but the cluster accepts {accepted}")]
+    Audience { found: String, accepted: String },
+    #[error("the token expired at {}; the node's time is {}", utc_text(*.at), utc_text(*.now))]
+    Expired { at: TimestampMs, now: TimestampMs },
+    #[error("the token is not valid before {}; the node's time is {}", utc_text(*.at), utc_text(*.now))]
+    Early { at: TimestampMs, now: TimestampMs },
+    #[error("the token's claim {claim} {fault}")]
+    Claim { claim: String, fault: String },
+}
+
+/// A parsed token, of which nothing is verified.
+pub struct Jwt<'a> {
+    message: &'a str,
+    signature: &'a str,
+    header: Value,
+    claims: Value,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub struct Verified {
+    /// `ISSUER:USER`.
+    pub user: Arc<str>,
+    pub groups: BTreeSet<String>,
+    pub expires: TimestampMs,
+}
+
+impl<'a> Jwt<'a> {
+    /// # Errors
+    /// `TooLong` or `Malformed`.
+    pub fn parse(text: &'a str) -> Result<Jwt<'a>, TokenError> {
+        if text.len() > JWT_BYTES_MAX {
+            return Err(TokenError::TooLong(text.len()));
+        }
+        let object = |part| serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok().map(Value::Object);
+        let parsed = text.rsplit_once('.').and_then(|(message, signature)| {
+            let (header, claims) = message.split_once('.')?;
+            Some(Jwt { message, signature, header: object(header)?, claims: object(claims)? })
+        });
+        parsed.ok_or(TokenError::Malformed)
+    }
+
+    /// The issuer that it names. The audience decides among several with one URL.
+    ///
+    /// # Errors
+    /// `UnknownIssuer`, or `Claim` if it names none.
+    pub fn issuer_among<'i>(&self, issuers: impl Iterator<Item = &'i Issuer>) -> Result<&'i Issuer, TokenError> {
+        let url = self.text("iss")?;
+        let named = issuers.filter(|issuer| is_same_issuer(&issuer.url, url));
+        named.min_by_key(|issuer| !self.is_for(issuer)).ok_or_else(|| TokenError::UnknownIssuer(format!("{url:?}")))
+    }
+
+    /// # Errors
+    /// Why it is refused. Only `UnknownKey` can change with newer keys.
+    pub fn verify(&self, issuer: &Issuer, now: TimestampMs) -> Result<Verified, TokenError> {
+        self.issuer_among([issuer].into_iter())?;
+        // First, because an old token's key may be gone, which would cause a fetch.
+        let expires = self.check_times(now)?;
+        self.check_signature(issuer)?;
+        if !self.is_for(issuer) {
+            let accepted = listed(issuer.audiences.iter().map(|it| format!("{it:?}")));
+            let found = self.claims.get("aud").map_or("missing".into(), Value::to_string);
+            return Err(TokenError::Audience { found, accepted });
+        }
+        Ok(Verified { user: self.user(issuer)?, groups: self.groups(&issuer.groups_claim)?, expires })
+    }
+
+    fn check_times(&self, now: TimestampMs) -> Result<TimestampMs, TokenError> {
+        match (self.time("nbf")?, self.time("exp")?) {
+            (_, None) => Err(bad_claim("exp", "is missing")),
+            (_, Some(at)) if at <= now => Err(TokenError::Expired { at, now }),
+            (Some(at), _) if at.0 > now.0 + EARLY_MS_MAX => Err(TokenError::Early { at, now }),
+            (_, Some(expires)) => Ok(expires),
+        }
+    }
+
+    fn check_signature(&self, issuer: &Issuer) -> Result<(), TokenError> {
+        let (name, id) = (&self.header["alg"], self.header["kid"].as_str());
+        let algorithm = name.as_str().and_then(algorithm).ok_or_else(|| TokenError::Algorithm(name.to_string()))?;
+        if !self.header["crit"].is_null() {
+            return Err(TokenError::Critical);
+        }
+        let stored = issuer.published.as_ref().and_then(|published| serde_json::from_str(&published.keys).ok());
+        let mut keys: Vec<Key> = stored.unwrap_or_default();
+        keys.retain(|key| id.is_none() || key.kid.as_deref() == id);
+        match keys.iter().any(|key| key.has_signed(self.message, self.signature, algorithm)) {
+            true => Ok(()),
+            false if id.is_none() || keys.is_empty() => Err(TokenError::UnknownKey(self.header["kid"].to_string())),
+            false => Err(TokenError::Signature),
+        }
+    }
+
+    fn is_for(&self, issuer: &Issuer) -> bool {
+        texts(&self.claims["aud"]).is_some_and(|found| issuer.audiences.iter().any(|it| found.contains(it)))
+    }
+
+    fn user(&self, issuer: &Issuer) -> Result<Arc<str>, TokenError> {
+        let (claim, verified) = (&issuer.user_claim, &self.claims["email_verified"]);
+        let user = format!("{}:{}", issuer.name, self.text(claim)?);
+        if claim == "email" && !(verified.is_null() || verified == true || verified == "true") {
+            return Err(bad_claim(claim, "has an address that the provider has not verified"));
+        }
+        check_name(&user).map_err(|why| bad_claim(claim, &format!("is not a valid user name: {why}")))
+    }
+
+    fn groups(&self, claim: &str) -> Result<BTreeSet<String>, TokenError> {
+        // Entra leaves out long lists. The user would escape the deny rules of its groups.
+        if !self.claims["_claim_names"][claim].is_null() || (claim == "groups" && self.claims["hasgroups"] == true) {
+            return Err(bad_claim(claim, "was left out by the provider; have it send only the application's groups"));
+        }
+        texts(find(&self.claims, claim).unwrap_or(&Value::Null))
+            .ok_or_else(|| bad_claim(claim, "is neither text nor a list of texts"))
+    }
+
+    fn text(&self, claim: &str) -> Result<&str, TokenError> {
+        let value = find(&self.claims, claim).ok_or_else(|| bad_claim(claim, "is missing"))?;
+        value.as_str().filter(|text| !text.is_empty()).ok_or_else(|| bad_claim(claim, "is empty, or is not text"))
+    }
+
+    fn time(&self, claim: &str) -> Result<Option<TimestampMs>, TokenError> {
+        let Some(value) = self.claims.get(claim) else { return Ok(None) };
+        let seconds = value.as_f64().ok_or_else(|| bad_claim(claim, "is not a number"))?;
+        Ok(Some(TimestampMs(((seconds * 1e3) as u64).min(TIME_MS_MAX))))
+    }
+}
+
+fn bad_claim(claim: &str, fault: &str) -> TokenError {
+    TokenError::Claim { claim: claim.into(), fault: fault.into() }
+}
+
+/// A dot separates nested claims, or is part of a name: `kubernetes.io.namespace` has one of each.
+fn find<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
+    let nested = |(dot, _)| find(claims.get(&path[..dot])?, &path[dot + 1..]);
+    claims.get(path).or_else(|| path.match_indices('.').find_map(nested))
+}
+
+fn texts(value: &Value) -> Option<BTreeSet<String>> {
+    match value {
+        Value::Null => Some(BTreeSet::new()),
+        Value::String(text) => Some([text.clone()].into()),
+        list => list.as_array()?.iter().map(|text| text.as_str().map(String::from)).collect(),
+    }
+}
+
+/// An Entra tenant has one URL for each version of its tokens.
+pub(crate) fn is_same_issuer(one: &str, other: &str) -> bool {
+    fn tenant(url: &str) -> Option<&str> {
+        let forms = [("https://sts.windows.net/", "/"), ("https://login.microsoftonline.com/", "/v2.0")];
+        forms.into_iter().find_map(|(before, after)| url.strip_prefix(before)?.strip_suffix(after))
+    }
+    one == other || (tenant(one).is_some() && tenant(one) == tenant(other))
+}

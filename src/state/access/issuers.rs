@@ -1,0 +1,164 @@
+//! The identity providers in the catalog. Each owns the user names that begin with its name and a colon.
+
+use super::apply::ensure;
+use super::{Access, AccessFault};
+use balsa_common::access::{issuer_of, GroupRole, Issuer, Subject, ROOT};
+use balsa_common::ids::Revision;
+use balsa_common::level::Level;
+use balsa_common::limits::ISSUERS_MAX;
+
+pub const LEVEL_OF_ISSUERS: Level = Level(5);
+
+fn is_user_of(issuer: &str, subject: &Subject) -> bool {
+    matches!(subject, Subject::User(user) if issuer_of(user) == Some(issuer))
+}
+
+impl Access {
+    pub fn issuers(&self) -> impl Iterator<Item = &Issuer> {
+        self.issuers.values()
+    }
+
+    #[must_use]
+    pub fn has_issuers(&self) -> bool {
+        !self.issuers.is_empty()
+    }
+
+    #[must_use]
+    pub fn issuer(&self, name: &str) -> Option<&Issuer> {
+        self.issuers.get(name)
+    }
+
+    /// `None` for a local user.
+    #[must_use]
+    pub fn issuer_of(&self, user: &str) -> Option<&Issuer> {
+        self.issuer(issuer_of(user)?)
+    }
+
+    /// An issuer from a snapshot keeps its revision.
+    pub(super) fn add_issuer(&mut self, issuer: Issuer, revision: Revision) -> Result<(), AccessFault> {
+        ensure(self.issuer(&issuer.name).is_none(), AccessFault::IssuerExists)?;
+        ensure(self.issuers.len() < ISSUERS_MAX, AccessFault::TooManyIssuers)?;
+        let mut subjects = self.users.keys().cloned().map(Subject::User).chain(self.rights.keys().cloned());
+        ensure(!subjects.any(|subject| is_user_of(&issuer.name, &subject)), AccessFault::PrefixInUse)?;
+        self.store_issuer(if issuer.revision == 0 { issuer.with_revision(revision) } else { issuer })
+    }
+
+    /// The revision keeps a node's late keys from undoing an operator's change, or another node's newer keys.
+    pub(super) fn replace_issuer(&mut self, issuer: Issuer, revision: Revision) -> Result<(), AccessFault> {
+        let stored = self.issuer(&issuer.name).ok_or(AccessFault::NoSuchIssuer)?;
+        ensure(stored.revision == issuer.revision, AccessFault::IssuerChanged)?;
+        self.store_issuer(issuer.with_revision(revision))
+    }
+
+    fn store_issuer(&mut self, issuer: Issuer) -> Result<(), AccessFault> {
+        let exists = |it: &GroupRole| it.role == ROOT || self.roles.contains(&*it.role);
+        ensure(issuer.roles.iter().all(exists), AccessFault::NoSuchRole)?;
+        self.issuers.insert(issuer.name.as_str().into(), issuer);
+        Ok(())
+    }
+
+    pub(super) fn remove_issuer(&mut self, name: &str) -> Result<(), AccessFault> {
+        self.issuers.remove(name).ok_or(AccessFault::NoSuchIssuer)?;
+        self.users.retain(|user, _| issuer_of(user) != Some(name));
+        self.rights.retain(|subject, _| !is_user_of(name, subject));
+        Ok(())
+    }
+
+    pub(super) fn unmap_role(&mut self, role: &str, revision: Revision) {
+        for issuer in self.issuers.values_mut().filter(|issuer| issuer.roles.iter().any(|it| it.role == role)) {
+            *issuer = issuer.clone().without_role(role).with_revision(revision);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{assign, change, right, snapshot, topic};
+    use super::super::AccessCommand;
+    use super::*;
+    use crate::codec::Reader;
+    use balsa_common::access::{AccessChange, AccessChange::*, Kind, Operation};
+    use balsa_common::wire;
+
+    fn issuer(name: &str, roles: &[(&str, &str)]) -> Issuer {
+        let roles = roles.iter().map(|&(group, role)| GroupRole { group: group.into(), role: role.into() }).collect();
+        let (name, url, audiences, user_claim) = (name.into(), "u".into(), vec!["a".into()], "s".into());
+        wire::Issuer { name, url, audiences, user_claim, roles, ..Default::default() }.try_into().unwrap()
+    }
+
+    fn grant(subject: &str) -> AccessChange {
+        Grant(right(subject, topic(Operation::Read, "t"), false))
+    }
+
+    /// Every state must survive a snapshot.
+    fn fault(access: &mut Access, changes: &[AccessChange]) -> Option<AccessFault> {
+        let fault = change(access, changes).err().map(|(fault, _)| fault);
+        assert_eq!(Access::decode(&mut Reader::new(&snapshot(access))).unwrap(), *access);
+        assert_eq!(access.needs_level_5_mark(), access.issuers().count() > 0);
+        fault
+    }
+
+    #[test]
+    fn a_group_has_only_the_roles_that_its_own_issuer_maps_it_to() {
+        let (access, corp) = (&mut Access::default(), AddIssuer(issuer("corp", &[("ops", ROOT), ("devs", "r")])));
+        assert_eq!(fault(access, std::slice::from_ref(&corp)), Some(AccessFault::NoSuchRole));
+        assert_eq!(fault(access, &[AddRole("r".into()), grant("Role:r"), corp, AddIssuer(issuer("k8s", &[]))]), None);
+        let reads = |access: &Access, user: &str, group: &str| {
+            let reads = access.permits_member(&user.into(), &[group.into()], &topic(Operation::Read, "t"));
+            assert_eq!(access.permits_some(&user.into(), &[group.into()], Operation::Read, Kind::Topic), reads);
+            reads
+        };
+        assert_eq!(["devs", "ops", "r", ROOT].map(|group| reads(access, "corp:a", group)), [true, true, false, false]);
+        assert!(!reads(access, "k8s:a", "ops") && !reads(access, "corp", "ops"));
+        let own = access.of_user(&"corp:a".into(), &["devs".into()]);
+        assert!(own.users()["corp:a"].roles.contains("r") && own.rights().count() == 1 && !own.has_issuers());
+
+        assert_eq!(fault(access, &[RemoveRole("r".into()), AddRole("r".into()), grant("Role:r")]), None);
+        assert_eq!(["devs", "ops"].map(|group| reads(access, "corp:a", group)), [false, true]);
+        assert_eq!(Vec::from_iter(access.issuers().map(|it| it.revision)), [2, 1]);
+    }
+
+    #[test]
+    fn no_name_passes_between_an_issuer_and_local_users() {
+        let access = &mut Access::default();
+        assert_eq!(fault(access, &[AddUser("a:x".into()), grant("User:b:x"), AddUser("c".into())]), None);
+        let added = ["a", "b", "c", "c"].map(|name| fault(access, &[AddIssuer(issuer(name, &[]))]));
+        let in_use = Some(AccessFault::PrefixInUse);
+        assert_eq!(added, [in_use, in_use, None, Some(AccessFault::IssuerExists)]);
+        assert_eq!(fault(access, &[AddUser("c:x".into()), assign("c:x", ROOT), grant("User:c:y")]), None);
+        assert_eq!(fault(access, &[SwitchKeys(true)]), Some(AccessFault::NoAdministrator));
+        assert_eq!(
+            [(); 2].map(|()| fault(access, &[RemoveIssuer("c".into())])),
+            [None, Some(AccessFault::NoSuchIssuer)]
+        );
+        assert_eq!(Vec::from_iter(access.users().keys().map(|it| &**it)), ["a:x", "c"]);
+        assert_eq!(Vec::from_iter(access.rights().cloned().map(Grant)), [grant("User:b:x")]);
+    }
+
+    #[test]
+    fn a_late_or_repeated_replacement_changes_nothing() {
+        let (access, add) = (&mut Access::default(), [AddIssuer(issuer("c", &[]))]);
+        assert_eq!(fault(access, &add), None);
+        let replace = [ReplaceIssuer(issuer("c", &[("g", ROOT)]).with_revision(access.revision()))];
+        assert_eq!([(); 2].map(|()| fault(access, &replace)), [None, Some(AccessFault::IssuerChanged)]);
+        assert!(access.issuer("c").unwrap().roles_of("g").eq([ROOT]));
+        assert_eq!(fault(access, &[RemoveIssuer("c".into())]), None);
+        assert_eq!(fault(access, &replace), Some(AccessFault::NoSuchIssuer));
+        assert_eq!([&add, &replace].map(|it| fault(access, it)), [None, Some(AccessFault::IssuerChanged)]);
+    }
+
+    #[test]
+    fn issuers_have_their_golden_bytes_need_level_5_and_are_bounded() {
+        let fields = b"\x14\x0a\x01c\x12\x01u\x1a\x01a\x22\x01s\x32\x06\x0a\x01g\x12\x01r";
+        for (change, tag, rest) in [
+            (AddIssuer(issuer("c", &[("g", "r")])), 0x62, &fields[..]),
+            (ReplaceIssuer(issuer("c", &[("g", "r")])), 0x6a, fields),
+            (RemoveIssuer("c".into()), 0x72, b"\x01c"),
+        ] {
+            let command = AccessCommand { secret: [1; 32], changes: vec![change] }.change().command;
+            assert_eq!((command[41], &command[42..], AccessCommand::level(&command)), (tag, rest, Level(5)));
+        }
+        let many = Vec::from_iter((0..=ISSUERS_MAX).map(|number| AddIssuer(issuer(&number.to_string(), &[]))));
+        assert_eq!(change(&mut Access::default(), &many), Err((AccessFault::TooManyIssuers, ISSUERS_MAX)));
+    }
+}
