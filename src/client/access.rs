@@ -34,7 +34,14 @@ impl Client {
     #[cfg(not(madsim))]
     pub async fn check_token(&self, token: String) -> Result<wire::internal::CheckTokenResponse, ClientError> {
         use wire::internal::{tokens_client::TokensClient, CheckTokenRequest};
-        let call = |channel, request| async move { TokensClient::new(channel).check_token(request).await };
+        let call = |channel, request| async move {
+            TokensClient::new(channel).check_token(request).await.map_err(|status| match status.code() {
+                tonic::Code::Unimplemented => {
+                    tonic::Status::failed_precondition("issuers need Balsa 0.5.0 or later on every node")
+                }
+                _ => status,
+            })
+        };
         self.ask(None, CheckTokenRequest { token }, call).await
     }
 

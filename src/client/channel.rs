@@ -28,7 +28,7 @@ impl Client {
 pub(crate) struct Authorization(#[cfg(not(madsim))] pub(super) Option<std::sync::Arc<HeaderSource>>);
 
 #[cfg(not(madsim))]
-type HeaderSource = dyn Fn() -> Result<http::HeaderValue, String> + Send + Sync;
+type HeaderSource = dyn Fn(bool) -> Result<http::HeaderValue, String> + Send + Sync;
 
 impl std::fmt::Debug for Authorization {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -73,7 +73,7 @@ impl tonic::codegen::Service<http::Request<tonic::body::Body>> for Channel {
             request.headers_mut().insert(THROTTLE_NOTICES_HEADER, http::HeaderValue::from_static("1"));
         }
         let Authorization(Some(source)) = self.1.clone() else { return Either::Left(self.0.call(request)) };
-        let header = match source() {
+        let header = match source(false) {
             Ok(header) => header,
             Err(why) => return Either::Right(Box::pin(ok(retried(why).into_http()))),
         };
@@ -82,8 +82,10 @@ impl tonic::codegen::Service<http::Request<tonic::body::Body>> for Channel {
         Either::Right(Box::pin(async move {
             let response = response.await?;
             let code = response.headers().get("grpc-status").map(|code| tonic::Code::from_bytes(code.as_bytes()));
-            match code == Some(tonic::Code::Unauthenticated) && source() != Ok(header) {
-                true => Ok(retried("the token expired on its way to the node".into()).into_http()),
+            // Concurrent requests with an old token must not report its successor as refused.
+            let is_replaced = |was_refused| source(was_refused).as_ref() != Ok(&header);
+            match code == Some(tonic::Code::Unauthenticated) && (is_replaced(false) || is_replaced(true)) {
+                true => Ok(retried("the token was refused, and is being replaced".into()).into_http()),
                 false => Ok(response),
             }
         }))

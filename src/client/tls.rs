@@ -67,11 +67,13 @@ impl Tls {
 
     /// The same with a token that changes. `source` is called for each request, so it must not block. Streams resume with
     /// the new token when the old one expires. While `source` fails, requests are retried until their timeout.
+    ///
+    /// Its argument is true if a node has just refused its token. If it then returns the same one, the request fails.
     #[must_use]
-    pub fn with_token_source(self, source: impl Fn() -> Result<Arc<str>, String> + Send + Sync + 'static) -> Tls {
+    pub fn with_token_source(self, source: impl Fn(bool) -> Result<Arc<str>, String> + Send + Sync + 'static) -> Tls {
         let last = Mutex::new(None::<(Arc<str>, http::HeaderValue)>);
-        let source = move || {
-            let (token, mut last) = (source()?, last.lock().unwrap_or_else(PoisonError::into_inner));
+        let source = move |was_refused| {
+            let (token, mut last) = (source(was_refused)?, last.lock().unwrap_or_else(PoisonError::into_inner));
             let header = match last.take().filter(|(known, _)| *known == token) {
                 Some((_, header)) => header,
                 None => header(&format!("Bearer {}", token.trim())).map_err(|TlsError(why)| why)?,
@@ -83,7 +85,7 @@ impl Tls {
 
     fn with_header(self, text: &str) -> Result<Tls, TlsError> {
         let header = header(text)?;
-        Ok(Tls { authorization: Authorization(Some(Arc::new(move || Ok(header.clone())))), ..self })
+        Ok(Tls { authorization: Authorization(Some(Arc::new(move |_| Ok(header.clone())))), ..self })
     }
 }
 

@@ -54,7 +54,9 @@ impl From<Unproven> for EtcdError {
     fn from(why: Unproven) -> EtcdError {
         match why {
             Unproven::Anonymous => USER_EMPTY,
-            Unproven::BadToken | Unproven::Outdated => EtcdError(Code::Unauthenticated, "invalid auth token"),
+            Unproven::BadToken | Unproven::RefusedJwt | Unproven::ExpiredJwt | Unproven::Outdated => {
+                EtcdError(Code::Unauthenticated, "invalid auth token")
+            }
             Unproven::WrongPassword => {
                 EtcdError(Code::InvalidArgument, "authentication failed, invalid user ID or password")
             }
@@ -77,6 +79,7 @@ impl From<AccessFault> for EtcdError {
             | AccessFault::NoSuchIssuer
             | AccessFault::IssuerChanged
             | AccessFault::PrefixInUse
+            | AccessFault::UrlInUse
             | AccessFault::TooManyIssuers => EtcdError(Code::InvalidArgument, "invalid auth management"),
             AccessFault::Full => NO_SPACE,
         }

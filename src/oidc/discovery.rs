@@ -1,7 +1,6 @@
 //! Fetches what a provider publishes: its OpenID Connect configuration, and its keys.
 
 use crate::https::{is_loopback, request, secure_url, FetchError};
-use crate::token::is_same_issuer;
 use crate::{keys, TokenFiles};
 use balsa_common::access::{Issuer, Published};
 use serde_json::Value;
@@ -49,7 +48,7 @@ impl Provider<'_> {
         let url = secure_url(&format!("{}/.well-known/openid-configuration", base.as_str().trim_end_matches('/')))?;
         let configuration = self.get(&url).await?;
         match configuration["issuer"].as_str() {
-            Some(named) if is_same_issuer(named, &self.issuer.url) => Ok(configuration),
+            Some(named) if self.issuer.has_url(named) => Ok(configuration),
             Some(named) => {
                 Err(FetchError::Invalid(format!("the provider gives its URL as {named:.200}; use exactly that")))
             }

@@ -3,7 +3,7 @@
 use balsa_common::telemetry::chain;
 use balsa_common::tls;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
@@ -24,6 +24,28 @@ pub enum FetchError {
     Status { url: String, status: u16, code: Option<String> },
     #[error("{0}")]
     Invalid(String),
+}
+
+impl FetchError {
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, FetchError::Unreachable { .. } | FetchError::Status { status: 408 | 429 | 500.., .. })
+    }
+
+    fn of_transport(url: &Url, error: &(dyn Error + 'static)) -> FetchError {
+        let mut causes = std::iter::successors(Some(error), |&error| match error.downcast_ref::<std::io::Error>() {
+            Some(error) => Some(error.get_ref()? as &dyn Error),
+            None => error.source(),
+        });
+        match causes.find_map(|error| error.downcast_ref()) {
+            Some(error @ rustls::Error::InvalidCertificate(_)) => FetchError::Invalid(format!(
+                "cannot trust the TLS certificate of {url} ({error}); name the CA that signed it with the issuer's --ca, \
+                 or with BALSA_OAUTH_CA for client credentials"
+            )),
+            _ if error.is::<LengthLimitError>() => FetchError::Invalid(format!("the response of {url} exceeds {RESPONSE_BYTES_MAX} bytes")),
+            _ => FetchError::Unreachable { url: url.to_string(), why: chain(error) },
+        }
+    }
 }
 
 pub(crate) fn secure_url(text: &str) -> Result<Url, FetchError> {
@@ -71,17 +93,20 @@ pub(crate) async fn request(
     if let Some(authorization) = authorization {
         request = request.header(AUTHORIZATION, authorization);
     }
-    let unreachable = |why| FetchError::Unreachable { url: url.to_string(), why };
-    let request = request.body(form.unwrap_or_default()).map_err(|error| unreachable(chain(&error)))?;
+    let request = request.body(form.unwrap_or_default()).map_err(|error| FetchError::of_transport(url, &error))?;
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
     let client = Client::builder(TokioExecutor::new()).build(connector);
     let exchange = async {
-        let (head, body) = client.request(request).await.map_err(|error| chain(&error))?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| chain(&*error))?;
+        let (head, body) =
+            client.request(request).await.map_err(|error| FetchError::of_transport(url, &error))?.into_parts();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX)
+            .collect()
+            .await
+            .map_err(|error| FetchError::of_transport(url, &*error))?;
         Ok((head.status.as_u16(), body.to_bytes()))
     };
-    let response = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err("timed out".into()));
-    let (status, body) = response.map_err(unreachable)?;
+    let timed_out = |_| Err(FetchError::Unreachable { url: url.to_string(), why: "timed out".into() });
+    let (status, body) = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out)?;
     let json: Value = serde_json::from_slice(&body).unwrap_or_default();
     let code = json["error"].as_str().filter(|code| code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_')));
     match status {

@@ -75,14 +75,13 @@ impl<'a> Jwt<'a> {
         parsed.ok_or(TokenError::Malformed)
     }
 
-    /// The issuer that it names. The audience decides among several with one URL.
+    /// The issuer that it names.
     ///
     /// # Errors
     /// `UnknownIssuer`, or `Claim` if it names none.
-    pub fn issuer_among<'i>(&self, issuers: impl Iterator<Item = &'i Issuer>) -> Result<&'i Issuer, TokenError> {
+    pub fn issuer_among<'i>(&self, mut issuers: impl Iterator<Item = &'i Issuer>) -> Result<&'i Issuer, TokenError> {
         let url = self.text("iss")?;
-        let named = issuers.filter(|issuer| is_same_issuer(&issuer.url, url));
-        named.min_by_key(|issuer| !self.is_for(issuer)).ok_or_else(|| TokenError::UnknownIssuer(format!("{url:?}")))
+        issuers.find(|issuer| issuer.has_url(url)).ok_or_else(|| TokenError::UnknownIssuer(format!("{url:?}")))
     }
 
     /// # Errors
@@ -175,13 +174,4 @@ fn texts(value: &Value) -> Option<BTreeSet<String>> {
         Value::String(text) => Some([text.clone()].into()),
         list => list.as_array()?.iter().map(|text| text.as_str().map(String::from)).collect(),
     }
-}
-
-/// An Entra tenant has one URL for each version of its tokens.
-pub(crate) fn is_same_issuer(one: &str, other: &str) -> bool {
-    fn tenant(url: &str) -> Option<&str> {
-        let forms = [("https://sts.windows.net/", "/"), ("https://login.microsoftonline.com/", "/v2.0")];
-        forms.into_iter().find_map(|(before, after)| url.strip_prefix(before)?.strip_suffix(after))
-    }
-    one == other || (tenant(one).is_some() && tenant(one) == tenant(other))
 }

@@ -14,6 +14,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// The variable that names the file where no option does.
 pub const ENV: &str = "BALSA_CREDENTIALS";
@@ -99,7 +100,12 @@ impl CredentialsArgs {
     }
 
     /// Adds the user, if there is one, to a client's TLS.
-    pub(super) fn add_to(&self, tls: Option<Tls>, file: &Credentials) -> Result<Option<Tls>, Failure> {
+    pub(super) fn add_to(
+        &self,
+        tls: Option<Tls>,
+        file: &Credentials,
+        timeout: Duration,
+    ) -> Result<Option<Tls>, Failure> {
         let logins = [
             self.token_file.clone().map(Login::TokenFile),
             self.user.clone().map(Login::User),
@@ -118,7 +124,7 @@ impl CredentialsArgs {
             Login::Token(token) => tls.with_token(&token),
             Login::TokenFile(file) if file.is_file() && file != Path::new("-") => Ok(tokens::from_file(tls, file)?),
             Login::TokenFile(pipe) => tls.with_token(&read_login(&pipe, "token")?),
-            Login::Provider(credentials) => Ok(tokens::from_provider(tls, credentials)?),
+            Login::Provider(credentials) => Ok(tokens::from_provider(tls, credentials, timeout)?),
             Login::User(user) => tls.with_password(&user, &self.password_of(&user, file)?),
         };
         tls.map(Some).map_err(|error| Failure::usage(error.to_string()))
@@ -173,9 +179,13 @@ pub fn read_secret(file: &Path, what: &str) -> Result<String, Failure> {
     secret_in(file, what, PASSWORD_BYTES_MAX, || read_text(file))
 }
 
-/// The same for a token, which may be longer. It may have been copied with its header's scheme, or its JSON quotes.
+/// The same for a token, which may be longer. It may come with its header's scheme, in quotes, or in the provider's response.
 pub fn read_token(file: &Path) -> Result<String, Failure> {
-    let line = secret_in(file, "token", JWT_BYTES_MAX, || Ok(read_text(file)?.trim().into()))?;
+    let line = secret_in(file, "token", JWT_BYTES_MAX, || {
+        let text = read_text(file)?;
+        let response: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        Ok(response["access_token"].as_str().unwrap_or(text.trim()).into())
+    })?;
     Ok(line.trim_matches('"').trim_start_matches("Bearer ").into())
 }
 
@@ -216,6 +226,10 @@ fn read_text(file: &Path) -> Result<String, Failure> {
 }
 
 fn unreadable(file: &Path, why: &dyn std::fmt::Display) -> Failure {
+    // Every JSON Web Token begins so.
+    if file.to_string_lossy().trim_start_matches("Bearer ").starts_with("eyJ") {
+        return Failure::usage("a token was given in place of a file name; use - and pass it on standard input");
+    }
     Failure::usage(format!("cannot read {}: {why}", file.display()))
 }
 

@@ -250,7 +250,9 @@ fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Unreachable { tried } => {
             tried.iter().all(|(_, why)| !why.contains("certificate")).then_some(NO_SERVER)
         }
-        _ if error.is_unauthenticated() => Some("authenticate with --credentials FILE, --user NAME or a certificate"),
+        _ if error.is_unauthenticated() => Some(
+            "authenticate with --credentials FILE, --user NAME or a certificate; for a token, see `balsa issuer check`",
+        ),
         _ if error.is_denied() => {
             Some("`balsa rights` lists your permissions; an administrator can add more with `balsa grant`")
         }

@@ -68,7 +68,7 @@ impl Common {
             (file.user, file.token, file.token_file, file.oauth) = Default::default();
             // they would go before it
         }
-        let tls = self.login.add_to(self.tls.tls(&file)?, &file)?;
+        let tls = self.login.add_to(self.tls.tls(&file)?, &file, options.timeout)?;
         let servers =
             servers::addresses(if self.servers.is_empty() { &file.servers } else { &self.servers }, tls.is_some())?;
         let client = match tls {

@@ -1,6 +1,6 @@
 //! `balsa issuer`: the identity providers whose tokens the cluster accepts.
 
-use super::{change, or_dash};
+use super::or_dash;
 use crate::credentials::read_token;
 use crate::exit::Failure;
 use crate::output::Table;
@@ -37,7 +37,7 @@ enum IssuerCommand {
     #[command(after_help = "Example:\n  balsa issuer add corp --url https://login.example.org --audience balsa")]
     #[command(mut_arg("url", |it| it.required(true)), mut_arg("audience", |it| it.required(true)))]
     Add(Settings),
-    /// Change the given settings of an issuer. An empty value clears a setting
+    /// Change the given settings of an issuer. An empty value clears an optional one
     #[command(after_help = "Example:\n  balsa issuer alter corp --role analysts=readers")]
     Alter {
         #[command(flatten)]
@@ -72,7 +72,7 @@ struct Settings {
     #[arg(long)]
     url: Option<String>,
     /// Accept tokens for this audience; repeat it for all that apply
-    #[arg(long)]
+    #[arg(long, value_delimiter = ',')]
     audience: Vec<String>,
     /// The claim that names the user [default: sub]
     #[arg(long, value_name = "CLAIM")]
@@ -153,6 +153,14 @@ pub(crate) async fn run(common: &Common, args: IssuerArgs) -> Result<(), Failure
     }
 }
 
+/// Release 0.4.0 drops the fields that it does not know, and has no error code for that.
+async fn change(common: &Common, client: &Client, changes: &[AccessChange], done: &str) -> Result<(), Failure> {
+    super::change(common, client, changes, done).await.map_err(|failure| match failure.message() {
+        "a change is empty" => Failure::usage("issuers need Balsa 0.5.0 or later on every node"),
+        _ => failure,
+    })
+}
+
 async fn add(common: &Common, client: &Client, settings: Settings) -> Result<(), Failure> {
     let defaults = wire::Issuer { user_claim: "sub".into(), groups_claim: "groups".into(), ..Default::default() };
     let (issuer, rules) = (settings.applied_to(defaults)?, client.describe_access().await?);
@@ -206,6 +214,7 @@ async fn check(common: &Common, client: &Client, file: &Path) -> Result<(), Fail
     }
     let rights = match &it.rights[..] {
         _ if it.roles.iter().any(|role| role == ROOT) => "it is an administrator, and may do everything".into(),
+        [] if it.groups.is_empty() => "it has no permissions, and no groups; check the issuer's --groups-claim".into(),
         [] => "it has no permissions; see `balsa issuer alter --role` and `balsa grant`".into(),
         rights => rights.join("\n"),
     };

@@ -69,7 +69,7 @@ enum UserCommand {
     /// Print a token to use instead of your name and password
     #[command(after_help = "Example:\n  balsa user token --for 1h")]
     Token {
-        /// How long the token is valid
+        /// How long the token is valid, unless it is an identity provider's
         #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = values::duration)]
         lasts: Duration,
     },

@@ -183,10 +183,10 @@ fn a_password_and_a_token_become_headers_and_a_name_has_no_colon() {
     let pem = format!("-----BEGIN CERTIFICATE-----\n{pem}\n-----END CERTIFICATE-----\n");
     let tls = crate::Tls::trusting(pem.as_bytes()).unwrap();
     assert_eq!(
-        tls.clone().with_password("ann", "a:b").unwrap().authorization.0.unwrap()().unwrap(),
+        tls.clone().with_password("ann", "a:b").unwrap().authorization.0.unwrap()(false).unwrap(),
         "Basic YW5uOmE6Yg=="
     );
-    assert_eq!(tls.clone().with_token(" t\n").unwrap().authorization.0.unwrap()().unwrap(), "Bearer t");
+    assert_eq!(tls.clone().with_token(" t\n").unwrap().authorization.0.unwrap()(false).unwrap(), "Bearer t");
     let refused = tls.with_password("a:nn", "b").unwrap_err();
     assert_eq!(refused.to_string(), "a user name cannot contain a colon; pass the password separately");
 }

@@ -26,6 +26,16 @@ pub fn issuer_of(user: &str) -> Option<&str> {
 }
 
 impl Issuer {
+    /// An Entra tenant has one URL for each version of its tokens. `apply` uses this, so a new form needs a feature level.
+    #[must_use]
+    pub fn has_url(&self, url: &str) -> bool {
+        fn tenant(url: &str) -> Option<&str> {
+            let forms = [("https://sts.windows.net/", "/"), ("https://login.microsoftonline.com/", "/v2.0")];
+            forms.into_iter().find_map(|(before, after)| url.strip_prefix(before)?.strip_suffix(after))
+        }
+        self.url == url || (tenant(url).is_some() && tenant(url) == tenant(&self.url))
+    }
+
     pub fn roles_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a str> + Clone {
         let first = self.roles.partition_point(|it| *it.group < *group);
         self.roles[first..].iter().take_while(move |it| it.group == group).map(|it| &*it.role)

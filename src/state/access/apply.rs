@@ -38,6 +38,8 @@ pub enum AccessFault {
     PrefixInUse = 13,
     #[error("a cluster can have at most {ISSUERS_MAX} issuers")]
     TooManyIssuers = 14,
+    #[error("another issuer has this URL; give that one all the audiences instead")]
+    UrlInUse = 15,
 }
 
 impl AccessFault {
@@ -61,6 +63,7 @@ impl AccessFault {
             IssuerChanged,
             PrefixInUse,
             TooManyIssuers,
+            UrlInUse,
         ]
         .into_iter()
         .find_map(|fault| (fault as u64 == number).then_some((fault, change as usize)))

@@ -53,6 +53,8 @@ impl Access {
     fn store_issuer(&mut self, issuer: Issuer) -> Result<(), AccessFault> {
         let exists = |it: &GroupRole| it.role == ROOT || self.roles.contains(&*it.role);
         ensure(issuer.roles.iter().all(exists), AccessFault::NoSuchRole)?;
+        // With a second name, a user would escape the deny rules of its first.
+        ensure(self.issuers().all(|it| it.name == issuer.name || !it.has_url(&issuer.url)), AccessFault::UrlInUse)?;
         self.issuers.insert(issuer.name.as_str().into(), issuer);
         Ok(())
     }
@@ -82,7 +84,7 @@ mod tests {
 
     fn issuer(name: &str, roles: &[(&str, &str)]) -> Issuer {
         let roles = roles.iter().map(|&(group, role)| GroupRole { group: group.into(), role: role.into() }).collect();
-        let (name, url, audiences, user_claim) = (name.into(), "u".into(), vec!["a".into()], "s".into());
+        let (name, url, audiences, user_claim) = (name.into(), name.into(), vec!["a".into()], "s".into());
         wire::Issuer { name, url, audiences, user_claim, roles, ..Default::default() }.try_into().unwrap()
     }
 
@@ -136,6 +138,17 @@ mod tests {
     }
 
     #[test]
+    fn two_issuers_cannot_share_a_url() {
+        let access = &mut Access::default();
+        assert_eq!(fault(access, &["a", "b"].map(|name| AddIssuer(issuer(name, &[])))), None);
+        let first = wire::Issuer::clone(access.issuer("a").unwrap());
+        let copy = |name: &str| wire::Issuer { name: name.into(), ..first.clone() }.try_into().unwrap();
+        for change in [AddIssuer(copy("c")), ReplaceIssuer(copy("b"))] {
+            assert_eq!(fault(access, &[change]), Some(AccessFault::UrlInUse));
+        }
+    }
+
+    #[test]
     fn a_late_or_repeated_replacement_changes_nothing() {
         let (access, add) = (&mut Access::default(), [AddIssuer(issuer("c", &[]))]);
         assert_eq!(fault(access, &add), None);
@@ -149,7 +162,7 @@ mod tests {
 
     #[test]
     fn issuers_have_their_golden_bytes_need_level_5_and_are_bounded() {
-        let fields = b"\x14\x0a\x01c\x12\x01u\x1a\x01a\x22\x01s\x32\x06\x0a\x01g\x12\x01r";
+        let fields = b"\x14\x0a\x01c\x12\x01c\x1a\x01a\x22\x01s\x32\x06\x0a\x01g\x12\x01r";
         for (change, tag, rest) in [
             (AddIssuer(issuer("c", &[("g", "r")])), 0x62, &fields[..]),
             (ReplaceIssuer(issuer("c", &[("g", "r")])), 0x6a, fields),

@@ -260,8 +260,24 @@ async fn a_client_retries_while_it_has_no_token_and_when_a_refused_one_was_repla
     for (last, is_refused) in [(valid, false), (expired.clone(), true)] {
         let earlier = std::sync::Mutex::new(vec![expired.clone(), Err("down".to_owned())]);
         let tls = Tls::trusting(&secure.certificates.read("ca.pem")).unwrap();
-        let tls = tls.with_token_source(move || earlier.lock().unwrap().pop().unwrap_or(last.clone()));
+        let tls = tls.with_token_source(move |_| earlier.lock().unwrap().pop().unwrap_or(last.clone()));
         let client = Client::connect_by_tls(secure.cluster.servers(), Default::default(), &tls).unwrap();
         assert_eq!(client.describe_access().await.err().map(|it| it.is_unauthenticated()), is_refused.then_some(true));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_credentials_wait_for_the_provider_and_replace_a_refused_token_once() {
+    let (secure, provider) = start("issuers-credentials", 1).await;
+    let file = secure.certificates.path("oauth.toml");
+    std::fs::write(
+        &file,
+        format!("[oauth]\ntoken_url = '{}/token'\nclient_id = 'a'\nclient_secret = 'b'", provider.url),
+    )
+    .unwrap();
+    for (audience, code) in [("balsa", 0), ("wrong", super::changes::REFUSED)] {
+        let tokens = [None, Some("wrong"), Some(audience), Some("balsa")];
+        provider.endpoint().tokens = tokens.map(|it| Some(provider.token(1, json!({"aud": it?})))).into();
+        expect(&secure.balsa_as("", &format!("read orders --credentials {file}")), code, &[]);
     }
 }

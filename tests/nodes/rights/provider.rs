@@ -2,11 +2,15 @@
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
-use axum::{routing::get, Json, Router};
+use axum::{
+    routing::{get, post},
+    Json, Router,
+};
 use balsa::common::clock::Clock;
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD as BASE64};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{json, Value};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 #[derive(Default)]
@@ -15,6 +19,8 @@ pub struct Endpoint {
     pub keys: Vec<u8>,
     pub authorization: Option<&'static str>,
     pub fetches: u64,
+    /// The next responses to client credentials; `None` is an outage.
+    pub tokens: VecDeque<Option<String>>,
 }
 
 pub struct Provider {
@@ -39,6 +45,11 @@ async fn keys(State(endpoint): State<Arc<Mutex<Endpoint>>>, headers: HeaderMap) 
     }
 }
 
+async fn token(State(endpoint): State<Arc<Mutex<Endpoint>>>) -> Result<Json<Value>, StatusCode> {
+    let token = endpoint.lock().unwrap().tokens.pop_front().flatten().ok_or(StatusCode::BAD_GATEWAY)?;
+    Ok(Json(json!({"access_token": token, "expires_in": 3_000})))
+}
+
 pub fn in_seconds(seconds: f64) -> f64 {
     Clock::default().now().0 as f64 / 1e3 + seconds
 }
@@ -51,7 +62,7 @@ impl Provider {
         let endpoint = Arc::new(Mutex::new(Endpoint { keys: vec![1], ..Endpoint::default() }));
         let configuration = Json(json!({"issuer": url, "jwks_uri": format!("{url}/keys")}));
         let routes = Router::new().route("/.well-known/openid-configuration", get(configuration));
-        let routes = routes.route("/keys", get(keys)).with_state(endpoint.clone());
+        let routes = routes.route("/keys", get(keys)).route("/token", post(token)).with_state(endpoint.clone());
         tokio::spawn(async { axum::serve(listener, routes).await });
         Provider { url, endpoint }
     }

@@ -100,8 +100,9 @@ async fn clients_lose_no_record_while_tokens_expire_keys_rotate_nodes_die_and_th
         format!("for ((n = 0;; n++)); do until {command} >&2; do sleep 1; done; echo $n; sleep 1; done")
     };
     let read = |topic: &str| format!("exec $BALSA read {topic} --follow --from earliest");
-    let curl = "curl -fsS --cacert $CA --oauth2-bearer $($BALSA user token) -H \"Idempotency-Key: $n\" -d $n https://$NODE/topics/curl/records";
-    let etcdctl = "etcdctl --cacert $CA --endpoints https://$NODE --user any:$($BALSA user token) put /app/$n $n";
+    let curl = "curl -fsS --cacert $CA --oauth2-bearer $($BALSA user token --timeout 5s) -H \"Idempotency-Key: $n\" -d $n https://$NODE/topics/curl/records";
+    let etcdctl =
+        "etcdctl --cacert $CA --endpoints https://$NODE --user any:$($BALSA user token --timeout 5s) put /app/$n $n";
     let mut scripts = vec![
         ("curl", each(curl), read("curl")),
         ("balsa", format!("exec $BALSA append balsa --timeout 2m < <({} | tee -a balsa)", each("true")), read("balsa")),

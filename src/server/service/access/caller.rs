@@ -51,12 +51,23 @@ pub enum Unproven {
     Outdated,
     #[error("passwords and tokens are accepted only over TLS")]
     WithoutTls,
+    #[error("the token is refused; `balsa issuer check` says why")]
+    RefusedJwt,
+    #[error("the token has expired; if it is new, check the clocks of all nodes")]
+    ExpiredJwt,
 }
 
 impl Unproven {
     /// In the order of their numbers.
-    const ALL: [Unproven; 5] =
-        [Unproven::Anonymous, Unproven::WrongPassword, Unproven::BadToken, Unproven::Outdated, Unproven::WithoutTls];
+    const ALL: [Unproven; 7] = [
+        Unproven::Anonymous,
+        Unproven::WrongPassword,
+        Unproven::BadToken,
+        Unproven::Outdated,
+        Unproven::WithoutTls,
+        Unproven::RefusedJwt,
+        Unproven::ExpiredJwt,
+    ];
 }
 
 impl Caller {
@@ -78,7 +89,7 @@ impl Caller {
     pub(super) fn user(&self, access: &Access) -> Result<&Arc<str>, Unproven> {
         match &self.identity {
             Identity::User(name, Credential::External(_)) => {
-                access.issuer_of(name).and(Some(name)).ok_or(Unproven::BadToken)
+                access.issuer_of(name).and(Some(name)).ok_or(Unproven::RefusedJwt)
             }
             // No certificate may pass for an issuer's user.
             Identity::User(name, _) if access.issuer_of(name).is_some() => Err(Unproven::Anonymous),
@@ -186,7 +197,7 @@ mod tests {
             assert_eq!(header, format!("9 false ::1 {words}"));
             assert!(!Caller::from_header(&header).unwrap().0.is_by_tls);
         }
-        for senseless in ["", "9 false ::1 node", "9 yes ::1 node 0", "9 false ::1 token 8", "9 false ::1 nobody 5"] {
+        for senseless in ["", "9 false ::1 node", "9 yes ::1 node 0", "9 false ::1 token 8", "9 false ::1 nobody 7"] {
             assert!(Caller::from_header(senseless).is_none(), "{senseless}");
         }
     }

@@ -105,7 +105,7 @@ impl AccessControl<'_> {
         };
         let mut outcome = verify();
         if let Ok((Err(TokenError::UnknownKey(_)), issuer)) = &outcome {
-            let refreshed = Box::pin(self.refresh_keys(&issuer.name)).await;
+            let refreshed = Box::pin(self.fetch_unknown_key(&issuer.name)).await;
             outcome = verify(); // another node may have fetched the key
             if let (Err(_), Ok((Err(TokenError::UnknownKey(_)), _))) = (refreshed, &outcome) {
                 let why =

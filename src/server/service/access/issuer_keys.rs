@@ -85,8 +85,14 @@ impl AccessControl<'_> {
         Ok(())
     }
 
+    /// Requests do not wait for a provider that is known to be down: clients would blame the node.
+    pub(super) async fn fetch_unknown_key(self, name: &str) -> Result<(), String> {
+        self.guard.issuer_keys.failure(name).map_or(Ok(()), Err)?;
+        self.refresh_keys(name).await
+    }
+
     /// Waits for a fetch that begins after this call, so that the rate limit delays a new key but never refuses it.
-    pub(super) async fn refresh_keys(self, name: &str) -> Result<(), String> {
+    async fn refresh_keys(self, name: &str) -> Result<(), String> {
         let (asked, keys) = (Instant::now(), &self.guard.issuer_keys);
         let began = keys.fetches().entry(name.into()).or_default().began.clone();
         let mut began = began.lock_owned().await;

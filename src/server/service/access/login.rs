@@ -13,6 +13,7 @@ use balsa_common::access::{check_name, AccessChange, Mechanism, Verifier, ITERAT
 use balsa_common::background;
 use balsa_common::ids::{GroupId, Revision, TimestampMs};
 use balsa_common::limits::{PASSWORD_BYTES_MAX, TOKEN_MS, TOKEN_MS_MAX};
+use balsa_oidc::TokenError;
 use balsa_state::access::Access;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::collections::BTreeMap;
@@ -137,7 +138,10 @@ impl AccessControl<'_> {
     /// Balsa's own tokens have no dot.
     async fn with_token(self, token: &str) -> Result<Service, Cause> {
         match token.contains('.') && self.applied_access().has_issuers() {
-            true => Ok(self.with_jwt(token).await?.unwrap_or_else(|_| self.unproven(Unproven::BadToken))),
+            true => Ok(self.with_jwt(token).await?.unwrap_or_else(|why| match why {
+                TokenError::Expired { .. } => self.unproven(Unproven::ExpiredJwt),
+                _ => self.unproven(Unproven::RefusedJwt),
+            })),
             false => Ok(self.with_identity(self.check_token(token).await)),
         }
     }
