@@ -77,7 +77,7 @@ struct Settings {
     /// The claim that names the user [default: sub]
     #[arg(long, value_name = "CLAIM")]
     user_claim: Option<String>,
-    /// The claim with the user's groups, which may be nested, as in realm_access.roles [default: groups]
+    /// The claim with groups, such as realm_access.roles [default: groups]
     #[arg(long, value_name = "CLAIM")]
     groups_claim: Option<String>,
     /// Give a role to the members of a group; can be repeated
@@ -86,10 +86,10 @@ struct Settings {
     /// Fetch the signing keys (JWKS) here [default: found by discovery]
     #[arg(long, value_name = "URL")]
     keys_url: Option<String>,
-    /// Verify the provider's HTTPS with this CA (PEM) [default: the public CAs]
+    /// Verify the provider with this CA (PEM) [default: the public CAs]
     #[arg(long, value_name = "FILE")]
     ca: Option<String>,
-    /// Offer single sign-on in the web page, as this public client of the provider
+    /// Offer single sign-on in the web page, as this public client
     #[arg(long, value_name = "ID")]
     page_client_id: Option<String>,
     /// A parameter of the page's login requests; repeat it for all that apply [default: scope=openid profile email]
