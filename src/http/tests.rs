@@ -355,9 +355,9 @@ async fn the_page_and_its_files_load_nothing_from_elsewhere_and_are_shown_in_no_
     let http = on_loopback(Entrance::default());
     for line in ["GET /", "GET /page/icon.svg"] {
         let answer = http.ask(Proof::Plain, line, &[("accept", "text/html")]).await;
-        let policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+        let policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-                      require-trusted-types-for 'script'; trusted-types 'none'";
+                      require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'";
         assert_eq!(answer.headers()["content-security-policy"], policy);
         assert_eq!(answer.headers()["referrer-policy"], "same-origin");
     }

@@ -203,7 +203,7 @@ async fn a_connection_logs_in_first_or_not_at_all() {
     shake(&mut other, 1, "SCRAM-SHA-512").await;
     other.send(metadata(&[])).await;
     shake(&mut long, 0, "SCRAM-SHA-512").await;
-    long.send_bytes(Bytes::from(vec![b'n'; (16 << 10) + 1])).await;
+    long.send_bytes(Bytes::from(vec![b'n'; (64 << 10) + 1])).await;
     for client in [other, long] {
         assert_eq!(client.end().await, "the client sent another request during SASL authentication");
     }
@@ -233,18 +233,18 @@ async fn each_mechanism_of_scram_has_its_own_password_and_a_message_that_cannot_
 }
 
 #[tokio::test]
-async fn the_requests_of_a_login_have_sixteen_kibibytes_at_most_and_need_no_room() {
+async fn the_requests_of_a_login_have_64_kibibytes_at_most_and_need_no_room() {
     let node = guarded().await;
     // A handshake in version 0, and bytes that nobody reads.
     let padded = |len: usize| [&b"\0\x11\0\0\0\0\0\x4d\xff\xff\0\x0dSCRAM-SHA-256"[..], &vec![0; len - 25]].concat();
     let mut long = Client::of(&node);
-    long.send_bytes(padded((16 << 10) + 1)).await;
+    long.send_bytes(padded((64 << 10) + 1)).await;
     assert_eq!(long.end().await, "authentication is required, but the request has no credentials");
 
     let (mut client, _all_room) = (Client::of(&node), node.service.memory().room_for(256 << 20).await.unwrap());
     at_once(client.ask_in(0, ApiVersionsRequest::default())).await;
-    client.send_bytes(padded(16 << 10)).await;
+    client.send_bytes(padded(64 << 10)).await;
     assert_eq!(at_once(client.receive_bytes()).await[..6], [0, 0, 0, 77, 0, 0]);
-    client.send_bytes(vec![b'n'; 16 << 10]).await;
+    client.send_bytes(vec![b'n'; 64 << 10]).await;
     assert!(!client.end().await.contains("sent another request"), "it is read, and makes no sense to SCRAM");
 }

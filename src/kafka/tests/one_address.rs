@@ -233,7 +233,7 @@ async fn an_open_connection_to_the_other_node_does_not_outlast_the_rights_that_i
 
 #[tokio::test]
 async fn neither_a_mark_nor_an_answer_is_waited_for_on_the_word_of_a_senseless_length() {
-    let mark = format!("balsa, for a client:{}", "x".repeat(16 << 10));
+    let mark = format!("balsa, for a client:{}", "x".repeat(32 << 10));
     assert!(read_caller(&mut &[&(mark.len() as u32).to_be_bytes(), mark.as_bytes()].concat()[..]).await.is_err());
     let mut connection = tokio::io::join(&[2_u8, 0, 0, 0][..], tokio::io::sink());
     assert_eq!(exchange(&mut connection, Vec::new()).await.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
