@@ -104,7 +104,10 @@ mod tests {
     fn a_group_has_only_the_roles_that_its_own_issuer_maps_it_to() {
         let (access, corp) = (&mut Access::default(), AddIssuer(issuer("corp", &[("ops", ROOT), ("devs", "r")])));
         assert_eq!(fault(access, std::slice::from_ref(&corp)), Some(AccessFault::NoSuchRole));
-        assert_eq!(fault(access, &[AddRole("r".into()), grant("Role:r"), corp, AddIssuer(issuer("k8s", &[]))]), None);
+        assert_eq!(
+            fault(access, &[AddRole("r".into()), grant("Role:r"), corp, AddIssuer(issuer("k8s", &[("x", ROOT)]))]),
+            None
+        );
         let reads = |access: &Access, user: &str, group: &str| {
             let reads = access.permits_member(&user.into(), &[group.into()], &topic(Operation::Read, "t"));
             assert_eq!(access.permits_some(&user.into(), &[group.into()], Operation::Read, Kind::Topic), reads);

@@ -3,7 +3,8 @@
 use super::*;
 use crate::partition::tests::{batch, Story};
 use crate::partition::PartitionCommand;
-use balsa_group::machine::{Command, StateMachine};
+use balsa_common::ids::{LogIndex, Term};
+use balsa_group::machine::{Command, EntryStamp, StateMachine};
 use rand::{rngs::StdRng, Rng};
 
 fn key(number: usize) -> IdempotencyKey {
@@ -116,4 +117,23 @@ fn impossible_keys_in_a_snapshot_are_refused() {
     assert!(
         PartitionMachine::restore(&[&[9][..], &Story::new().partition.snapshot(), &[0; 8]].concat().into()).is_err()
     );
+}
+
+#[test]
+fn only_an_accepted_command_expires_keys_and_no_restart_is_needed() {
+    let mut story = with_one_request();
+    story.wait(IDEMPOTENCY_KEY_KEPT_MS + 1);
+    story.run(append(1, 0));
+    assert_eq!(story.partition.snapshot_bytes(), 2 * ENTRY_LEN);
+    story.run(claim(1, 0, 1));
+    assert_eq!(story.run(append(0, 1)), CommandResult::Appended { offset: Offset(3), count: 1 });
+}
+
+#[test]
+fn readers_find_the_batch_of_an_append_and_none_in_a_claim() {
+    for (command, expected) in [(append(0, 3).encode(), Some(batch(None, 3))), (claim(0, 1, 1).encode(), None)] {
+        let place = EntryStamp { index: LogIndex(9), term: Term(1), timestamp: TimestampMs::ZERO };
+        let batch_at = Story::new().partition.apply(place, &command).batch_at;
+        assert_eq!(batch_at.map(|at| command.slice(at as usize..)), expected);
+    }
 }
