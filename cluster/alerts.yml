@@ -230,6 +230,16 @@ groups:
             They grow, and replaced values stay on disk. Run balsa status to find the cause. See
             docs/troubleshooting.md#compaction-is-stuck
 
+      - alert: BalsaMirrorLagging
+        expr: max by (job) (balsa_mirror_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A mirrored topic lags by {{ $value | humanizeDuration }}"
+          description: >-
+            A failover would lose the records of that time. Run balsa mirror status, and check that the mirror runs. See
+            docs/troubleshooting.md#a-mirror-lags
+
       # The counter moves with the group coordinator, so its values are compared without their instance.
       - alert: BalsaJobsDropped
         expr: >-

@@ -560,6 +560,13 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::TOPIC_ALTERED,
     },
     Plant {
+        name: "mirror-appends-after-promotion",
+        what: "a promoted partition still accepts a mirror's batches",
+        incident: "no known incident: a mirror can be frozen while its topic is promoted",
+        worlds: WHOLE,
+        found_by: rule::MIRROR_EXACT,
+    },
+    Plant {
         name: "one-fence-too-many",
         what: "a partition accepts one more fence than its snapshots may contain, which makes them unreadable",
         incident: "no known incident: one limit is enforced separately on insertion and on reading",

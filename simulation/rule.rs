@@ -217,6 +217,9 @@ rules! {
         DELETED_LEAVES_NOTHING = "deleted-leaves-nothing" =>
             "a working node that is occasionally restarted eventually removes all data of a deleted partition; \
              whole world only",
+        MIRROR_EXACT = "mirror-exact" =>
+            "a mirrored partition has exactly its source's records up to its promotion, and only local ones after it; \
+             whole world only",
         VERIFY_TRUE = "verify-true" =>
             "no replica passes verification while its disk lacks a record, and no intact replica fails it; whole \
              world only",

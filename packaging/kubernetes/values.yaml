@@ -86,6 +86,19 @@ backup:
   # By default, those of a node.
   resources: {}
 
+mirror:
+  # A regular expression. Creates a Deployment that runs `balsa mirror run`. Clear it after the promotion.
+  topics: ""
+  # The source's servers, as host:port.
+  from: ""
+  # A secret with client.properties and any keystores. It is mounted at /etc/balsa/source.
+  secret: ""
+  # With permissions on: a secret with `username` and `password` of a user of this cluster.
+  userSecret: ""
+  # More arguments, such as [--rate, 50MB].
+  options: []
+  resources: {requests: {cpu: 250m, memory: 256Mi}}
+
 restore:
   # s3://bucket/path. A new release then runs a restore job, and no nodes.
   from: ""

@@ -86,6 +86,288 @@ pub struct CheckTokenResponse {
     #[prost(uint64, tag = "6")]
     pub expires_ms: u64,
 }
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTargetsRequest {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTargetsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<TargetTopic>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TargetTopic {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// In a request, empty for a topic that is to be created.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    #[prost(enumeration = "target_topic::Stage", tag = "4")]
+    pub stage: i32,
+    /// In a request, 0 for the default.
+    #[prost(uint32, tag = "5")]
+    pub replication: u32,
+}
+/// Nested message and enum types in `TargetTopic`.
+pub mod target_topic {
+    #[allow(clippy::all)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Stage {
+        Local = 0,
+        Copying = 1,
+        Promoting = 2,
+        Promoted = 3,
+    }
+    impl Stage {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Local => "LOCAL",
+                Self::Copying => "COPYING",
+                Self::Promoting => "PROMOTING",
+                Self::Promoted => "PROMOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LOCAL" => Some(Self::Local),
+                "COPYING" => Some(Self::Copying),
+                "PROMOTING" => Some(Self::Promoting),
+                "PROMOTED" => Some(Self::Promoted),
+                _ => None,
+            }
+        }
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTargetRequest {
+    #[prost(message, optional, tag = "1")]
+    pub topic: ::core::option::Option<TargetTopic>,
+    #[prost(message, repeated, tag = "2")]
+    pub settings: ::prost::alloc::vec::Vec<set_target_request::Setting>,
+}
+/// Nested message and enum types in `SetTargetRequest`.
+pub mod set_target_request {
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Setting {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, optional, tag = "2")]
+        pub value: ::core::option::Option<::prost::alloc::string::String>,
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7")]
+    pub change: ::core::option::Option<copy_request::Change>,
+}
+/// Nested message and enum types in `CopyRequest`.
+pub mod copy_request {
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Begin {
+        #[prost(string, tag = "1")]
+        pub source_cluster: ::prost::alloc::string::String,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub source_topic: ::prost::bytes::Bytes,
+        #[prost(uint64, tag = "3")]
+        pub source_start: u64,
+    }
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Append {
+        #[prost(uint64, tag = "1")]
+        pub expected_end: u64,
+        #[prost(message, repeated, tag = "2")]
+        pub batches: ::prost::alloc::vec::Vec<super::CopiedBatch>,
+        #[prost(uint64, tag = "3")]
+        pub source_start: u64,
+        #[prost(uint64, tag = "4")]
+        pub source_end: u64,
+        /// With these batches, the copy has everything that the source had this long ago.
+        #[prost(uint64, tag = "5")]
+        pub lag_ms: u64,
+    }
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Stop {
+        #[prost(uint64, tag = "1")]
+        pub expected_end: u64,
+        #[prost(string, tag = "2")]
+        pub problem: ::prost::alloc::string::String,
+        #[prost(bool, tag = "3")]
+        pub has_diverged: bool,
+    }
+    #[allow(clippy::all)]
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Promote {}
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "4")]
+        Begin(Begin),
+        #[prost(message, tag = "5")]
+        Append(Append),
+        #[prost(message, tag = "6")]
+        Stop(Stop),
+        #[prost(message, tag = "7")]
+        Promote(Promote),
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedBatch {
+    /// With its offset in its header. If it is empty, the node appends a marker just before `end`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub batch: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+    /// The leader epoch and highest timestamp of the source's batch that ends there, or -1.
+    #[prost(sint32, tag = "3")]
+    pub epoch: i32,
+    #[prost(sint64, tag = "4")]
+    pub timestamp: i64,
+    /// The source has deleted everything below `end`.
+    #[prost(bool, tag = "5")]
+    pub skips: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyState {
+    #[prost(enumeration = "copy_state::Phase", tag = "1")]
+    pub phase: i32,
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    /// After a promotion, where the copied records end.
+    #[prost(uint64, tag = "3")]
+    pub end: u64,
+    #[prost(string, tag = "4")]
+    pub source_cluster: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub source_topic: ::prost::bytes::Bytes,
+    #[prost(sint32, tag = "6")]
+    pub last_epoch: i32,
+    #[prost(sint64, tag = "7")]
+    pub last_timestamp: i64,
+    #[prost(uint64, tag = "8")]
+    pub source_end: u64,
+    #[prost(uint64, tag = "9")]
+    pub lag_ms: u64,
+    #[prost(uint64, tag = "10")]
+    pub missed_from: u64,
+    #[prost(uint64, tag = "11")]
+    pub missed_to: u64,
+    #[prost(uint64, tag = "12")]
+    pub missed_offsets: u64,
+    #[prost(string, tag = "13")]
+    pub problem: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `CopyState`.
+pub mod copy_state {
+    #[allow(clippy::all)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Phase {
+        NotBegun = 0,
+        Copying = 1,
+        Diverged = 2,
+        Promoted = 3,
+    }
+    impl Phase {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::NotBegun => "NOT_BEGUN",
+                Self::Copying => "COPYING",
+                Self::Diverged => "DIVERGED",
+                Self::Promoted => "PROMOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NOT_BEGUN" => Some(Self::NotBegun),
+                "COPYING" => Some(Self::Copying),
+                "DIVERGED" => Some(Self::Diverged),
+                "PROMOTED" => Some(Self::Promoted),
+                _ => None,
+            }
+        }
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyOffsetsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub offsets: ::prost::alloc::vec::Vec<copy_offsets_request::Offset>,
+    /// Sent by the promotion.
+    #[prost(bool, tag = "3")]
+    pub is_final: bool,
+}
+/// Nested message and enum types in `CopyOffsetsRequest`.
+pub mod copy_offsets_request {
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Offset {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub topic_id: ::prost::bytes::Bytes,
+        #[prost(uint32, tag = "2")]
+        pub partition: u32,
+        #[prost(uint64, tag = "3")]
+        pub offset: u64,
+        #[prost(string, tag = "4")]
+        pub metadata: ::prost::alloc::string::String,
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyOffsetsResponse {
+    /// How many offsets stay because a consumer committed them in this cluster.
+    #[prost(uint64, tag = "1")]
+    pub own: u64,
+}
 /// Generated client implementations.
 pub mod schemas_client {
     #![allow(
@@ -981,6 +1263,522 @@ pub mod tokens_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "balsa.internal.Tokens";
     impl<T> tonic::server::NamedService for TokensServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod mirrors_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The target's side of `balsa mirror`. Every call can be repeated.
+    #[derive(Debug, Clone)]
+    pub struct MirrorsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl MirrorsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> MirrorsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MirrorsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MirrorsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// All topics that the caller may describe, mirrored or not.
+        pub async fn list_targets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTargetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTargetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/ListTargets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Mirrors", "ListTargets"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        /// Creates or changes a mirrored topic, or moves it to a later stage.
+        pub async fn set_target(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetTargetRequest>,
+        ) -> std::result::Result<tonic::Response<super::TargetTopic>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/SetTarget",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Mirrors", "SetTarget"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        /// Changes a partition, and returns its state. A change that expects another end offset or phase is ignored.
+        pub async fn copy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyRequest>,
+        ) -> std::result::Result<tonic::Response<super::CopyState>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/Copy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Mirrors", "Copy"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        pub async fn copy_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CopyOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/CopyOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Mirrors", "CopyOffsets"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod mirrors_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MirrorsServer.
+    pub trait Mirrors: std::marker::Send + std::marker::Sync + 'static {
+        /// All topics that the caller may describe, mirrored or not.
+        fn list_targets(
+            &self,
+            request: tonic::Request<super::ListTargetsRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::ListTargetsResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+        /// Creates or changes a mirrored topic, or moves it to a later stage.
+        fn set_target(
+            &self,
+            request: tonic::Request<super::SetTargetRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::TargetTopic>, tonic::Status>> + std::marker::Send;
+        /// Changes a partition, and returns its state. A change that expects another end offset or phase is ignored.
+        fn copy(
+            &self,
+            request: tonic::Request<super::CopyRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::CopyState>, tonic::Status>> + std::marker::Send;
+        fn copy_offsets(
+            &self,
+            request: tonic::Request<super::CopyOffsetsRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::CopyOffsetsResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+    }
+    /// The target's side of `balsa mirror`. Every call can be repeated.
+    #[derive(Debug)]
+    pub struct MirrorsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MirrorsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MirrorsServer<T>
+    where
+        T: Mirrors,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/balsa.internal.Mirrors/ListTargets" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTargetsSvc<T: Mirrors>(pub Arc<T>);
+                    impl<
+                        T: Mirrors,
+                    > tonic::server::UnaryService<super::ListTargetsRequest>
+                    for ListTargetsSvc<T> {
+                        type Response = super::ListTargetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTargetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::list_targets(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTargetsSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Mirrors/SetTarget" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetTargetSvc<T: Mirrors>(pub Arc<T>);
+                    impl<T: Mirrors> tonic::server::UnaryService<super::SetTargetRequest>
+                    for SetTargetSvc<T> {
+                        type Response = super::TargetTopic;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetTargetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::set_target(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetTargetSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Mirrors/Copy" => {
+                    #[allow(non_camel_case_types)]
+                    struct CopySvc<T: Mirrors>(pub Arc<T>);
+                    impl<T: Mirrors> tonic::server::UnaryService<super::CopyRequest>
+                    for CopySvc<T> {
+                        type Response = super::CopyState;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CopyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::copy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CopySvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Mirrors/CopyOffsets" => {
+                    #[allow(non_camel_case_types)]
+                    struct CopyOffsetsSvc<T: Mirrors>(pub Arc<T>);
+                    impl<
+                        T: Mirrors,
+                    > tonic::server::UnaryService<super::CopyOffsetsRequest>
+                    for CopyOffsetsSvc<T> {
+                        type Response = super::CopyOffsetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CopyOffsetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::copy_offsets(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CopyOffsetsSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MirrorsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "balsa.internal.Mirrors";
+    impl<T> tonic::server::NamedService for MirrorsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

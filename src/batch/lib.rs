@@ -20,6 +20,7 @@ mod bounds;
 mod builder;
 mod chain;
 mod header;
+mod mirrored;
 mod packed;
 mod records;
 mod sparse;
@@ -37,7 +38,9 @@ pub use chain::{chain_next, digest};
 pub use header::epoch_of;
 pub use header::{peek, put_unstamped, split, stamp, unstamp, BatchHeader, BatchProducer, BatchSummary, HEADER_LEN};
 #[doc(hidden)]
-pub use packed::{admit_packed, unpack_within};
+pub use mirrored::{checked_header, for_mirror};
+#[doc(hidden)]
+pub use packed::{admit_mirrored, admit_packed, unpack_within};
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
 pub use records::{records, Headers, Record, RecordHeader, Records};
 #[doc(hidden)]

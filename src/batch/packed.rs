@@ -12,7 +12,7 @@ use super::sparse::{has_gaps, OpenBatch};
 use super::transactional::TRANSACTIONAL;
 use super::validate::{check_header, check_records, BatchError};
 use balsa_common::ids::{Offset, Term, TimestampMs};
-use balsa_common::limits::{BATCH_BYTES_DEFAULT, UNPACKED_BYTES_MAX};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, UNPACKED_BYTES_MAX};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, Read};
 
@@ -64,6 +64,21 @@ pub fn validate_packed(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, 
 /// records in the header, which a search by time goes by. Some producers leave that to the server. It may be transactional.
 pub fn admit_packed(batch: Bytes, bytes_max: usize, limits: ContentLimits) -> Result<Bytes, PackedError> {
     let (header, newest) = check_packed(&batch, bytes_max, CODECS | TRANSACTIONAL, limits)?;
+    Ok(if header.max_timestamp == newest { batch } else { retimed(&batch, 0, newest) })
+}
+
+/// The same for a batch from [`for_mirror`](super::for_mirror). It may have gaps between its records, if it is small.
+pub fn admit_mirrored(batch: Bytes) -> Result<Bytes, PackedError> {
+    let header = BatchHeader::decode(&batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
+    let newest = if has_gaps(&batch) {
+        let dense = BatchHeader { last_offset_delta: header.records_count.saturating_sub(1), ..header };
+        check_header(&dense, &batch, BATCH_BYTES_DEFAULT, CODECS)?;
+        let plain =
+            if is_packed(&batch) { unpacked(&header, &batch, BATCH_BYTES_DEFAULT)?.into() } else { batch.clone() };
+        check_records(&header, &plain, true)?
+    } else {
+        check_packed(&batch, BATCH_BYTES_MAX, CODECS, ContentLimits::NEWEST)?.1
+    };
     Ok(if header.max_timestamp == newest { batch } else { retimed(&batch, 0, newest) })
 }
 

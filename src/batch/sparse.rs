@@ -21,7 +21,7 @@ const RECORD_PREFIX_LEN_MAX: usize = 5 + 1 + 10 + 5;
 
 /// A decompressed batch.
 pub struct OpenBatch {
-    header: BatchHeader,
+    pub(super) header: BatchHeader,
     plain: Bytes,
 }
 
@@ -32,7 +32,7 @@ pub struct StoredRecord<'a> {
     pub key: Option<&'a [u8]>,
     /// It has a key and no value.
     pub is_tombstone: bool,
-    timestamp_delta: i64,
+    pub(super) timestamp_delta: i64,
     /// The encoded key, value and headers.
     body: &'a [u8],
 }

@@ -162,9 +162,13 @@ fn check_attributes(attributes: i16) -> Result<(), BatchError> {
 /// Returns the highest timestamp of a record. `any_names`: those of headers need not be text.
 pub(super) fn check_records(header: &BatchHeader, batch: &[u8], any_names: bool) -> Result<i64, BatchError> {
     let (mut at, mut newest) = (HEADER_LEN, NO_TIMESTAMP);
+    // Offsets without a record: in the whole batch, and before the current record. A producer's batch has none.
+    let (gaps, mut skipped) = (i64::from(header.last_offset_delta) + 1 - i64::from(header.records_count), 0);
     for number in 0..header.records_count as u32 {
         let span = read_record(batch, &mut at, number)?;
-        if i64::from(span.offset_delta) != i64::from(number) {
+        let least = if number + 1 == header.records_count as u32 { gaps } else { skipped };
+        skipped = i64::from(span.offset_delta) - i64::from(number);
+        if skipped < least || skipped > if number == 0 { 0 } else { gaps } {
             return Err(BatchError::OffsetDeltaWrong { number, delta: span.offset_delta });
         }
         let (base, delta) = (header.base_timestamp, span.timestamp_delta);

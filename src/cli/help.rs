@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Topics and records", &["topic", "append", "read", "work", "consumers", "transaction", "view"]),
     ("Keys and locks", &["kv", "lock", "elect"]),
     ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "quota"]),
-    ("Backup and recovery", &["backup", "restore", "recover", "verify", "inspect"]),
+    ("Backup and recovery", &["backup", "restore", "mirror", "recover", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights"]),
     ("Tools", &["schema", "fault", "bench", "machine", "completions"]),
 ];

@@ -1,5 +1,6 @@
 //! `balsa restore`: creates a new cluster from a backup, or restores one topic into a running cluster.
 
+mod same_offsets;
 mod schemas;
 mod topic;
 
@@ -37,13 +38,19 @@ pub(super) struct RestoreArgs {
     folder: PathBuf,
     /// Restore one topic into a running cluster
     ///
-    /// Uses the newest backup that has the topic. Offsets start at 0, and retention is off. Repeat the command to
-    /// resume an interrupted run.
+    /// Uses the newest backup that has the topic. Retention is off, and offsets start at 0 without --keep-offsets.
+    /// Repeat the command to resume an interrupted run.
     #[arg(long = "topic", value_name = "NAME", conflicts_with_all = NEW_CLUSTER)]
     old_name: Option<String>,
     /// The new topic [default: NAME-restored]
     #[arg(long = "as", value_name = "NEW", requires = "old_name", conflicts_with_all = NEW_CLUSTER)]
     new_name: Option<String>,
+    /// With --topic: keep each record's offset
+    #[arg(long, requires = "old_name", conflicts_with_all = NEW_CLUSTER)]
+    keep_offsets: bool,
+    /// With --keep-offsets: restore committed offsets
+    #[arg(long, requires = "keep_offsets", conflicts_with_all = NEW_CLUSTER)]
+    with_groups: bool,
     /// Restore to this time: '2026-12-21 14:00', 2h, @1797861600 [default: the newest backup]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
@@ -86,8 +93,19 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     };
     if let Some(name) = &args.old_name {
         let new = args.new_name.unwrap_or_else(|| format!("{name}-restored"));
-        return Box::pin(topic::run(common, (&copier, args.folder.as_path()), (name.as_str(), new.as_str()), &choice))
-            .await;
+        let offsets = match (args.keep_offsets, args.with_groups) {
+            (false, _) => topic::Offsets::Renumbered,
+            (true, false) => topic::Offsets::Kept,
+            (true, true) => topic::Offsets::KeptWithGroups,
+        };
+        return Box::pin(topic::run(
+            common,
+            (&copier, args.folder.as_path()),
+            (name.as_str(), new.as_str()),
+            &choice,
+            offsets,
+        ))
+        .await;
     }
     let new = args.new.ok_or_else(|| Failure::usage("specify --dir or --topic"))?;
     new.check_dir()?;

@@ -33,6 +33,8 @@ mod keys;
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub mod machine;
+#[cfg(feature = "server")]
+mod mirrors;
 mod nodes;
 mod older;
 mod partitioner;

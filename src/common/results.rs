@@ -12,7 +12,7 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs)] // the variants say it all
 pub enum CommandResult {
-    /// Records were appended at `[offset, offset + count)`.
+    /// Records were appended at `[offset, offset + count)`. A mirror's batch may have gaps, and follow one.
     Appended { offset: Offset, count: u32 },
     /// The batch had been appended before, at `[offset, offset + count)`; nothing was appended now.
     Repeated {
@@ -93,6 +93,32 @@ pub enum Rejection {
     /// The rules of keys and leases forbid it.
     Keys(KeysRejection),
     Transaction(TransactionRejection),
+    Mirror(MirrorRejection),
+}
+
+/// Why a partition refuses a mirror, or everybody else.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[allow(missing_docs)] // the texts say it all
+#[repr(u8)]
+pub enum MirrorRejection {
+    #[error("the topic is mirrored, and read-only until `balsa mirror promote`")]
+    ReadOnly = 1,
+    #[error("it has been promoted, so a mirror can no longer change it")]
+    Promoted = 2,
+    #[error("it has diverged from its source")]
+    Diverged = 3,
+    #[error("it is in use, and not a copy of this source")]
+    NotACopy = 4,
+}
+
+impl MirrorRejection {
+    const ALL: [Self; 4] = [Self::ReadOnly, Self::Promoted, Self::Diverged, Self::NotACopy];
+}
+
+impl From<MirrorRejection> for Rejection {
+    fn from(rejection: MirrorRejection) -> Rejection {
+        Rejection::Mirror(rejection)
+    }
 }
 
 /// Why a command of a transaction is refused.
@@ -207,7 +233,8 @@ impl fmt::Display for Rejection {
             Rejection::NotFound => write!(f, "it does not exist"),
             Rejection::Conflict { wanted, actual } => write!(f, "{wanted} conflicts with the current value {actual}"),
             Rejection::Keys(rejection) => rejection.fmt(f),
-Rejection::Transaction(rejection) => rejection.fmt(f),
+            Rejection::Transaction(rejection) => rejection.fmt(f),
+            Rejection::Mirror(rejection) => rejection.fmt(f),
         }
     }
 }
@@ -239,6 +266,7 @@ impl CommandResult {
                 R::Conflict { wanted, actual } => (27, 0, wanted, actual),
                 R::Keys(rejection) => (28, 0, rejection as u64, 0),
                 R::Transaction(rejection) => (29, 0, rejection as u64, 0),
+                R::Mirror(rejection) => (30, 0, rejection as u64, 0),
             },
         };
         into.put_u8(code);
@@ -276,6 +304,7 @@ impl CommandResult {
             27 => R::Conflict { wanted: a, actual: b },
             28 => R::Keys(KeysRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
             29 => R::Transaction(TransactionRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
+            30 => R::Mirror(MirrorRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
             _ => return None,
         };
         Some(CommandResult::Rejected(rejection))
@@ -306,7 +335,8 @@ mod tests {
         let rejections = rejections
             .into_iter()
             .chain(KeysRejection::ALL.map(R::Keys))
-            .chain(TransactionRejection::ALL.map(R::Transaction));
+            .chain(TransactionRejection::ALL.map(R::Transaction))
+            .chain(MirrorRejection::ALL.map(R::Mirror));
         let accepted = [
             CommandResult::Appended { offset: Offset(u64::MAX), count: u32::MAX },
             CommandResult::Repeated { offset: Offset(1), count: 2 },

@@ -12,6 +12,7 @@ mod dead_letters;
 mod encode;
 mod entrance;
 mod log;
+mod mirrors;
 mod nodes;
 mod producers;
 mod queues;

@@ -26,8 +26,13 @@ use tonic::Status;
 
 const APPEND_STREAM: &str = "/balsa.v1.Log/AppendStream";
 const APPEND_RECORDS: &str = "/balsa.v1.Records/AppendRecords";
-pub(super) const PATHS: [&str; 4] =
-    [APPEND_STREAM, APPEND_RECORDS, "/balsa.v1.Log/Append", "/balsa.v1.Transactions/AddBatch"];
+pub(super) const PATHS: [&str; 5] = [
+    APPEND_STREAM,
+    APPEND_RECORDS,
+    "/balsa.v1.Log/Append",
+    "/balsa.v1.Transactions/AddBatch",
+    "/balsa.internal.Mirrors/Copy",
+];
 
 /// A client that stops in the middle of a large message must not keep its reservation.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

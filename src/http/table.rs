@@ -8,6 +8,7 @@ use balsa_common::ids::{NodeId, TimestampMs};
 use balsa_common::metrics::{self, Cause, Durations, Failure, KeyOperation, KeyRequests, Metrics, Requests};
 use balsa_common::usage::Usage;
 use balsa_group::driver::DriverStatus;
+use balsa_server::service::mirrors::MirrorFigures;
 use balsa_server::service::{Figures, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
 use balsa_state::partition::Unaccepted;
 use prometheus_client::encoding::{prometheus_text, text, EncodeMetric, MetricEncoder, NoLabelSet};
@@ -85,6 +86,7 @@ pub(super) fn text(
         table.partitions(&figures.partitions);
         let help = "Partitions led by this node whose compaction pass cannot continue";
         table.gauge("balsa_compaction_stuck_partitions", help, figures.partitions.compaction_stuck);
+        table.mirrors(&figures.partitions.mirrors);
         table.peers(figures);
         table.timings(&figures.timings);
         table.topics(&figures.named);
@@ -174,6 +176,16 @@ impl Table {
         self.counter("balsa_compaction_written_bytes", help, work.written_bytes.get());
         let help = "Bytes that compaction passes added, by compressing less well than the producer";
         self.counter("balsa_compaction_grown_bytes", help, work.grown_bytes.get());
+    }
+
+    fn mirrors(&mut self, figures: &MirrorFigures) {
+        self.gauge("balsa_mirror_partitions", "Mirrored partitions that this node leads", figures.partitions);
+        self.gauge("balsa_mirror_stopped_partitions", "Those whose mirror cannot continue", figures.stopped);
+        self.gauge("balsa_mirror_lag_offsets", "Offsets that they lacked when last compared", figures.lag_offsets);
+        let help = "Offsets that their source deleted before they were copied";
+        self.gauge("balsa_mirror_missed_offsets", help, figures.missed_offsets);
+        let help = "They have everything that their source had this long ago";
+        self.0.register("balsa_mirror_lag_seconds", help, ConstGauge::new(figures.lag_ms_max as f64 / 1e3));
     }
 
     fn transactions(&mut self, metrics: &Metrics) {

@@ -14,6 +14,7 @@ use balsa_group::driver::{DiskSpace, DriverStatus};
 use balsa_group::host::Volume;
 use balsa_peers::PeerStatus;
 use balsa_server::arrival::Proof;
+use balsa_server::service::mirrors::MirrorFigures;
 use balsa_server::service::{ConsumerLag, Figures, KeysSize, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
 use balsa_server::stub::callers::{client, grant};
 use balsa_server::stub::serving::ServingNode;
@@ -204,6 +205,13 @@ fn figures() -> Figures {
         catalog_led: true,
         partitions: PartitionFigures {
             compaction_stuck: 77,
+            mirrors: MirrorFigures {
+                partitions: 101,
+                stopped: 102,
+                lag_offsets: 103,
+                lag_ms_max: 104_000,
+                missed_offsets: 105,
+            },
             zone_dependents: vec![("a".into(), 86)],
             tolerated_failures: 5,
             oldest_transaction_ms: 78_500,
@@ -284,6 +292,7 @@ fn each_number_stands_under_its_own_name() {
         last_backup_age_seconds 62.5, peer_round_trip_seconds{peer="2"} 0.063, peer_clock_skew_seconds{peer="2"} -0.064,
         leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
         key_duration_seconds_count 68, compaction_passes_total 74, compaction_read_bytes_total 75,
+        mirror_partitions 101, mirror_stopped_partitions 102, mirror_lag_offsets 103, mirror_lag_seconds 104.0, mirror_missed_offsets 105,
         compaction_written_bytes_total 76, compaction_stuck_partitions 77, oldest_transaction_age_seconds 78.5,
         zone_dependent_partitions{zone="a"} 86, tolerated_node_failures 5,
         transactions_committed_total 79, transactions_aborted_total 80, transactions_timed_out_total 81"#;

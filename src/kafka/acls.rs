@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// In a filter, for each of its numbers.
-const ANY: i8 = 1;
+pub const ANY: i8 = 1;
 /// Patterns. `MATCH` finds all ACLs that count for a name.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 /// Permissions.
-const DENY: i8 = 2;
+pub const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
 const WILDCARD: &str = "*";
@@ -126,7 +126,9 @@ fn to_acl(Right { subject, permission, denies }: &Right) -> MatchingAcl {
     }
 }
 
-fn to_right(acl: AclCreation) -> Result<Right, String> {
+/// # Errors
+/// Why Balsa cannot express the ACL.
+pub fn to_right(acl: AclCreation) -> Result<Right, String> {
     let kind = [Kind::Topic, Kind::Group, Kind::Cluster, Kind::TransactionalId]
         .into_iter()
         .find(|kind| *kind as i8 == acl.resource_type);

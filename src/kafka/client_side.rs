@@ -1,4 +1,4 @@
-//! The client side of the Kafka protocol: encodes requests and decodes responses. Used for forwarding, and by simulated
+//! The client side of the Kafka protocol: encodes requests and decodes responses. Used for forwarding, by mirrors and by simulated
 //! clients.
 
 use super::apis::Api;
@@ -38,7 +38,7 @@ impl Asked<'_> {
     /// # Errors
     /// If it is none.
     pub fn answer<T: Field>(&self, answer: Bytes) -> Result<T, Malformed> {
-        let mut answer = Reader::new(answer, self.version, self.api.is_flexible(self.version));
+        let mut answer = Reader::new(answer, self.version, self.api.is_flexible(self.version)).with_long_lists();
         i32::read(&mut answer)?;
         answer.skip_tagged()?;
         read(answer)

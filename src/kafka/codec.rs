@@ -30,6 +30,11 @@ impl Reader {
         Reader { rest: message, version, is_flexible, elements_left: ELEMENTS_MAX }
     }
 
+    /// For a response, which may list all partitions of a large cluster.
+    pub(crate) fn with_long_lists(self) -> Reader {
+        Reader { elements_left: 100 * ELEMENTS_MAX, ..self }
+    }
+
     pub fn version(&self) -> i16 {
         self.version
     }

@@ -4,7 +4,7 @@
 //! This crate only translates; the [`Service`] executes requests. `connection` reads requests and responds in order,
 //! and the other files have one handler per request type. The simulation also runs Kafka clients.
 
-mod acls;
+pub mod acls;
 pub mod apis;
 pub mod client_side;
 mod cluster;

@@ -157,6 +157,11 @@ impl Failure {
         self.code == PRECONDITION
     }
 
+    /// Whether a server was unavailable, so that the same request may succeed later.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.code, UNAVAILABLE | UNKNOWN)
+    }
+
     pub fn is_outage(&self) -> bool {
         self.is_outage
     }

@@ -72,6 +72,8 @@ pub(super) struct Options {
     pub normalize: bool,
     pub verbose: bool,
     pub force: bool,
+    /// Treats this one registration as an import. A mirror that switched the mode could be killed before it switches back.
+    pub import: bool,
     pub default_to_global: bool,
     pub fetch_max_id: bool,
     pub serialized: bool,
@@ -224,6 +226,7 @@ impl Options {
                 "permanent" => options.permanent = flag()?,
                 "normalize" => options.normalize = flag()?,
                 "verbose" => options.verbose = flag()?,
+                "import" => options.import = flag()?,
                 "force" => options.force = flag()?,
                 "defaultToGlobal" => options.default_to_global = flag()?,
                 "fetchMaxId" => options.fetch_max_id = flag()?,

@@ -79,7 +79,8 @@ fn register(
     interrupt: &Interrupt,
 ) -> Result<Decision> {
     let candidate = Candidate::new(registry, subject, submitted, options, interrupt)?;
-    let imported_id = submitted.id.filter(|_| registry.mode(Some(subject)) == Mode::Import);
+    let mode = if options.import { Mode::Import } else { registry.mode(Some(subject)) };
+    let imported_id = submitted.id.filter(|_| mode == Mode::Import);
     if submitted.deleted && imported_id.is_none() {
         return Err(Code::NotPermitted.because("only a version that is imported with its id can be 'deleted'"));
     }
@@ -114,7 +115,7 @@ fn register(
     if version > NUMBER_MAX {
         return Err(Code::InvalidVersion.because(format!("subject '{subject}' has reached version {NUMBER_MAX}")));
     }
-    match (registry.mode(Some(subject)), submitted.id) {
+    match (mode, submitted.id) {
         (Mode::Import, Some(id)) => {
             let fitting = candidate.forms_to_import(submitted).find(|form| !registry.is_taken(id, form));
             import(registry, (subject, version), id, fitting.unwrap_or(&candidate.definition), guid, submitted.deleted)

@@ -27,7 +27,6 @@ pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/balsa.v1.bi
 pub const CALLS: &[&str] = include!("../../proto/generated/calls.rs");
 
 /// The command line's own calls, from `proto/balsa/internal/`.
-#[cfg(not(madsim))]
 pub mod internal {
     generated!("balsa.internal");
 

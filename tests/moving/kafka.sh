@@ -75,11 +75,8 @@ has_begun() {
     carry compare || [ $? = 3 ]
 }
 
-# Steps 4 and 5. Groups that no client of this run belongs to have the same left to read on both sides.
-finish_move() {
-    follow "4. Stop the programs, and let the copy finish"
-    follow "5. Translate the committed offsets"
-    carry compare
+# Groups that no client of this run belongs to have the same left to read on both sides.
+compare_parked_groups() {
     shop unread "$from" > unread.from
     shop unread "$to" > unread.to
     diff unread.from unread.to
@@ -95,58 +92,35 @@ crash_leader() {
     wait_for "Balsa to be whole" balsa --servers "$to" status --check
 }
 
-has_gaps() {
-    balsa --servers "$balsa" read "$1" -o json | jq -se 'group_by(.partition) | any(last.offset >= length)' > /dev/null
-}
-
 move_to_balsa() {
-    follow "1. Choose the topics"
-    # Frequent commits leave old offsets to compact.
-    echo 'new.offset.flush.interval.ms = 1000' >> mirror.properties
-    # Balsa refuses the max.message.bytes of this one.
-    balsa --servers "$to" topic create payments.large --partitions 2
+    from=$kafka to=$balsa
     start_programs "$kafka" 1-kafka 0 --transactions
-    follow "2. Copy the records"
-    wait_for "the copy to begin" has_begun
+    follow "1. Start the mirror"
+    mirror=$!
+    balsa mirror run "${options[@]}" --once
 
-    step "the leader of a copy is killed"
+    step "the leader of a copy is killed, and old payments expire"
     crash_leader orders
-
-    step "the mirror is stopped, its state is compacted, it is started again, and old payments expire"
-    stop "$mirror"
-    local state
-    for state in configs offsets status; do
-        balsa --servers "$to" topic compact "mm2-$state.old.internal"
-    done
-    has_gaps mm2-offsets.old.internal || fail "MirrorMaker's offsets were not compacted"
-    crash_leader mm2-configs.old.internal
-    await_orders 1-kafka
-    ends_with 3 "are not copied yet" carry compare
-    ends_with 1 "has members" carry positions
-    follow "2. Copy the records"
     shop expire "$kafka"
-    follow "3. Compare both sides"
-
     stop_programs 1-kafka
-    finish_move
-    ends_with 0 "older ones" carry compare
+    follow "2. Stop the programs, and promote"
+    wait "$mirror"
+    compare_parked_groups
     [ "$(shop retention "$to" orders)" = 864000000 ] || fail "a topic's own retention did not come along"
-    balsa --servers "$to" topic compact customers
-    ! has_gaps customers || fail "compaction was not paused in the copy"
-    balsa --servers "$to" topic alter customers --compaction-lag-min 0s
-    balsa --servers "$to" topic compact customers
-    has_gaps customers || fail "compaction did not resume in the copy"
+    [ "$(shop retention "$to" payments)" = 604800000 ] || fail "the broker's retention did not come along"
+    balsa topic alter payments --retention none
 }
 
 move_back() {
     start_programs "$balsa" 2-balsa 1000000
     balsa --servers "$balsa" append payments "from Balsa's own client"
     follow "Back to Kafka"
-    follow "2. Copy the records"
     wait_for "the copy to begin" has_begun
-    follow "3. Compare both sides"
+    ends_with 1 "has members" carry positions
     stop_programs 2-balsa
-    finish_move
+    follow "Stop the programs, and translate their offsets"
+    carry compare
+    compare_parked_groups
     [ "$(shop retention "$to" payments)" = -1 ] || fail "Kafka does not keep all records of a topic that did"
 }
 
@@ -208,20 +182,61 @@ part_kafka() {
     refuse_bad_copies
 }
 
+# count_words SERVERS N: Kafka Streams starts without its stores, and counts a word up to N.
+count_words() {
+    java -XX:TieredStopAtLevel=1 -Djava.io.tmpdir=. -cp "$installed/streams/target/dependency/*" \
+        "$root/tests/kafka/streams/Shop.java" "$1" "state-$2" 2>> streams.log &
+    wait_for "each count up to $2, once" has_counts "$1" "$2"
+    kill -9 $!
+}
+
+has_counts() {
+    kcat -b "$1" -C -t counts -e -q | diff - <(seq "$2")
+}
+
+add_words() {
+    printf 'word\n%.0s' {1..100} | kcat -b "$1" -P -t lines
+}
+
+part_streams() {
+    start_kafka
+    mvn --quiet --batch-mode --file "$root/tests/kafka/streams" -Dmaven.repo.local="$installed/streams/repository" \
+        -Dwork="$installed/streams/target" dependency:copy-dependencies -DincludeScope=runtime
+    local topic
+    for topic in lines counts orders payments paid matches; do
+        shop write "$kafka" "$topic" ""
+    done
+    balsa --servers "$balsa" mirror run --from "$kafka" --topics '.*' &
+    add_words "$kafka"
+    count_words "$kafka" 100
+    add_words "$kafka"
+    balsa --servers "$balsa" mirror promote --from "$kafka" --topics '.*'
+    add_words "$balsa"
+    count_words "$balsa" 300
+}
+
+# timed NAME TOPIC COMMAND...: runs a mirror until the topic is copied. Notes the time from its first record, and its peak memory.
 timed() {
-    local began=$EPOCHREALTIME
-    "${@:2}"
-    awk -v what="$1" "BEGIN { printf \"%s: %.1f s\n\", what, $EPOCHREALTIME - $began }" >> figures
+    "${@:3}" >> "$1.log" 2>&1 &
+    echo "$1, $2: $(shop await_copy "$balsa" "$2" "$TIMED_RECORDS"); $(grep VmHWM "/proc/$!/status")" | tee -a figures
+    kill -9 $!
+    balsa topic list -o json | jq -r '.name // .topic' | xargs -n 1 balsa topic delete
 }
 
 part_timed() {
     start_kafka
-    shop fill "$kafka" "$TIMED_RECORDS"
-    follow "1. Choose the topics"
-    follow "2. Copy the records"
-    timed "copying $TIMED_RECORDS records" carry wait
-    timed "comparing them" follow "3. Compare both sides"
-    timed "step 4" follow "4. Stop the programs, and let the copy finish"
-    timed "step 5" follow "5. Translate the committed offsets"
+    export BALSA_SERVERS=$balsa from=$kafka to=$balsa topics=orders
+    shop fill "$kafka" orders 4 "$TIMED_RECORDS"
+    for _ in 1 2 3; do
+        timed mirror orders balsa mirror run --from "$kafka" --topics orders
+        MIRROR_MAKER_JAVA=-Xmx1g timed MirrorMaker orders connect-mirror-maker.sh cluster/moving/mirror.properties
+    done
+    shop fill "$kafka" steady 12 50000
+    balsa mirror run --from "$kafka" --topics steady --once
+    balsa mirror run --from "$kafka" --topics steady &
+    shop delay "$kafka" "$balsa" steady | tee -a figures
+    stop $!
+    shop fill "$kafka" wide 1000 "$TIMED_RECORDS"
+    timed mirror wide balsa mirror run --from "$kafka" --topics wide
     cat figures
 }

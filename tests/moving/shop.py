@@ -2,8 +2,10 @@
 
 import argparse
 import itertools
+import json
 import os
 import signal
+import subprocess
 import time
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
@@ -150,13 +152,42 @@ def write(servers, topic, letters, group, leave_open):
         send(producer, topic, [{"value": "undecided"}])
 
 
-def fill(servers, count):
-    """Makes `orders` with so many records of 100 random bytes, and a group that has 100,000 of them left to read."""
-    create(servers, NewTopic("orders", 4), NewTopic("customers", 1, config={"cleanup.policy": "compact"}))
+def fill(servers, topic, partitions, count):
+    """Makes a topic with so many records of 100 random bytes."""
+    create(servers, NewTopic(topic, int(partitions)))
     producer = open_producer(servers)
     for _ in range(int(count) // 50_000):
-        send(producer, "orders", ({"value": os.urandom(100), "partition": number % 4} for number in range(50_000)))
-    commit(servers, "billing", *(TopicPartition("orders", number, (int(count) - 100_000) // 4) for number in range(4)))
+        send(producer, topic, ({"value": os.urandom(100), "partition": at * int(partitions) // 50_000} for at in range(50_000)))
+
+
+def await_copy(servers, topic, count):
+    """Prints how long a topic takes from its first record to so many."""
+    began = time.monotonic()
+    while True:
+        listed = subprocess.check_output(["balsa", "--servers", servers, "topic", "list", "-o", "json"]).splitlines()
+        records = next((one["records"] for one in map(json.loads, listed) if topic in one.values()), 0)
+        if records == 0:
+            began = time.monotonic()
+        elif records and records >= int(count):
+            return print(f"{time.monotonic() - began:.1f} s")
+        time.sleep(0.2)
+
+
+def delay(servers, target, topic):
+    """Writes 10,000 records a second, and prints how long they take to reach a consumer of the copy."""
+    consumer = Consumer({"bootstrap.servers": target, "group.id": "delay"})
+    partitions = [TopicPartition(topic, number) for number in consumer.list_topics(topic).topics[topic].partitions]
+    consumer.assign([TopicPartition(topic, one.partition, consumer.get_watermark_offsets(one)[1]) for one in partitions])
+    producer, delays, sent, began = open_producer(servers), [], 0, time.monotonic()
+    producer.list_topics(topic)
+    while len(delays) < 200_000:
+        while sent < (time.monotonic() - began) * 10_000:
+            producer.produce(topic, os.urandom(100), str(sent))
+            sent += 1
+        producer.poll(0)
+        delays += [time.time() * 1000 - record.timestamp()[1] for record in consumer.consume(1000, 0.005)]
+    delays.sort()
+    print("delay in ms: median {:.0f}, p99 {:.0f}, most {:.0f}".format(*(delays[at] for at in (100_000, 198_000, -1))))
 
 
 def main():
@@ -173,7 +204,9 @@ def main():
     for command in (found, expire, unread):
         add(command)
     add(retention, "topic")
-    add(fill, "count")
+    add(fill, "topic", "partitions", "count")
+    add(await_copy, "topic", "count")
+    add(delay, "target", "topic")
     add(produce, "first").add_argument("--transactions", action="store_true")
     writing = add(write, "topic", "letters")
     writing.add_argument("--group")

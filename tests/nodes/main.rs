@@ -21,6 +21,7 @@ mod key_import;
 mod large_keys;
 mod large_records;
 mod members;
+mod mirror;
 mod monitoring;
 mod outages;
 mod page;

@@ -30,7 +30,7 @@ const fn settings(name: &'static str, paths: &'static [&'static str], unit_tests
 }
 
 /// A file belongs to the first that has it.
-pub const MODULES: [Module; 30] = [
+pub const MODULES: [Module; 31] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -72,6 +72,7 @@ pub const MODULES: [Module; 30] = [
     Module { name: "storage/other", paths: &["src/storage/"], unit_tests: "storage::", suites: &[Unit, Processes] },
     Module { name: "batch", paths: &["src/batch/"], unit_tests: "batch::", suites: &[Unit, Batch, Processes] },
     Module { name: "s3", paths: &["src/s3/"], unit_tests: "s3::", suites: &[Unit] },
+    Module { name: "mirror", paths: &["src/mirror/"], unit_tests: "mirror::", suites: &[Unit] },
     Module { name: "oidc", paths: &["src/oidc/"], unit_tests: "oidc::", suites: &[Unit] },
     outer("etcd", &["src/etcd/"], "etcd::"),
     outer("kafka", &["src/kafka/"], "kafka::"),

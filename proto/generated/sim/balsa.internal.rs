@@ -79,6 +79,270 @@ pub struct CheckTokenResponse {
     #[prost(uint64, tag = "6")]
     pub expires_ms: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTargetsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTargetsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<TargetTopic>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TargetTopic {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// In a request, empty for a topic that is to be created.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    #[prost(enumeration = "target_topic::Stage", tag = "4")]
+    pub stage: i32,
+    /// In a request, 0 for the default.
+    #[prost(uint32, tag = "5")]
+    pub replication: u32,
+}
+/// Nested message and enum types in `TargetTopic`.
+pub mod target_topic {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Stage {
+        Local = 0,
+        Copying = 1,
+        Promoting = 2,
+        Promoted = 3,
+    }
+    impl Stage {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Local => "LOCAL",
+                Self::Copying => "COPYING",
+                Self::Promoting => "PROMOTING",
+                Self::Promoted => "PROMOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LOCAL" => Some(Self::Local),
+                "COPYING" => Some(Self::Copying),
+                "PROMOTING" => Some(Self::Promoting),
+                "PROMOTED" => Some(Self::Promoted),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTargetRequest {
+    #[prost(message, optional, tag = "1")]
+    pub topic: ::core::option::Option<TargetTopic>,
+    #[prost(message, repeated, tag = "2")]
+    pub settings: ::prost::alloc::vec::Vec<set_target_request::Setting>,
+}
+/// Nested message and enum types in `SetTargetRequest`.
+pub mod set_target_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Setting {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, optional, tag = "2")]
+        pub value: ::core::option::Option<::prost::alloc::string::String>,
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7")]
+    pub change: ::core::option::Option<copy_request::Change>,
+}
+/// Nested message and enum types in `CopyRequest`.
+pub mod copy_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Begin {
+        #[prost(string, tag = "1")]
+        pub source_cluster: ::prost::alloc::string::String,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub source_topic: ::prost::bytes::Bytes,
+        #[prost(uint64, tag = "3")]
+        pub source_start: u64,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Append {
+        #[prost(uint64, tag = "1")]
+        pub expected_end: u64,
+        #[prost(message, repeated, tag = "2")]
+        pub batches: ::prost::alloc::vec::Vec<super::CopiedBatch>,
+        #[prost(uint64, tag = "3")]
+        pub source_start: u64,
+        #[prost(uint64, tag = "4")]
+        pub source_end: u64,
+        /// With these batches, the copy has everything that the source had this long ago.
+        #[prost(uint64, tag = "5")]
+        pub lag_ms: u64,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Stop {
+        #[prost(uint64, tag = "1")]
+        pub expected_end: u64,
+        #[prost(string, tag = "2")]
+        pub problem: ::prost::alloc::string::String,
+        #[prost(bool, tag = "3")]
+        pub has_diverged: bool,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Promote {}
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "4")]
+        Begin(Begin),
+        #[prost(message, tag = "5")]
+        Append(Append),
+        #[prost(message, tag = "6")]
+        Stop(Stop),
+        #[prost(message, tag = "7")]
+        Promote(Promote),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedBatch {
+    /// With its offset in its header. If it is empty, the node appends a marker just before `end`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub batch: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+    /// The leader epoch and highest timestamp of the source's batch that ends there, or -1.
+    #[prost(sint32, tag = "3")]
+    pub epoch: i32,
+    #[prost(sint64, tag = "4")]
+    pub timestamp: i64,
+    /// The source has deleted everything below `end`.
+    #[prost(bool, tag = "5")]
+    pub skips: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyState {
+    #[prost(enumeration = "copy_state::Phase", tag = "1")]
+    pub phase: i32,
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    /// After a promotion, where the copied records end.
+    #[prost(uint64, tag = "3")]
+    pub end: u64,
+    #[prost(string, tag = "4")]
+    pub source_cluster: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub source_topic: ::prost::bytes::Bytes,
+    #[prost(sint32, tag = "6")]
+    pub last_epoch: i32,
+    #[prost(sint64, tag = "7")]
+    pub last_timestamp: i64,
+    #[prost(uint64, tag = "8")]
+    pub source_end: u64,
+    #[prost(uint64, tag = "9")]
+    pub lag_ms: u64,
+    #[prost(uint64, tag = "10")]
+    pub missed_from: u64,
+    #[prost(uint64, tag = "11")]
+    pub missed_to: u64,
+    #[prost(uint64, tag = "12")]
+    pub missed_offsets: u64,
+    #[prost(string, tag = "13")]
+    pub problem: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `CopyState`.
+pub mod copy_state {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Phase {
+        NotBegun = 0,
+        Copying = 1,
+        Diverged = 2,
+        Promoted = 3,
+    }
+    impl Phase {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::NotBegun => "NOT_BEGUN",
+                Self::Copying => "COPYING",
+                Self::Diverged => "DIVERGED",
+                Self::Promoted => "PROMOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NOT_BEGUN" => Some(Self::NotBegun),
+                "COPYING" => Some(Self::Copying),
+                "DIVERGED" => Some(Self::Diverged),
+                "PROMOTED" => Some(Self::Promoted),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyOffsetsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub offsets: ::prost::alloc::vec::Vec<copy_offsets_request::Offset>,
+    /// Sent by the promotion.
+    #[prost(bool, tag = "3")]
+    pub is_final: bool,
+}
+/// Nested message and enum types in `CopyOffsetsRequest`.
+pub mod copy_offsets_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Offset {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub topic_id: ::prost::bytes::Bytes,
+        #[prost(uint32, tag = "2")]
+        pub partition: u32,
+        #[prost(uint64, tag = "3")]
+        pub offset: u64,
+        #[prost(string, tag = "4")]
+        pub metadata: ::prost::alloc::string::String,
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyOffsetsResponse {
+    /// How many offsets stay because a consumer committed them in this cluster.
+    #[prost(uint64, tag = "1")]
+    pub own: u64,
+}
 /// Generated client implementations.
 pub mod schemas_client {
     #![allow(unused_variables, dead_code, missing_docs)]
@@ -307,6 +571,140 @@ pub mod tokens_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.Tokens/CheckToken",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod mirrors_client {
+    #![allow(unused_variables, dead_code, missing_docs)]
+    use tonic::codegen::*;
+    #[derive(Debug, Clone)]
+    pub struct MirrorsClient<T, F = IdentityInterceptor> {
+        inner: tonic::client::Grpc<T, F>,
+    }
+    impl MirrorsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: std::convert::TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl MirrorsClient<tonic::transport::Channel> {
+        pub fn new(inner: tonic::transport::Channel) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+    }
+    impl<F: tonic::service::Interceptor> MirrorsClient<tonic::transport::Channel, F> {
+        pub fn with_interceptor(
+            inner: tonic::transport::Channel,
+            interceptor: F,
+        ) -> MirrorsClient<tonic::transport::Channel, F> {
+            let inner = tonic::client::Grpc::with_interceptor(inner, interceptor);
+            Self { inner }
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        pub async fn list_targets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTargetsRequest>,
+        ) -> Result<tonic::Response<super::ListTargetsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/ListTargets",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn set_target(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetTargetRequest>,
+        ) -> Result<tonic::Response<super::TargetTopic>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/SetTarget",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn copy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyRequest>,
+        ) -> Result<tonic::Response<super::CopyState>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/Copy",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn copy_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyOffsetsRequest>,
+        ) -> Result<tonic::Response<super::CopyOffsetsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/CopyOffsets",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -718,5 +1116,218 @@ pub mod tokens_server {
         F: tonic::service::Interceptor,
     {
         const NAME: &'static str = "balsa.internal.Tokens";
+    }
+}
+/// Generated server implementations.
+pub mod mirrors_server {
+    #![allow(unused_imports, unused_variables, dead_code, missing_docs, unused_mut)]
+    use tonic::codegen::{
+        http::uri::PathAndQuery,
+        futures::{
+            stream::{self, Stream, StreamExt},
+            future::FutureExt,
+        },
+        *,
+    };
+    pub trait Mirrors: Send + Sync + 'static {
+        fn list_targets(
+            &self,
+            request: tonic::Request<super::ListTargetsRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::ListTargetsResponse>, tonic::Status>> + std::marker::Send;
+        fn set_target(
+            &self,
+            request: tonic::Request<super::SetTargetRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::TargetTopic>, tonic::Status>> + std::marker::Send;
+        fn copy(
+            &self,
+            request: tonic::Request<super::CopyRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::CopyState>, tonic::Status>> + std::marker::Send;
+        fn copy_offsets(
+            &self,
+            request: tonic::Request<super::CopyOffsetsRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::CopyOffsetsResponse>, tonic::Status>> + std::marker::Send;
+    }
+    #[derive(Debug)]
+    pub struct MirrorsServer<T: Mirrors, F> {
+        inner: Arc<T>,
+        interceptor: F,
+    }
+    impl<T: Mirrors> MirrorsServer<T, IdentityInterceptor> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self { inner, interceptor: Ok }
+        }
+    }
+    impl<T: Mirrors, F> MirrorsServer<T, F>
+    where
+        F: tonic::service::Interceptor,
+    {
+        pub fn with_interceptor(inner: T, interceptor: F) -> Self {
+            Self {
+                inner: Arc::new(inner),
+                interceptor,
+            }
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+    }
+    impl<T, F> tonic::codegen::Service<(PathAndQuery, tonic::Request<BoxMessageStream>)>
+    for MirrorsServer<T, F>
+    where
+        T: Mirrors,
+        F: tonic::service::Interceptor,
+    {
+        type Response = tonic::Response<BoxMessageStream>;
+        type Error = tonic::Status;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(
+            &mut self,
+            (path, request): (PathAndQuery, tonic::Request<BoxMessageStream>),
+        ) -> Self::Future {
+            let inner = self.inner.clone();
+            let mut request = match request.intercept(&mut self.interceptor) {
+                Ok(r) => r,
+                Err(e) => return Box::pin(async move { Err(e) }),
+            };
+            match path.path() {
+                "/balsa.internal.Mirrors/ListTargets" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::ListTargetsRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .list_targets(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Mirrors/SetTarget" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::SetTargetRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .set_target(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Mirrors/Copy" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first.unwrap().downcast::<super::CopyRequest>().unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner).copy(request).await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Mirrors/CopyOffsets" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::CopyOffsetsRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .copy_offsets(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                _ => {
+                    Box::pin(async move {
+                        Err(tonic::Status::invalid_argument(format!("no path: {path}")))
+                    })
+                }
+            }
+        }
+    }
+    impl<T, F> Clone for MirrorsServer<T, F>
+    where
+        T: Mirrors,
+        F: Clone,
+    {
+        fn clone(&self) -> Self {
+            Self {
+                inner: self.inner.clone(),
+                interceptor: self.interceptor.clone(),
+            }
+        }
+    }
+    impl<T, F> tonic::transport::NamedService for MirrorsServer<T, F>
+    where
+        T: Mirrors,
+        F: tonic::service::Interceptor,
+    {
+        const NAME: &'static str = "balsa.internal.Mirrors";
     }
 }

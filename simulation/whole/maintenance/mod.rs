@@ -10,6 +10,7 @@
 //! | `broken_off` | a request is interrupted |
 //! | `copies` | machines start from an image of one that is joining |
 //! | `deleted` | topics are created and deleted |
+//! | `mirrored` | two mirrors copy a topic, which is then promoted |
 //! | `snapshots`, `key_replicas` | the keys' snapshot files are written, sent and damaged |
 //! | `verified` | a replica's files are damaged, and the replicas are verified |
 //! | `zones` | six nodes in three zones lose a zone; clients have racks and quotas |
@@ -19,6 +20,7 @@ mod cluster;
 mod copies;
 mod deleted;
 mod key_replicas;
+mod mirrored;
 mod snapshots;
 mod verified;
 mod zones;
@@ -42,6 +44,7 @@ enum Task {
     Verified,
     Snapshots,
     Zones,
+    Mirrored,
 }
 
 /// Each with the share of runs that have it.
@@ -56,7 +59,11 @@ pub async fn run(options: &Options, stage: &Stage, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed ^ SALT);
     let drawn = TASKS.map(|(task, share)| (task, rng.gen_bool(share), rng.gen::<u64>()));
     // The first seeds have these, so that their planted bugs are found at once.
-    let fixed = [(Task::Snapshots, seed % 16 == 1, rng.gen::<u64>()), (Task::Zones, seed % 16 == 2, rng.gen())];
+    let fixed = [
+        (Task::Snapshots, seed % 16 == 1, rng.gen::<u64>()),
+        (Task::Zones, seed % 16 == 2, rng.gen()),
+        (Task::Mirrored, seed % 4 == 3, rng.gen()),
+    ];
     for (task, is_drawn, seed) in drawn.into_iter().chain(fixed) {
         if !is_drawn || stage.is_broken() {
             continue;
@@ -85,6 +92,7 @@ async fn play(task: Task, mut cluster: Cluster) -> Judged {
         Task::Deleted => deleted::play(&mut cluster).await,
         Task::Verified => verified::play(&mut cluster).await,
         Task::Snapshots => snapshots::play(&mut cluster).await,
+        Task::Mirrored => mirrored::play(&mut cluster).await,
         Task::Zones => zones::play(&mut cluster).await,
     };
     cluster.end();

@@ -6,10 +6,11 @@
 //!
 //! Invariant: the marker exists from before the first append until all records and settings are restored.
 
+mod report;
+
+use super::same_offsets::{self, OffsetWriter};
 use crate::copying::{copy_failed, shown, with_bar};
 use crate::exit::Failure;
-use crate::new_cluster::{ending_json, tell_head};
-use crate::output::counted;
 use crate::signals::unless_stopped;
 use crate::Common;
 use balsa_batch::{BatchBuilder, Record, RecordRef};
@@ -20,12 +21,10 @@ use balsa_common::clock::utc_text;
 use balsa_common::ids::ProducerId;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_common::moment::duration_text;
-use balsa_common::telemetry::listed;
 use balsa_node::backup::{round_starts, BackedUpTopic, Choice, PartitionReader, Rank};
 use balsa_node::recovery::Copier;
 use balsa_state::catalog::{validate_topic_name, Cleanup, TopicKind};
 use futures::{stream, StreamExt, TryStreamExt};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Range;
@@ -45,11 +44,24 @@ const PARTITIONS_AT_ONCE: usize = 4;
 const TRIES: usize = 5;
 /// Long enough for the largest batch.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The Kafka settings that [`CompactionSettings`] covers.
-const COMPACTION_SETTINGS: [&str; 5] =
-    [Cleanup::POLICY, Cleanup::DELETE_RETENTION, Cleanup::LAG_MIN, Cleanup::LAG_MAX, Cleanup::DIRTY_RATIO];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Offsets {
+    Renumbered,
+    Kept,
+    /// The committed offsets too.
+    KeptWithGroups,
+}
+
+/// Where the records of a partition go.
+enum Writer<'a> {
+    /// With the partition's end offset.
+    Session(Session, u64),
+    SameOffsets(OffsetWriter<'a>),
+}
 
 struct Restore<'a> {
+    offsets: Offsets,
     client: Client,
     copier: Copier,
     source: &'a BackedUpTopic,
@@ -61,7 +73,7 @@ struct Restore<'a> {
 /// How far the copy of one partition has come.
 struct PartitionCopy<'a> {
     number: u32,
-    session: &'a Session,
+    writer: Writer<'a>,
     /// `None` after the last record.
     reader: Option<PartitionReader<'a>>,
     /// The first record of a later round.
@@ -84,12 +96,16 @@ pub(super) async fn run(
     (copier, folder): (&Copier, &Path),
     (name, new): (&str, &str),
     choice: &Choice,
+    offsets: Offsets,
 ) -> Result<(), Failure> {
     if TopicKind::of(name) != TopicKind::Records {
         return Err(Failure::usage(format!("{name} can only be restored into a new cluster, with --dir")));
     }
     validate_topic_name(new).map_err(|error| Failure::usage(format!("--as: {error}")))?;
     let client = common.client()?;
+    if offsets != Offsets::Renumbered {
+        client.mirror_targets().await?; // fails if the cluster is too old
+    }
     let topics = client.list_topics().await?;
     let existing = topics.iter().find(|topic| topic.name == new);
     let markers = Vec::from_iter(topics.iter().map(|it| &it.name).filter(|it| it.starts_with(&marker_prefix(new))));
@@ -111,14 +127,17 @@ pub(super) async fn run(
         }
         eprintln!("{cause}");
     }
-    if existing.is_some_and(|topic| !markers.contains(&&marker_of(topic, &source))) {
+    if existing.is_some_and(|topic| !markers.contains(&&marker_of(topic, &source, offsets))) {
         return Err(Failure::precondition(format!(
             "topic {new} already exists, and this restore did not create it; choose another name with --as. To resume \
-             the restore that left {}, use its --backup and --at",
+             the restore that left {}, use its --backup, --at and --keep-offsets",
             markers[0]
         )));
     }
-    let warnings = Box::pin(super::schemas::check(&client, (copier, folder), &source, choice)).await?;
+    if offsets == Offsets::KeptWithGroups && source.consumer_groups.is_none() {
+        return Err(Failure::corruption("the backup's consumer groups cannot be read; run `balsa backup verify`"));
+    }
+    let mut warnings = Box::pin(super::schemas::check(&client, (copier, folder), &source, choice)).await?;
     let round_starts = shown(copier, "read", round_starts(copier, &source)).await.map_err(copy_failed)?;
     let at = choice.at.map(|at| format!(" --at @{}", at.0)).unwrap_or_default();
     let point = format!("--backup {}{at}", source.backup.time.0);
@@ -137,12 +156,13 @@ pub(super) async fn run(
     })?;
     let target = match existing {
         Some(topic) => topic.clone(),
-        None => interruptible(create(&client, new, &source)).await.map_err(|failure| {
+        None => interruptible(create(&client, new, &source, offsets)).await.map_err(|failure| {
             failure.advised(&format!("nothing was restored; if this left an empty topic {new}, delete it and retry"))
         })?,
     };
-    let marker = marker_of(&target, &source);
+    let marker = marker_of(&target, &source, offsets);
     let restore = Restore {
+        offsets,
         client,
         copier: Copier::new(copier.disk.clone(), copier.sizes),
         source: &source,
@@ -150,7 +170,8 @@ pub(super) async fn run(
         round_starts,
     };
     let total_bytes = async { Some(source.partitions.iter().map(|partition| partition.bytes).sum::<u64>()) };
-    let copied = with_bar(&restore.copier, "copied", total_bytes, interruptible(restore.fill(&marker))).await;
+    let copied =
+        with_bar(&restore.copier, "copied", total_bytes, interruptible(restore.fill(&marker, &mut warnings))).await;
     let copied = copied.map_err(|failure| {
         let mut advice = format!("{new} is incomplete while topic {marker} exists. To start again, delete both topics");
         if !failure.is_precondition() {
@@ -169,13 +190,14 @@ fn marker_prefix(topic: &str) -> String {
     String::from_iter(topic.chars().take(TOPIC_NAME_BYTES_MAX - MARKER.len() - MARKER_DIGITS)) + MARKER
 }
 
-fn marker_of(target: &Topic, source: &BackedUpTopic) -> String {
-    let digest = blake3::keyed_hash(source.fingerprint().as_bytes(), target.id.as_bytes()).to_string();
+fn marker_of(target: &Topic, source: &BackedUpTopic, offsets: Offsets) -> String {
+    let input = target.id.clone() + if offsets == Offsets::Renumbered { "" } else { " with offsets" };
+    let digest = blake3::keyed_hash(source.fingerprint().as_bytes(), input.as_bytes()).to_string();
     marker_prefix(&target.name) + &digest[..MARKER_DIGITS]
 }
 
 /// Creates the topic and its marker. Compaction and a low batch limit come last, because older records may violate them.
-async fn create(client: &Client, name: &str, source: &BackedUpTopic) -> Result<Topic, Failure> {
+async fn create(client: &Client, name: &str, source: &BackedUpTopic, offsets: Offsets) -> Result<Topic, Failure> {
     let new = NewTopic {
         partitions: Some(source.partitions.len() as u32),
         replication: Some(source.topic.replication.min(client.nodes().await?.len() as u32)),
@@ -183,7 +205,7 @@ async fn create(client: &Client, name: &str, source: &BackedUpTopic) -> Result<T
     };
     // Not repeated: after a lost response, an existing topic may be somebody else's.
     let topic = client.create_topic(name, &new).await?;
-    let (marker, plain) = (marker_of(&topic, source), NewTopic::default());
+    let (marker, plain) = (marker_of(&topic, source, offsets), NewTopic::default());
     repeat(Some(Reason::TopicExists), || client.create_topic(&marker, &plain)).await?;
     Ok(topic)
 }
@@ -216,15 +238,10 @@ fn compaction_of(cleanup: &Cleanup) -> CompactionSettings {
 }
 
 impl Restore<'_> {
-    async fn fill(&self, marker: &str) -> Result<BTreeMap<u32, Copied>, Failure> {
+    async fn fill(&self, marker: &str, warnings: &mut Vec<String>) -> Result<BTreeMap<u32, Copied>, Failure> {
         let (client, Topic { name, id, .. }) = (&self.client, &self.target);
-        let opened = (0..self.source.partitions.len() as u32).map(|number| client.open_session(name, number, SESSION));
-        let sessions: Vec<Session> = stream::iter(opened).buffered(PARTITIONS_AT_ONCE).try_collect().await?;
-        // From here on, a topic that is created again rejects these sessions.
-        client.check_topic_is(name, id).await?;
-        let copied = self.copy(&sessions).await?;
-
-        for (number, copied) in &copied {
+        let copied = self.copy(self.writers().await?).await?;
+        for (number, copied) in copied.iter().filter(|_| self.offsets == Offsets::Renumbered) {
             self.check_unchanged(*number, copied.records).await?;
         }
         client.check_topic_is(name, id).await?;
@@ -233,8 +250,29 @@ impl Restore<'_> {
         if compaction != CompactionSettings::default() {
             repeat(None, || client.set_compaction(name, compaction, None)).await?;
         }
+        if self.offsets != Offsets::Renumbered {
+            let commits = self.offsets == Offsets::KeptWithGroups;
+            warnings.extend(same_offsets::finish(client, &self.target, self.source, commits).await?);
+        }
         repeat(Some(Reason::UnknownTopic), || client.delete_topic(marker)).await?;
         Ok(copied)
+    }
+
+    async fn writers(&self) -> Result<Vec<Writer<'_>>, Failure> {
+        let (client, Topic { name, id, .. }) = (&self.client, &self.target);
+        if self.offsets != Offsets::Renumbered {
+            let writers = same_offsets::begin(client, &self.target, self.source).await?;
+            return Ok(writers.into_iter().map(Writer::SameOffsets).collect());
+        }
+        let opened = (0..self.source.partitions.len() as u32).map(async |number| {
+            let session = client.open_session(name, number, SESSION).await?;
+            let end = session.records;
+            self.check_unchanged(number, end).await.map(|()| Writer::Session(session, end))
+        });
+        let writers = stream::iter(opened).buffered(PARTITIONS_AT_ONCE).try_collect().await?;
+        // From here on, a topic that is created again rejects these sessions.
+        client.check_topic_is(name, id).await?;
+        Ok(writers)
     }
 
     async fn check_unchanged(&self, number: u32, records: u64) -> Result<(), Failure> {
@@ -246,11 +284,11 @@ impl Restore<'_> {
     }
 
     /// Copies all partitions, a round at a time.
-    async fn copy(&self, sessions: &[Session]) -> Result<BTreeMap<u32, Copied>, Failure> {
+    async fn copy(&self, writers: Vec<Writer<'_>>) -> Result<BTreeMap<u32, Copied>, Failure> {
         let has_log_time = self.source.topic.settings.has_log_time;
-        let mut copies = Vec::from_iter((0..).zip(sessions).map(|(number, session)| PartitionCopy {
+        let mut copies = Vec::from_iter((0..).zip(writers).map(|(number, writer)| PartitionCopy {
             number,
-            session,
+            writer,
             reader: Some(PartitionReader::new(&self.copier, &self.source.partitions[number as usize], has_log_time)),
             next: None,
             copied: Copied::default(),
@@ -272,13 +310,9 @@ impl Restore<'_> {
         mut after: Option<u64>,
         end: Option<Rank>,
     ) -> Result<Option<u64>, Failure> {
-        let PartitionCopy { number, session, reader: open, next, copied } = copy;
+        let PartitionCopy { number, writer, reader: open, next, copied } = copy;
         let Some(reader) = open else { return Ok(None) };
-        if copied.records == 0 && next.is_none() {
-            self.check_unchanged(*number, session.records).await?;
-        }
         let (mut batch, before) = (BatchBuilder::new(), copied.records);
-        let mut appended = before.max(session.records);
         loop {
             if next.is_none() {
                 *next = reader.next_record().await.map_err(copy_failed)?;
@@ -287,11 +321,16 @@ impl Restore<'_> {
             else {
                 break;
             };
+            let (offset, batch_end) = (record.offset.0, copied.old_offsets.end);
             let first = if copied.records == 0 { record.offset.0 } else { copied.old_offsets.start };
             (copied.old_offsets, copied.records) = (first..record.offset.0 + 1, copied.records + 1);
             let stored = Vec::from_iter(record.headers);
             copied.escaped_headers += stored.iter().filter(|it| std::str::from_utf8(&it.key).is_err()).count() as u64;
-            if copied.records <= session.records {
+            let (is_restored, follows_gap) = match writer {
+                Writer::Session(session, _) => (copied.records <= session.records, false),
+                Writer::SameOffsets(writer) => (offset < writer.end, offset != batch_end),
+            };
+            if is_restored {
                 continue;
             }
             if let Some(time) = after.take() {
@@ -301,12 +340,15 @@ impl Restore<'_> {
             let headers = Vec::from_iter(names.iter().zip(&stored).map(|(name, it)| (&**name, it.value.as_deref())));
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
             let record = RecordRef { key, value, headers: &headers, timestamp: record.timestamp };
-            if batch.len() == BATCH_RECORDS_MAX || batch.bytes_with(&record) > BATCH_BYTES_DEFAULT {
-                appended = self.append(*number, session, appended, std::mem::take(&mut batch)).await?;
+            if follows_gap || batch.len() == BATCH_RECORDS_MAX || batch.bytes_with(&record) > BATCH_BYTES_DEFAULT {
+                self.write(*number, writer, std::mem::take(&mut batch), batch_end).await?;
             }
             batch.push(record).map_err(ClientError::Record)?;
         }
-        self.append(*number, session, appended, batch).await?;
+        self.write(*number, writer, batch, copied.old_offsets.end).await?;
+        if let Writer::SameOffsets(writer) = writer {
+            writer.flush(next.is_none()).await?;
+        }
         if next.is_none() {
             *open = None; // frees its buffers
         }
@@ -339,6 +381,22 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// `old_end` is the offset after the batch in the backup.
+    async fn write(
+        &self,
+        number: u32,
+        writer: &mut Writer<'_>,
+        batch: BatchBuilder,
+        old_end: u64,
+    ) -> Result<(), Failure> {
+        match writer {
+            _ if batch.is_empty() => {}
+            Writer::Session(session, end) => *end = self.append(number, session, *end, batch).await?,
+            Writer::SameOffsets(writer) => writer.push(batch, old_end).await?,
+        }
+        Ok(())
+    }
+
     /// Appends a batch at `offset`, which is also its sequence number. Returns the offset after it.
     async fn append(
         &self,
@@ -347,9 +405,6 @@ impl Restore<'_> {
         offset: u64,
         mut batch: BatchBuilder,
     ) -> Result<u64, Failure> {
-        if batch.is_empty() {
-            return Ok(offset);
-        }
         batch.producer(ProducerId(session.producer_id), session.epoch, offset as u32);
         let (name, batch, conditions) = (&self.target.name, batch.build(), AppendConditions::default());
         let mut tries = 1..TRIES;
@@ -374,74 +429,5 @@ impl Restore<'_> {
             "another client has changed {}/{number}, or the restore's producer session has expired; it must start again",
             self.target.name
         ))
-    }
-
-    fn report(&self, common: &Common, copied: &BTreeMap<u32, Copied>, warnings: Vec<String>) -> Result<(), Failure> {
-        let (source, new, mut out) = (self.source, &self.target.name, common.out());
-        tell_head(&mut out, &source.head, &source.absent)?;
-        for (partition, (number, Copied { records, old_offsets, .. })) in source.partitions.iter().zip(copied) {
-            let Range { start, end } = *old_offsets;
-            let shift = (end - start == *records).then_some(start);
-            let offsets = match shift {
-                _ if *records == 0 => String::new(),
-                Some(0) => ", with the same offsets".to_owned(),
-                Some(shift) => format!(", with offsets lower by {shift}"),
-                None => format!(", renumbered from 0; the old offsets {start} to {} had gaps", end - 1),
-            };
-            let (mut line, count) = (ending_json(&partition.ending), counted(*records, "record"));
-            line["records"] = json!(records);
-            line["old_offsets"] = json!([start, end]);
-            line["offsets_lower_by"] = json!(shift);
-            out.print(line, &format!("  {}\n    {new}/{number} has {count}{offsets}", partition.ending))?;
-        }
-        let records: u64 = copied.values().map(|it| it.records).sum();
-        let mut notes = self.notes(copied.values().map(|it| it.escaped_headers).sum());
-        notes.extend(warnings);
-        let groups = source.consumer_groups.as_ref().map(|all| Vec::from_iter(all.iter().map(|group| &**group)));
-        let summary = json!({
-            "what": "topic", "topic": new, "source": &*source.topic.name, "records": records, "notes": notes,
-            "backup_time_ms": source.backup.time.0, "absent_consumer_groups": groups,
-            "earlier_topic_backup_time_ms": source.namesake.as_ref().map(|backup| backup.time.0),
-        });
-        out.print(summary, &format!("topic {new} is ready, with {}", counted(records, "record")))?;
-        out.flush()?;
-        notes.iter().for_each(|note| eprintln!("{note}"));
-        Ok(())
-    }
-
-    /// How the new topic differs from the old one.
-    fn notes(&self, escaped_headers: u64) -> Vec<String> {
-        let (BackedUpTopic { topic: old, kept_settings, .. }, new) = (self.source, &self.target.name);
-        let groups = match self.source.consumer_groups.as_deref() {
-            Some([]) => String::new(),
-            Some(groups) => format!("; the backup has offsets of these consumer groups: {}", listed(groups)),
-            None => "; the backup's consumer groups cannot be read, so run `balsa backup verify`".to_owned(),
-        };
-        let mut notes = vec![format!("committed offsets, queues and permissions were not restored{groups}")];
-        let age = old.settings.retention_ms.map(|ms| format!(" --retention {}", duration_text(ms)));
-        let size = old.settings.retention_bytes.map(|bytes| format!(" --retention-bytes {bytes}B"));
-        let limits = String::from_iter(age.into_iter().chain(size));
-        if !limits.is_empty() && Cleanup::of(kept_settings).deletes {
-            notes
-                .push(format!("retention is off, to keep the records; to turn it on: balsa topic alter {new}{limits}"));
-        }
-        let others = kept_settings.iter().map(|(name, value)| (&**name, &**value));
-        let others = others.chain(old.settings.has_log_time.then_some(("message.timestamp.type", "LogAppendTime")));
-        let others = others.filter(|(name, _)| !COMPACTION_SETTINGS.contains(name));
-        let others = Vec::from_iter(others.map(|(name, value)| format!("{name}={value}")));
-        if !others.is_empty() {
-            notes.push(format!("these settings were not restored; add them with kafka-configs: {}", others.join(" ")));
-        }
-        if self.target.replication < old.replication {
-            let replicas = counted(self.target.replication.into(), "replica");
-            notes.push(format!("{new} has {replicas} instead of {}, for lack of nodes", old.replication));
-        }
-        if escaped_headers > 0 {
-            notes.push(format!(
-                "invalid UTF-8 was escaped, as in \\xff, in {}",
-                counted(escaped_headers, "header name")
-            ));
-        }
-        notes
     }
 }

@@ -48,6 +48,22 @@ impl Mechanism {
         }
     }
 
+    /// A client's proof over the messages of an exchange, and the one that it expects from the server.
+    #[must_use]
+    pub fn proofs(self, password: &[u8], salt: &[u8], iterations: u32, messages: &[u8]) -> (Vec<u8>, Bytes) {
+        let salted = self.salted(password, salt, iterations);
+        let verifier = Verifier::from_salted_password(self, &salted, salt, iterations);
+        let (key, signature) = (self.sign(&salted, b"Client Key"), self.sign(&verifier.stored_key, messages));
+        (key.iter().zip(signature).map(|(one, other)| one ^ other).collect(), self.sign(&verifier.server_key, messages))
+    }
+
+    fn salted(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+        let mut salted = vec![0; self.key_bytes()];
+        let rounds = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+        pbkdf2::derive(self.algorithms().1, rounds, salt, password, &mut salted);
+        salted
+    }
+
     fn algorithms(self) -> (hmac::Algorithm, pbkdf2::Algorithm) {
         match self {
             Mechanism::Sha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
@@ -72,10 +88,7 @@ impl Verifier {
     /// Computes for some milliseconds, on purpose.
     #[must_use]
     pub fn from_password(mechanism: Mechanism, password: &[u8], salt: &[u8], iterations: u32) -> Verifier {
-        let mut salted = vec![0; mechanism.key_bytes()];
-        let rounds = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
-        pbkdf2::derive(mechanism.algorithms().1, rounds, salt, password, &mut salted);
-        Verifier::from_salted_password(mechanism, &salted, salt, iterations)
+        Verifier::from_salted_password(mechanism, &mechanism.salted(password, salt, iterations), salt, iterations)
     }
 
     /// Kafka's tools salt a password before they send it.

@@ -5,7 +5,7 @@ use super::{provider, Identity, Subject, Unfit};
 use crate::watch;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_name, WebPkiServerVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::io;
@@ -42,7 +42,20 @@ impl Connector {
     /// # Errors
     /// If one of them can't be read.
     pub fn new(trusted: &[CertificateDer<'static>], identity: Option<&Identity>) -> Result<Connector, Unfit> {
-        let trust = Arc::new(Trust::new(trusted)?);
+        Connector::for_other_systems(trusted, &[], identity, true)
+    }
+
+    /// The same with `public` CAs too. Kafka's clients can be set to accept a trusted certificate for any name.
+    ///
+    /// # Errors
+    /// If a certificate can't be read.
+    pub fn for_other_systems(
+        trusted: &[CertificateDer<'static>],
+        public: &[TrustAnchor<'static>],
+        identity: Option<&Identity>,
+        checks_names: bool,
+    ) -> Result<Connector, Unfit> {
+        let trust = Arc::new(Trust::new(trusted, public, checks_names)?);
         let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
         // What is dangerous about it stands at `Trust`.
         let config = config.dangerous().with_custom_certificate_verifier(trust.clone());
@@ -76,6 +89,12 @@ impl Connector {
     pub fn become_like(&self, other: &Connector) {
         let new = other.current();
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = new;
+    }
+
+    /// For an HTTP client.
+    #[must_use]
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(self.current().tls.config())
     }
 
     fn current(&self) -> Current {
@@ -126,17 +145,22 @@ fn server_name(host: &str) -> Result<ServerName<'static>, Unfit> {
 struct Trust {
     all: Arc<WebPkiServerVerifier>,
     trusted: Vec<CertificateDer<'static>>,
+    checks_names: bool,
 }
 
 impl Trust {
-    fn new(trusted: &[CertificateDer<'static>]) -> Result<Trust, Unfit> {
-        let mut roots = RootCertStore::empty();
+    fn new(
+        trusted: &[CertificateDer<'static>],
+        public: &[TrustAnchor<'static>],
+        checks_names: bool,
+    ) -> Result<Trust, Unfit> {
+        let mut roots = RootCertStore { roots: public.to_vec() };
         for one in trusted {
             roots.add(one.clone())?;
         }
         let all = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider());
         let all = all.build().map_err(|error| Unfit(error.to_string()))?;
-        Ok(Trust { all, trusted: trusted.to_vec() })
+        Ok(Trust { all, trusted: trusted.to_vec(), checks_names })
     }
 }
 
@@ -157,9 +181,15 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         match self.all.verify_server_cert(certificate, issuers, name, ocsp, now) {
             Err(error) if is_marked_as_authority(&error) && self.trusted.iter().any(|one| one == certificate) => {
-                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+                if self.checks_names {
+                    verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+                }
                 Ok(ServerCertVerified::assertion())
             }
+            // The name is checked last.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !self.checks_names => Ok(ServerCertVerified::assertion()),
             judged => judged,
         }
     }

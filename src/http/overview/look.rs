@@ -139,7 +139,11 @@ impl Look {
     }
 
     /// Of each partition only its leader, where 0 is nobody; there may be 20,000.
-    fn topic(&self, TopicPlacement { topic, policy, partitions }: &TopicPlacement, earlier: Earlier<'_>) -> Value {
+    fn topic(
+        &self,
+        TopicPlacement { topic, policy, is_mirrored, partitions }: &TopicPlacement,
+        earlier: Earlier<'_>,
+    ) -> Value {
         // Figures that leave partitions out would look like a loss.
         let figures = figures_of(&self.figures.topics, &topic.name).filter(|it| it.silent_partitions == 0);
         let rates = figures.zip(earlier).and_then(|(figures, (since, earlier))| {
@@ -152,7 +156,7 @@ impl Look {
             Some(json!({"partition": number, "to": numbers(partition.moves_to.as_ref()?)}))
         });
         json!({
-            "name": *topic.name, "replication": topic.replication, "compacted": policy.compacts,
+            "name": *topic.name, "replication": topic.replication, "compacted": policy.compacts, "mirrored": is_mirrored,
             "retention_ms": policy.retention.age_ms, "retention_bytes": policy.retention.bytes,
             "records": figures.map(|it| it.records), "bytes": figures.map(|it| it.bytes),
             "disk_bytes": figures.map(|it| it.disk_bytes),

@@ -73,7 +73,7 @@ function topicsTable(look, topics) {
   const weight = (topic) => (topic.leaders.includes(0) ? 1e15 : topic.records_second ?? 0);
   const shown = new Set(topics.toSorted((a, b) => weight(b) - weight(a)).slice(0, ROWS_MAX));
   const columns = [
-    ["Topic", ({ name }) => (name.startsWith(":") ? h("span.dim", { title: "Internal topic" }, name) : link("topics", name)), "long"],
+    ["Topic", ({ name, mirrored }) => (name.startsWith(":") ? h("span.dim", { title: "Internal topic" }, name) : [link("topics", name), mirrored && h("span.dim", " mirrored")]), "long"],
     ["Partitions, by leader", (topic) => [h("span.count", number(topic.leaders.length)), strip(topic)]],
     ["Offsets", (topic) => number(topic.records), "number.wide"],
     ["Offsets/s", (topic) => number(topic.records_second), "number"],

@@ -8,17 +8,19 @@ use crate::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
 use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
 use balsa_group::machine::StateMachine;
 use balsa_state::catalog::{CatalogPartition, KeptSettings, Topic, TopicKind};
-use balsa_state::consumers::Phase;
+use balsa_state::consumers::{ConsumerGroup, Phase};
 use balsa_state::loss::{Absent, Ending};
 use balsa_state::partition::{Abort, PartitionView};
 use balsa_storage::disk::Disk;
 use balsa_storage::segments::SegmentSource;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 /// Backups that are searched for an earlier topic of the same name.
 const EARLIER_BACKUPS_MAX: usize = 50;
+
+type ConsumerGroups = BTreeMap<Arc<str>, Arc<ConsumerGroup>>;
 
 /// A topic whose files are intact as far as they will be read.
 pub struct BackedUpTopic {
@@ -33,7 +35,7 @@ pub struct BackedUpTopic {
     pub head: String,
     pub absent: Vec<Absent>,
     /// Those with a committed offset in the topic; `None` if the backup's committed offsets cannot be read.
-    pub consumer_groups: Option<Vec<Arc<str>>>,
+    pub consumer_groups: Option<ConsumerGroups>,
     /// By number.
     pub partitions: Vec<BackedUpPartition>,
 }
@@ -139,6 +141,12 @@ impl BackedUpTopic {
 }
 
 impl BackedUpPartition {
+    /// The log start offset.
+    #[must_use]
+    pub fn start(&self) -> Offset {
+        self.view.as_ref().map_or(Offset::ZERO, |view| view.start)
+    }
+
     async fn verify(copier: &Copier, data: &SurvivingData, of: &CatalogPartition) -> Result<Self, RecoveryError> {
         let ending = Ending { damage: data.damage.get(&of.group).cloned(), ..Ending::of_nothing(of) };
         let (stored, interrupted) = (data.logs.get(&of.group).cloned().unwrap_or_default(), Vec::new());
@@ -188,16 +196,16 @@ async fn consumer_groups(
     backup: &Backup,
     topic: &Topic,
     data: &mut SurvivingData,
-) -> Result<Vec<Arc<str>>, RecoveryError> {
+) -> Result<ConsumerGroups, RecoveryError> {
     let coordinator = data.catalog.internal_group(TopicKind::Consumers).and_then(|it| data.catalog.partition(it));
-    let Some(coordinator) = coordinator.cloned() else { return Ok(Vec::new()) };
+    let Some(coordinator) = coordinator.cloned() else { return Ok(BTreeMap::new()) };
     if !data.states.contains_key(&coordinator.group) {
         add_state(disk, backup, log_of(backup, &backup.list(disk).await?, coordinator.group)?, data).await?;
     }
     let (view, numbers) = (data.state_of(disk, &coordinator).await?.1.view(), 0..topic.groups.len() as u32);
     let groups = view.consumers().into_iter().flat_map(|consumers| consumers.groups());
     let readers = groups.filter(|(_, group)| numbers.clone().any(|it| group.committed_offset(topic.id, it).is_some()));
-    Ok(readers.map(|(name, _)| name.clone()).collect())
+    Ok(readers.map(|(name, group)| (name.clone(), group.clone())).collect())
 }
 
 async fn newest_with(

@@ -15,7 +15,7 @@ use balsa_common::ids::{LogIndex, Offset};
 use balsa_group::entry::{self, Commands, Payload};
 use balsa_group::machine::StateMachine;
 use balsa_state::partition::{
-    CompactionCommand, Decision, PartitionCommand, QueueChange, QueueCommand, TransactionCommand,
+    CompactionCommand, Decision, MirrorCommand, PartitionCommand, QueueChange, QueueCommand, TransactionCommand,
 };
 use balsa_state::Machine;
 use balsa_storage::segments::{EntryKind, Frame};
@@ -58,7 +58,10 @@ impl Boundary {
             Ok(PartitionCommand::Queue(queue)) => new_queues.replace(queue, restored),
             // A pass omits trimmed records, so its piece would delete them again.
             Ok(PartitionCommand::Compaction(CompactionCommand::Keep(_))) => has_undone_trim.then(no_op),
-            other => (self.undoes_trims && matches!(other, Ok(PartitionCommand::TrimTo { .. }))).then(no_op),
+            Ok(PartitionCommand::TrimTo { .. } | PartitionCommand::Mirror(MirrorCommand::Trim { .. })) => {
+                self.undoes_trims.then(no_op)
+            }
+            _ => None,
         };
         let replacements = Vec::from_iter(payload.commands.iter().map(replace));
         if replacements.iter().all(Option::is_none) {

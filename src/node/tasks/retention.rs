@@ -73,6 +73,9 @@ impl Retention {
     /// The first offset that is to be kept, if something is below it.
     async fn expired(&self, leader: Leadership, settings: TopicSettings) -> Option<Offset> {
         let (driver, group) = (self.router.driver(), leader.group);
+        if self.router.partition(group)?.is_read_only() {
+            return None;
+        }
         let start = driver.look(group, |view| view.start)?;
         let by_size = match settings.retention_bytes {
             Some(bytes) => self.offset_leaving(group, bytes).await?,

@@ -19,8 +19,11 @@ impl LeaderTask for MissedTimestampTypes {
         for topic in tick.catalog.topics() {
             let has_log_time = topic.settings.has_log_time;
             for leader in topic.groups.iter().filter_map(|group| tick.leadership(*group)) {
-                let types = self.router.driver().look(leader.group, |view| view.machine.partition()?.timestamp_types);
-                if types.flatten().is_some_and(|types| types.is_outdated_by(as_of, has_log_time)) {
+                let writable = self.router.partition(leader.group).filter(|partition| !partition.is_read_only());
+                if writable
+                    .and_then(|it| it.timestamp_types)
+                    .is_some_and(|types| types.is_outdated_by(as_of, has_log_time))
+                {
                     let command =
                         PartitionCommand::SetTimestampType { as_of, was_log_time: !has_log_time, has_log_time };
                     // If it fails, the next round tries again.

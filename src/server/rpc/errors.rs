@@ -232,6 +232,7 @@ fn of_rejection(rejection: &Rejection) -> Row {
         Rejection::Exists => (Code::AlreadyExists, Reason::TopicExists, 0, 0),
         Rejection::NotFound => (Code::NotFound, Reason::UnknownTopic, 0, 0),
         Rejection::Conflict { wanted, actual } => (Code::FailedPrecondition, Reason::InvalidArgument, wanted, actual),
+        Rejection::Mirror(_) => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
         Rejection::Keys(rejection) => (Code::FailedPrecondition, of_keys(rejection), 0, 0),
         Rejection::Transaction(rejection) => match rejection {
             TransactionRejection::Fenced

@@ -48,6 +48,7 @@ impl ServiceError {
                 | Rejection::NotFound
                 | Rejection::Conflict { .. }
                 | Rejection::Keys(_)
+                | Rejection::Mirror(_)
                 | Rejection::Transaction(_) => false,
             },
             _ => self.failure() == Failure::TimedOut,

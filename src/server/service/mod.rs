@@ -31,6 +31,7 @@ mod large;
 mod leaders;
 mod level;
 mod memory;
+pub mod mirrors;
 mod monitoring;
 mod nodes;
 pub mod queues;
@@ -108,6 +109,7 @@ struct Shared {
     consumer_groups: consumers::ConsumerGroupsState,
     keys: keys::KeyStoreState,
     memory: memory::MemoryState,
+    mirrors: mirrors::MirrorsState,
     monitoring: monitoring::MonitoringState,
     queues: queues::WorkQueuesState,
     quotas: quotas::QuotasState,
@@ -136,6 +138,7 @@ impl Service {
             consumer_groups: consumers::ConsumerGroupsState::new(router.clone()),
             keys: Default::default(),
             memory: Default::default(),
+            mirrors: Default::default(),
             monitoring: Default::default(),
             queues: Default::default(),
             quotas: Default::default(),

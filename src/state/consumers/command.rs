@@ -16,6 +16,7 @@
 //! share group       210 | group | has change u8 | change, as in 209                             from level 4 on
 //! jump              211 | log time u64                                                          from level 5 on
 //! superseding       212 | any other command                                                     from level 5 on
+//! copy offsets      213 | group | final u8 | offsets, as in 194                                 from level 5 on
 //! ```
 //!
 //! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. An assignment and a member's metadata
@@ -25,7 +26,7 @@
 use super::subscribers::{SubscriberChange, LEVEL_OF_SUBSCRIBERS};
 use super::transactions::{self, CoordinatorCommand};
 use crate::codec::{put_bytes, put_text, text_len, DecodeError, Reader};
-use crate::partition::LEVEL_OF_TRANSACTIONS;
+use crate::partition::{LEVEL_OF_MIRRORS, LEVEL_OF_TRANSACTIONS};
 use crate::proposal::Proposal;
 use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
 use balsa_common::level::Level;
@@ -46,6 +47,7 @@ const KIND_SUBSCRIBER: u8 = 209;
 const KIND_SHARE: u8 = 210;
 const KIND_JUMP: u8 = 211;
 const KIND_SUPERSEDING: u8 = 212;
+const KIND_COPY_OFFSETS: u8 = 213;
 
 /// Since when it is agreed on what members brought, and groups that hold nothing can be deleted.
 pub const LEVEL_OF_BROUGHT: Level = Level(3);
@@ -117,6 +119,8 @@ pub enum ConsumersCommand {
     /// Commits offsets. `Conflict` if the generation is not the present one, `NotFound` if it has no such member. Who
     /// is in no group may commit as long as the group has no members. For a subscriber, `generation` is its epoch.
     Commit { group: Arc<str>, generation: Option<u32>, member: Arc<str>, offsets: Vec<OffsetCommit> },
+    /// Stores offsets from a mirror's source. The result's value counts those that stay because a consumer committed them.
+    CopyOffsets { group: Arc<str>, is_final: bool, offsets: Vec<OffsetCommit> },
     /// Forgets a group with its committed offsets. `Conflict` if it has members.
     DeleteGroup { group: Arc<str> },
     /// Forgets a group that holds nothing. `Conflict` if it has members or offsets.
@@ -278,6 +282,13 @@ impl ConsumersCommand {
                 into.put_u32_le(offsets.len() as u32);
                 offsets.iter().for_each(|entry| entry.encode(&mut into));
             }
+            ConsumersCommand::CopyOffsets { group, is_final, offsets } => {
+                into.put_u8(KIND_COPY_OFFSETS);
+                put_text(&mut into, group);
+                into.put_u8((*is_final).into());
+                into.put_u32_le(offsets.len() as u32);
+                offsets.iter().for_each(|entry| entry.encode(&mut into));
+            }
             ConsumersCommand::DeleteGroup { group } => {
                 into.put_u8(KIND_DELETE_GROUP);
                 put_text(&mut into, group);
@@ -349,6 +360,12 @@ impl ConsumersCommand {
                 let offsets = (0..count).map(|_| OffsetCommit::decode(&mut reader)).collect::<Result<Vec<_>, _>>()?;
                 ConsumersCommand::Commit { group, generation, member, offsets }
             }
+            KIND_COPY_OFFSETS => {
+                let is_final = reader.flag("final")?;
+                let count = reader.count("offsets", COMMAND_BYTES_MAX, OffsetCommit::LEN_MIN)?;
+                let offsets = (0..count).map(|_| OffsetCommit::decode(&mut reader)).collect::<Result<Vec<_>, _>>()?;
+                ConsumersCommand::CopyOffsets { group, is_final, offsets }
+            }
             KIND_CUT_OFFSETS if group.is_empty() => ConsumersCommand::CutOffsets {
                 topic: TopicId(reader.array("topic id")?),
                 partition: reader.u32("partition")?,
@@ -378,6 +395,7 @@ impl Command for ConsumersCommand {
         match command.first() {
             Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
             Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
+            Some(&KIND_COPY_OFFSETS) => Some(LEVEL_OF_MIRRORS),
             Some(&KIND_RAISE_LIMIT) => Some(LEVEL_OF_RAISED_LIMIT),
             Some(&(KIND_SUBSCRIBER | KIND_SHARE)) => Some(LEVEL_OF_SUBSCRIBERS),
             Some(&(KIND_JUMP | KIND_SUPERSEDING)) => Some(LEVEL_OF_SUPERSEDING),

@@ -184,6 +184,7 @@ impl SteppedState for Consumers {
             ConsumersCommand::Share { group, change } => self.change_share_group(group, change)?,
             ConsumersCommand::Subscriber { group, .. }
             | ConsumersCommand::SetGeneration { group, .. }
+            | ConsumersCommand::CopyOffsets { group, .. }
             | ConsumersCommand::Commit { group, .. }
             | ConsumersCommand::DeleteOffsets { group: Some(group), .. }
                 if self.is_share_group(&group) =>
@@ -229,6 +230,9 @@ impl SteppedState for Consumers {
                     Some(_) => {}
                 }
                 self.commit(group, offsets)?;
+            }
+            ConsumersCommand::CopyOffsets { group, is_final, offsets } => {
+                return self.copy_offsets(group, is_final, offsets).map(|own| (own, Bytes::new()));
             }
             ConsumersCommand::DeleteGroup { group } => {
                 let known = self.groups.get(&group).ok_or(Rejection::NotFound)?;

@@ -15,6 +15,7 @@
 
 pub mod command;
 pub mod machine;
+mod mirrored;
 mod recovery;
 mod snapshot;
 mod subscribers;

@@ -24,7 +24,8 @@ impl Consumers {
             let before = set_back.len();
             for (&(topic, partition), committed) in group.offsets().filter(|(_, it)| it.offset != NO_OFFSET) {
                 let Some(offset) = end_of(topic, partition).filter(|end| *end < committed.offset) else { continue };
-                let cut = CommittedOffset { offset, epoch: -1, ..CommittedOffset::clone(committed) };
+                let epoch = if committed.is_copied() { committed.epoch } else { -1 };
+                let cut = CommittedOffset { offset, epoch, ..CommittedOffset::clone(committed) };
                 changed.offsets.insert((topic, partition), Arc::new(cut));
                 set_back.push(SetBack { group: name.clone(), topic, partition, was: committed.offset });
             }

@@ -18,6 +18,7 @@
 //! transactions  18 to 21, see `transactions`
 //! queues        22 and 26, see `queues`
 //! idempotency   27 and 28, see `idempotency`
+//! mirrors       29 and 30, see `mirror`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -28,6 +29,7 @@
 
 use super::compaction::CompactionCommand;
 use super::idempotency::{IdempotentCommand, KIND_APPEND_ONCE, KIND_CLAIM, LEVEL_OF_IDEMPOTENCY};
+use super::mirror::{self, MirrorCommand, LEVEL_OF_MIRRORS};
 use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
@@ -163,6 +165,7 @@ pub enum PartitionCommand {
     Transaction(TransactionCommand),
     Queue(QueueCommand),
     Idempotent(IdempotentCommand),
+    Mirror(MirrorCommand),
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -186,6 +189,7 @@ impl Command for PartitionCommand {
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
+            Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
@@ -203,12 +207,12 @@ impl Command for PartitionCommand {
     /// A compaction pass checks the disk space itself, because it may be the way out of a full disk.
     fn adds_data(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
-            || matches!(command.first(), Some(&(KIND_CLAIM | KIND_APPEND_ONCE)))
+            || matches!(command.first(), Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND)))
             || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
     fn is_vital(command: &Bytes) -> bool {
-        matches!(command.first(), Some(&(KIND_TRIM_TO | KIND_HOLD_SETTINGS | KIND_LET_GO)))
+        matches!(command.first(), Some(&(KIND_TRIM_TO | KIND_HOLD_SETTINGS | KIND_LET_GO | mirror::KIND_CONTROL)))
             || command.first().copied().is_some_and(CompactionCommand::is_vital)
             || command.first().copied().is_some_and(TransactionCommand::is_vital)
     }
@@ -226,6 +230,7 @@ impl PartitionCommand {
             PartitionCommand::Append(append) => append.encode(&mut into),
             PartitionCommand::Transaction(command) => command.encode(&mut into),
             PartitionCommand::Idempotent(command) => command.encode(&mut into),
+            PartitionCommand::Mirror(command) => command.encode(&mut into),
             PartitionCommand::Queue(command) => return command.encode(),
             PartitionCommand::Compaction(command) => command.encode(&mut into),
             PartitionCommand::OpenSession { name } => {
@@ -319,6 +324,9 @@ impl PartitionCommand {
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
             kind @ (KIND_CLAIM | KIND_APPEND_ONCE) => {
                 PartitionCommand::Idempotent(IdempotentCommand::decode(kind, &mut reader)?)
+            }
+            kind @ (mirror::KIND_APPEND | mirror::KIND_CONTROL) => {
+                PartitionCommand::Mirror(MirrorCommand::decode(kind, &mut reader)?)
             }
             kind @ (queues::KIND | queues::KIND_OF_TALLIES) => {
                 PartitionCommand::Queue(QueueCommand::decode(kind, &mut reader)?)

@@ -82,6 +82,9 @@ impl History for PartitionHistory {
     }
 
     fn command(&mut self, rng: &mut StdRng, partition: &PartitionMachine) -> Bytes {
+        if rng.gen_bool(if partition.mirror.is_some() { 0.3 } else { 0.03 }) {
+            return super::mirror::tests::random_command(rng, partition).encoded();
+        }
         // The first one comes late, so that the earlier snapshot versions are tested too.
         if rng.gen_bool(if partition.compaction.is_some() { 0.2 } else { 0.005 }) {
             return super::compaction::tests::random_command(rng, partition).encode();

@@ -13,6 +13,7 @@
 //! - `compaction`: which entries hold the compacted records.
 //! - `transactions`: which are open, and which were aborted.
 //! - `queues`: which records each share group has locked or finished.
+//! - `mirror`: whether it is a read-only copy of another log.
 //! - `jumps`: clock jumps, which retention ignores.
 //! - `timestamp_types`: which records have `LogAppendTime`.
 //! - [`snapshot`]: the snapshot format.
@@ -21,6 +22,7 @@ pub mod command;
 mod compaction;
 mod idempotency;
 pub(crate) mod jumps;
+mod mirror;
 mod producers;
 mod proposals;
 mod queues;
@@ -41,6 +43,10 @@ pub use compaction::{
 };
 pub use idempotency::{Claim, IdempotencyKey, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
 pub use jumps::Jumps;
+pub use mirror::{
+    LastBatch, Mirror, MirrorCommand, MirrorPhase, MirrorReport, MirrorSource, MirroredBatch, LEVEL_OF_MIRRORS,
+    MIRROR_TEXT_BYTES_MAX,
+};
 pub use queues::{
     Ack, AckType, Acquire, Delivery, Holder, Lock, Queue, QueueChange, QueueCommand, QueueCounts, Queues, RecordSizes,
     RecordState, Run, Span, Tally, Unaccepted, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES, RANGES_MAX,

@@ -32,6 +32,7 @@
 //! In version 7 (level 4), `has transactions u8` precedes that state, and the state of `queues` follows.
 //! Version 8 (level 5) adds the tallies of `queues`.
 //! Version 9 (level 5) is its own byte, a whole snapshot of an earlier version, and the keys of `idempotency`.
+//! Version 10 (level 5) adds the state of `mirror` in the same way.
 //!
 //! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
 //! invariant, and reports the violation: a replica must not continue from an unreachable state.
@@ -39,6 +40,7 @@
 use super::compaction::{self, Compaction};
 use super::idempotency::{self, IdempotencyKeys};
 use super::jumps::{Jump, JUMPS_MAX};
+use super::mirror::{self, Mirror};
 use super::producers::{Producer, Recent, RECENT_MAX};
 use super::queues::{self, Queues};
 use super::session::{Remembered, Session, EPOCH_MAX, SEQUENCE_MODULUS};
@@ -67,6 +69,7 @@ pub(super) const VERSION_WITH_TRANSACTIONS: u8 = 6;
 pub(super) const VERSION_WITH_QUEUES: u8 = 7;
 pub(super) const VERSION_WITH_TALLIES: u8 = 8;
 pub(super) const VERSION_WITH_IDEMPOTENCY: u8 = 9;
+pub(super) const VERSION_WITH_MIRROR: u8 = 10;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -85,6 +88,7 @@ const LEN_MAX: usize = HEADER_LEN
     + (1 + transactions::LEN_MAX)
     + (1 + queues::LEN_MAX)
     + (1 + idempotency::LEN_MAX)
+    + (1 + mirror::LEN_MAX)
     + timestamp_types::LEN_MAX
     + (1 + JUMPS_MAX * JUMP_LEN)
     + (1 + 4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN))
@@ -95,6 +99,13 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
+        let Some(mirror) = &self.mirror else { return self.encode_without_mirror(into) };
+        into.put_u8(VERSION_WITH_MIRROR);
+        self.encode_without_mirror(into);
+        mirror.encode(into);
+    }
+
+    fn encode_without_mirror(&self, into: &mut BytesMut) {
         if self.idempotency_keys.is_empty() {
             return self.encode_without_keys(into);
         }
@@ -256,10 +267,11 @@ impl PartitionMachine {
 
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
-        let outer = reader.u8("version")?;
+        let outermost = reader.u8("version")?;
+        let outer = if outermost == VERSION_WITH_MIRROR { reader.u8("inner version")? } else { outermost };
         let version = if outer == VERSION_WITH_IDEMPOTENCY { reader.u8("inner version")? } else { outer };
         ensure((VERSION..=VERSION_WITH_TALLIES).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_IDEMPOTENCY}")
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_MIRROR}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -307,6 +319,9 @@ impl PartitionMachine {
         }
         if outer == VERSION_WITH_IDEMPOTENCY {
             partition.idempotency_keys = IdempotencyKeys::decode(&mut reader, partition.timestamp, partition.tail)?;
+        }
+        if outermost == VERSION_WITH_MIRROR {
+            partition.mirror = Some(Arc::new(Mirror::decode(&mut reader, partition.tail)?));
         }
         reader.finish()?;
         Ok(partition)

@@ -13,6 +13,7 @@ use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON
 use super::compaction::{Compaction, LEVEL_OF_COMPACTION};
 use super::idempotency::{self, IdempotencyKeys, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
 use super::jumps::{Jump, Jumps};
+use super::mirror::{self, Mirror, MirrorCommand, LEVEL_OF_MIRRORS};
 use super::producers::{Producer, Producers};
 use super::queues::{Queues, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
@@ -125,6 +126,8 @@ pub struct PartitionView {
     pub transactions: Option<Arc<Transactions>>,
     /// `None` before the first share group.
     pub queues: Option<Arc<Queues>>,
+    /// `None` if it was never mirrored.
+    pub mirror: Option<Arc<Mirror>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -149,6 +152,7 @@ pub struct PartitionMachine {
     pub(super) compaction: Option<Arc<Compaction>>,
     pub(super) transactions: Option<Arc<Transactions>>,
     pub(super) queues: Option<Arc<Queues>>,
+    pub(super) mirror: Option<Arc<Mirror>>,
     pub(super) idempotency_keys: IdempotencyKeys,
 }
 
@@ -187,6 +191,7 @@ impl PartitionMachine {
             compaction: None,
             transactions: None,
             queues: None,
+            mirror: None,
             idempotency_keys: IdempotencyKeys::default(),
         }
     }
@@ -471,7 +476,7 @@ impl PartitionMachine {
         Ok(CommandResult::Done { value: self.tail.0, extra: 0 })
     }
 
-    fn trim_to(&mut self, offset: Offset) -> Result<CommandResult, Rejection> {
+    pub(super) fn trim_to(&mut self, offset: Offset) -> Result<CommandResult, Rejection> {
         if offset > self.tail {
             return Err(Rejection::Conflict { wanted: offset.0, actual: self.tail.0 });
         }
@@ -512,8 +517,11 @@ impl StateMachine for PartitionMachine {
         let before = self.timestamp;
         // Leaders never assign decreasing timestamps. If one did, the maximum would keep expired sessions expired.
         self.timestamp = self.timestamp.max(place.timestamp);
-        let mut batch_at = None;
-        let decided = match PartitionCommand::decode(command) {
+        let (decoded, mut batch_at) = (PartitionCommand::decode(command), None);
+        if let Some(result) = decoded.as_ref().ok().and_then(|decoded| self.result_if_read_only(decoded)) {
+            return result.into();
+        }
+        let decided = match decoded {
             Err(_) => Err(Rejection::Malformed),
             Ok(PartitionCommand::Append(append)) => {
                 batch_at = Some(append.batch_at() as u32);
@@ -539,6 +547,10 @@ impl StateMachine for PartitionMachine {
             Ok(PartitionCommand::Idempotent(decoded)) => {
                 batch_at = matches!(decoded, IdempotentCommand::Append(..)).then_some(idempotency::BATCH_AT);
                 self.apply_idempotent(decoded)
+            }
+            Ok(PartitionCommand::Mirror(decoded)) => {
+                batch_at = matches!(decoded, MirrorCommand::Append(_)).then_some(mirror::BATCH_AT);
+                self.apply_mirrored(decoded)
             }
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
@@ -578,6 +590,7 @@ impl StateMachine for PartitionMachine {
             Some(&super::snapshot::VERSION_WITH_QUEUES) => LEVEL_OF_QUEUES,
             Some(&super::snapshot::VERSION_WITH_TALLIES) => LEVEL_OF_TALLIES,
             Some(&super::snapshot::VERSION_WITH_IDEMPOTENCY) => LEVEL_OF_IDEMPOTENCY,
+            Some(&super::snapshot::VERSION_WITH_MIRROR) => LEVEL_OF_MIRRORS,
             _ => Level::FIRST,
         }
     }
@@ -637,6 +650,7 @@ impl StateMachine for PartitionMachine {
             compaction: self.compaction.clone(),
             transactions: self.transactions.clone(),
             queues: self.queues.clone(),
+            mirror: self.mirror.clone(),
         }
     }
 }

@@ -67,6 +67,13 @@ async fn kafka_streams_counts_and_joins_exactly_once_through_kills_and_compactio
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat, Maven, OpenSSL and Python; run: cargo test --test outside -- --ignored"]
+async fn a_mirror_keeps_every_offset_of_a_real_kafka_through_kills() {
+    super::side_by_side::Original::installed();
+    play("mirror").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Go, Node, protoc and Python; run: cargo test --test outside -- --ignored"]
 async fn clients_evolve_schemas_and_read_each_others_records_through_kills() {
     play("schemas").await;

@@ -8,6 +8,7 @@ use toml::{Table, Value};
 /// The crates below `src/`, from the top. Each may depend only on those in later rows.
 const LAYERS: &[&[&str]] = &[
     &["cli"],
+    &["mirror"],
     &["node", "pipe"],
     &["listener"],
     &["grpc", "etcd", "kafka", "http"],

@@ -70,7 +70,10 @@ async fn one_topic_has_its_added_partitions_and_names_the_groups_whose_offsets_i
     let (copier, choice) = (copier(&story.disk), Choice { at: Some(TimestampMs(20_000)), ..Choice::default() });
     let topic = BackedUpTopic::open(&copier, folder(), "orders", &choice).await.unwrap();
     assert_eq!(Vec::from_iter(topic.partitions.iter().map(|it| it.ending.tail.0)), [2, 1, 2, 0]);
-    assert_eq!((topic.consumer_groups, topic.absent), (Some(vec!["billing".into()]), vec![]));
+    assert_eq!(
+        (topic.consumer_groups.map(|all| Vec::from_iter(all.into_keys())), topic.absent),
+        (Some(vec!["billing".into()]), vec![])
+    );
 
     assert!(story.disk.lose_file(&folder().join(format!("{CLUSTER}/4/000000000005-000000000004.seg"))));
     let topic = BackedUpTopic::open(&copier, folder(), "orders", &choice).await.unwrap();

@@ -91,9 +91,10 @@ impl Source<'_> {
                 ReadOutcome::NotYet => return Err(Stop::Interrupted),
             }
         };
+        let mirrored = router.partition(self.group).and_then(|it| it.mirror).map_or(Offset::ZERO, |it| it.end);
         for read in &batches {
             // Records that a faulty read has skipped must not become a gap on all replicas.
-            if read.base_offset > unread.start.max(self.clean) {
+            if read.base_offset > unread.start.max(self.clean).max(mirrored) {
                 return Err(Stop::Stuck(format!("the record at offset {} cannot be read", unread.start)));
             }
             unread.start = read.end();

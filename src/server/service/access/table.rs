@@ -64,6 +64,7 @@ pub const TABLE: &[Row] = &[
         &[
             "/balsa.v1.Topics/ListTopics",
             "/balsa.v1.Topics/MeasureTopics",
+            "/balsa.internal.Mirrors/ListTargets",
             "/balsa.v1.Cluster/WatchCatalog",
             "/balsa.v1.Consumers/ListGroups",
             "ListGroups",
@@ -120,6 +121,9 @@ pub const TABLE: &[Row] = &[
     row(REST, "describe, read, write or delete subject, depending on the request; a user for lists, which are filtered", &["/balsa.internal.Schemas/CallRegistry", "/subjects", "/schemas", "/contexts"]),
     row(REST, "what the same gRPC call needs; describe-configs topic or group for settings; read topic to preview a reset", &["/console/{call}"]),
     row(REST, "describe group and describe-configs group; read group `GROUP.requeue`; read topic for the dead letters, and write topic for their jobs", &["/balsa.internal.DeadLetters/Requeue"]),
+    row(REST, "describe topic; for a change, write, delete and alter topic", &["/balsa.internal.Mirrors/Copy"]),
+    row(REST, "write, delete and alter topic; also create or alter-configs topic", &["/balsa.internal.Mirrors/SetTarget"]),
+    row(REST, "read group; write, delete and alter topic", &["/balsa.internal.Mirrors/CopyOffsets"]),
     row(REST, "read subject", &["/compatibility"]),
     row(REST, "describe-configs subject; to change them, alter-configs subject", &["/config", "/mode"]),
     row(REST, "a user, and is not served", &["/associations"]),

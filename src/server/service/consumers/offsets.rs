@@ -18,7 +18,7 @@ pub(super) async fn named(
     let offsets = group.offsets().filter_map(|((topic, partition), entry)| {
         let topic = catalog.topic_by_id(*topic)?.name.to_string();
         let offset = Some(entry.offset).filter(|offset| *offset != NO_OFFSET);
-        let (partition, epoch) = (*partition, entry.epoch);
+        let (partition, epoch) = (*partition, if entry.is_copied() { -1 } else { entry.epoch });
         Some(PartitionOffset { topic, partition, offset, epoch, text: entry.text.clone() })
     });
     Ok(offsets.collect())

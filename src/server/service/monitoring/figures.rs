@@ -5,6 +5,7 @@
 
 use super::status::zones;
 use super::Monitoring;
+use crate::service::mirrors::MirrorFigures;
 use crate::service::{KeysSize, NamedFigures, PeerTiming};
 use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
 use balsa_common::level::Level;
@@ -73,6 +74,7 @@ pub struct PartitionFigures {
     pub compaction_stuck: u64,
     /// The age of the oldest transaction that holds back readers of one that is led here.
     pub oldest_transaction_ms: u64,
+    pub mirrors: MirrorFigures,
     /// For each zone, those that have no majority without it. The catalog counts as one.
     pub zone_dependents: Vec<(String, u64)>,
     /// How many more nodes may fail before one of them, or the catalog, has no majority.
@@ -167,6 +169,7 @@ impl Monitoring<'_> {
             zone_dependents: dependents.iter().map(|(zone, all)| (zone.to_string(), all.len() as u64)).collect(),
             tolerated_failures: self.tolerance(reachable).await.node_failures.into(),
             moving: catalog.moving().count() as u64,
+            mirrors: self.service.mirrors().figures(catalog),
             compaction_stuck: self.service.topics().stuck_compactions().len() as u64,
             ..PartitionFigures::default()
         };

@@ -12,6 +12,7 @@ use std::sync::Arc;
 pub struct TopicPlacement {
     pub topic: Arc<Topic>,
     pub policy: CleanupPolicy,
+    pub is_mirrored: bool,
     /// By number.
     pub partitions: Vec<PartitionPlacement>,
 }
@@ -44,7 +45,12 @@ impl Monitoring<'_> {
                 moves_to: partition.plan.wanted.is_some().then(|| partition.nodes()),
             });
             let policy = CleanupPolicy::of(&catalog, topic);
-            TopicPlacement { topic: topic.clone(), policy, partitions: partitions.collect() }
+            TopicPlacement {
+                topic: topic.clone(),
+                policy,
+                is_mirrored: catalog.is_mirrored(topic.id),
+                partitions: partitions.collect(),
+            }
         };
         topics.chain(own.filter(|_| sees_all)).map(placement).collect()
     }

@@ -27,7 +27,7 @@ impl Topics<'_> {
     }
 
     /// Validates settings for a topic with this replication factor, and adds them to a change.
-    pub(super) async fn add_settings(
+    pub(in crate::service) async fn add_settings(
         self,
         configure: &mut ConfigureTopic,
         settings: &[NamedSetting],

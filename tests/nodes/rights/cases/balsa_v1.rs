@@ -6,6 +6,8 @@ use serde_json::{json, Value};
 
 const READ: &[&str] = &["read topic orders"];
 const WRITE: &[&str] = &["write topic orders"];
+const OTHER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA==";
+const MIRROR: &[&str] = &["write topic orders", "delete topic orders", "alter topic orders"];
 const DESCRIBE: &[&str] = &["describe topic orders"];
 const DESCRIBE_CLUSTER: &[&str] = &["describe cluster"];
 const ALTER_CLUSTER: &[&str] = &["alter cluster"];
@@ -37,6 +39,17 @@ fn topics() -> Vec<Case> {
         create.clone().needs(&["create topic passing"]).after(&delete),
         delete.needs(&["delete topic passing"]).before(&create),
         grpc("/balsa.v1.Topics/ListTopics", json!({})).needs(DESCRIBE).lists(TOPIC),
+        grpc("/balsa.internal.Mirrors/ListTargets", json!({})).needs(DESCRIBE).lists(TOPIC),
+        grpc("/balsa.internal.Mirrors/SetTarget", json!({"topic": {"name": TOPIC, "id": OTHER_ID}}))
+            .needs(MIRROR)
+            .or_fails("deleted"),
+        grpc("/balsa.internal.Mirrors/Copy", json!({"topic": TOPIC, "topic_id": OTHER_ID}))
+            .needs(DESCRIBE)
+            .or_fails("deleted"),
+        grpc("/balsa.internal.Mirrors/Copy", json!({"topic": TOPIC, "topic_id": OTHER_ID, "promote": {}}))
+            .needs(MIRROR)
+            .or_fails("deleted"),
+        grpc("/balsa.internal.Mirrors/CopyOffsets", json!({"group": GROUP})).needs(&["read group billing"]),
         grpc("/balsa.v1.Topics/MeasureTopics", json!({})).needs(DESCRIBE).lists(TOPIC),
         grpc("/balsa.v1.Topics/DescribeTopic", json!({"name": TOPIC})).needs(DESCRIBE).shows("replicas"),
         alter(json!({"name": TOPIC, "partitions": 1})).needs(&["alter topic orders"]),

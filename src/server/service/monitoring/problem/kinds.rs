@@ -239,6 +239,17 @@ kinds! {
         text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; restart its \
                producer, or discard its records with `balsa transaction abort`",
     }
+    TopicsMirrored = "topics_mirrored", NOTE => {
+        text: "these topics are mirrored, and read-only: {detail}; see `balsa mirror status`",
+    }
+    MirrorLagging = "mirror_lagging", WARNING.local() => {
+        text: "the mirror of {log} lags by {age}; see `balsa mirror status`",
+        advice: "Check that `balsa mirror run` is running and reaches the source.",
+    }
+    MirrorStopped = "mirror_stopped", WARNING.local() => {
+        text: "the mirror of {log} has stopped: {detail}",
+        advice: "See docs/mirror.md#when-a-mirror-stops.",
+    }
     // A kind that only a newer node knows.
     Other = "other", WARNING.local() => {
         text: "{detail}",

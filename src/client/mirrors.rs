@@ -1,0 +1,52 @@
+//! The calls through which `balsa mirror` writes.
+
+use super::channel::Channel;
+use super::{Client, ClientError, Repeat, STATUS_BYTES_MAX};
+use balsa_common::wire::internal::{self as wire, copy_request::Change, mirrors_client::MirrorsClient, TargetTopic};
+use tonic::{Code, Status};
+
+fn mirrors(channel: Channel) -> MirrorsClient<Channel> {
+    MirrorsClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX)
+}
+
+#[doc(hidden)]
+impl Client {
+    pub async fn mirror_targets(&self) -> Result<Vec<TargetTopic>, ClientError> {
+        let call = |channel, request| async move { mirrors(channel).list_targets(request).await.map_err(explained) };
+        Ok(self.ask(None, wire::ListTargetsRequest {}, call).await?.topics)
+    }
+
+    pub async fn set_mirror_target(
+        &self,
+        topic: TargetTopic,
+        settings: Vec<wire::set_target_request::Setting>,
+    ) -> Result<TargetTopic, ClientError> {
+        let call = |channel, request| async move { mirrors(channel).set_target(request).await };
+        self.call(None, Repeat::Harmless, wire::SetTargetRequest { topic: Some(topic), settings }, call).await
+    }
+
+    /// Without a change, it only returns the partition's state.
+    pub async fn change_copy(
+        &self,
+        topic: &TargetTopic,
+        partition: u32,
+        change: Option<Change>,
+    ) -> Result<wire::CopyState, ClientError> {
+        let request = wire::CopyRequest { topic: topic.name.clone(), topic_id: topic.id.clone(), partition, change };
+        let call = |channel, request| async move { mirrors(channel).copy(request).await };
+        self.call(Some((&topic.name, partition)), Repeat::Harmless, request, call).await
+    }
+
+    /// Returns how many offsets stay because a consumer committed them in this cluster.
+    pub async fn copy_offsets(&self, request: wire::CopyOffsetsRequest) -> Result<u64, ClientError> {
+        let call = |channel, request| async move { mirrors(channel).copy_offsets(request).await };
+        Ok(self.call(None, Repeat::Harmless, request, call).await?.own)
+    }
+}
+
+fn explained(status: Status) -> Status {
+    match status.code() {
+        Code::Unimplemented => Status::failed_precondition("mirrors need Balsa 0.5.0 or later on every node"),
+        _ => status,
+    }
+}

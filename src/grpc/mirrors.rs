@@ -1,0 +1,121 @@
+//! The service that `balsa mirror` writes through.
+
+use super::GrpcService;
+use balsa_common::ids::{Offset, TopicId};
+use balsa_common::wire::internal::{self as wire, copy_request::Change, mirrors_client::MirrorsClient};
+use balsa_server::hop::is_passed_on;
+use balsa_server::rpc::Reply;
+use balsa_server::service::mirrors::{CopiedBatch, CopiedPartition, WantedTopic};
+use balsa_server::service::{Cause, ServiceError, Target};
+use balsa_state::catalog::{MirrorStage, Topic};
+use balsa_state::consumers::OffsetCommit;
+use balsa_state::partition::{LastBatch, MirrorReport, MirrorSource};
+use tonic::{Request, Response};
+
+impl wire::mirrors_server::Mirrors for GrpcService {
+    async fn list_targets(&self, _: Request<wire::ListTargetsRequest>) -> Reply<wire::ListTargetsResponse> {
+        let topics = self.service.mirrors().topics().await?;
+        let topics = topics.iter().map(|(topic, stage)| topic_to_wire(topic, *stage)).collect();
+        Ok(Response::new(wire::ListTargetsResponse { topics }))
+    }
+
+    async fn set_target(&self, request: Request<wire::SetTargetRequest>) -> Reply<wire::TargetTopic> {
+        let wire::SetTargetRequest { topic, settings } = request.into_inner();
+        let wire::TargetTopic { name, id, partitions, stage, replication } = topic.unwrap_or_default();
+        let stage = MirrorStage::ALL.into_iter().find(|known| *known as i32 == stage).unwrap_or(MirrorStage::Copying);
+        let wanted = WantedTopic {
+            name,
+            id: (!id.is_empty()).then(|| topic_id(&id)).transpose()?,
+            partitions,
+            replication: (replication > 0).then_some(replication),
+            stage,
+            settings: settings.into_iter().map(|setting| (setting.name, setting.value)).collect(),
+        };
+        Ok(Response::new(topic_to_wire(&*self.service.mirrors().set_topic(wanted).await?, Some(stage))))
+    }
+
+    async fn copy(&self, request: Request<wire::CopyRequest>) -> Reply<wire::CopyState> {
+        let (is_forwarded, asked) = (is_passed_on(&request), request.into_inner());
+        if asked.change.is_some() {
+            self.service.mirrors().permit(&asked.topic)?;
+        }
+        let target = self.service.mirrors().target(&asked.topic, topic_id(&asked.topic_id)?, asked.partition).await?;
+        if let Some(leader) = self.service.leads_elsewhere(&asked.topic, asked.partition).filter(|_| !is_forwarded) {
+            let call = |channel, asked| async move { MirrorsClient::new(channel).copy(asked).await };
+            return self.service.hop(leader).call(asked, call).await?;
+        }
+        Ok(Response::new(state_to_wire(self.change_copy(&target, asked.change).await?)))
+    }
+
+    async fn copy_offsets(&self, request: Request<wire::CopyOffsetsRequest>) -> Reply<wire::CopyOffsetsResponse> {
+        let (asked, mut offsets) = (request.into_inner(), Vec::new());
+        for one in asked.offsets {
+            let (topic, offset, text) = (topic_id(&one.topic_id)?, Offset(one.offset), one.metadata.into());
+            offsets.push(OffsetCommit { topic, partition: one.partition, offset, epoch: -1, text });
+        }
+        let own = self.service.mirrors().copy_offsets(&asked.group, asked.is_final, offsets).await?;
+        Ok(Response::new(wire::CopyOffsetsResponse { own }))
+    }
+}
+
+impl GrpcService {
+    async fn change_copy(&self, target: &Target, change: Option<Change>) -> Result<CopiedPartition, ServiceError> {
+        let mirrors = self.service.mirrors();
+        match change {
+            None => mirrors.describe(target).await,
+            Some(Change::Promote(_)) => mirrors.promote(target).await,
+            Some(Change::Begin(begin)) => {
+                let source =
+                    MirrorSource { cluster: begin.source_cluster.into(), topic: topic_id(&begin.source_topic)?.0 };
+                mirrors.begin(target, source, Offset(begin.source_start)).await
+            }
+            Some(Change::Stop(stop)) => {
+                let (end, problem) = (Offset(stop.expected_end), stop.problem.into());
+                let report = MirrorReport { end, problem, has_diverged: stop.has_diverged, ..MirrorReport::default() };
+                mirrors.append(target, Vec::new(), Offset::ZERO, report).await
+            }
+            Some(Change::Append(append)) => {
+                let (end, source_end) = (Offset(append.expected_end), Offset(append.source_end));
+                let report = MirrorReport { end, source_end, lag_ms: append.lag_ms, ..MirrorReport::default() };
+                let batches =
+                    append.batches.into_iter().map(|wire::CopiedBatch { batch, end, epoch, timestamp, skips }| {
+                        CopiedBatch { batch, end: Offset(end), last: LastBatch { epoch, timestamp }, skips }
+                    });
+                mirrors.append(target, batches.collect(), Offset(append.source_start), report).await
+            }
+        }
+    }
+}
+
+fn topic_id(bytes: &[u8]) -> Result<TopicId, ServiceError> {
+    bytes.try_into().map(TopicId).map_err(|_| Cause::Invalid("a topic id has 16 bytes".into()).into())
+}
+
+fn topic_to_wire(topic: &Topic, stage: Option<MirrorStage>) -> wire::TargetTopic {
+    wire::TargetTopic {
+        name: topic.name.to_string(),
+        id: topic.id.0.to_vec().into(),
+        partitions: topic.groups.len() as u32,
+        stage: stage.map_or(0, |stage| stage as i32),
+        replication: topic.replication,
+    }
+}
+
+fn state_to_wire(CopiedPartition { start, tail, mirror, lag_ms }: CopiedPartition) -> wire::CopyState {
+    let Some(mirror) = mirror else { return wire::CopyState { start: start.0, end: tail.0, ..Default::default() } };
+    wire::CopyState {
+        phase: mirror.phase as i32,
+        start: start.0,
+        end: mirror.end.0,
+        source_cluster: mirror.source.cluster.to_string(),
+        source_topic: mirror.source.topic.to_vec().into(),
+        last_epoch: mirror.last.epoch,
+        last_timestamp: mirror.last.timestamp,
+        source_end: mirror.source_end.0,
+        lag_ms,
+        missed_from: mirror.missed.start.0,
+        missed_to: mirror.missed.end.0,
+        missed_offsets: mirror.missed_offsets,
+        problem: mirror.problem.to_string(),
+    }
+}

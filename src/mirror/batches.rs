@@ -1,0 +1,110 @@
+//! Turns a fetch response into the batches to append. Pure.
+//!
+//! Markers, aborted batches and empty ones are dropped. If the response ends with those, one *filler* takes their place. The
+//! target's end is therefore always the offset of the next fetch.
+
+use crate::Result;
+use balsa_batch::{self as batch, BatchHeader};
+use balsa_common::ids::Offset;
+use balsa_common::wire::internal::{CopiedBatch, CopyState};
+use balsa_kafka::messages::FetchedPartition;
+use bytes::{Buf, Bytes};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+const LENGTH: Range<usize> = 8..12;
+const MAGIC_AT: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Converted {
+    pub batches: Vec<CopiedBatch>,
+    /// Of the first batch in the response, with its offsets.
+    first: Option<(BatchHeader, Range<u64>)>,
+    /// Compaction has removed some of these offsets from the source.
+    pub has_gaps: bool,
+}
+
+pub(crate) fn filler(end: u64) -> CopiedBatch {
+    CopiedBatch { batch: Bytes::new(), end, epoch: -1, timestamp: -1, skips: false }
+}
+
+/// Takes the records from offset `from` on. Fails only if the very next batch cannot be copied.
+pub(crate) fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted, String> {
+    let mut aborts = Vec::from_iter(fetched.aborted_transactions.iter().flatten());
+    aborts.sort_by_key(|abort| Reverse(abort.first_offset));
+    let (mut converted, mut aborting) = (Converted::default(), BTreeSet::new());
+    let mut rest = fetched.records.0.first().cloned().unwrap_or_default();
+    while let Some(stored) = take_batch(&mut rest) {
+        let next = converted.batches.last().map_or(from, |last| last.end);
+        let added = checked(&stored).and_then(|(header, offsets)| {
+            while let Some(abort) = aborts.pop_if(|abort| abort.first_offset < offsets.end as i64) {
+                aborting.insert(abort.producer_id);
+            }
+            if batch::is_marker(&stored) {
+                aborting.remove(&header.producer_id);
+            }
+            let is_aborted = batch::is_transactional(&stored) && aborting.contains(&header.producer_id);
+            converted.first.get_or_insert((header, offsets.clone()));
+            if offsets.end <= next || header.base_offset >= fetched.last_stable_offset {
+                return Ok(());
+            }
+            let parts = match is_aborted || batch::is_marker(&stored) {
+                true => Vec::new(),
+                false => batch::for_mirror(header, &stored, Offset(next)).map_err(|error| error.to_string())?,
+            };
+            converted.has_gaps |= offsets.start > next || batch::has_gaps(&stored);
+            converted.add(parts, &header, offsets.end);
+            Ok(())
+        });
+        match added {
+            Err(why) if next == from => return Err(format!("cannot copy offset {next}: {why}")),
+            Err(_) => break,
+            Ok(()) => {}
+        }
+    }
+    Ok(converted)
+}
+
+/// Kafka may cut the last batch of a response short.
+fn take_batch(rest: &mut Bytes) -> Option<Bytes> {
+    let len = LENGTH.end + rest.get(LENGTH)?.get_u32() as usize;
+    (len <= rest.len()).then(|| rest.split_to(len))
+}
+
+fn checked(stored: &[u8]) -> Result<(BatchHeader, Range<u64>), String> {
+    if stored.get(MAGIC_AT).is_some_and(|magic| *magic != 2) {
+        return Err("it has a message format from before Kafka 0.11".into());
+    }
+    let header = batch::checked_header(stored).map_err(|error| error.to_string())?;
+    let offsets = batch::offsets_of(stored).ok_or("its offsets are negative")?;
+    Ok((header, offsets.start.0..offsets.end.0))
+}
+
+impl Converted {
+    fn add(&mut self, parts: Vec<Bytes>, header: &BatchHeader, end: u64) {
+        self.batches.pop_if(|last| last.batch.is_empty());
+        for batch in parts {
+            let end = batch::offsets_of(&batch).map_or(end, |offsets| offsets.end.0);
+            self.batches.push(CopiedBatch { batch, epoch: header.leader_epoch, ..filler(end) });
+        }
+        let last = self.batches.pop_if(|last| last.end == end).unwrap_or_else(|| filler(end));
+        let timestamp = if header.records_count > 0 { header.max_timestamp } else { -1 };
+        self.batches.push(CopiedBatch { epoch: header.leader_epoch, timestamp, ..last });
+    }
+
+    /// For a fetch of the last copied offset: whether the source still has the same batch there. `None` if it sent nothing.
+    ///
+    /// Leader epochs alone cannot tell: a broker that is restored from a copy of its disk uses them again.
+    pub fn continues(&self, state: &CopyState, compacts: bool) -> Option<bool> {
+        let (header, offsets) = self.first.as_ref()?;
+        Some(match header.max_timestamp {
+            _ if header.records_count == 0 || offsets.start >= state.end => true,
+            _ if offsets.end != state.end => false,
+            newest => newest == state.last_timestamp || (compacts && newest < state.last_timestamp),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

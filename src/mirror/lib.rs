@@ -1,0 +1,34 @@
+//! `balsa mirror`: copies topics from anything that speaks Kafka's protocol, and keeps every offset.
+//!
+//! The mirror has no state of its own. Each partition of the target knows its source and where the copy ends.
+//!
+//! - `command`: the command line.
+//! - `source`: a Kafka client for what a mirror needs, and its `client.properties`.
+//! - `plan`, `settings`: what is to be copied, and what cannot be.
+//! - `supervisor`: follows the source's topics, and checks each partition before it is copied.
+//! - `fetcher`, `batches`: copy records.
+//! - `offsets`, `schemas`, `acls`: copy the rest.
+//! - `run`, `promote`, `status`, `verify`: one command each.
+
+#[macro_use(eprintln)]
+extern crate balsa_pipe;
+
+mod acls;
+mod batches;
+mod command;
+mod fetcher;
+mod offsets;
+mod plan;
+mod promote;
+mod run;
+mod schemas;
+mod settings;
+mod source;
+mod status;
+mod supervisor;
+pub mod target;
+mod verify;
+
+pub use command::{run, MirrorArgs};
+
+type Result<T, E = balsa_pipe::exit::Failure> = std::result::Result<T, E>;

@@ -1,0 +1,248 @@
+//! `balsa mirror run`: the dry run, the continuous copy, and the copy up to the present.
+
+use crate::offsets::Ends;
+use crate::plan::{Action, TopicPlan};
+use crate::source::{Bound, SourcePartition};
+use crate::supervisor::Mirror;
+use crate::Result;
+use balsa_common::access::Right;
+use balsa_common::backoff::Backoff;
+use balsa_common::telemetry::listed_up_to;
+use balsa_pipe::exit::Failure;
+use balsa_pipe::output::{self, bytes_text, counted, grouped, Table};
+use balsa_pipe::signals::unless_stopped;
+use balsa_pipe::Common;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+const NOT_COPIED: &str = "passwords, transactional ids, share groups, keys and fencing tokens are not copied";
+/// How long a command that should end waits without any progress.
+const PATIENCE: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+/// Between two copies of schemas and ACLs.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Every so many of those copy the compatibility levels too, which takes a request for each subject.
+const THOROUGH_EVERY: u64 = 30;
+/// Between two lines of progress, if standard error is no terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Repeats a step while a side is unavailable.
+pub(crate) async fn retried<T>(mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let (began, mut backoff) = (Instant::now(), Backoff::BACKGROUND);
+    loop {
+        match step().await {
+            Err(failure) if failure.is_transient() && began.elapsed() < PATIENCE => backoff.wait().await,
+            result => return result,
+        }
+    }
+}
+
+/// The partitions that are to be copied. Fails if a topic cannot be.
+pub(crate) fn partitions_of(plans: &[TopicPlan]) -> Result<Vec<SourcePartition>> {
+    let mut partitions = Vec::new();
+    for TopicPlan { source, action, .. } in plans {
+        match action {
+            Action::Copy => partitions.extend_from_slice(&source.partitions),
+            Action::Promoted => {}
+            Action::Retry(why) => return Err(Failure::unavailable(why).about(&source.name)),
+            Action::Refuse(why) | Action::Stop(why) => return Err(Failure::precondition(why).about(&source.name)),
+        }
+    }
+    Ok(partitions)
+}
+
+impl Mirror {
+    /// Fails if no topic matches, and reports the settings that will not be copied.
+    pub async fn first_plan(&self) -> Result<Vec<TopicPlan>> {
+        let plans = self.plan().await?;
+        if plans.is_empty() {
+            let none = format!("no topic of the source matches '{}'", self.args.source.topics.text);
+            return Err(
+                Failure::not_found(none).advised("--topics is a regular expression, such as 'orders|payments.*'")
+            );
+        }
+        for plan in plans.iter().filter(|plan| matches!(plan.action, Action::Copy)) {
+            plan.settings.refused.iter().for_each(|why| self.warn(&format!("{}: {why}", plan.source.name)));
+        }
+        Ok(plans)
+    }
+
+    pub async fn dry_run(&self, common: &Common) -> Result<()> {
+        let (plans, groups) =
+            (self.first_plan().await?, retried(async || self.source.groups(&self.args.groups, false).await).await?);
+        let (mut table, mut lines) = (Table::new(&["TOPIC", "PARTITIONS", "OFFSETS", "GROUPS", "ACTION"]), Vec::new());
+        for TopicPlan { source, target, settings, action } in &plans {
+            let sum =
+                async |bound| self.source.bounds(&source.partitions, bound).await.map(|all| all.iter().sum::<u64>());
+            let offsets = sum(Bound::End).await?.saturating_sub(sum(Bound::Start).await?);
+            let readers = groups.iter().filter(|group| group.offsets.iter().any(|(topic, _)| *topic == source.name));
+            let readers = Vec::from_iter(readers.map(|group| &group.name));
+            let (action, problem) = match action {
+                Action::Copy => (if target.is_some() { "continue" } else { "create" }, None),
+                Action::Promoted => ("none", Some("it is promoted")),
+                Action::Refuse(why) | Action::Stop(why) | Action::Retry(why) => ("none", Some(why.as_str())),
+            };
+            let text = problem.map_or(action.into(), |why| format!("{action}: {why}"));
+            let names = if readers.is_empty() { "-".into() } else { listed_up_to(3, readers.iter()) };
+            table.row(&[&source.name, &source.partitions.len(), &offsets, &names, &text]);
+            lines.push(json!({
+                "topic": source.name, "partitions": source.partitions.len(), "offsets": offsets, "groups": readers,
+                "action": action, "problem": problem, "settings_not_copied": settings.refused,
+            }));
+        }
+        common.print_list(lines, &table)?;
+        if let Some(schemas) = &self.schemas {
+            self.say(&format!("would copy {}", counted(schemas.check().await? as u64, "schema version")));
+        }
+        if self.args.acls {
+            self.say(&format!("would copy {}", counted(self.source_acls().await?.len() as u64, "ACL")));
+        }
+        self.say_what_is_left_out();
+        partitions_of(&plans).map(drop)
+    }
+
+    fn say_what_is_left_out(&self) {
+        let schemas = if self.schemas.is_some() { "" } else { "; schemas need --from-registry" };
+        self.say(&format!("{NOT_COPIED}{schemas}{}", if self.args.acls { "" } else { "; ACLs need --acls" }));
+    }
+
+    pub async fn run(&self, once: bool) -> Result<()> {
+        let (plans, mut acls) = (self.first_plan().await?, BTreeSet::new());
+        if plans.iter().any(|plan| matches!(plan.action, Action::Copy | Action::Retry(_))) {
+            self.say_what_is_left_out();
+            // Records should continue after a restart, even if the registry is down.
+            match self.copy_the_rest(&mut acls, true).await {
+                Err(failure) if failure.is_transient() && !once => self.warn(failure.message()),
+                copied => copied?,
+            }
+        }
+        let work = async {
+            if once {
+                return self.copy_until(self.copy_to_the_present()).await;
+            }
+            self.copy_until(async {
+                tokio::select! {
+                    () = self.follow_offsets() => Ok(()),
+                    failure = self.follow_the_rest(acls) => Err(failure),
+                }
+            })
+            .await
+        };
+        let ended = unless_stopped(work).await;
+        output::clear(&mut self.shown.borrow_mut());
+        match ended.transpose()? {
+            None if once => return Err(Failure::failed("the copy was interrupted; repeat the command to resume")),
+            None => {}
+            Some(None) => self.say("all topics are promoted"),
+            Some(Some(())) => self.say("the copy has caught up, with its committed offsets"),
+        }
+        Ok(())
+    }
+
+    /// Copies records while `work` runs. `None` if all topics are promoted first.
+    pub async fn copy_until<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+        let ended = tokio::select! {
+            ended = self.copy_records() => ended.map(|()| None),
+            done = work => done.map(Some),
+            () = self.show_progress() => Ok(None),
+        };
+        output::clear(&mut self.shown.borrow_mut());
+        ended
+    }
+
+    async fn copy_to_the_present(&self) -> Result<()> {
+        let groups = async || self.source.groups(&self.args.groups, false).await;
+        let (partitions, goals) = retried(async || {
+            let partitions = partitions_of(&self.plan().await?)?;
+            self.source.bounds(&partitions, Bound::Stable).await.map(|goals| (partitions, goals))
+        })
+        .await?;
+        let ends = self.reach(&partitions, &goals).await?;
+        retried(async || self.copy_offsets(&groups().await?, &ends, false).await).await
+    }
+
+    /// Waits until each copy ends at its goal or later.
+    pub async fn reach(&self, partitions: &[SourcePartition], goals: &[u64]) -> Result<Ends> {
+        let (mut reached, mut advanced) = (Ends::new(), Instant::now());
+        loop {
+            let (before, mut ends) = (reached.clone(), self.verified_ends());
+            reached.append(&mut ends);
+            let end_in = |ends: &Ends, partition: &SourcePartition| ends.get(&partition.key()).map(|(_, end)| *end);
+            let behind = partitions.iter().zip(goals).filter(|(it, goal)| end_in(&reached, it) < Some(**goal));
+            let behind = Vec::from_iter(behind.map(|(partition, _)| partition));
+            let Some(first) = behind.first() else { return Ok(reached) };
+            if behind.iter().any(|it| end_in(&before, it) != end_in(&reached, it))
+                || self.next_fetch.get() > Instant::now()
+            {
+                advanced = Instant::now();
+            }
+            if behind.iter().all(|it| self.stopped.borrow().contains_key(&it.key())) {
+                return Err(Failure::precondition(format!(
+                    "{first} has stopped: {}",
+                    self.stopped.borrow()[&first.key()]
+                )));
+            }
+            if advanced.elapsed() > PATIENCE {
+                return Err(Failure::failed(format!("the copy of {first} makes no progress; see the warnings above")));
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Schemas and ACLs.
+    pub async fn copy_the_rest(&self, acls: &mut BTreeSet<Right>, is_thorough: bool) -> Result<()> {
+        if let Some(schemas) = &self.schemas {
+            if is_thorough {
+                schemas.forget_versions();
+            }
+            schemas.copy_since(Instant::now()).await?;
+            schemas.refusals().iter().for_each(|why| self.warn(why));
+            if is_thorough {
+                schemas.copy_levels().await?;
+            }
+        }
+        self.copy_acls(acls).await
+    }
+
+    async fn follow_the_rest(&self, mut acls: BTreeSet<Right>) -> Failure {
+        let mut round = 0;
+        loop {
+            sleep(INTERVAL).await;
+            round += 1;
+            // The mirror may have been frozen while its topics were promoted, or the source replaced.
+            if !self.plan().await.is_ok_and(|plans| plans.iter().any(|plan| matches!(plan.action, Action::Copy))) {
+                continue;
+            }
+            match self.copy_the_rest(&mut acls, round % THOROUGH_EVERY == 0).await {
+                Err(failure) if failure.is_precondition() => return failure,
+                Err(failure) => self.warn(failure.message()),
+                Ok(()) => {}
+            }
+        }
+    }
+
+    async fn show_progress(&self) {
+        let interval = if output::stderr_is_terminal() { Duration::from_secs(1) } else { LOG_INTERVAL };
+        loop {
+            let before = self.fetched_bytes.get();
+            sleep(interval).await;
+            let (bytes, states) =
+                (self.fetched_bytes.get(), Vec::from_iter(self.active.borrow().values().map(|it| it.state())));
+            let text = format!(
+                "{}: {} read, {}/s, {} offsets to go",
+                counted(states.len() as u64, "partition"),
+                bytes_text(bytes),
+                bytes_text((bytes - before) / interval.as_secs()),
+                grouped(states.iter().map(|state| state.source_end.saturating_sub(state.end)).sum()),
+            );
+            match output::stderr_is_terminal() {
+                true => output::show(&mut self.shown.borrow_mut(), || text),
+                false if bytes > before => self.say(&text),
+                false => {}
+            }
+        }
+    }
+}

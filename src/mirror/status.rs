@@ -1,0 +1,136 @@
+//! `balsa mirror status` and `reset`, which need only the target.
+
+use crate::command::Pattern;
+use crate::target::{self, TOPICS_AT_ONCE};
+use crate::Result;
+use balsa_client::Client;
+use balsa_common::moment::duration_text;
+use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, CopyState, TargetTopic};
+use balsa_pipe::exit::Failure;
+use balsa_pipe::output::{counted, Table};
+use balsa_pipe::Common;
+use futures::{stream, StreamExt, TryStreamExt};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// A topic has the first state that one of its partitions has.
+const STATES: [&str; 6] = ["diverged", "stopped", "promoting", "starting", "copying", "promoted"];
+
+pub(crate) struct Described {
+    pub topic: TargetTopic,
+    pub states: Vec<CopyState>,
+}
+
+async fn mirrored(client: &Client, pattern: &Pattern) -> Result<Vec<TargetTopic>> {
+    let mut topics = client.mirror_targets().await?;
+    topics.retain(|topic| topic.stage() != Stage::Local && pattern.matches(&topic.name));
+    Ok(topics)
+}
+
+/// The matching topics that are or were mirrored; at least one.
+pub(crate) async fn require_mirrored(client: &Client, pattern: &Pattern) -> Result<Vec<TargetTopic>> {
+    let none = || {
+        Failure::not_found(format!("no mirrored topic matches '{}'", pattern.text))
+            .advised("`balsa mirror status` lists them")
+    };
+    Some(mirrored(client, pattern).await?).filter(|topics| !topics.is_empty()).ok_or_else(none)
+}
+
+async fn describe(client: &Client, topics: Vec<TargetTopic>) -> Result<Vec<Described>> {
+    let described =
+        topics.into_iter().map(async |topic| Ok(Described { states: target::states(client, &topic).await?, topic }));
+    stream::iter(described).buffered(TOPICS_AT_ONCE).try_collect().await
+}
+
+pub(crate) async fn show(common: &Common, client: &Client, pattern: &Pattern, by_partition: bool) -> Result<()> {
+    let topics = describe(client, mirrored(client, pattern).await?).await?;
+    if topics.is_empty() {
+        eprintln!("no mirrored topics; `balsa mirror run` creates them");
+        return Ok(());
+    }
+    print(common, &topics, by_partition)
+}
+
+fn state_name(topic: &TargetTopic, state: &CopyState) -> &'static str {
+    match (state.phase(), topic.stage()) {
+        (Phase::Promoted | Phase::NotBegun, Stage::Promoted) => "promoted",
+        (Phase::Promoted, _) | (_, Stage::Promoting | Stage::Promoted) => "promoting",
+        (Phase::Diverged, _) => "diverged",
+        (Phase::NotBegun, _) if state.end == 0 => "starting",
+        (Phase::Copying, _) if state.problem.is_empty() => "copying",
+        _ => "stopped",
+    }
+}
+
+pub(crate) fn missed_text(state: &CopyState) -> String {
+    let (count, from, last) =
+        (counted(state.missed_offsets, "offset"), state.missed_from, state.missed_to.saturating_sub(1));
+    format!("the source deleted {count} before the mirror came to them, most recently {from} to {last}")
+}
+
+fn lag_text(ms: Option<u64>) -> String {
+    let Some(ms) = ms else { return "-".into() };
+    let unit = [3_600_000, 60_000].into_iter().find(|unit| ms >= 3 * unit).unwrap_or(1_000);
+    duration_text(ms.max(1).next_multiple_of(unit))
+}
+
+/// JSON always has a line for each partition.
+pub(crate) fn print(common: &Common, topics: &[Described], by_partition: bool) -> Result<()> {
+    let mut partitions = Table::new(&["TOPIC", "PARTITION", "STATE", "START", "END-OFFSET", "LAG", "LAG-TIME"]);
+    let mut summary = Table::new(&["TOPIC", "PARTITIONS", "STATE", "LAG", "LAG-TIME"]);
+    let (mut lines, mut notes) = (Vec::new(), Vec::new());
+    let lag = |state: &CopyState| state.source_end.saturating_sub(state.end);
+    let lag_ms = |state: &CopyState| (!state.source_cluster.is_empty()).then_some(state.lag_ms);
+    for Described { topic, states } in topics {
+        let mut problems = BTreeSet::new();
+        for (number, state) in states.iter().enumerate() {
+            let (name, problem) = (state_name(topic, state), Some(&state.problem).filter(|it| !it.is_empty()));
+            partitions.row(&[
+                &topic.name,
+                &number,
+                &name,
+                &state.start,
+                &state.end,
+                &lag(state),
+                &lag_text(lag_ms(state)),
+            ]);
+            lines.push(json!({
+                "topic": topic.name, "partition": number, "state": name, "start": state.start, "end": state.end,
+                "lag": lag(state), "lag_ms": lag_ms(state), "source_cluster": state.source_cluster, "problem": problem,
+                "missed_offsets": state.missed_offsets,
+                "last_missed": (state.missed_offsets > 0).then_some([state.missed_from, state.missed_to]),
+            }));
+            let missed = (state.missed_offsets > 0).then(|| missed_text(state));
+            let texts = problem.filter(|it| problems.insert(*it)).cloned().into_iter().chain(missed);
+            notes.extend(texts.map(|text| format!("{}/{number}: {text}", topic.name)));
+        }
+        let name =
+            STATES.into_iter().find(|name| states.iter().any(|it| state_name(topic, it) == *name)).unwrap_or_default();
+        let oldest = lag_text(states.iter().filter_map(lag_ms).max());
+        summary.row(&[&topic.name, &states.len(), &name, &states.iter().map(lag).sum::<u64>(), &oldest]);
+    }
+    common.print_list(lines, if by_partition { &partitions } else { &summary })?;
+    notes.iter().for_each(|note| eprintln!("{note}"));
+    Ok(())
+}
+
+pub(crate) async fn reset(common: &Common, client: &Client, pattern: &Pattern, force: bool) -> Result<()> {
+    let topics = describe(client, require_mirrored(client, pattern).await?).await?;
+    let is_local =
+        |state: &CopyState| state.phase() == Phase::Promoted || (state.phase() == Phase::NotBegun && state.end > 0);
+    if let Some(own) = topics.iter().find(|it| it.topic.stage() != Stage::Copying || it.states.iter().any(is_local)) {
+        let why = format!("{} is promoted, or has records of its own; nothing was deleted", own.topic.name);
+        return Err(Failure::precondition(why).advised("`balsa topic delete` deletes any topic"));
+    }
+    if !force {
+        print(common, &topics, false)?;
+        return Err(Failure::precondition(
+            "these copies may have records that the source has lost; add --force to delete them",
+        ));
+    }
+    for Described { topic, .. } in topics {
+        client.delete_topic(&topic.name).await?;
+        common.print(json!({"topic": topic.name}), &format!("deleted the copy of {}", topic.name))?;
+    }
+    Ok(())
+}

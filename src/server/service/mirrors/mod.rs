@@ -1,0 +1,153 @@
+//! The target's side of a mirror: topics and committed offsets here, records in `partitions`, and their lag in `progress`.
+//!
+//! [`Mirrors`] owns the progress that leaders have not stored, and proposes to partitions and `:consumers`. It calls these
+//! capabilities: `access`, `appends`, `reads`, `topics`.
+
+mod partitions;
+mod progress;
+
+pub use partitions::{CopiedBatch, CopiedPartition};
+pub use progress::MirrorFigures;
+pub(super) use progress::MirrorsState;
+
+use super::consumers::{check_name, GroupError};
+use super::error::at_most;
+use super::{Cause, Service, ServiceError};
+use crate::router::Router;
+use balsa_client::NewTopic;
+use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::TopicId;
+use balsa_common::limits::{COMMAND_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use balsa_common::results::{MirrorRejection, Rejection};
+use balsa_state::catalog::{
+    Catalog, ConfigureTopic, MirrorStage, Topic, TopicKind, TopicSettings, MIRROR_SETTING, REPLICATION_DEFAULT,
+};
+use balsa_state::consumers::{ConsumersCommand, OffsetCommit};
+use balsa_state::partition::LEVEL_OF_MIRRORS;
+use balsa_state::proposal::Proposal;
+use std::sync::Arc;
+
+const TOO_OLD: &str = "mirrors are not available until all nodes run 0.5.0 or later (feature level 5)";
+
+#[derive(Clone, Copy)]
+pub struct Mirrors<'a> {
+    service: &'a Service,
+    router: &'a Router,
+    state: &'a MirrorsState,
+}
+
+/// What a mirrored topic should be like.
+pub struct WantedTopic {
+    pub name: String,
+    /// `None` creates it.
+    pub id: Option<TopicId>,
+    pub partitions: u32,
+    pub replication: Option<u32>,
+    pub stage: MirrorStage,
+    pub settings: Vec<(String, Option<String>)>,
+}
+
+impl Service {
+    #[must_use]
+    pub fn mirrors(&self) -> Mirrors<'_> {
+        Mirrors { service: self, router: self.router(), state: &self.shared.mirrors }
+    }
+}
+
+impl Mirrors<'_> {
+    /// The topics that the caller may describe.
+    ///
+    /// # Errors
+    /// Without a majority, or below feature level 5.
+    pub async fn topics(self) -> Result<Vec<(Arc<Topic>, Option<MirrorStage>)>, ServiceError> {
+        let (catalog, access) = (self.catalog().await?, self.service.access());
+        let visible = catalog.topics().filter(|topic| access.may(Operation::Describe, Kind::Topic, &topic.name));
+        Ok(visible.map(|topic| (topic.clone(), catalog.mirror_stage(topic.id))).collect())
+    }
+
+    /// Creates or changes a mirrored topic.
+    ///
+    /// # Errors
+    /// If it has reached a later stage or was created again, or as for other changes of topics.
+    pub async fn set_topic(self, wanted: WantedTopic) -> Result<Arc<Topic>, ServiceError> {
+        let WantedTopic { name, id, partitions, replication, stage, settings } = wanted;
+        self.permit(&name)?;
+        let (catalog, topics) = (self.catalog().await?, self.service.topics());
+        let mut configure = ConfigureTopic { name: name.as_str().into(), ..ConfigureTopic::default() };
+        let present = id.map(|id| topic_with(&catalog, &name, id)).transpose()?;
+        let replicas = present.map(|topic| topic.replication).or(replication).unwrap_or(REPLICATION_DEFAULT);
+        topics.add_settings(&mut configure, &settings, replicas).await?;
+        match id.and_then(|id| catalog.mirror_stage(id)) {
+            Some(reached) if reached > stage => return Err(refused(&name, MirrorRejection::Promoted)),
+            // Writing it again could undo a concurrent promotion.
+            Some(reached) if reached == stage => {}
+            _ => drop(configure.kept.insert(MIRROR_SETTING.into(), Some(stage.name().into()))),
+        }
+        if let Some(present) = present {
+            topics.configure_topic(configure).await?;
+            if partitions as usize > present.groups.len() {
+                topics.alter_topic(&name, Some(partitions), None).await?;
+            }
+        } else {
+            let new =
+                NewTopic { partitions: Some(partitions), replication, batch_bytes_max: configure.batch_bytes_max };
+            topics
+                .create_configured_topic(&name, &new, TopicSettings::default().with(configure.change), configure.kept)
+                .await?;
+        }
+        Ok(self.router.catalog().topic(&name).cloned().ok_or(Cause::UnknownTopic(name))?)
+    }
+
+    /// Stores a group's offsets from the source, except in promoted topics. Returns how many stay because a consumer
+    /// committed them here.
+    ///
+    /// # Errors
+    /// If the name belongs to a share group, or as for an offset commit.
+    pub async fn copy_offsets(self, group: &str, is_final: bool, all: Vec<OffsetCommit>) -> Result<u64, ServiceError> {
+        self.service.access().permit(Operation::Read, Kind::Group, group)?;
+        check_name(group)?;
+        let (what, mut offsets) = (format!("consumer group {group:?}"), Vec::new());
+        let raft_group = self.service.ensure_internal(TopicKind::Consumers, "the consumer offsets log").await?.group;
+        let (catalog, stage) =
+            (self.catalog().await?, if is_final { MirrorStage::Promoting } else { MirrorStage::Copying });
+        for offset in all {
+            let Some(topic) = catalog.topic_by_id(offset.topic) else { continue };
+            self.permit(&topic.name)?;
+            at_most("the metadata of a committed offset in bytes", offset.text.len(), OFFSET_METADATA_BYTES_MAX)?;
+            if catalog.mirror_stage(topic.id) == Some(stage) && (offset.partition as usize) < topic.groups.len() {
+                offsets.push(offset);
+            }
+        }
+        if offsets.is_empty() {
+            return Ok(0);
+        }
+        let command = ConsumersCommand::CopyOffsets { group: group.into(), is_final, offsets }.encode();
+        at_most("the size of the offsets in bytes", command.len(), COMMAND_BYTES_MAX)?;
+        match self.service.replicate(&what, raft_group, Proposal { command, read: |own, _, _| Some(own) }).await {
+            Err(Cause::Rejected { rejection: Rejection::Exists, .. }) => Err(GroupError::NotFound.into()),
+            agreed => Ok(agreed?.reply),
+        }
+    }
+
+    /// A mirror appends, trims, and makes a topic read-only.
+    ///
+    /// # Errors
+    /// If the caller may not do all of that.
+    pub fn permit(self, topic: &str) -> Result<(), ServiceError> {
+        let needed = [Operation::Write, Operation::Delete, Operation::Alter];
+        needed.into_iter().try_for_each(|operation| self.service.access().permit(operation, Kind::Topic, topic))
+    }
+
+    async fn catalog(self) -> Result<Arc<Catalog>, Cause> {
+        self.service.catalog_supporting(LEVEL_OF_MIRRORS, TOO_OLD).await
+    }
+}
+
+fn topic_with<'a>(catalog: &'a Catalog, name: &str, id: TopicId) -> Result<&'a Arc<Topic>, Cause> {
+    let deleted = || Cause::Invalid(format!("the copy of topic {name:?} was deleted"));
+    catalog.topic(name).filter(|topic| topic.id == id).ok_or_else(deleted)
+}
+
+fn refused(what: &str, why: MirrorRejection) -> ServiceError {
+    Cause::Rejected { what: what.into(), rejection: why.into() }.into()
+}

@@ -1,0 +1,71 @@
+//! A mirror stops instead of mixing two histories, and never hides a loss.
+
+use super::*;
+use crate::recovery::found_and_start;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_that_is_truncated_created_again_or_restored_stops_the_mirror() {
+    let mut pair = Pair::start("stops", 1).await;
+    let [image, backups] = ["image", "backups"].map(|name| pair.target.scratch.0.join(name));
+    done(&pair.source, "topic create t");
+    append(&pair.source, 0..10);
+    // An older image of the disk has the same ids, and uses the same leader epochs again.
+    let dir = pair.source.nodes[0].dir.clone();
+    for (from, to, numbers) in [(&dir, &image, 10..20), (&image, &dir, 100..130)] {
+        pair.source.nodes[0].stop();
+        let _ = std::fs::remove_dir_all(to);
+        assert!(Command::new("cp").arg("-r").args([from, to]).status().unwrap().success());
+        pair.source.nodes[0].start();
+        pair.source.wait_until_up().await;
+        append(&pair.source, numbers);
+        pair.mirror("run --once", if *to == image { 0 } else { 4 }, &[]);
+    }
+    assert!(pair.status()["state"] == "diverged" && pair.status()["end"] == 20);
+    expect(&run(&pair.target, "status --check"), 8, &["truncated"]);
+    pair.mirror("verify", 7, &[]);
+    pair.mirror("promote", 4, &[]);
+    expect(&run(&pair.target, "mirror reset --topics t"), 4, &["--force"]);
+    done(&pair.target, "mirror reset --topics t --force");
+    pair.catch_up();
+    let copied = records(&pair.target, "t");
+
+    done(&pair.source, &format!("backup {}", backups.display()));
+    done(&pair.source, "topic delete t");
+    pair.mirror("run", 4, &["no longer has"]);
+    done(&pair.source, "topic create t");
+    append(&pair.source, 0..100);
+    pair.mirror("run", 4, &["created again"]);
+    pair.source = Cluster::laid_out("mirror-stops-restored", 1);
+    found_and_start(&format!("restore {}", backups.display()), &mut pair.source).await;
+    pair.mirror("run", 4, &["restored"]);
+    assert_eq!(records(&pair.target, "t"), copied);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missed_records_are_reported_and_missed_tombstones_stop_the_copy() {
+    let pair = Pair::start("missed", 1).await;
+    let Pair { source, target } = &pair;
+    for cluster in [source, target] {
+        done(cluster, "topic create t");
+        append(cluster, 0..10);
+    }
+    pair.mirror("run", 4, &["own records"]);
+    done(target, "topic delete t");
+    pair.catch_up();
+    append(source, 10..40);
+    done(source, "topic trim t -p 0 --before 25");
+    pair.catch_up();
+    assert_eq!(pair.status()["last_missed"], json!([10, 25]));
+
+    done(source, "topic alter t --compact --tombstone-retention 1ms");
+    support::run(source, "append t --json", "{\"key\":\"3\",\"value\":null}\n");
+    wait_for("the tombstone to expire", || {
+        append(source, 0..1);
+        done(source, "topic compact t");
+        records(source, "t").iter().all(|record| record[1] != "3").then_some(())
+    });
+    pair.mirror("run --once", 4, &["delete.retention.ms"]);
+    assert!(pair.status()["state"] == "stopped" && pair.status()["end"] == 40);
+    pair.mirror("run --once --ignore-deletes", 0, &[]);
+    pair.mirror("verify", 7, &[]);
+}
