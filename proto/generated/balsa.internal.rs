@@ -110,6 +110,9 @@ pub struct TargetTopic {
     /// In a request, 0 for the default.
     #[prost(uint32, tag = "5")]
     pub replication: u32,
+    /// In a list: it changes when the cluster may have lost schemas or committed offsets.
+    #[prost(uint64, tag = "6")]
+    pub history: u64,
 }
 /// Nested message and enum types in `TargetTopic`.
 pub mod target_topic {

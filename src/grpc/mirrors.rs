@@ -15,13 +15,15 @@ use tonic::{Request, Response};
 impl wire::mirrors_server::Mirrors for GrpcService {
     async fn list_targets(&self, _: Request<wire::ListTargetsRequest>) -> Reply<wire::ListTargetsResponse> {
         let topics = self.service.mirrors().topics().await?;
-        let topics = topics.iter().map(|(topic, stage)| topic_to_wire(topic, *stage)).collect();
+        let history = self.service.mirrors().history();
+        let topics =
+            topics.iter().map(|(topic, stage)| wire::TargetTopic { history, ..topic_to_wire(topic, *stage) }).collect();
         Ok(Response::new(wire::ListTargetsResponse { topics }))
     }
 
     async fn set_target(&self, request: Request<wire::SetTargetRequest>) -> Reply<wire::TargetTopic> {
         let wire::SetTargetRequest { topic, settings } = request.into_inner();
-        let wire::TargetTopic { name, id, partitions, stage, replication } = topic.unwrap_or_default();
+        let wire::TargetTopic { name, id, partitions, stage, replication, .. } = topic.unwrap_or_default();
         let stage = MirrorStage::ALL.into_iter().find(|known| *known as i32 == stage).unwrap_or(MirrorStage::Copying);
         let wanted = WantedTopic {
             name,
@@ -98,6 +100,7 @@ fn topic_to_wire(topic: &Topic, stage: Option<MirrorStage>) -> wire::TargetTopic
         partitions: topic.groups.len() as u32,
         stage: stage.map_or(0, |stage| stage as i32),
         replication: topic.replication,
+        history: 0,
     }
 }
 

@@ -7,6 +7,7 @@ use super::messages::*;
 use super::{number, offset, Handlers};
 use balsa_common::access::Operation;
 use balsa_common::ids::{Offset, Term, TimestampMs};
+use balsa_common::results::Rejection;
 use balsa_server::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use futures::future::join_all;
 use std::time::Duration;
@@ -300,6 +301,7 @@ impl Handlers {
             Ok(Some(start)) => DeletedRecords { partition_index, low_watermark: start.0 as i64, error_code: NONE },
             Err(error) => {
                 let error_code = match &error.cause {
+                    Cause::Rejected { rejection: Rejection::Mirror(_), .. } => errors::POLICY_VIOLATION,
                     Cause::Rejected { .. } => errors::OFFSET_OUT_OF_RANGE,
                     Cause::Invalid(_) => UNKNOWN_TOPIC_OR_PARTITION,
                     _ => code_of(&error),

@@ -25,6 +25,15 @@ pub(crate) struct Converted {
     pub has_gaps: bool,
 }
 
+/// What the source has where the copy ends.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum LastBatch {
+    Same,
+    Other,
+    /// It may have been either.
+    Compacted,
+}
+
 pub(crate) fn filler(end: u64) -> CopiedBatch {
     CopiedBatch { batch: Bytes::new(), end, epoch: -1, timestamp: -1, skips: false }
 }
@@ -96,12 +105,14 @@ impl Converted {
     /// For a fetch of the last copied offset: whether the source still has the same batch there. `None` if it sent nothing.
     ///
     /// Leader epochs alone cannot tell: a broker that is restored from a copy of its disk uses them again.
-    pub fn continues(&self, state: &CopyState, compacts: bool) -> Option<bool> {
+    pub fn last_batch(&self, state: &CopyState, compacts: bool) -> Option<LastBatch> {
         let (header, offsets) = self.first.as_ref()?;
         Some(match header.max_timestamp {
-            _ if header.records_count == 0 || offsets.start >= state.end => true,
-            _ if offsets.end != state.end => false,
-            newest => newest == state.last_timestamp || (compacts && newest < state.last_timestamp),
+            _ if header.records_count == 0 || offsets.start >= state.end => LastBatch::Compacted,
+            _ if offsets.end != state.end => LastBatch::Other,
+            newest if newest == state.last_timestamp => LastBatch::Same,
+            newest if compacts && newest < state.last_timestamp => LastBatch::Compacted,
+            _ => LastBatch::Other,
         })
     }
 }

@@ -142,6 +142,11 @@ pub(crate) struct CopyArgs {
     /// Otherwise a compacted partition stops if the source may have dropped tombstones that were not copied.
     #[arg(long)]
     pub ignore_deletes: bool,
+    /// Skip records above 16 MiB
+    ///
+    /// They are reported as missed. Otherwise their partition stops.
+    #[arg(long, hide_short_help = true)]
+    pub skip_large: bool,
 }
 
 /// A regular expression for whole names.
@@ -168,7 +173,7 @@ fn rate(text: &str) -> Result<u64, String> {
 }
 
 impl SourceArgs {
-    async fn connect(&self) -> Result<Source> {
+    pub async fn connect(&self) -> Result<Source> {
         Source::connect(ClientSettings::load(self.from.as_deref(), self.from_config.as_deref())?).await
     }
 }
@@ -191,7 +196,7 @@ pub fn run(common: &Common, args: MirrorArgs) -> Running<'_> {
             Verb::Run { copy, dry_run: true, .. } => copy.connect(target).await?.dry_run(common).await,
             Verb::Run { copy, once, .. } => copy.connect(target).await?.run(once).await,
             Verb::Status { topics, partitions } => status::show(common, &target, &topics, partitions).await,
-            Verb::Promote { copy, force: true, .. } => promote::force(common, &target, &copy.source.topics).await,
+            Verb::Promote { copy, force: true, .. } => promote::force(common, &target, &copy.source).await,
             Verb::Promote { copy, wait, .. } => {
                 let advised =
                     |failure: balsa_pipe::exit::Failure| failure.advised("if the source is gone for good, add --force");

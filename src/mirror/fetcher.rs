@@ -1,7 +1,7 @@
 //! Copies records. Each broker's partitions are divided among a few *lanes*. A lane fetches, appends what it got, and fetches
 //! again, so the lanes' responses are all that is in memory.
 
-use crate::batches::{convert, filler, Converted};
+use crate::batches::{convert, filler, Converted, LastBatch};
 use crate::source::{check, Bound, Connection, SourcePartition};
 use crate::supervisor::{Halt, Mirror};
 use crate::Result;
@@ -27,6 +27,11 @@ const APPENDS_AT_ONCE: usize = 64;
 const ROUND_MIN: Duration = Duration::from_millis(10);
 const IDLE_LANE_POLL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// It is stored in the partition, and recognized there.
+pub(crate) const MISSED_DELETES: &str =
+    "the copy has lagged by more than the source's delete.retention.ms, so it may have \
+    missed deletions; use `balsa mirror reset`, or --ignore-deletes";
 
 /// A broker's address, and a number.
 pub(crate) type Lane = (Option<Rc<str>>, u8);
@@ -158,16 +163,11 @@ impl Mirror {
         }
         check(fetched.error_code, || format!("read {}", copy.source.topic))?;
         let (state, was_verified) = (copy.state(), copy.is_verified.get());
-        let converted = convert(fetched, state.end).map_err(Halt::Blocked)?;
+        let mut converted = convert(fetched, state.end).map_err(Halt::Blocked)?;
+        self.check_batches(copy, &state, &converted)?;
         if copy.fetch_offset() < state.end {
-            let Some(continues) = converted.continues(&state, copy.tombstones_ms.is_some()) else { return Ok(()) };
-            if !continues {
-                let why = format!(
-                    "the source has another record at offset {} now: it was truncated or restored",
-                    state.end - 1
-                );
-                return Err(Halt::Diverged(why));
-            }
+            let Some(last) = converted.last_batch(&state, copy.tombstones_ms.is_some()) else { return Ok(()) };
+            Box::pin(self.check_continuity(copy, last)).await?;
         }
         copy.is_verified.set(true);
         let [start, stable, source_end] =
@@ -179,14 +179,39 @@ impl Mirror {
                 return Ok(());
             }
         }
-        self.check_batches(copy, &state, &converted)?;
+
+        for large in converted.batches.iter_mut().filter(|it| self.args.skip_large && it.batch.len() > BATCH_BYTES_MAX)
+        {
+            (large.batch, large.skips) = (Default::default(), true);
+        }
         if let Some(schemas) = &self.schemas {
             let unchecked = converted.batches.iter().filter(|it| it.end > copy.schemas_below.get());
-            if schemas.require(unchecked, when.end).await? {
+            let warn = || {
+                self.warn(&format!(
+                    "{} seems to use schemas that the source's registry does not show this user",
+                    copy.source.topic
+                ))
+            };
+            if schemas.require(unchecked, when.end, warn).await? {
                 copy.schemas_below.set(stable);
             }
         }
         Box::pin(self.append(copy, converted.batches, start, (source_end, when.start))).await
+    }
+
+    async fn check_continuity(&self, copy: &Copy, last: LastBatch) -> Result<(), Halt> {
+        let difference = match last {
+            LastBatch::Other => Some(format!("it has another record at offset {} now", copy.state().end - 1)),
+            LastBatch::Compacted if !self.args.ignore_deletes => {
+                self.say(&format!(
+                    "{}: the source has compacted the last copied record; comparing all keys",
+                    copy.source
+                ));
+                crate::verify::difference(&self.source, &self.target, &copy.source, &copy.topic).await?
+            }
+            _ => None,
+        };
+        difference.map_or(Ok(()), |what| Err(Halt::Diverged(format!("the source was truncated or restored: {what}"))))
     }
 
     fn check_batches(&self, copy: &Copy, state: &CopyState, converted: &Converted) -> Result<(), Halt> {
@@ -196,11 +221,7 @@ impl Mirror {
         }
         let may_have_expired = copy.tombstones_ms.is_some_and(|retention_ms| copy.lag_ms() > retention_ms);
         if may_have_expired && converted.has_gaps && state.end > state.start && !self.args.ignore_deletes {
-            return Err(Halt::Blocked(
-                "the copy lags by more than the source's delete.retention.ms, so it may have missed deletions; use \
-                 `balsa mirror reset`, or --ignore-deletes"
-                    .into(),
-            ));
+            return Err(Halt::Blocked(MISSED_DELETES.into()));
         }
         Ok(())
     }
@@ -221,7 +242,7 @@ impl Mirror {
             let batches = Vec::from_iter(rest.drain(..fitting.count()));
             if let Some(large) = batches.iter().find(|it| it.batch.len() > BATCH_BYTES_MAX) {
                 return Err(Halt::Blocked(format!(
-                    "the record at offset {} exceeds {BATCH_BYTES_MAX} bytes",
+                    "the record at offset {} exceeds {BATCH_BYTES_MAX} bytes; --skip-large leaves it out",
                     large.end - 1
                 )));
             }
@@ -237,7 +258,10 @@ impl Mirror {
             if state.missed_offsets > before.missed_offsets {
                 self.warn(&format!("{}: {}", copy.source, crate::status::missed_text(&state)));
             }
-            if state.phase() != Phase::Copying || (0..state.last_epoch).contains(&copy.source.epoch) {
+            if state.phase() != Phase::Copying
+                || state.end < before.end
+                || (0..state.last_epoch).contains(&copy.source.epoch)
+            {
                 return Err(Halt::Outdated);
             }
             self.stopped.borrow_mut().remove(&copy.source.key());

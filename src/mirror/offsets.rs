@@ -40,21 +40,20 @@ impl Mirror {
     }
 
     pub async fn follow_offsets(&self) {
-        let (mut sent, mut cleared) = (BTreeMap::new(), Instant::now());
+        let (mut sent, mut cleared, mut history) = (BTreeMap::new(), Instant::now(), None);
         loop {
             sleep(INTERVAL).await;
-            if cleared.elapsed() >= RESEND_INTERVAL {
-                (sent, cleared) = (BTreeMap::new(), Instant::now());
+            if cleared.elapsed() >= RESEND_INTERVAL || history != self.history.get() {
+                (sent, cleared, history) = (BTreeMap::new(), Instant::now(), self.history.get());
             }
             let groups = self.source.groups(&self.args.groups, false).await;
             let (groups, ends) =
                 (groups.inspect_err(|it| self.warn(it.message())).unwrap_or_default(), self.verified_ends());
             let copies = groups.into_iter().map(async |group| -> Result<_> {
                 let offsets = offsets_of(&group, &ends)?;
-                if sent.get(&group.name) != Some(&offsets) {
-                    target::commit(&self.target, &group.name, &offsets, false).await?;
-                }
-                Ok((group.name, offsets))
+                // A group with its own offsets may be deleted at any time, and then needs the copies.
+                let is_copied = sent.get(&group.name) == Some(&offsets) || self.commit(&group, &offsets, false).await?;
+                Ok((group.name, if is_copied { offsets } else { Vec::new() }))
             });
             let copies: Vec<_> = stream::iter(copies).buffer_unordered(TOPICS_AT_ONCE).collect().await;
             sent = copies.into_iter().filter_map(|copy| copy.inspect_err(|it| self.warn(it.message())).ok()).collect();
@@ -64,10 +63,30 @@ impl Mirror {
     /// Copies all offsets now, and names the groups that keep their own.
     pub async fn copy_offsets(&self, groups: &[SourceGroup], ends: &Ends, is_final: bool) -> Result<()> {
         for group in groups {
-            if target::commit(&self.target, &group.name, &offsets_of(group, ends)?, is_final).await? > 0 {
-                self.warn(&format!("group {:?} has committed offsets in the target, and keeps them", group.name));
+            for (topic, committed) in group.offsets.iter().filter(|_| !group.has_members) {
+                let (number, offset) = (committed.partition_index, committed.committed_offset);
+                if let Some((_, end)) = ends.get(&(topic.as_str().into(), number)).filter(|it| (it.1 as i64) < offset) {
+                    self.warn(&format!(
+                        "group {:?} is at offset {offset} of {topic}/{number}, but gets {end}, where the copy ends",
+                        group.name
+                    ));
+                }
             }
+            if group.is_share {
+                self.warn(&format!("share group {:?} is not copied, and starts afresh in the target", group.name));
+            }
+
+            self.commit(group, &offsets_of(group, ends)?, is_final).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether the target took all of them.
+    async fn commit(&self, group: &SourceGroup, offsets: &[Offset], is_final: bool) -> Result<bool> {
+        let own = target::commit(&self.target, &group.name, offsets, is_final).await?;
+        if own > 0 {
+            self.warn(&format!("group {:?} has committed offsets in the target, and keeps them", group.name));
+        }
+        Ok(own == 0)
     }
 }

@@ -13,6 +13,7 @@ use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 
 pub(crate) const CREATED_AGAIN: &str = "the topic was deleted and created again in the source";
+const FEWER_PARTITIONS: &str = "the topic has fewer partitions in the source than before; was it restored?";
 const DELETED: &str = "the source no longer has this topic, or hides it from this user";
 
 pub(crate) struct TopicPlan {
@@ -25,7 +26,7 @@ pub(crate) struct TopicPlan {
 
 pub(crate) enum Action {
     Copy,
-    /// Its promotion has at least begun.
+
     Promoted,
     /// It is not a copy of this source, and is left alone.
     Refuse(String),
@@ -81,30 +82,18 @@ impl Mirror {
                 validate_topic_name(&source.name).map_or_else(|why| Action::Refuse(why.to_string()), |()| Action::Copy)
             );
         };
-        let has_more = target.partitions as usize > source.partitions.len();
-        let more = || {
-            format!(
-                "it has {} partitions in the target, and {} in the source",
-                target.partitions,
-                source.partitions.len()
-            )
-        };
         if target.id == source.id[..] && self.target.status(true).await?.cluster_id == self.source.cluster {
             return Err(Failure::precondition("--from and --servers name the same cluster"));
         }
         Ok(match target.stage() {
-            Stage::Promoting | Stage::Promoted => Action::Promoted,
-            Stage::Local if has_more => Action::Refuse(more()),
+            Stage::Promoted => Action::Promoted,
+            // Even an empty one may be in use, as when the sides are mixed up.
             Stage::Local => {
-                let is_used = |state: &CopyState| state.end > 0 && state.phase() == Phase::NotBegun;
-                match target::states(&self.target, target).await?.iter().any(is_used) {
-                    true => Action::Refuse("the target has its own records in a topic of this name".into()),
-                    false => Action::Copy,
-                }
+                Action::Refuse("the target has its own topic of this name; delete it, or leave it out".into())
             }
-            Stage::Copying => {
+            Stage::Copying | Stage::Promoting => {
                 let state = self.first_state(target).await?;
-                let is_foreign = state.phase() != Phase::NotBegun && state.source_cluster != self.source.cluster;
+                let is_foreign = !state.source_cluster.is_empty() && state.source_cluster != self.source.cluster;
                 match source.partitions.is_empty() {
                     _ if state.source_cluster == target::BACKUP => {
                         Action::Refuse("it is being restored from a backup".into())
@@ -112,7 +101,9 @@ impl Mirror {
                     _ if is_foreign => return Err(other_cluster(&state.source_cluster, &self.source.cluster)),
                     true => Action::Stop(DELETED.into()),
                     false if is_other_topic(&state, source.id) => Action::Stop(CREATED_AGAIN.into()),
-                    false if has_more => Action::Stop(more()),
+                    false if source.partitions.len() < target.partitions as usize => {
+                        Action::Stop(FEWER_PARTITIONS.into())
+                    }
                     false => Action::Copy,
                 }
             }

@@ -1,36 +1,49 @@
 //! `balsa mirror promote`: makes mirrored topics writable.
 //!
-//! The order is: copy everything, shut out running mirrors, store the final committed offsets, promote each partition. Any
+//! The order is: copy everything, store the final committed offsets, promote each partition. Any
 //! step can be repeated.
 
-use crate::command::Pattern;
+use crate::command::{Pattern, SourceArgs};
 use crate::offsets::Ends;
 use crate::plan::{Action, TopicPlan};
 use crate::run::{partitions_of, retried};
-use crate::source::{Bound, SourceGroup};
-use crate::status::{self, Described};
+use crate::source::{Bound, Source, SourceGroup};
+use crate::status::{self, Described, Layout};
 use crate::supervisor::Mirror;
 use crate::target::{self, TOPICS_AT_ONCE};
 use crate::Result;
 use balsa_client::Client;
-use balsa_common::wire::internal::{target_topic::Stage, TargetTopic};
+use balsa_common::telemetry::listed_up_to;
+use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, TargetTopic};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::counted;
 use balsa_pipe::Common;
 use futures::{stream, StreamExt};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// How long the source's end offsets must stand still.
 const QUIET: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(500);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
 const UNFINISHED: &str = "the promotion is unfinished; repeat the command";
 
-pub(crate) async fn force(common: &Common, client: &Client, pattern: &Pattern) -> Result<()> {
-    let topics = status::require_mirrored(client, pattern).await?;
-    let promoted = promote_all(client, topics).await?;
-    status::print(common, &promoted, true)?;
+pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -> Result<()> {
+    let mut topics = Vec::new();
+    for topic in status::require_mirrored(client, &args.topics).await? {
+        let is_restore = client.change_copy(&topic, 0, None).await.is_ok_and(|it| it.source_cluster == target::BACKUP);
+        match is_restore {
+            true => eprintln!("{} is left out: it comes from a backup", topic.name),
+            false => topics.push(topic),
+        }
+    }
+    let mut promoted = promote_all(client, topics).await?;
+    // If it is there after all, the report can be exact.
+    let _ =
+        timeout(SOURCE_TIMEOUT, async { note_source_ends(&args.connect().await?, &args.topics, &mut promoted).await })
+            .await;
+    status::print(common, &promoted, Layout::Losses)?;
     eprintln!(
         "promoted {} without the source. Records from END-OFFSET on are missing: at least LAG offsets, and any that the source \
          took in the last LAG-TIME.\nA transaction may be present in only some of its partitions. Consumers may repeat records. \
@@ -49,6 +62,33 @@ async fn promote_all(client: &Client, topics: Vec<TargetTopic>) -> Result<Vec<De
     stream::iter(promoted).buffered(TOPICS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
 }
 
+/// Replaces the source's ends as last seen by its present ones.
+async fn note_source_ends(source: &Source, pattern: &Pattern, copies: &mut [Described]) -> Result<()> {
+    for topic in source.topics(pattern).await? {
+        if let Some(Described { states, .. }) = copies.iter_mut().find(|it| it.topic.name == topic.name) {
+            let ends = source.bounds(&topic.partitions, Bound::End).await?;
+            states.resize_with(ends.len().max(states.len()), Default::default);
+            states.iter_mut().zip(ends).for_each(|(state, end)| state.source_end = end.max(state.source_end));
+        }
+    }
+    Ok(())
+}
+
+/// Nothing fences the source, so a producer may have written during the promotion.
+fn check_nothing_is_left(copies: &[Described], counts: impl Fn(Phase) -> bool) -> Result<()> {
+    let mut left = Vec::new();
+    for Described { topic, states } in copies {
+        let short = states.iter().enumerate().filter(|(_, it)| it.source_end > it.end && counts(it.phase()));
+        left.extend(
+            short.map(|(number, it)| format!("{} to {} of {}/{number}", it.end, it.source_end - 1, topic.name)),
+        );
+    }
+    match left.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::failed(format!("only the source has offsets {}", listed_up_to(100, left.iter())))),
+    }
+}
+
 fn is_unfinished(plan: &&TopicPlan) -> bool {
     plan.target.as_ref().is_none_or(|topic| topic.stage() != Stage::Promoted)
 }
@@ -60,20 +100,30 @@ impl Mirror {
         let plans = self.first_plan().await?;
         if plans.iter().any(|plan| !matches!(plan.action, Action::Promoted)) {
             let copied = self.copy_until(self.copy_everything(wait)).await;
-            copied.map_err(|failure| failure.advised("nothing was promoted"))?;
+            copied.map_err(|failure| failure.advised("nothing more was promoted"))?;
         }
         let topics =
             retried(async || self.finish_offsets().await).await.map_err(|failure| failure.advised(UNFINISHED))?;
-        let promoted = promote_all(&self.target, topics).await?;
-        status::print(common, &promoted, false)?;
-        retried(async || self.check_nothing_is_left(&promoted).await)
-            .await
-            .map_err(|it| it.about("the topics are promoted, but"))?;
+        let mut promoted = promote_all(&self.target, topics).await?;
+        let compared = retried(async || note_source_ends(&self.source, pattern, &mut promoted).await).await;
+        status::print(common, &promoted, Layout::Topics)?;
+        compared
+            .and(check_nothing_is_left(&promoted, |_| true))
+            .map_err(|it| it.advised("the topics are promoted all the same"))?;
         self.say(&format!(
             "promoted {}; start the applications on this cluster",
             counted(promoted.len() as u64, "topic")
         ));
         Ok(())
+    }
+
+    /// Fails if the source has records that topics lack because they were promoted earlier, as after a failback.
+    pub async fn check_promoted(&self, plans: &[TopicPlan]) -> Result<()> {
+        let topics = plans.iter().filter(|plan| !is_unfinished(plan)).filter_map(|plan| plan.target.clone());
+        let mut copies = status::describe(&self.target, topics.collect()).await?;
+        note_source_ends(&self.source, &self.args.source.topics, &mut copies).await?;
+        check_nothing_is_left(&copies, |_| true)
+            .map_err(|it| it.advised("a promoted topic is not copied; delete it to mirror it again"))
     }
 
     /// Returns once the source is unused, and everything is copied.
@@ -124,37 +174,24 @@ impl Mirror {
         self.copy_offsets(groups, ends, false).await
     }
 
-    /// Shuts out running mirrors, and stores the final offsets. Returns the topics.
+    /// Stores the final offsets, which running mirrors cannot replace. Returns the topics.
     async fn finish_offsets(&self) -> Result<Vec<TargetTopic>> {
-        let (mut topics, mut ends) =
-            (status::require_mirrored(&self.target, &self.args.source.topics).await?, Ends::new());
-        for topic in topics.iter_mut().filter(|topic| topic.stage() != Stage::Promoted) {
+        let (pattern, mut ends) = (&self.args.source.topics, Ends::new());
+        let mut topics = status::require_mirrored(&self.target, pattern).await?;
+        for topic in &mut topics {
             target::advance(&self.target, topic, Stage::Promoting).await?;
-            for (number, state) in (0..).zip(target::states(&self.target, topic).await?) {
-                if state.source_cluster == self.source.cluster && state.problem.is_empty() {
-                    ends.insert((topic.name.as_str().into(), number), (topic.id.clone(), state.end));
-                }
-            }
+        }
+        let mut copies = status::describe(&self.target, topics.clone()).await?;
+        for Described { topic, states } in copies.iter().filter(|it| it.topic.stage() == Stage::Promoting) {
+            ends.extend(
+                (0..)
+                    .zip(states)
+                    .map(|(number, it)| ((topic.name.as_str().into(), number), (topic.id.clone(), it.end))),
+            );
         }
         self.copy_offsets(&self.source.groups(&self.args.groups, true).await?, &ends, true).await?;
-        Ok(topics)
-    }
-
-    /// Nothing fences the source, so a producer may have written during the promotion.
-    async fn check_nothing_is_left(&self, promoted: &[Described]) -> Result<()> {
-        for source in self.source.topics(&self.args.source.topics).await? {
-            let states = promoted.iter().find(|it| it.topic.name == source.name).map_or(&[][..], |it| &it.states);
-            for (partition, end) in
-                source.partitions.iter().zip(self.source.bounds(&source.partitions, Bound::End).await?)
-            {
-                let copied = states.get(partition.number as usize).map_or(0, |state| state.end);
-                if end > copied {
-                    let left = format!("offsets {copied} to {} of {partition} exist only in the source", end - 1);
-                    return Err(Failure::failed(left).advised("a producer still uses the source"));
-                }
-            }
-        }
-        Ok(())
+        note_source_ends(&self.source, pattern, &mut copies).await?;
+        check_nothing_is_left(&copies, |phase| phase == Phase::Copying).map(|()| topics)
     }
 }
 
@@ -163,7 +200,8 @@ fn group_in_use(groups: &[SourceGroup], plans: &[TopicPlan]) -> Option<String> {
     groups.iter().find_map(|group| {
         let mut offsets = group.offsets.iter().filter(|(topic, _)| topics.contains(topic));
         match group.has_members {
-            true => offsets.next().map(|_| format!("group {:?} has members", group.name)),
+            true => (offsets.next().is_some() || group.assigned.iter().any(|topic| topics.contains(topic)))
+                .then(|| format!("group {:?} has members", group.name)),
             false => offsets
                 .find(|it| it.1.error_code != 0)
                 .map(|_| format!("group {:?} has an open transaction", group.name)),

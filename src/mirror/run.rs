@@ -111,7 +111,12 @@ impl Mirror {
 
     pub async fn run(&self, once: bool) -> Result<()> {
         let (plans, mut acls) = (self.first_plan().await?, BTreeSet::new());
-        if plans.iter().any(|plan| matches!(plan.action, Action::Copy | Action::Retry(_))) {
+        let has_work = plans.iter().any(|plan| matches!(plan.action, Action::Copy | Action::Retry(_)));
+        match self.check_promoted(&plans).await {
+            Err(failure) if has_work && !once => self.warn(failure.message()),
+            checked => checked?,
+        }
+        if has_work {
             self.say_what_is_left_out();
             // Records should continue after a restart, even if the registry is down.
             match self.copy_the_rest(&mut acls, true).await {
@@ -137,7 +142,7 @@ impl Mirror {
             None if once => return Err(Failure::failed("the copy was interrupted; repeat the command to resume")),
             None => {}
             Some(None) => self.say("all topics are promoted"),
-            Some(Some(())) => self.say("the copy has caught up, with its committed offsets"),
+            Some(Some(())) => self.say("the copy has caught up"),
         }
         Ok(())
     }
@@ -172,7 +177,8 @@ impl Mirror {
             reached.append(&mut ends);
             let end_in = |ends: &Ends, partition: &SourcePartition| ends.get(&partition.key()).map(|(_, end)| *end);
             let behind = partitions.iter().zip(goals).filter(|(it, goal)| end_in(&reached, it) < Some(**goal));
-            let behind = Vec::from_iter(behind.map(|(partition, _)| partition));
+            let mut behind = Vec::from_iter(behind.map(|(partition, _)| partition));
+            behind.retain(|it| !self.promoted.borrow().contains(&it.key()));
             let Some(first) = behind.first() else { return Ok(reached) };
             if behind.iter().any(|it| end_in(&before, it) != end_in(&reached, it))
                 || self.next_fetch.get() > Instant::now()
@@ -195,9 +201,6 @@ impl Mirror {
     /// Schemas and ACLs.
     pub async fn copy_the_rest(&self, acls: &mut BTreeSet<Right>, is_thorough: bool) -> Result<()> {
         if let Some(schemas) = &self.schemas {
-            if is_thorough {
-                schemas.forget_versions();
-            }
             schemas.copy_since(Instant::now()).await?;
             schemas.refusals().iter().for_each(|why| self.warn(why));
             if is_thorough {

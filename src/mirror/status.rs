@@ -16,6 +16,14 @@ use std::collections::BTreeSet;
 /// A topic has the first state that one of its partitions has.
 const STATES: [&str; 6] = ["diverged", "stopped", "promoting", "starting", "copying", "promoted"];
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    Topics,
+    Partitions,
+    /// With the lag of promoted partitions.
+    Losses,
+}
+
 pub(crate) struct Described {
     pub topic: TargetTopic,
     pub states: Vec<CopyState>,
@@ -36,19 +44,24 @@ pub(crate) async fn require_mirrored(client: &Client, pattern: &Pattern) -> Resu
     Some(mirrored(client, pattern).await?).filter(|topics| !topics.is_empty()).ok_or_else(none)
 }
 
-async fn describe(client: &Client, topics: Vec<TargetTopic>) -> Result<Vec<Described>> {
+pub(crate) async fn describe(client: &Client, topics: Vec<TargetTopic>) -> Result<Vec<Described>> {
     let described =
         topics.into_iter().map(async |topic| Ok(Described { states: target::states(client, &topic).await?, topic }));
     stream::iter(described).buffered(TOPICS_AT_ONCE).try_collect().await
 }
 
 pub(crate) async fn show(common: &Common, client: &Client, pattern: &Pattern, by_partition: bool) -> Result<()> {
-    let topics = describe(client, mirrored(client, pattern).await?).await?;
+    let topics = mirrored(client, pattern).await?;
     if topics.is_empty() {
         eprintln!("no mirrored topics; `balsa mirror run` creates them");
         return Ok(());
     }
-    print(common, &topics, by_partition)
+    // A partition without a majority must not hide the other topics.
+    let mut each: Vec<_> =
+        stream::iter(topics).map(|it| describe(client, vec![it])).buffered(TOPICS_AT_ONCE).collect().await;
+    let described = Vec::from_iter(each.iter_mut().flatten().flat_map(std::mem::take));
+    print(common, &described, if by_partition { Layout::Partitions } else { Layout::Topics })?;
+    each.into_iter().try_for_each(|result| result.map(drop))
 }
 
 fn state_name(topic: &TargetTopic, state: &CopyState) -> &'static str {
@@ -65,7 +78,7 @@ fn state_name(topic: &TargetTopic, state: &CopyState) -> &'static str {
 pub(crate) fn missed_text(state: &CopyState) -> String {
     let (count, from, last) =
         (counted(state.missed_offsets, "offset"), state.missed_from, state.missed_to.saturating_sub(1));
-    format!("the source deleted {count} before the mirror came to them, most recently {from} to {last}")
+    format!("the mirror has missed {count}, most recently {from} to {last}: trimmed in the source, or too large")
 }
 
 fn lag_text(ms: Option<u64>) -> String {
@@ -75,12 +88,13 @@ fn lag_text(ms: Option<u64>) -> String {
 }
 
 /// JSON always has a line for each partition.
-pub(crate) fn print(common: &Common, topics: &[Described], by_partition: bool) -> Result<()> {
+pub(crate) fn print(common: &Common, topics: &[Described], layout: Layout) -> Result<()> {
     let mut partitions = Table::new(&["TOPIC", "PARTITION", "STATE", "START", "END-OFFSET", "LAG", "LAG-TIME"]);
     let mut summary = Table::new(&["TOPIC", "PARTITIONS", "STATE", "LAG", "LAG-TIME"]);
     let (mut lines, mut notes) = (Vec::new(), Vec::new());
     let lag = |state: &CopyState| state.source_end.saturating_sub(state.end);
-    let lag_ms = |state: &CopyState| (!state.source_cluster.is_empty()).then_some(state.lag_ms);
+    let has_lag = |state: &CopyState| layout == Layout::Losses || state.phase() != Phase::Promoted;
+    let lag_ms = |state: &CopyState| (!state.source_cluster.is_empty() && has_lag(state)).then_some(state.lag_ms);
     for Described { topic, states } in topics {
         let mut problems = BTreeSet::new();
         for (number, state) in states.iter().enumerate() {
@@ -109,7 +123,7 @@ pub(crate) fn print(common: &Common, topics: &[Described], by_partition: bool) -
         let oldest = lag_text(states.iter().filter_map(lag_ms).max());
         summary.row(&[&topic.name, &states.len(), &name, &states.iter().map(lag).sum::<u64>(), &oldest]);
     }
-    common.print_list(lines, if by_partition { &partitions } else { &summary })?;
+    common.print_list(lines, if layout == Layout::Topics { &summary } else { &partitions })?;
     notes.iter().for_each(|note| eprintln!("{note}"));
     Ok(())
 }
@@ -123,9 +137,10 @@ pub(crate) async fn reset(common: &Common, client: &Client, pattern: &Pattern, f
         return Err(Failure::precondition(why).advised("`balsa topic delete` deletes any topic"));
     }
     if !force {
-        print(common, &topics, false)?;
+        print(common, &topics, Layout::Topics)?;
         return Err(Failure::precondition(
-            "these copies may have records that the source has lost; add --force to delete them",
+            "these copies may have records that the source has lost, and groups that have moved here lose their offsets; \
+             add --force to delete them",
         ));
     }
     for Described { topic, .. } in topics {

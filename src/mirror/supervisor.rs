@@ -3,7 +3,7 @@
 //! After any error or change of leader, a partition comes back here and is checked again.
 
 use crate::command::CopyArgs;
-use crate::fetcher::{Copy, Lane};
+use crate::fetcher::{Copy, Lane, MISSED_DELETES};
 use crate::plan::{is_other_topic, Action, TopicPlan, CREATED_AGAIN};
 use crate::schemas::Schemas;
 use crate::source::{other_cluster, Bound, Source, SourcePartition};
@@ -47,6 +47,10 @@ pub(crate) struct Mirror {
     /// The partitions that need an operator, with the reasons.
     pub stopped: RefCell<BTreeMap<Key, String>>,
     pub lanes: RefCell<BTreeSet<Lane>>,
+    /// Promoted partitions of topics whose promotion is unfinished.
+    pub promoted: RefCell<BTreeSet<Key>>,
+    /// See [`TargetTopic::history`].
+    pub history: Cell<Option<u64>>,
     pub fetched_bytes: Cell<u64>,
     /// When the rate limit allows the next fetch.
     pub next_fetch: Cell<Instant>,
@@ -107,6 +111,8 @@ impl Mirror {
             active: RefCell::default(),
             stopped: RefCell::default(),
             lanes: RefCell::default(),
+            promoted: RefCell::default(),
+            history: Cell::new(None),
             fetched_bytes: Cell::new(0),
             next_fetch: Cell::new(Instant::now()),
             shown: RefCell::default(),
@@ -152,6 +158,7 @@ impl Mirror {
                     return Ok(())
                 }
                 Ok(plans) => {
+                    self.notice_restore(&plans).await;
                     let followed = stream::iter(&plans).map(|plan| self.follow(plan, &new_lanes));
                     let alive: Vec<bool> = followed.buffer_unordered(TOPICS_AT_ONCE).collect().await;
                     if plans.is_empty() || alive.contains(&true) {
@@ -167,10 +174,22 @@ impl Mirror {
         }
     }
 
+    /// A target that was restored needs its settings and schemas again.
+    async fn notice_restore(&self, plans: &[TopicPlan]) {
+        let Some(history) = plans.iter().find_map(|plan| Some(plan.target.as_ref()?.history)) else { return };
+        if self.history.replace(Some(history)).is_some_and(|before| before != history) {
+            self.sent_settings.take();
+            if let Some(schemas) = &self.schemas {
+                schemas.forget();
+                schemas.copy_since(Instant::now()).await.unwrap_or_else(|failure| self.warn(failure.message()));
+            }
+        }
+    }
+
     /// Needs no source, which is gone after a failover.
     async fn is_promoted(&self) -> bool {
         let topics = crate::status::require_mirrored(&self.target, &self.args.source.topics).await;
-        topics.is_ok_and(|topics| topics.iter().all(|topic| topic.stage() > Stage::Copying))
+        topics.is_ok_and(|topics| topics.iter().all(|topic| topic.stage() == Stage::Promoted))
     }
 
     /// Returns whether a partition of the topic may still advance.
@@ -182,7 +201,11 @@ impl Mirror {
         }
         let followed = match &plan.action {
             Action::Copy => self.open_topic(plan, new_lanes).await,
-            Action::Promoted => Ok(false),
+            Action::Promoted if plan.source.partitions.is_empty() => Ok(false),
+            Action::Promoted => {
+                self.warn(&format!("{name} is not copied: it is promoted"));
+                Ok(false)
+            }
             Action::Retry(why) => Err(Failure::unavailable(why)),
             Action::Refuse(why) | Action::Stop(why) => {
                 self.warn(&format!("{name} is not copied: {why}"));
@@ -214,7 +237,9 @@ impl Mirror {
         has_diverged: bool,
     ) -> Result<()> {
         let problem = why[..why.floor_char_boundary(MIRROR_TEXT_BYTES_MAX)].to_owned();
-        if state.phase() == Phase::Copying && state.problem != problem {
+        // Its cause can disappear, and the deleted keys would remain.
+        let is_kept = state.problem == MISSED_DELETES && !has_diverged;
+        if state.phase() == Phase::Copying && state.problem != problem && !is_kept {
             let stop = Stop { expected_end: state.end, problem, has_diverged };
             self.target.change_copy(topic, number, Some(Change::Stop(stop))).await?;
         }
@@ -225,12 +250,13 @@ impl Mirror {
     pub async fn set_topic(&self, plan: &TopicPlan) -> Result<TargetTopic> {
         let (name, partitions) = (plan.source.name.clone(), plan.source.partitions.len() as u32);
         let (present, values) = (plan.target.clone().unwrap_or_default(), &plan.settings.values);
-        if present.partitions == partitions && self.sent_settings.borrow().get(&present.id) == Some(values) {
+        let is_same = present.partitions == partitions && self.sent_settings.borrow().get(&present.id) == Some(values);
+        if is_same || present.stage() == Stage::Promoting {
             return Ok(present);
         }
         plan.settings.refused.iter().for_each(|why| self.warn(&format!("{name}: {why}")));
         let (stage, replication) = (Stage::Copying.into(), self.args.replication.unwrap_or(0));
-        let wanted = TargetTopic { name, id: present.id, partitions, stage, replication };
+        let wanted = TargetTopic { name, id: present.id, partitions, stage, replication, history: 0 };
         let topic = self.target.set_mirror_target(wanted, values.clone()).await?;
         if partitions != present.partitions {
             self.say(&format!("copying {}, with {}", topic.name, counted(partitions.into(), "partition")));
@@ -263,7 +289,7 @@ impl Mirror {
                 Ok(()) => self.activate(copy.clone(), new_lanes),
                 Err(halt) => self.halt(&copy, halt).await,
             }
-            !matches!(copy.state().phase(), Phase::Diverged | Phase::Promoted)
+            copy.state().phase() != Phase::Diverged
         });
         Ok(stream::iter(opened).buffer_unordered(PARTITIONS_AT_ONCE).collect::<Vec<_>>().await.contains(&true))
     }
@@ -287,7 +313,14 @@ impl Mirror {
         }
         match state.phase() {
             Phase::Diverged => return Err(Halt::Blocked(state.problem)),
-            Phase::NotBegun | Phase::Promoted => return Err(Halt::Outdated),
+            Phase::Promoted => {
+                self.promoted.borrow_mut().insert(source.key());
+                return Err(Halt::Outdated);
+            }
+            Phase::NotBegun => return Err(Halt::Outdated),
+            _ if state.problem == MISSED_DELETES && !self.args.ignore_deletes => {
+                return Err(Halt::Blocked(state.problem))
+            }
             _ if state.source_cluster != *cluster => return Err(other_cluster(&state.source_cluster, cluster).into()),
             _ if is_other_topic(&state, source.topic_id) => return Err(Halt::Blocked(CREATED_AGAIN.into())),
             Phase::Copying => source.leader()?,

@@ -43,8 +43,7 @@ struct Verifier<'a> {
 
 pub(crate) async fn run(common: &Common, source: &Source, target: &Client, pattern: &Pattern) -> Result<()> {
     let (copies, topics) = (crate::status::require_mirrored(target, pattern).await?, source.topics(pattern).await?);
-    let (configs, verifier) =
-        (source.configs(&topics).await?, Verifier { source, target, bar: RefCell::new((Bar::counting("records"), 0)) });
+    let (configs, verifier) = (source.configs(&topics).await?, Verifier::new(source, target));
     let mut outcomes = Vec::new();
     for topic in &topics {
         let configs = configs.get(&topic.name).cloned().unwrap_or_default();
@@ -67,6 +66,16 @@ pub(crate) async fn run(common: &Common, source: &Source, target: &Client, patte
     outcomes.extend(absent.map(|copy| (&copy.name, vec![Outcome::different("the source has no such topic".into())])));
     drop(verifier);
     report(common, &outcomes)
+}
+
+/// Compares one compacted partition.
+pub(crate) async fn difference(
+    source: &Source,
+    target: &Client,
+    partition: &SourcePartition,
+    copy: &TargetTopic,
+) -> Result<Option<String>> {
+    Ok(Verifier::new(source, target).compare(partition, copy, true).await?.difference)
 }
 
 fn report(common: &Common, outcomes: &[(&String, Vec<Outcome>)]) -> Result<()> {
@@ -92,7 +101,11 @@ impl Outcome {
     }
 }
 
-impl Verifier<'_> {
+impl<'a> Verifier<'a> {
+    fn new(source: &'a Source, target: &'a Client) -> Verifier<'a> {
+        Verifier { source, target, bar: RefCell::new((Bar::counting("records"), 0)) }
+    }
+
     async fn compare(&self, partition: &SourcePartition, topic: &TargetTopic, compacts: bool) -> Result<Outcome> {
         let (number, source) = (partition.number as u32, self.source);
         let state = self.target.change_copy(topic, number, None).await?;

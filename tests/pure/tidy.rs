@@ -114,6 +114,7 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
 /// Runs in no simulation: the command line, and what real processes start from.
 const OUTSIDE: &[&str] = &[
     "src/cli",
+    "src/mirror",
     "src/pipe",
     "src/client/views",
     "src/client/machine/cluster.rs",
@@ -168,11 +169,11 @@ fn code(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod ").next().unwrap_or(text)
 }
 
-/// The standard macros panic on a closed pipe. Only `pipe` and `cli` have replacements, in `src/pipe/stderr.rs`.
+/// The standard macros panic on a closed pipe. Only `pipe` and the crates above it have replacements, in `src/pipe/stderr.rs`.
 #[test]
 fn printing_cannot_panic() {
     for (name, text) in sources().into_iter().filter(|(name, _)| !name.contains("tests")) {
-        let has_replacements = name.starts_with("src/pipe/") || name.starts_with("src/cli/");
+        let has_replacements = ["src/pipe/", "src/mirror/", "src/cli/"].iter().any(|it| name.starts_with(it));
         let lines = code(&text).lines().filter(|line| !line.trim_start().starts_with("//"));
         for word in lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && !"_:!".contains(c))) {
             let prints =

@@ -112,7 +112,8 @@ impl OffsetWriter<'_> {
         let append = Append { expected_end: self.end, batches, source_start, source_end, lag_ms: 0 };
         self.pending_bytes = 0;
         self.end = self.client.change_copy(&self.topic, self.number, Some(Change::Append(append))).await?.end;
-        let changed = || Failure::failed(format!("another restore or a promotion has changed {}", self.topic.name));
+        let changed =
+            || Failure::precondition(format!("another restore or a promotion has changed {}", self.topic.name));
         (self.end == end).then_some(()).ok_or_else(changed)
     }
 }

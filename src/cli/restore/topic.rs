@@ -244,15 +244,15 @@ impl Restore<'_> {
         for (number, copied) in copied.iter().filter(|_| self.offsets == Offsets::Renumbered) {
             self.check_unchanged(*number, copied.records).await?;
         }
+        if self.offsets != Offsets::Renumbered {
+            let commits = self.offsets == Offsets::KeptWithGroups;
+            warnings.extend(same_offsets::finish(client, &self.target, self.source, commits).await?);
+        }
         client.check_topic_is(name, id).await?;
         client.alter_topic(name, None, Some(self.source.topic.batch_bytes_max)).await?;
         let compaction = compaction_of(&Cleanup::of(&self.source.kept_settings));
         if compaction != CompactionSettings::default() {
             repeat(None, || client.set_compaction(name, compaction, None)).await?;
-        }
-        if self.offsets != Offsets::Renumbered {
-            let commits = self.offsets == Offsets::KeptWithGroups;
-            warnings.extend(same_offsets::finish(client, &self.target, self.source, commits).await?);
         }
         repeat(Some(Reason::UnknownTopic), || client.delete_topic(marker)).await?;
         Ok(copied)

@@ -106,15 +106,15 @@ fn the_copy_stops_at_a_damaged_batch_instead_of_giving_it_a_new_checksum() {
 #[test]
 fn another_batch_at_the_end_of_the_copy_is_noticed() {
     let state = CopyState { end: 6, last_timestamp: 102, ..CopyState::default() };
-    for (offsets, time, compacts, continues) in [
-        (3..6, 100, false, true),
-        (3..7, 100, true, false),
-        (3..6, 101, true, false),
-        (3..6, 99, false, false),
-        (3..6, 99, true, true),
-        (6..9, 500, true, true),
+    for (offsets, time, compacts, expected) in [
+        (3..6, 100, false, LastBatch::Same),
+        (3..7, 100, true, LastBatch::Other),
+        (3..6, 101, true, LastBatch::Other),
+        (3..6, 99, false, LastBatch::Other),
+        (3..6, 99, true, LastBatch::Compacted),
+        (6..9, 500, true, LastBatch::Compacted),
     ] {
         let converted = convert(&response(plain(offsets.clone(), time).into()), 6).unwrap();
-        assert_eq!(converted.continues(&state, compacts), Some(continues), "{offsets:?} at {time}");
+        assert_eq!(converted.last_batch(&state, compacts), Some(expected), "{offsets:?} at {time}");
     }
 }

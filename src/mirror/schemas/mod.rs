@@ -69,7 +69,12 @@ impl Schemas {
 
     /// Ensures that the target has the schemas of batches that were received at this time. Returns whether it has all
     /// schemas that existed then.
-    pub async fn require(&self, batches: impl Iterator<Item = &CopiedBatch>, received: Instant) -> Result<bool, Halt> {
+    pub async fn require(
+        &self,
+        batches: impl Iterator<Item = &CopiedBatch>,
+        received: Instant,
+        on_unlisted: impl FnOnce(),
+    ) -> Result<bool, Halt> {
         let mut names = BTreeSet::new();
         batches.for_each(|batch| names_in(batch, &mut names));
         // A small big-endian number looks like id 0, which no registry assigns.
@@ -81,7 +86,12 @@ impl Schemas {
         let known = self.known.borrow();
         match names.difference(&known.names).find_map(|name| known.refused.get(name)) {
             Some(why) => Err(Halt::Blocked(why.clone())),
-            None => Ok(known.refused.is_empty()),
+            None => {
+                if !names.is_subset(&known.names) {
+                    on_unlisted();
+                }
+                Ok(known.refused.is_empty())
+            }
         }
     }
 
@@ -104,6 +114,7 @@ impl Schemas {
     }
 
     async fn import_all(&self, versions: registry::Versions) -> Result<()> {
+        self.delete_replaced(&versions).await?;
         let summary = |version: &Value| [version["id"].clone(), version["deleted"].clone()];
         let mut pending = Vec::from_iter(
             versions.iter().filter(|(key, it)| self.known.borrow().versions.get(key) != Some(&summary(it))),
@@ -139,6 +150,23 @@ impl Schemas {
                 return Ok(());
             }
         }
+    }
+
+    /// A subject that is deleted permanently starts again at version 1. Only versions that this process has copied are deleted:
+    /// any other may be the target's own.
+    async fn delete_replaced(&self, versions: &registry::Versions) -> Result<()> {
+        let mut gone = self.known.borrow().versions.clone();
+        gone.retain(|key, [id, _]| versions.get(key).is_none_or(|now| now["id"] != *id));
+        let subjects = BTreeSet::from_iter(gone.keys().filter(|key| versions.contains_key(key)).map(|key| &key.0));
+        for key @ (subject, number) in gone.keys().filter(|key| subjects.contains(&key.0)) {
+            for permanent in [false, true] {
+                let path = format!("/subjects/{}/versions/{number}?permanent={permanent}", escaped(subject));
+                let deleted = self.target.call::<Value>(RegistryVerb::Delete, &path, None).await;
+                deleted.err().filter(Failure::is_transient).map_or(Ok(()), Err)?;
+            }
+            self.known.borrow_mut().versions.remove(key);
+        }
+        Ok(())
     }
 
     /// Both registries count from 1, and consumers would decode records with the wrong schema.
@@ -193,8 +221,8 @@ impl Schemas {
         Ok(())
     }
 
-    /// Makes the next copy import everything again, in case the target was restored.
-    pub fn forget_versions(&self) {
-        self.known.borrow_mut().versions.clear();
+    /// Makes the next copy import everything again.
+    pub fn forget(&self) {
+        self.known.take();
     }
 }

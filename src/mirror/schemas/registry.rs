@@ -117,7 +117,8 @@ impl SourceRegistry {
         {
             let (before, len) = (versions.len(), page.len());
             versions.extend(page.into_iter().filter_map(keyed));
-            if len != PAGE_LEN || versions.len() == before {
+            // A registry may cap the limit, or ignore the offset.
+            if versions.len() == before {
                 return Ok(versions);
             }
             offset += len;

@@ -7,6 +7,7 @@ use crate::recovery::{done, run};
 use crate::support::metrics::scrape;
 use crate::support::{self, expect, http, json_lines, send_signal, wait_for, Cluster, Signal, BALSA};
 use balsa::batch::{BatchBuilder, RecordRef};
+use balsa::common::wire::internal::{target_topic::Stage, TargetTopic};
 use serde_json::{json, Value};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -121,7 +122,11 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     let status = pair.status();
     assert!(status["start"] == 5 && status["end"] == 24 && status["missed_offsets"] == 0, "{status}");
     assert_eq!(committed(target, "late", "t").await, Some(8));
-    assert!(support::said(&run(target, "append t x")).contains("read-only"));
+    for line in
+        ["append t x", "topic trim t -p 0 --before 7", "topic alter t --compact", "topic alter t --partitions 3"]
+    {
+        assert!(support::said(&run(target, line)).contains("read-only"), "{line}");
+    }
     assert!(done(target, "status --check").contains("mirrored"));
     assert_eq!(scrape(target.nodes[0].client)["balsa_mirror_partitions"], 1.0);
 
@@ -132,6 +137,10 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     }
     wait_for("the new partition", || (run(target, "read t -p 1").stdout == b"added\n").then_some(()));
     send_signal(frozen.0.id(), Signal::Stop);
+    // As after a promotion that was interrupted.
+    let topic =
+        TargetTopic { stage: Stage::Promoting.into(), ..target.client().mirror_targets().await.unwrap().remove(0) };
+    target.client().set_mirror_target(topic, Vec::new()).await.unwrap();
     append(source, 20..30);
     done(source, "consumers reset late t -p 0 --to 30");
     pair.mirror("promote", 0, &["early"]);
@@ -148,7 +157,9 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     assert_eq!(records(target, "t"), moved);
     assert_eq!([committed(target, "late", "t").await, committed(target, "early", "t").await], [Some(30), Some(15)]);
     assert_eq!(target.client().retention("t").await.unwrap().age_ms, Some(9 * 86_400_000));
-    pair.mirror("promote", 1, &["34 to 43"]);
+    for verb in ["promote", "run --once"] {
+        pair.mirror(verb, 1, &["34 to 43"]);
+    }
     append(target, 0..1);
     assert_eq!(records(target, "t").last().unwrap()[0], 34);
     expect(&run(target, "mirror reset --topics t --force"), 4, &[]);
@@ -169,11 +180,11 @@ async fn a_standby_continues_a_source_that_is_destroyed_under_load() {
     let mut producer = Command::new(BALSA);
     producer.args(["append", "t", "--servers", &servers]).stdin(numbers.0.stdout.take().unwrap()).stderr(Stdio::null());
     let (_producer, mut mirrors, mut end) = (Running(producer.spawn().unwrap()), [pair.spawn(), pair.spawn()], 0);
-    for turn in 0..2 {
+    for mirror in &mut mirrors {
         end = wait_for("more records", || pair.status()["end"].as_u64().filter(|now| *now > end + 20));
         let leader = pair.target.leader_of("t", 0).await;
         pair.target.nodes[leader].kill();
-        mirrors[turn] = pair.spawn();
+        *mirror = pair.spawn();
         pair.target.nodes[leader].start();
     }
     done(&pair.source, "consumers reset g t --to 10");
@@ -198,10 +209,14 @@ async fn a_schema_arrives_before_its_records_and_an_id_never_gets_two_meanings()
     let _running = pair.spawn();
     wait_for("the copy", || (pair.status()["end"] == 1).then_some(()));
     let use_schema = |id: u32| support::run(source, "append t", &format!("\0\0\0\0{}\0\n", id as u8 as char));
-    let id = register(source, "t-value", "long");
-    use_schema(id);
-    wait_for("the record", || (pair.status()["end"] == 2).then_some(()));
-    assert!(http::get(target.nodes[0].client, &format!("/schemas/ids/{id}")).1.contains("long"));
+    for (kind, end) in [("long", 2), ("double", 3)] {
+        let id = register(source, "t-value", kind);
+        use_schema(id);
+        wait_for("the record", || (pair.status()["end"] == end).then_some(()));
+        assert!(http::get(target.nodes[0].client, &format!("/schemas/ids/{id}")).1.contains(kind));
+        done(source, "schema delete t-value all");
+        done(source, "schema delete t-value all --permanent");
+    }
 
     let taken = register(target, "own", "string");
     assert_eq!(register(source, "other", "int"), taken);
@@ -209,5 +224,5 @@ async fn a_schema_arrives_before_its_records_and_an_id_never_gets_two_meanings()
     for verb in ["run --dry-run", "run --once"] {
         pair.mirror(verb, 4, &["schema id"]);
     }
-    assert_eq!(pair.status()["end"], 2);
+    assert_eq!(pair.status()["end"], 3);
 }

@@ -63,3 +63,20 @@ async fn a_restored_topic_can_keep_its_offsets_and_committed_offsets() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_that_outlives_a_restore_of_its_target_copies_the_schemas_again() {
+    let mut pair = Pair::start("outlives", 1).await;
+    let (backups, address) = (pair.source.scratch.0.join("backups").display().to_string(), pair.target.nodes[0].client);
+    done(&pair.source, "topic create t");
+    let _running = pair.spawn();
+    wait_for("the copy", || (pair.status()["state"] == "copying").then_some(()));
+    done(&pair.target, &format!("backup {backups}"));
+    let id = register(&pair.source, "t-value", "long");
+    support::run(&pair.source, "append t", &format!("\0\0\0\0{}\0\n", id as u8 as char));
+    wait_for("the record", || (pair.status()["end"] == 1).then_some(()));
+    pair.target.nodes[0].kill();
+    found_and_start(&format!("restore {backups}"), &mut pair.target).await;
+    wait_for("the record again", || (pair.status()["end"] == 1).then_some(()));
+    assert!(http::get(address, &format!("/schemas/ids/{id}")).1.contains("long"));
+}

@@ -9,6 +9,7 @@ async fn a_source_that_is_truncated_created_again_or_restored_stops_the_mirror()
     let [image, backups] = ["image", "backups"].map(|name| pair.target.scratch.0.join(name));
     done(&pair.source, "topic create t");
     append(&pair.source, 0..10);
+    done(&pair.source, "topic create table --compact");
     // An older image of the disk has the same ids, and uses the same leader epochs again.
     let dir = pair.source.nodes[0].dir.clone();
     for (from, to, numbers) in [(&dir, &image, 10..20), (&image, &dir, 100..130)] {
@@ -17,10 +18,20 @@ async fn a_source_that_is_truncated_created_again_or_restored_stops_the_mirror()
         assert!(Command::new("cp").arg("-r").args([from, to]).status().unwrap().success());
         pair.source.nodes[0].start();
         pair.source.wait_until_up().await;
+        // Compaction hides the place where the table's histories part.
+        support::run(
+            &pair.source,
+            &format!("append table --key {}", numbers.start),
+            &"x\n".repeat(numbers.start as usize),
+        );
+        done(&pair.source, "topic compact table");
         append(&pair.source, numbers);
         pair.mirror("run --once", if *to == image { 0 } else { 4 }, &[]);
     }
     assert!(pair.status()["state"] == "diverged" && pair.status()["end"] == 20);
+    assert_eq!(json_lines(&run(&pair.target, "mirror status -o json"))[1]["state"], "diverged");
+    done(&pair.source, "topic delete table");
+    done(&pair.target, "topic delete table");
     expect(&run(&pair.target, "status --check"), 8, &["truncated"]);
     pair.mirror("verify", 7, &[]);
     pair.mirror("promote", 4, &[]);
@@ -47,9 +58,9 @@ async fn missed_records_are_reported_and_missed_tombstones_stop_the_copy() {
     let Pair { source, target } = &pair;
     for cluster in [source, target] {
         done(cluster, "topic create t");
-        append(cluster, 0..10);
     }
-    pair.mirror("run", 4, &["own records"]);
+    append(source, 0..10);
+    pair.mirror("run", 4, &["own topic"]);
     done(target, "topic delete t");
     pair.catch_up();
     append(source, 10..40);
@@ -64,6 +75,8 @@ async fn missed_records_are_reported_and_missed_tombstones_stop_the_copy() {
         done(source, "topic compact t");
         records(source, "t").iter().all(|record| record[1] != "3").then_some(())
     });
+    pair.mirror("run --once", 4, &["delete.retention.ms"]);
+    done(source, "topic alter t --tombstone-retention 1d");
     pair.mirror("run --once", 4, &["delete.retention.ms"]);
     assert!(pair.status()["state"] == "stopped" && pair.status()["end"] == 40);
     pair.mirror("run --once --ignore-deletes", 0, &[]);

@@ -139,6 +139,7 @@ impl Appends<'_> {
     /// As for an append.
     pub async fn trim(self, target: &Target, offset: Offset) -> Result<Offset, ServiceError> {
         self.service.access().permit_at(Operation::Delete, target)?;
+        self.service.topics().check_not_mirrored(&target.topic.name)?;
         let trim = self.acknowledged(target, PartitionCommand::TrimTo { offset }.encode());
         Ok(self.service.access().audited(format!("trim {target} to offset {offset}"), trim).await?.receipt.offset)
     }

@@ -65,6 +65,14 @@ impl Mirrors<'_> {
         Ok(visible.map(|topic| (topic.clone(), catalog.mirror_stage(topic.id))).collect())
     }
 
+    /// Changes when this cluster, its schemas or its committed offsets are restored, recovered or deleted.
+    #[must_use]
+    pub fn history(self) -> u64 {
+        let (catalog, kinds) = (self.router.catalog(), [TopicKind::Schemas, TopicKind::Consumers]);
+        let groups = kinds.into_iter().filter_map(|kind| catalog.internal_group(kind));
+        groups.fold(u64::from(self.service.reads().restore_mark()) << 32, |sum, group| sum.wrapping_add(group.0))
+    }
+
     /// Creates or changes a mirrored topic.
     ///
     /// # Errors
@@ -72,7 +80,7 @@ impl Mirrors<'_> {
     pub async fn set_topic(self, wanted: WantedTopic) -> Result<Arc<Topic>, ServiceError> {
         let WantedTopic { name, id, partitions, replication, stage, settings } = wanted;
         self.permit(&name)?;
-        let (catalog, topics) = (self.catalog().await?, self.service.topics());
+        let (catalog, topics) = (self.catalog().await?, self.service.topics().for_mirror());
         let mut configure = ConfigureTopic { name: name.as_str().into(), ..ConfigureTopic::default() };
         let present = id.map(|id| topic_with(&catalog, &name, id)).transpose()?;
         let replicas = present.map(|topic| topic.replication).or(replication).unwrap_or(REPLICATION_DEFAULT);

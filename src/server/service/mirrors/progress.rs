@@ -70,13 +70,15 @@ impl<'a> Mirrors<'a> {
         let mut mirror = Mirror { source_end: stored.source_end.max(stored.end), ..stored.clone() };
         if let Some(progress) = self.progress().get(&group) {
             mirror.source_end = mirror.source_end.max(progress.source_end);
-            mirror.complete_at = mirror.complete_at.max(progress.complete_at);
+            let distance = |time: &TimestampMs| self.service.clock().now().0.abs_diff(time.0);
+            mirror.complete_at = std::cmp::min_by_key(mirror.complete_at, progress.complete_at, distance);
         }
         mirror
     }
 
+    /// A clock that was set back must not hide the lag.
     pub(super) fn lag_ms(self, mirror: &Mirror) -> u64 {
-        self.service.clock().now().0.saturating_sub(mirror.complete_at.0)
+        self.service.clock().now().0.abs_diff(mirror.complete_at.0)
     }
 
     fn led(self, catalog: &Catalog) -> Vec<(&CatalogPartition, Mirror)> {

@@ -22,7 +22,7 @@ use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Revision, TopicId};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
 use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
-use balsa_common::results::{CommandResult, Rejection};
+use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, Cleanup, ConfigureTopic, KeptSettings,
@@ -49,6 +49,8 @@ pub struct Topics<'a> {
     service: &'a Service,
     router: &'a Router,
     state: &'a TopicsState,
+    /// Whether it may change a mirrored topic.
+    is_mirror: bool,
 }
 
 #[derive(Default)]
@@ -60,11 +62,26 @@ impl Service {
     #[inline]
     #[must_use]
     pub fn topics(&self) -> Topics<'_> {
-        Topics { service: self, router: self.router(), state: &self.shared.topics }
+        Topics { service: self, router: self.router(), state: &self.shared.topics, is_mirror: false }
     }
 }
 
 impl Topics<'_> {
+    pub(super) fn for_mirror(self) -> Self {
+        Topics { is_mirror: true, ..self }
+    }
+
+    /// A trim, a new partition or another cleanup policy would make a copy differ from its source.
+    pub(super) fn check_not_mirrored(self, name: &str) -> Result<(), Cause> {
+        let catalog = self.router.catalog();
+        match !self.is_mirror && catalog.topic(name).is_some_and(|topic| catalog.is_mirrored(topic.id)) {
+            true => {
+                Err(Cause::Rejected { what: format!("topic {name:?}"), rejection: MirrorRejection::ReadOnly.into() })
+            }
+            false => Ok(()),
+        }
+    }
+
     /// Creates a topic. Answers once its partitions have leaders, or a moment later.
     ///
     /// # Errors
@@ -184,6 +201,7 @@ impl Topics<'_> {
             let what = "nothing to alter: specify a number of partitions or a maximum batch size";
             return Err(Cause::Invalid(what.into()).into());
         }
+        self.check_not_mirrored(name)?;
         let command = CatalogCommand::AlterTopic { name: name.into(), partitions, batch_bytes_max };
         let action = alteration(
             name,
@@ -257,6 +275,7 @@ impl Topics<'_> {
     ) -> Result<(), ServiceError> {
         let settings = |catalog: &Catalog| catalog.topic(name).map(|topic| topic.settings);
         let newest = self.service.newest_catalog().await?;
+        self.check_not_mirrored(name)?;
         let before = settings(&newest);
         let text = |bound: Option<u64>| bound.map_or("none".into(), |bound| bound.to_string());
         let values =
