@@ -4,7 +4,7 @@
 //! target's end is therefore always the offset of the next fetch.
 
 use crate::Result;
-use balsa_batch::{self as batch, BatchHeader};
+use balsa_batch::{self as batch, BatchHeader, PackedError};
 use balsa_common::ids::Offset;
 use balsa_common::wire::internal::{CopiedBatch, CopyState};
 use balsa_kafka::messages::FetchedPartition;
@@ -73,6 +73,21 @@ pub(crate) fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted
         }
     }
     Ok(converted)
+}
+
+/// Decompresses the first batch that hides a record that is too large, so that this record has its own. Returns whether
+/// there is one. Only a refusal by the target is worth this search.
+pub(crate) fn split_large(batches: &mut Vec<CopiedBatch>) -> bool {
+    let is_large =
+        |it: &CopiedBatch| matches!(batch::admit_mirrored(it.batch.clone()), Err(PackedError::RecordTooLong { .. }));
+    let Some(at) = batches.iter().position(is_large) else { return false };
+    let (whole, Ok(parts)) = (batches[at].clone(), batch::unpack(&batches[at].batch)) else { return false };
+    let parts = parts.into_iter().map(|batch| match batch::offsets_of(&batch).map(|offsets| offsets.end.0) {
+        Some(end) if end < whole.end => CopiedBatch { batch, epoch: whole.epoch, ..filler(end) },
+        _ => CopiedBatch { batch, ..whole },
+    });
+    batches.splice(at..=at, parts);
+    true
 }
 
 /// Kafka may cut the last batch of a response short.

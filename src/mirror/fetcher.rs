@@ -1,7 +1,7 @@
 //! Copies records. Each broker's partitions are divided among a few *lanes*. A lane fetches, appends what it got, and fetches
 //! again, so the lanes' responses are all that is in memory.
 
-use crate::batches::{convert, filler, Converted, LastBatch};
+use crate::batches::{convert, filler, split_large, Converted, LastBatch};
 use crate::source::{check, Bound, Connection, SourcePartition};
 use crate::supervisor::{Halt, Mirror};
 use crate::Result;
@@ -163,7 +163,7 @@ impl Mirror {
         }
         check(fetched.error_code, || format!("read {}", copy.source.topic))?;
         let (state, was_verified) = (copy.state(), copy.is_verified.get());
-        let mut converted = convert(fetched, state.end).map_err(Halt::Blocked)?;
+        let converted = convert(fetched, state.end).map_err(Halt::Blocked)?;
         self.check_batches(copy, &state, &converted)?;
         if copy.fetch_offset() < state.end {
             let Some(last) = converted.last_batch(&state, copy.tombstones_ms.is_some()) else { return Ok(()) };
@@ -180,10 +180,6 @@ impl Mirror {
             }
         }
 
-        for large in converted.batches.iter_mut().filter(|it| self.args.skip_large && it.batch.len() > BATCH_BYTES_MAX)
-        {
-            (large.batch, large.skips) = (Default::default(), true);
-        }
         if let Some(schemas) = &self.schemas {
             let unchecked = converted.batches.iter().filter(|it| it.end > copy.schemas_below.get());
             let warn = || {
@@ -239,22 +235,30 @@ impl Mirror {
                 bytes += it.batch.len();
                 bytes <= BATCH_BYTES_DEFAULT || bytes == it.batch.len()
             });
-            let batches = Vec::from_iter(rest.drain(..fitting.count()));
-            if let Some(large) = batches.iter().find(|it| it.batch.len() > BATCH_BYTES_MAX) {
-                return Err(Halt::Blocked(format!(
-                    "the record at offset {} exceeds {BATCH_BYTES_MAX} bytes; --skip-large leaves it out",
-                    large.end - 1
-                )));
+            let mut batches = Vec::from_iter(rest.drain(..fitting.count()));
+            if let Some(large) = batches.iter_mut().find(|it| it.batch.len() > BATCH_BYTES_MAX) {
+                if !self.args.skip_large {
+                    let why =
+                        format!("the record at offset {} exceeds 16 MiB; --skip-large leaves it out", large.end - 1);
+                    return Err(Halt::Blocked(why));
+                }
+                (large.batch, large.skips) = (Default::default(), true);
             }
             let end = batches.last().map_or(before.end, |last| last.end);
             let append = Append {
                 expected_end: before.end,
-                batches,
+                batches: batches.clone(),
                 source_start,
                 source_end: seen.0,
                 lag_ms: copy.lag_at(end, seen),
             };
-            let state = copy.change(&self.target, Some(Change::Append(append))).await?;
+            let state = match copy.change(&self.target, Some(Change::Append(append))).await {
+                Err(failure) if !failure.is_transient() && split_large(&mut batches) => {
+                    rest.splice(..0, batches);
+                    continue;
+                }
+                state => state?,
+            };
             if state.missed_offsets > before.missed_offsets {
                 self.warn(&format!("{}: {}", copy.source, crate::status::missed_text(&state)));
             }

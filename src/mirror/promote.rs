@@ -45,9 +45,10 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
             .await;
     status::print(common, &promoted, Layout::Losses)?;
     eprintln!(
-        "promoted {} without the source. Records from END-OFFSET on are missing: at least LAG offsets, and any that the source \
-         took in the last LAG-TIME.\nA transaction may be present in only some of its partitions. Consumers may repeat records. \
-         Keep all clients away from the source if it returns.",
+        "promoted {}. Records from END-OFFSET on are missing: at least LAG offsets, and any that the source took in the \
+         last LAG-TIME.\nA transaction may be present in only some of its partitions.\nA group may repeat records, or have \
+         committed records whose results are missing: rewind processors with `balsa consumers reset`.\nKeep all clients away \
+         from the source if it returns.",
         counted(promoted.len() as u64, "topic")
     );
     Ok(())
@@ -99,6 +100,7 @@ impl Mirror {
         status::require_mirrored(&self.target, pattern).await?;
         let plans = self.first_plan().await?;
         if plans.iter().any(|plan| !matches!(plan.action, Action::Promoted)) {
+            self.say_what_is_left_out();
             let copied = self.copy_until(self.copy_everything(wait)).await;
             copied.map_err(|failure| failure.advised("nothing more was promoted"))?;
         }

@@ -104,7 +104,7 @@ impl Mirror {
         partitions_of(&plans).map(drop)
     }
 
-    fn say_what_is_left_out(&self) {
+    pub fn say_what_is_left_out(&self) {
         let schemas = if self.schemas.is_some() { "" } else { "; schemas need --from-registry" };
         self.say(&format!("{NOT_COPIED}{schemas}{}", if self.args.acls { "" } else { "; ACLs need --acls" }));
     }

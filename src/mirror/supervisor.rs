@@ -177,8 +177,7 @@ impl Mirror {
     /// A target that was restored needs its settings and schemas again.
     async fn notice_restore(&self, plans: &[TopicPlan]) {
         let Some(history) = plans.iter().find_map(|plan| Some(plan.target.as_ref()?.history)) else { return };
-        if self.history.replace(Some(history)).is_some_and(|before| before != history) {
-            self.sent_settings.take();
+        if self.history.replace(Some(history)) != Some(history) && !self.sent_settings.take().is_empty() {
             if let Some(schemas) = &self.schemas {
                 schemas.forget();
                 schemas.copy_since(Instant::now()).await.unwrap_or_else(|failure| self.warn(failure.message()));

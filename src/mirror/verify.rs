@@ -5,6 +5,7 @@
 
 use crate::batches::convert;
 use crate::command::Pattern;
+use crate::plan::{is_other_topic, CREATED_AGAIN};
 use crate::run::retried;
 use crate::settings::CopiedSettings;
 use crate::source::{check, Bound, Connection, Source, SourcePartition};
@@ -12,7 +13,7 @@ use crate::Result;
 use balsa_batch::{self as batch, Record};
 use balsa_client::{Client, ReadFrom, Subscription, SubscriptionOptions};
 use balsa_common::ids::Offset;
-use balsa_common::wire::internal::{target_topic::Stage, TargetTopic};
+use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, TargetTopic};
 use balsa_pipe::bar::Bar;
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::{counted, Table};
@@ -111,7 +112,10 @@ impl<'a> Verifier<'a> {
         let state = self.target.change_copy(topic, number, None).await?;
         let (start, source_end) =
             (source.bound(partition, Bound::Start).await?, source.bound(partition, Bound::End).await?);
-        if source_end < state.end {
+        if is_other_topic(&state, partition.topic_id) {
+            return Ok(Outcome::different(CREATED_AGAIN.into()));
+        }
+        if source_end < state.end || (source_end > state.end && state.phase() == Phase::Promoted) {
             return Ok(Outcome::different(format!(
                 "the source ends at offset {source_end}, and the copy at {}",
                 state.end

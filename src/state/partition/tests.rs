@@ -595,9 +595,9 @@ fn a_snapshot_has_these_bytes_and_nothing_else_is_one() {
     let longer = Bytes::from([&snapshot[..], &[0]].concat());
     assert!(PartitionMachine::restore(&longer).unwrap_err().contains("1 bytes follow"));
     let mut newer = snapshot.to_vec();
-    newer[0] = 10;
+    newer[0] = 11;
     let error = PartitionMachine::restore(&newer.into()).unwrap_err();
-    assert_eq!(error, "snapshot of a partition: version 10 is not supported; the newest supported version is 9");
+    assert_eq!(error, "snapshot of a partition: version 11 is not supported; the newest supported version is 10");
 }
 
 #[test]
