@@ -56,6 +56,11 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
 
 /// One topic that fails does not hold back the others.
 async fn promote_all(client: &Client, topics: Vec<TargetTopic>) -> Result<Vec<Described>> {
+    if topics.iter().any(|topic| topic.stage() != Stage::Promoted) {
+        if let Err(failure) = crate::schemas::skip_ids(client).await {
+            eprintln!("warning: new schemas may get ids that the source uses too: {}", failure.message());
+        }
+    }
     let promoted = topics.into_iter().map(async |mut topic| {
         let states = target::promote(client, &mut topic).await.map_err(|failure| failure.advised(UNFINISHED))?;
         Ok(Described { topic, states })

@@ -13,6 +13,7 @@ use balsa_common::wire::internal::CopiedBatch;
 use balsa_pipe::exit::Failure;
 use balsa_pipe::schema::registry::{escaped, RegistryClient};
 use balsa_schema::{find_schema, SchemaName, SCHEMA_HEADERS};
+use balsa_state::catalog::SCHEMA_ID_GAP;
 use registry::SourceRegistry;
 use serde_json::{json, Value};
 use std::cell::RefCell;
@@ -59,6 +60,27 @@ fn names_in(batch: &CopiedBatch, names: &mut BTreeSet<SchemaName>) {
             names.extend(part.as_ref().and_then(|part| find_schema(header.as_deref(), part)).map(|(name, _)| name));
         }
     }
+}
+
+/// Makes the target's next ids far higher than the source's. The source may assign more for topics that move later, and after
+/// a failover, clients may remember ids that were never copied.
+pub(crate) async fn skip_ids(target: &Client) -> Result<()> {
+    let (target, gap) = (RegistryClient(target.clone()), u64::from(SCHEMA_ID_GAP));
+    let highest = match target.get::<Vec<Value>>("/schemas?deleted=true&limit=1").await?.first() {
+        Some(any) => {
+            target.get::<Value>(&format!("/schemas/ids/{}?fetchMaxId=true", any["id"])).await?["maxId"].as_u64()
+        }
+        None => None,
+    };
+    // A multiple of the gap is from an earlier promotion.
+    if highest.is_some_and(|id| id.is_multiple_of(gap)) {
+        return Ok(());
+    }
+    let id = (highest.unwrap_or(0) + gap).next_multiple_of(gap).to_string();
+    target
+        .call::<Value>(RegistryVerb::Register, "/schemas/reserved", Some(&json!({"ids": {id: "0".repeat(64)}})))
+        .await
+        .map(drop)
 }
 
 impl Schemas {

@@ -225,4 +225,6 @@ async fn a_schema_arrives_before_its_records_and_an_id_never_gets_two_meanings()
         pair.mirror(verb, 4, &["schema id"]);
     }
     assert_eq!(pair.status()["end"], 3);
+    pair.mirror("promote --force", 0, &[]);
+    assert!(register(target, "later", "bytes") > 1_000_000, "ids leave room for those of the source");
 }
