@@ -245,6 +245,9 @@ impl Schemas {
 
     /// Makes the next copy import everything again.
     pub fn forget(&self) {
-        self.known.take();
+        let mut known = self.known.borrow_mut();
+        known.names.clear();
+        // The ids stay, for `delete_replaced`.
+        known.versions.values_mut().for_each(|[_, is_deleted]| *is_deleted = Value::Null);
     }
 }

@@ -97,6 +97,10 @@ async fn committed(cluster: &Cluster, group: &str, topic: &str) -> Option<u64> {
     group.positions.iter().find(|it| it.topic == topic && it.partition == 0).map(|it| it.offset.0)
 }
 
+fn schema(cluster: &Cluster, id: u32) -> String {
+    done(cluster, &format!("schema get --id {id}"))
+}
+
 fn register(cluster: &Cluster, subject: &str, kind: &str) -> u32 {
     let (path, body) = (format!("/subjects/{subject}/versions"), json!({"schema": format!("{kind:?}")}).to_string());
     let id =
@@ -213,7 +217,7 @@ async fn a_schema_arrives_before_its_records_and_an_id_never_gets_two_meanings()
         let id = register(source, "t-value", kind);
         use_schema(id);
         wait_for("the record", || (pair.status()["end"] == end).then_some(()));
-        assert!(http::get(target.nodes[0].client, &format!("/schemas/ids/{id}")).1.contains(kind));
+        assert!(schema(target, id).contains(kind));
         done(source, "schema delete t-value all");
         done(source, "schema delete t-value all --permanent");
     }

@@ -67,7 +67,7 @@ async fn a_restored_topic_can_keep_its_offsets_and_committed_offsets() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_that_outlives_a_restore_of_its_target_copies_the_schemas_again() {
     let mut pair = Pair::start("outlives", 1).await;
-    let (backups, address) = (pair.source.scratch.0.join("backups").display().to_string(), pair.target.nodes[0].client);
+    let backups = pair.source.scratch.0.join("backups").display().to_string();
     done(&pair.source, "topic create t");
     let _running = pair.spawn();
     wait_for("the copy", || (pair.status()["state"] == "copying").then_some(()));
@@ -78,5 +78,5 @@ async fn a_mirror_that_outlives_a_restore_of_its_target_copies_the_schemas_again
     pair.target.nodes[0].kill();
     found_and_start(&format!("restore {backups}"), &mut pair.target).await;
     wait_for("the record again", || (pair.status()["end"] == 1).then_some(()));
-    assert!(http::get(address, &format!("/schemas/ids/{id}")).1.contains("long"));
+    assert!(schema(&pair.target, id).contains("long"));
 }
