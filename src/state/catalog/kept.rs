@@ -267,6 +267,12 @@ mod tests {
         assert!(matches!(run(&mut machine, &command), CommandResult::Done { .. }));
         assert_eq!(machine.view().compacted_topics().count(), 0, "a duplicate changes nothing");
         assert!(!machine.view().keeps_all_by_policy("t"));
+
+        for (name, stage) in ["copying", "promoting", "promoted"].into_iter().zip(crate::catalog::MirrorStage::ALL) {
+            run(&mut machine, &configure("t", &[("balsa.mirror", Some(name))]).encode());
+            assert_eq!(machine.view().mirror_stage(topic), Some(stage));
+            assert_eq!(machine.view().is_mirrored(topic), name != "promoted");
+        }
     }
 
     #[test]

@@ -114,6 +114,9 @@ fn nothing_else_appends_or_expires_records_before_the_promotion() {
     assert!(story.partition == before && before.view().is_read_only());
     story.mirror(PROMOTE);
     assert_eq!(story.append(None, 1), CommandResult::Appended { offset: Offset(10), count: 1 });
+    for state in [&before, &story.partition] {
+        assert_eq!(PartitionMachine::restore(&state.snapshot()).as_ref(), Ok(state));
+    }
     let view = story.partition.view();
     assert!(!view.is_read_only() && story.state().end == Offset(10));
     assert_eq!([9, 10].map(|at| view.timestamp_types.as_ref().unwrap().has_log_time(Offset(at))), [false, true]);
