@@ -1816,6 +1816,9 @@ pub mod measure_replicas_response {
         /// offsets from `start` to `tail` whose records compaction removed
         #[prost(uint64, tag = "8")]
         pub gaps: u64,
+        /// of the entries in the archive
+        #[prost(uint64, tag = "9")]
+        pub archived_bytes: u64,
     }
     #[allow(clippy::all)]
     #[derive(Clone, PartialEq, ::prost::Message)]

@@ -4,6 +4,7 @@ use super::exit::Failure;
 use super::local::folder;
 use balsa_node::recovery::Copier;
 use balsa_s3::{self as s3, S3Disk, Settings};
+use balsa_server::archive::Bucket;
 use clap::builder::TypedValueParser;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
@@ -43,6 +44,13 @@ impl StoreArgs {
     /// Code that takes a read error for damage must ask `Disk::failure` afterwards, as `remnant_of` does.
     pub(super) fn copier(&self, location: &Path) -> Result<Copier, Failure> {
         Ok(self.open(location)?.0)
+    }
+
+    /// The bucket of an archive. Nothing is contacted yet.
+    pub(super) fn archive(&self, location: &str) -> Result<Bucket, Failure> {
+        let location = super::archive::checked_location(location)?;
+        let store = s3::open_store(location, self.s3_credentials == Some(CredentialSource::Cloud));
+        Ok(Bucket::new(location, store.map_err(Failure::usage)?))
     }
 
     /// Also returns the bucket, which a writer must unlock.

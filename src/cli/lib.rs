@@ -10,6 +10,7 @@
 extern crate balsa_pipe;
 
 mod access;
+mod archive;
 mod backup;
 mod backup_location;
 mod bench;
@@ -106,6 +107,7 @@ enum CliCommand {
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
     Mirror(Box<balsa_mirror::MirrorArgs>),
+    Archive(archive::ArchiveArgs),
     Recover(recover::RecoverArgs),
     Inspect(inspect::InspectArgs),
     Bench(bench::BenchArgs),
@@ -217,6 +219,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Backup(args) => backup::run(common, args).await,
         CliCommand::Restore(args) => restore::run(common, args).await,
         CliCommand::Recover(args) => recover::run(common, args).await,
+        CliCommand::Archive(args) => Box::pin(archive::run(common, args)).await,
         CliCommand::Mirror(args) => balsa_mirror::run(common, *args).await,
         CliCommand::Inspect(args) => inspect::run(common, args).await,
         CliCommand::Bench(args) => bench::run(common, args).await,

@@ -70,6 +70,11 @@ pub(super) struct RestoreArgs {
     /// partitions only, or without its committed offsets.
     #[arg(long)]
     tear_transactions: bool,
+    /// Restore archived topics into this bucket, not onto the disks
+    ///
+    /// It becomes the new cluster's archive. It may be the old cluster's location, because each cluster has its own folder.
+    #[arg(long, value_name = "S3_URL", conflicts_with = "old_name", hide_short_help = true)]
+    archive: Option<String>,
     /// Cluster id or prefix, if several share the directory
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -109,9 +114,16 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     }
     let new = args.new.ok_or_else(|| Failure::usage("specify --dir or --topic"))?;
     new.check_dir()?;
+    let archive = args.archive.map(|location| args.store.archive(&location)).transpose()?;
     let surviving_data = shown(&copier, "read", remnant_of(&copier, &args.folder, &choice)).await;
     let surviving_data = surviving_data.map_err(|error| advised(&choice, copy_failed(error)))?;
-    let copier = Copier::new(copier.disk, copier.sizes); // the next bar starts at zero
+    let mut copier = Copier::new(copier.disk, copier.sizes); // the next bar starts at zero
+    if archive.is_none() && surviving_data.catalog.opted_in().next().is_some() {
+        eprintln!(
+            "archived topics are restored onto the local disks; with --archive s3://BUCKET/PATH, they need not fit"
+        );
+    }
+    copier.archive = archive.map(Into::into);
     let founded = new.found(&copier, &surviving_data).await.map_err(|failure| advised(&choice, failure))?;
     new.tell(common, &surviving_data, &founded)
 }

@@ -148,6 +148,9 @@ async fn serve(mut config: NodeConfig, threads: Threads) -> Result<(), Failure> 
     };
     let world = World {
         disk: Arc::new(disk),
+        stores: Some(Arc::new(|location| {
+            balsa_s3::open_store(location, std::env::var("BALSA_S3_CREDENTIALS").is_ok_and(|source| source == "cloud"))
+        })),
         clock: Clock::default(),
         seed: rand::random(),
         observer: None,

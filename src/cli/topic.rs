@@ -3,6 +3,7 @@
 mod create;
 mod delete;
 
+use super::archive::{tiers::TopicTiers, LocalRetention};
 use super::compaction::{self, CompactionArgs, Description};
 use super::exit::Failure;
 use super::moment::duration_text;
@@ -61,6 +62,8 @@ Examples:
         replication: Option<u32>,
         #[command(flatten)]
         kept: Kept,
+        #[command(flatten)]
+        local: LocalRetention,
         #[command(flatten)]
         compaction: CompactionArgs,
         /// Stop compacting; removed records do not come back
@@ -127,6 +130,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             batch_bytes_max,
             replication,
             kept,
+            local,
             compaction,
             no_compact,
             mut config,
@@ -135,12 +139,13 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         } => {
             config.extend(delete_config.into_iter().map(|name| Setting { name, value: None }));
             let compaction = compaction.change(no_compact);
+            config.extend(local.settings());
             let limits = partitions.is_some() || batch_bytes_max.is_some();
             let keeps = kept.retention.or(kept.retention_bytes).is_some() || compaction.is_some();
             if !limits && !keeps && replication.is_none() && config.is_empty() {
                 return Err(Failure::usage(
                     "nothing to alter: give --partitions, --replication, --retention, --retention-bytes, --compact, \
-                     --no-compact, --batch-bytes-max, --config or --delete-config",
+                     --no-compact, --local-retention, --batch-bytes-max, --config or --delete-config",
                 ));
             }
             if keeps {
@@ -157,6 +162,9 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             }
             if keeps && !dry_run {
                 alter_cleanup(&client, &topic, kept, compaction).await?;
+            }
+            if local.settings().next().is_some() && !keeps && !dry_run {
+                warn_of_retention(&client, &topic).await; // it deletes archived records too
             }
             if let Some(replication) = replication {
                 let planned = client.set_replication(&topic, replication, dry_run).await?;
@@ -311,12 +319,16 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
         if let Some(compaction) = Description::of(client, &topic).await? {
             compaction.add_to(&mut line);
         }
+        if let Some(tiers) = TopicTiers::of(client, name).await {
+            line["archive"] = tiers.json();
+        }
         out.json(&line)?;
         return Ok(out.flush()?);
     }
     let mut table = Table::new(&["PARTITION", "LEADER", "TERM", "REPLICAS", "START", "END-OFFSET"]);
     let tails = topic.partitions.iter().map(|partition| client.tail(name, partition.partition, false));
-    let (tails, compaction) = futures::join!(futures::future::join_all(tails), Description::of(client, &topic));
+    let (tails, compaction, tiers) =
+        futures::join!(futures::future::join_all(tails), Description::of(client, &topic), TopicTiers::of(client, name));
     let mut failure = None;
     for (partition, tail) in topic.partitions.iter().zip(tails) {
         let (start, tail) = match tail {
@@ -333,6 +345,9 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
     let kept = retention_text(retention);
     out.line(&format!("topic {}, id {}, batches up to {} bytes{kept}", topic.name, topic.id, topic.batch_bytes_max))?;
     out.line(&(table.text() + &settings::text(config.as_ref())))?;
+    if let Some(tiers) = tiers {
+        out.line(&format!("\n{}", tiers.text()))?;
+    }
     if let Some(compaction) = compaction? {
         out.line(&format!("\n{}", compaction.text()))?;
         failure = failure.or(compaction.into_error());

@@ -30,10 +30,11 @@ mod greeting;
 pub mod json_record;
 mod keys;
 // Users know it as `balsa::machine`. It is in this crate because `Client` has a method that opens one.
+#[cfg(feature = "server")]
+mod archives;
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub mod machine;
-#[cfg(feature = "server")]
 mod mirrors;
 mod nodes;
 mod older;

@@ -331,6 +331,10 @@ pub const BASE_MOVE_BYTES: u64 = 4 << 20;
 
 /// Size at which a segment is sealed, in bytes.
 pub const SEGMENT_BYTES: u64 = 128 << 20;
+/// The size at which an archived object ends. It is in memory while it is uploaded.
+pub const ARCHIVE_OBJECT_BYTES: u64 = 16 << 20;
+/// Archived entries that a node keeps in memory for all its readers.
+pub const ARCHIVE_CACHE_BYTES: u64 = 64 << 20;
 /// Bytes of a segment between two entries of its sparse index.
 pub const SEGMENT_INDEX_STRIDE_BYTES: u64 = 16 << 10;
 /// Bytes of a group's newest frames kept in memory for readers and followers.

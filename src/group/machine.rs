@@ -109,7 +109,7 @@ pub trait StateMachine: Clone + Sized + Send + Sync + 'static {
         None
     }
 
-    /// All entries that must be kept, including those with compacted records.
+    /// The entries that a replica must keep: also those with compacted records, but not those that the archive serves.
     fn needed(&self) -> Needed {
         self.log_start().into()
     }

@@ -4,6 +4,7 @@ use super::machine::StateMachine;
 use super::membership;
 use super::replica::Replica;
 use balsa_common::ids::{LogIndex, NodeId, ReplicaId, Term};
+use balsa_storage::segments::Needed;
 use raft::{ProgressState, StateRole};
 
 /// A replica's role.
@@ -102,6 +103,15 @@ pub struct Held {
 }
 
 impl<S: StateMachine> Replica<S> {
+    /// The entries that must stay on this disk. The archive counts only once the replica has applied an entry of its leader's
+    /// term: older entries of a restored log name the objects of another cluster.
+    #[must_use]
+    pub fn needed(&self) -> Needed {
+        let (raft, needed) = (&self.raw_node.raft, self.machine.needed());
+        let is_current = raft.leader_id != raft::INVALID_ID && raft.term == self.applied.term.0;
+        Needed { offset: if is_current { needed.offset } else { self.machine.log_start() }, ..needed }
+    }
+
     /// What it holds in memory.
     #[must_use]
     pub fn held(&self) -> Held {

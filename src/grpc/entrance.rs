@@ -9,9 +9,10 @@ use balsa_common::wire::internal::{
 };
 use balsa_common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
-    internal::mirrors_server::MirrorsServer, log_server::LogServer, nodes_server::NodesServer,
-    producers_server::ProducersServer, queues_server::QueuesServer, quotas_server::QuotasServer,
-    records_server::RecordsServer, topics_server::TopicsServer, transactions_server::TransactionsServer,
+    internal::archives_server::ArchivesServer, internal::mirrors_server::MirrorsServer, log_server::LogServer,
+    nodes_server::NodesServer, producers_server::ProducersServer, queues_server::QueuesServer,
+    quotas_server::QuotasServer, records_server::RecordsServer, topics_server::TopicsServer,
+    transactions_server::TransactionsServer,
 };
 use balsa_server::arrival::Port;
 use balsa_server::rpc::deadline::Expiry;
@@ -63,6 +64,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(QueuesServer))
         .add_service(guarded!(QuotasServer))
         .add_service(guarded!(MirrorsServer))
+        .add_service(guarded!(ArchivesServer))
         .add_service(guarded!(AccessServer));
     #[cfg(not(madsim))]
     let routes = routes

@@ -5,6 +5,7 @@
 //! re-encode both. This crate imports no other protocol.
 
 mod access;
+mod archives;
 mod cluster;
 mod consumers;
 #[cfg(not(madsim))]

@@ -8,6 +8,7 @@ use balsa_common::ids::{NodeId, TimestampMs};
 use balsa_common::metrics::{self, Cause, Durations, Failure, KeyOperation, KeyRequests, Metrics, Requests};
 use balsa_common::usage::Usage;
 use balsa_group::driver::DriverStatus;
+use balsa_server::service::archives::ArchiveFigures;
 use balsa_server::service::mirrors::MirrorFigures;
 use balsa_server::service::{Figures, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
 use balsa_state::partition::Unaccepted;
@@ -87,6 +88,7 @@ pub(super) fn text(
         let help = "Partitions led by this node whose compaction pass cannot continue";
         table.gauge("balsa_compaction_stuck_partitions", help, figures.partitions.compaction_stuck);
         table.mirrors(&figures.partitions.mirrors);
+        table.archive(&figures.partitions.archive);
         table.peers(figures);
         table.timings(&figures.timings);
         table.topics(&figures.named);
@@ -176,6 +178,24 @@ impl Table {
         self.counter("balsa_compaction_written_bytes", help, work.written_bytes.get());
         let help = "Bytes that compaction passes added, by compressing less well than the producer";
         self.counter("balsa_compaction_grown_bytes", help, work.grown_bytes.get());
+    }
+
+    fn archive(&mut self, figures: &ArchiveFigures) {
+        self.gauge("balsa_archive_bytes", "Archived bytes of the partitions that this node leads", figures.bytes);
+        self.gauge("balsa_archive_objects", "Objects that contain them", figures.objects);
+        self.gauge(
+            "balsa_archive_pending_bytes",
+            "Bytes of archived topics that are not uploaded yet",
+            figures.pending_bytes,
+        );
+        self.gauge("balsa_archive_failing_partitions", "Partitions whose uploads or deletions fail", figures.failing);
+        self.gauge(
+            "balsa_archive_damaged_objects",
+            "Objects that this node found missing or changed",
+            figures.damaged_objects,
+        );
+        let help = "For how long a partition's uploads have not caught up";
+        self.0.register("balsa_archive_lag_seconds", help, ConstGauge::new(figures.lag_ms_max as f64 / 1e3));
     }
 
     fn mirrors(&mut self, figures: &MirrorFigures) {

@@ -14,6 +14,7 @@ use balsa_group::driver::{DiskSpace, DriverStatus};
 use balsa_group::host::Volume;
 use balsa_peers::PeerStatus;
 use balsa_server::arrival::Proof;
+use balsa_server::service::archives::ArchiveFigures;
 use balsa_server::service::mirrors::MirrorFigures;
 use balsa_server::service::{ConsumerLag, Figures, KeysSize, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
 use balsa_server::stub::callers::{client, grant};
@@ -205,6 +206,14 @@ fn figures() -> Figures {
         catalog_led: true,
         partitions: PartitionFigures {
             compaction_stuck: 77,
+            archive: ArchiveFigures {
+                bytes: 111,
+                objects: 112,
+                pending_bytes: 113,
+                lag_ms_max: 114_000,
+                failing: 115,
+                damaged_objects: 116,
+            },
             mirrors: MirrorFigures {
                 partitions: 101,
                 stopped: 102,
@@ -293,6 +302,8 @@ fn each_number_stands_under_its_own_name() {
         leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
         key_duration_seconds_count 68, compaction_passes_total 74, compaction_read_bytes_total 75,
         mirror_partitions 101, mirror_stopped_partitions 102, mirror_lag_offsets 103, mirror_lag_seconds 104.0, mirror_missed_offsets 105,
+        archive_bytes 111, archive_objects 112, archive_pending_bytes 113, archive_lag_seconds 114.0, archive_failing_partitions 115,
+        archive_damaged_objects 116,
         compaction_written_bytes_total 76, compaction_stuck_partitions 77, oldest_transaction_age_seconds 78.5,
         zone_dependent_partitions{zone="a"} 86, tolerated_node_failures 5,
         transactions_committed_total 79, transactions_aborted_total 80, transactions_timed_out_total 81"#;

@@ -256,9 +256,13 @@ impl Handlers {
         let mut found = match time {
             LATEST if reads_committed => return Ok(known(self.last_stable_offset(&target).await?)),
             LATEST => return Ok(known(self.service.reads().agreed_tail(&target).await?.tail)),
-            EARLIEST | EARLIEST_LOCAL => return Ok(known(self.service.reads().agreed_tail(&target).await?.start)),
-            // No record is in a remote storage, or on its way there.
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => self.service.reads().agreed_tail(&target).await.map(|_| None)?,
+            EARLIEST => return Ok(known(self.service.reads().agreed_tail(&target).await?.start)),
+            EARLIEST_LOCAL => return Ok(known(self.service.archives().led_state(&target).await?.local_start())),
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+                let view = self.service.archives().led_state(&target).await?;
+                let end = view.archive.map(|list| list.end().offset).filter(|end| *end > view.start);
+                return Ok(end.map(|end| known(Offset(end.0 - u64::from(time == LATEST_TIERED)))).unwrap_or_default());
+            }
             HIGHEST_TIME => self.service.reads().first_of_highest_time(&target).await?,
             time => self.service.reads().first_of_time(&target, TimestampMs(time.max(0) as u64)).await?,
         };

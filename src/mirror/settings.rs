@@ -3,7 +3,9 @@
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
 use balsa_common::wire::internal::set_target_request::Setting;
 use balsa_kafka::messages::DescribedConfig;
-use balsa_state::catalog::{check_in_sync_min, Cleanup, ConfigureTopic, KeptSettings, TopicSettingType, IN_SYNC_MIN};
+use balsa_state::catalog::{
+    check_in_sync_min, Cleanup, ConfigureTopic, KeptSettings, Tiering, TopicSettingType, IN_SYNC_MIN,
+};
 
 const SET_ON_TOPIC: i8 = 1;
 /// These decide which records remain, so they are copied even if the topic inherits them from its broker.
@@ -31,6 +33,14 @@ impl CopiedSettings {
     pub fn of(configs: &[DescribedConfig], replication: u32) -> CopiedSettings {
         let mut copied = CopiedSettings::default();
         for DescribedConfig { name, value, config_source, .. } in configs {
+            // Each cluster has its own archive, or none.
+            if Tiering::is_setting(name) {
+                let is_tiered = name == Tiering::ENABLE && value.as_deref() == Some("true");
+                copied.refused.extend(
+                    is_tiered.then(|| format!("{name} is not copied; to archive the copy, set --local-retention")),
+                );
+                continue;
+            }
             let kind = TopicSettingType::of(name);
             let default =
                 kind.map(|it| it.value(name, Default::default(), BATCH_BYTES_DEFAULT as u32, &KeptSettings::new()).0);

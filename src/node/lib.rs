@@ -246,7 +246,8 @@ async fn start(
     };
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
     let options = starting.join_options(&dir, &tls);
-    let router = Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout);
+    let router =
+        Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout).with_stores(world.stores.clone());
     let journal_dir = dir.journal_path();
     let dir = Arc::new(Mutex::new(dir));
     let replacement = rejoin::ReplacementWatch { dir: dir.clone(), router: router.clone(), options };

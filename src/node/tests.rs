@@ -30,7 +30,7 @@ fn config(lines: &str) -> NodeConfig {
 
 fn world() -> World {
     let (disk, clock, sizes) = (Arc::new(SimDisk::new()), Clock::default(), Sizes::default());
-    World { disk, clock, seed: [1; 32], observer: None, sizes, level: Level::NEWEST, loops: 1 }
+    World { disk, stores: None, clock, seed: [1; 32], observer: None, sizes, level: Level::NEWEST, loops: 1 }
 }
 
 async fn dir_in(world: &World) -> DataDir {

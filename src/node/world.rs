@@ -6,11 +6,14 @@ use balsa_common::limits::{JOURNAL_UNSYNCED_BYTES_MAX, SEGMENT_INDEX_STRIDE_BYTE
 use balsa_group::observe::Observer;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::JournalOptions;
+use balsa_storage::store::OpenStore;
 use std::sync::Arc;
 
 /// A node's environment: the parts that the simulator replaces.
 pub struct World {
     pub disk: Arc<dyn Disk>,
+    /// The way to the archive, should the cluster get one.
+    pub stores: Option<OpenStore>,
     pub clock: Clock,
     /// The seed of all of the node's randomness.
     pub seed: [u8; 32],

@@ -104,7 +104,7 @@ impl Bucket {
     }
 
     /// Only segments get the storage class. Locks are rewritten every few seconds, and cold classes charge for weeks.
-    fn attributes(&self, key: &Key) -> Attributes {
+    pub fn attributes(&self, key: &Key) -> Attributes {
         let class = self.storage_class.clone().filter(|_| key.extension() == Some("seg"));
         class.into_iter().map(|class| (Attribute::StorageClass, class)).collect()
     }

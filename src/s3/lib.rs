@@ -11,11 +11,13 @@ mod bucket;
 mod file;
 mod lock;
 mod settings;
+mod store;
 #[cfg(test)]
 mod tests;
 mod transport;
 
 pub use settings::{bucket_of, Settings};
+pub use store::open_store;
 
 use balsa_storage::disk::{BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
 use bucket::Bucket;

@@ -33,6 +33,8 @@ pub(super) struct RequestError {
     pub is_transient: bool,
     /// The multipart upload has been completed or aborted.
     pub is_upload_gone: bool,
+    /// The object does not exist, or ends before the range.
+    pub is_missing: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -73,7 +75,9 @@ impl Transport {
         if head.status == http::StatusCode::OK && head.headers.contains_key(http::header::CONTENT_RANGE) {
             head.status = http::StatusCode::PARTIAL_CONTENT;
         }
-        let (mut body, mut bytes) = (Limited::new(body, RESPONSE_BYTES_MAX), Vec::new());
+        let length = head.headers.get(http::header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+        let mut bytes = Vec::with_capacity(length.unwrap_or(0).min(RESPONSE_BYTES_MAX));
+        let mut body = Limited::new(body, RESPONSE_BYTES_MAX);
         while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| "timed out")? {
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
@@ -134,7 +138,8 @@ impl From<object_store::Error> for RequestError {
             object_store::Error::InvalidPath { .. } => "the location contains an object with an unsupported name",
             _ => "the store or the source of credentials gave an invalid response",
         };
-        let unexplained = || RequestError { text: text.to_owned(), is_transient: true, is_upload_gone: false };
+        let unexplained =
+            || RequestError { text: text.to_owned(), is_transient: true, is_upload_gone: false, is_missing: false };
         cause(&error).cloned().unwrap_or_else(unexplained)
     }
 }
@@ -153,7 +158,7 @@ impl RequestError {
             Some(error) => (format!("TLS with {host} failed: {error}; check AWS_ENDPOINT_URL"), true),
             None => (format!("network error with {host}: {}", chain(error)), true),
         };
-        RequestError { text, is_transient, is_upload_gone: false }
+        RequestError { text, is_transient, is_upload_gone: false, is_missing: false }
     }
 
     fn of_response(host: &str, status: u16, body: &str, region: Option<&str>) -> RequestError {
@@ -190,7 +195,12 @@ impl RequestError {
             _ => ("the store refused the request", false),
         };
         let text = format!("{cause} ({host}: HTTP {})", format!("{status} {code}").trim_end());
-        RequestError { text, is_transient, is_upload_gone: code == "NoSuchUpload" }
+        RequestError {
+            text,
+            is_transient,
+            is_upload_gone: code == "NoSuchUpload",
+            is_missing: code == "NoSuchKey" || status == 416,
+        }
     }
 }
 

@@ -1,11 +1,12 @@
-//! Reads a partition's local replica by offset or time, whether or not its records are compacted.
+//! Reads a partition's local replica by offset or time, whether its records are compacted, archived or neither.
 //!
 //! The published view says which entry holds an offset. A pass may replace that entry before it is read, so each lookup
 //! is repeated if the view has changed.
 //!
-//! Only the state's start offset means *trimmed*. A replica that began at a snapshot lacks compacted records until it has
+//! Only the state's start offset means *trimmed*. A replica that began at a snapshot lacks such records until it has
 //! caught up, and a reader from the start would silently miss them. Such a replica catches up before it answers.
 
+use super::archive::Wanted;
 use super::router::Router;
 use balsa_batch::OpenBatch;
 use balsa_common::ids::{GroupId, Offset, TimestampMs};
@@ -47,6 +48,10 @@ impl Router {
             let lacks_start = self.lacks_start(group);
             let now = self.partition(group).ok_or(CommandError::NotHosted(group))?;
             let start = match &now.compaction {
+                None if self.may_be_archived(group) && from >= now.start => {
+                    Box::pin(self.fresh_partition(group)).await?.start
+                }
+                None if now.archive.is_some() => now.start,
                 None if !lacks_start => return Ok(outcome),
                 _ if from < now.start || now.needed() != before.needed() => now.start,
                 _ => self.driver().tail(group).await?.start,
@@ -66,6 +71,9 @@ impl Router {
         from: Offset,
         bytes_max: usize,
     ) -> Result<ReadOutcome, CommandError> {
+        if let Some(list) = view.archive_with(from) {
+            return Box::pin(self.read_archived(group, list, from, bytes_max)).await;
+        }
         let Some(compaction) = view.compaction.as_ref().filter(|it| (view.start..it.clean).contains(&from)) else {
             return self.driver().read(group, from, bytes_max).await;
         };
@@ -130,6 +138,35 @@ impl Router {
     /// # Errors
     /// As [`Router::read`]; the inner one if a segment cannot be read.
     pub async fn offset_for_time(&self, group: GroupId, time: TimestampMs) -> Located {
+        let local = self.local_offset_for_time(group, time).await?;
+        self.in_both_tiers(group, local, Wanted::Time(time), true).await
+    }
+
+    /// The same for retention, which deletes whole archived objects and so need not download one.
+    ///
+    /// # Errors
+    /// As [`Router::offset_for_time`].
+    pub async fn offset_to_expire(&self, group: GroupId, time: TimestampMs) -> Located {
+        let local = self.local_offset_for_time(group, time).await?;
+        self.in_both_tiers(group, local, Wanted::Time(time), false).await
+    }
+
+    /// The local files are searched first: entries may be evicted meanwhile, but never come back.
+    async fn in_both_tiers(
+        &self,
+        group: GroupId,
+        local: Result<Offset, SegmentsError>,
+        wanted: Wanted,
+        is_exact: bool,
+    ) -> Located {
+        if !self.may_be_archived(group) {
+            return Ok(local);
+        }
+        let view = Box::pin(self.covering_view(group)).await?;
+        Ok(Box::pin(self.archived_offset(group, &view, wanted, is_exact)).await.transpose().unwrap_or(local))
+    }
+
+    async fn local_offset_for_time(&self, group: GroupId, time: TimestampMs) -> Located {
         for _ in 0..TRIES {
             // The original entries come first: a pass may turn them into pieces meanwhile, but never back.
             let original = self.driver().offset_for_time(group, time).await?;
@@ -156,6 +193,7 @@ impl Router {
     /// As [`Router::offset_for_time`].
     pub async fn offset_for_made(&self, group: GroupId, time: TimestampMs, from: Offset) -> Located {
         let original = self.driver().offset_for_made(group, time, from).await?;
+        let original = self.in_both_tiers(group, original, Wanted::Made(time, from), true).await?;
         let Some((_, compaction)) = self.compacted(group)? else { return Ok(original) };
         let piece = compaction.pieces_from(from).iter().find(|piece| piece.create_time >= time);
         Ok(piece.map_or(original, |piece| Ok(piece.first.max(from))))

@@ -3,6 +3,7 @@
 //! The router forwards a command over at most one hop, and never interprets it. It retries a command that definitely
 //! did not happen until a deadline. It never retries one that may have happened.
 
+use crate::archive::Buckets;
 use crate::hop::{forward_command, Hops};
 use crate::tls::Tls;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term};
@@ -16,6 +17,7 @@ use balsa_state::catalog::{Catalog, CatalogPartition};
 use balsa_state::proposal::Proposal;
 use balsa_state::stepped::SteppedState;
 use balsa_state::{Machine, MachineView};
+use balsa_storage::store::OpenStore;
 use bytes::Bytes;
 use futures::future::{Either, TryFutureExt};
 use std::collections::BTreeSet;
@@ -131,6 +133,7 @@ pub struct Router {
     hops: Hops,
     tls: Tls,
     catalog_view: View,
+    buckets: Arc<Buckets>,
     /// How long a command waits for a leader: two election timeouts.
     timeout: Duration,
 }
@@ -147,7 +150,17 @@ impl Router {
         timeout: Duration,
     ) -> Router {
         let hops = Hops::new(Some(peers.clone()), tls.to_nodes_port());
-        Router { node, driver, peers, hops, tls, catalog_view, timeout }
+        Router { node, driver, peers, hops, tls, catalog_view, buckets: Arc::default(), timeout }
+    }
+
+    /// The same router with a way to the archive.
+    #[must_use]
+    pub fn with_stores(self, open: Option<OpenStore>) -> Router {
+        Router { buckets: Arc::new(Buckets::new(open)), ..self }
+    }
+
+    pub(crate) fn buckets(&self) -> &Buckets {
+        &self.buckets
     }
 
     /// This node.

@@ -47,7 +47,7 @@ impl Router {
             let ReadOutcome::Batches(batches) = &outcome else { return Ok((outcome, Vec::new())) };
             match self.aborts_among(group, &view, batches).await? {
                 Ok(aborts) => return Ok((outcome, aborts)),
-                Err(ReadOutcome::Trimmed { .. }) => {} // the page is gone, and so are its records
+                Err(ReadOutcome::Trimmed { .. }) => {} // the page was evicted, or is gone with its records
                 Err(failed) => return Ok((failed, Vec::new())),
             }
         }
@@ -99,11 +99,14 @@ impl Router {
         let offsets = first.base_offset..last.end();
         let (mut aborts, pages) = transactions.aborts_in(&offsets);
         for page in pages {
-            let entries =
-                match self.driver().entries(group, page.index..page.index.next(), ENTRY_BYTES_MAX as u64).await? {
-                    Ok(entries) => entries,
-                    Err(outcome) => return Ok(Err(outcome)),
-                };
+            let read = match view.archive.as_ref().filter(|list| page.index <= list.local.index) {
+                Some(list) => Box::pin(self.archived_entry(group, list, page.index)).await?,
+                None => self.driver().entries(group, page.index..page.index.next(), ENTRY_BYTES_MAX as u64).await?,
+            };
+            let entries = match read {
+                Ok(entries) => entries,
+                Err(outcome) => return Ok(Err(outcome)),
+            };
             let stored = entries.first().and_then(|data| page.aborts(data)).ok_or(CommandError::NotHosted(group))?;
             aborts.extend(stored.into_iter().filter(|abort| abort.overlaps(&offsets)));
         }

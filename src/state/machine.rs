@@ -152,7 +152,7 @@ impl StateMachine for Machine {
     }
 
     fn lacking(&self, index: balsa_common::ids::LogIndex, tail: Offset) -> std::ops::Range<Offset> {
-        match self.view().partition().filter(|partition| partition.compaction.is_some()) {
+        match self.view().partition() {
             Some(partition) => partition.lacking(index, tail),
             None => self.log_start().min(tail)..tail,
         }

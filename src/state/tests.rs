@@ -66,7 +66,7 @@ fn a_full_disk_knows_every_kind_of_command() {
         8..=9,
         20..=20,
         23..=23,
-        30..=30,
+        30..=31,
         65..=66,
         69..=76,
         79..=85,
@@ -93,7 +93,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(2), all_of([7..=7, 72..=80, 129..=136, 193..=196]));
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
     assert!(all_of([18..=22, 138..=139, 200..=210]).iter().all(|kind| of(4).contains(kind)));
-    assert!([29, 30, 213].iter().all(|kind| of(5).contains(kind)));
+    assert!([29, 30, 31, 117, 213].iter().all(|kind| of(5).contains(kind)));
     assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
 }
 

@@ -7,5 +7,6 @@ pub mod disk;
 pub mod inspect;
 pub mod journal;
 pub mod segments;
+pub mod store;
 #[cfg(test)]
 mod tests;

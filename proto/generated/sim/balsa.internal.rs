@@ -346,6 +346,120 @@ pub struct CopyOffsetsResponse {
     #[prost(uint64, tag = "1")]
     pub own: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetArchiveRequest {
+    /// Answer without asking a majority.
+    #[prost(bool, tag = "1")]
+    pub stale: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ArchiveState {
+    #[prost(bool, tag = "1")]
+    pub is_enabled: bool,
+    /// Empty unless the caller may describe the cluster.
+    #[prost(string, tag = "2")]
+    pub location: ::prost::alloc::string::String,
+    /// Those that have ever opted in, and that the caller may describe.
+    #[prost(message, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<archive_state::Topic>,
+}
+/// Nested message and enum types in `ArchiveState`.
+pub mod archive_state {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Topic {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(uint32, tag = "2")]
+        pub partitions: u32,
+        #[prost(bool, tag = "3")]
+        pub is_paused: bool,
+        #[prost(uint64, optional, tag = "4")]
+        pub local_ms: ::core::option::Option<u64>,
+        #[prost(uint64, optional, tag = "5")]
+        pub local_bytes: ::core::option::Option<u64>,
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeArchiveRequest {
+    #[prost(oneof = "change_archive_request::Change", tags = "1, 2, 3")]
+    pub change: ::core::option::Option<change_archive_request::Change>,
+}
+/// Nested message and enum types in `ChangeArchiveRequest`.
+pub mod change_archive_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// The location.
+        #[prost(string, tag = "1")]
+        Enable(::prost::alloc::string::String),
+        #[prost(bool, tag = "2")]
+        Disable(bool),
+        #[prost(bool, tag = "3")]
+        Release(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckArchiveRequest {
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub probe: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckArchiveResponse {
+    /// Empty if all is well.
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeTiersRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+}
+/// Where the records of a partition are stored, according to its leader.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tiers {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(uint64, tag = "2")]
+    pub local_start: u64,
+    #[prost(uint64, tag = "3")]
+    pub archived_end: u64,
+    #[prost(uint64, tag = "4")]
+    pub end: u64,
+    #[prost(uint64, tag = "5")]
+    pub local_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub archived_bytes: u64,
+    #[prost(uint64, tag = "7")]
+    pub objects: u64,
+    #[prost(uint64, tag = "8")]
+    pub pending_bytes: u64,
+    #[prost(string, tag = "9")]
+    pub problem: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyObjectRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub after: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifiedObject {
+    /// Relative to the location. Empty at the end of the archive.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// Its row in the list.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub row: ::prost::bytes::Bytes,
+    /// Empty if it is intact.
+    #[prost(string, tag = "3")]
+    pub damage: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 pub mod schemas_client {
     #![allow(unused_variables, dead_code, missing_docs)]
@@ -708,6 +822,159 @@ pub mod mirrors_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.Mirrors/CopyOffsets",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod archives_client {
+    #![allow(unused_variables, dead_code, missing_docs)]
+    use tonic::codegen::*;
+    #[derive(Debug, Clone)]
+    pub struct ArchivesClient<T, F = IdentityInterceptor> {
+        inner: tonic::client::Grpc<T, F>,
+    }
+    impl ArchivesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: std::convert::TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl ArchivesClient<tonic::transport::Channel> {
+        pub fn new(inner: tonic::transport::Channel) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+    }
+    impl<F: tonic::service::Interceptor> ArchivesClient<tonic::transport::Channel, F> {
+        pub fn with_interceptor(
+            inner: tonic::transport::Channel,
+            interceptor: F,
+        ) -> ArchivesClient<tonic::transport::Channel, F> {
+            let inner = tonic::client::Grpc::with_interceptor(inner, interceptor);
+            Self { inner }
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        pub async fn get_archive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetArchiveRequest>,
+        ) -> Result<tonic::Response<super::ArchiveState>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Archives/GetArchive",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn change_archive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeArchiveRequest>,
+        ) -> Result<tonic::Response<super::ArchiveState>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Archives/ChangeArchive",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn check_archive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckArchiveRequest>,
+        ) -> Result<tonic::Response<super::CheckArchiveResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Archives/CheckArchive",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn describe_tiers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeTiersRequest>,
+        ) -> Result<tonic::Response<super::Tiers>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Archives/DescribeTiers",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn verify_object(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VerifyObjectRequest>,
+        ) -> Result<tonic::Response<super::VerifiedObject>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Archives/VerifyObject",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -1332,5 +1599,250 @@ pub mod mirrors_server {
         F: tonic::service::Interceptor,
     {
         const NAME: &'static str = "balsa.internal.Mirrors";
+    }
+}
+/// Generated server implementations.
+pub mod archives_server {
+    #![allow(unused_imports, unused_variables, dead_code, missing_docs, unused_mut)]
+    use tonic::codegen::{
+        http::uri::PathAndQuery,
+        futures::{
+            stream::{self, Stream, StreamExt},
+            future::FutureExt,
+        },
+        *,
+    };
+    pub trait Archives: Send + Sync + 'static {
+        fn get_archive(
+            &self,
+            request: tonic::Request<super::GetArchiveRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::ArchiveState>, tonic::Status>> + std::marker::Send;
+        fn change_archive(
+            &self,
+            request: tonic::Request<super::ChangeArchiveRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::ArchiveState>, tonic::Status>> + std::marker::Send;
+        fn check_archive(
+            &self,
+            request: tonic::Request<super::CheckArchiveRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::CheckArchiveResponse>, tonic::Status>> + std::marker::Send;
+        fn describe_tiers(
+            &self,
+            request: tonic::Request<super::DescribeTiersRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::Tiers>, tonic::Status>> + std::marker::Send;
+        fn verify_object(
+            &self,
+            request: tonic::Request<super::VerifyObjectRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::VerifiedObject>, tonic::Status>> + std::marker::Send;
+    }
+    #[derive(Debug)]
+    pub struct ArchivesServer<T: Archives, F> {
+        inner: Arc<T>,
+        interceptor: F,
+    }
+    impl<T: Archives> ArchivesServer<T, IdentityInterceptor> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self { inner, interceptor: Ok }
+        }
+    }
+    impl<T: Archives, F> ArchivesServer<T, F>
+    where
+        F: tonic::service::Interceptor,
+    {
+        pub fn with_interceptor(inner: T, interceptor: F) -> Self {
+            Self {
+                inner: Arc::new(inner),
+                interceptor,
+            }
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+    }
+    impl<T, F> tonic::codegen::Service<(PathAndQuery, tonic::Request<BoxMessageStream>)>
+    for ArchivesServer<T, F>
+    where
+        T: Archives,
+        F: tonic::service::Interceptor,
+    {
+        type Response = tonic::Response<BoxMessageStream>;
+        type Error = tonic::Status;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(
+            &mut self,
+            (path, request): (PathAndQuery, tonic::Request<BoxMessageStream>),
+        ) -> Self::Future {
+            let inner = self.inner.clone();
+            let mut request = match request.intercept(&mut self.interceptor) {
+                Ok(r) => r,
+                Err(e) => return Box::pin(async move { Err(e) }),
+            };
+            match path.path() {
+                "/balsa.internal.Archives/GetArchive" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::GetArchiveRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .get_archive(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Archives/ChangeArchive" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::ChangeArchiveRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .change_archive(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Archives/CheckArchive" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::CheckArchiveRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .check_archive(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Archives/DescribeTiers" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::DescribeTiersRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .describe_tiers(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Archives/VerifyObject" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::VerifyObjectRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .verify_object(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                _ => {
+                    Box::pin(async move {
+                        Err(tonic::Status::invalid_argument(format!("no path: {path}")))
+                    })
+                }
+            }
+        }
+    }
+    impl<T, F> Clone for ArchivesServer<T, F>
+    where
+        T: Archives,
+        F: Clone,
+    {
+        fn clone(&self) -> Self {
+            Self {
+                inner: self.inner.clone(),
+                interceptor: self.interceptor.clone(),
+            }
+        }
+    }
+    impl<T, F> tonic::transport::NamedService for ArchivesServer<T, F>
+    where
+        T: Archives,
+        F: tonic::service::Interceptor,
+    {
+        const NAME: &'static str = "balsa.internal.Archives";
     }
 }

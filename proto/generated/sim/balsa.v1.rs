@@ -1685,6 +1685,9 @@ pub mod measure_replicas_response {
         /// offsets from `start` to `tail` whose records compaction removed
         #[prost(uint64, tag = "8")]
         pub gaps: u64,
+        /// of the entries in the archive
+        #[prost(uint64, tag = "9")]
+        pub archived_bytes: u64,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Consumers {

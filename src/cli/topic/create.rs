@@ -41,6 +41,8 @@ pub(super) struct CreateArgs {
     #[command(flatten)]
     kept: Kept,
     #[command(flatten)]
+    local: super::LocalRetention,
+    #[command(flatten)]
     compaction: CompactionArgs,
     /// Set a Kafka topic setting; repeatable
     #[arg(long, short, alias = "topic-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
@@ -67,7 +69,7 @@ impl CreateArgs {
             batch_bytes_max: self.batch_bytes_max.unwrap_or(0),
             retention: retention.filter(|retention| *retention != Retention::default()).map(Into::into),
             compaction: compaction.map(Into::into),
-            settings: self.config.clone(),
+            settings: self.config.iter().cloned().chain(self.local.settings()).collect(),
             use_default_retention: !has_time && compaction.is_none(),
         })
     }

@@ -37,12 +37,16 @@ pub(super) struct VerifyArgs {
     /// Check this data directory of a stopped node, offline
     #[arg(long, value_name = "DIR", conflicts_with = "topic")]
     dir: Option<PathBuf>,
+    /// Read all archived objects instead of the replicas
+    #[arg(long, conflicts_with = "dir")]
+    archive: bool,
 }
 
 pub(super) async fn run(common: &Common, args: VerifyArgs) -> Result<(), Failure> {
     let verifying = async {
         match &args.dir {
             Some(dir) => dir::verify(common, dir).await,
+            None if args.archive => super::archive::verify::run(common, args.topic.as_deref(), None).await,
             None => verify(common, args.topic.as_deref()).await,
         }
     };
@@ -73,6 +77,10 @@ async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
             }
             _ => unreachable!("the client is built with this program"),
         }
+    }
+    let archived = common.client()?.archive(true).await.unwrap_or_default().topics;
+    if archived.iter().any(|it| topic.is_none_or(|name| name == it.name)) {
+        eprintln!("archived records were not read; `balsa verify --archive` checks them");
     }
     outcome.conclude()
 }

@@ -117,7 +117,7 @@ pub fn lacking<S: StateMachine>(segments: &Segments, base: &Base) -> Option<Stri
     let needed = S::restore(&base.state).ok()?.needed();
     if needed.index < segments.first_index() {
         return Some(format!(
-            "its segments start at entry {}, but entry {} has compacted records: older segment files are missing; \
+            "its segments start at entry {}, but entry {} has compacted records or is not archived: older segment files are missing; \
              restore them",
             segments.first_index(),
             needed.index

@@ -60,7 +60,7 @@ impl<S: StateMachine> Hosted<S> {
             return;
         }
         self.base_wanted = false;
-        self.moving_start = self.replica.machine().needed();
+        self.moving_start = self.replica.needed();
         let (machine, base) = (self.replica.machine(), self.replica.base_but_state());
         self.capturing = Some(base.index);
         if self.snapshot_bytes() < LARGE_SNAPSHOT_BYTES as u64 {
@@ -202,7 +202,7 @@ impl<S: StateMachine> Hosted<S> {
 
     /// Bytes of files that would go if the newest state were the durable base.
     fn trimmed_bytes(&self) -> u64 {
-        self.segments.could_drop_before(self.unless_held(self.replica.machine().needed()))
+        self.segments.could_drop_before(self.unless_held(self.replica.needed()))
     }
 
     /// A backup needs all entries while it runs.
@@ -259,7 +259,7 @@ impl<S: StateMachine> Hosted<S> {
                 let Some(effects) = self.held.take() else { return };
                 self.resetting = Some((node.commits.next(), done));
                 self.recorded_base = self.replica.applied_index();
-                self.durable_start = Needed { offset: self.segments.start_offset(), ..self.replica.machine().needed() };
+                self.durable_start = Needed { offset: self.segments.start_offset(), ..self.replica.needed() };
                 self.execute(*effects, node, shell);
                 shell.changed(self);
             }

@@ -203,7 +203,7 @@ impl<S: StateMachine> Hosted<S> {
                     "advice" => "bring back a node that has a replica of the partition; see docs/troubleshooting.md#damage");
                 node.healing.failed(place, node.tick, Some(self.lost(first, reason)));
                 let is_oldest = first == self.segments.first_index();
-                let (now, durable) = (self.replica.machine().needed(), self.durable_start);
+                let (now, durable) = (self.replica.needed(), self.durable_start);
                 if is_oldest && (now.offset > durable.offset || now.index > durable.index) && !self.is_moving() {
                     self.sync_segments(node, shell); // what is trimmed need not be had again, once that is durable
                 }

@@ -107,7 +107,7 @@ impl<S: StateMachine> Hosted<S> {
             base_wanted: false,
             recorded_base: replica.applied_index(),
             unsynced_bases: VecDeque::new(),
-            durable_start: replica.machine().needed(),
+            durable_start: replica.needed(),
             files_held_until: None,
             reset_running: false,
             resetting: None,
@@ -247,7 +247,7 @@ impl<S: StateMachine> Hosted<S> {
             if self.led != self.replica.led {
                 node.roles.changed(self.group, std::mem::replace(&mut self.led, self.replica.led), self.replica.led);
             }
-            let start = self.replica.machine().needed();
+            let start = self.replica.needed();
             if std::mem::replace(&mut self.start_seen, start) != start {
                 node.trimmed.insert(self.group);
                 node.is_erasing |= self.segments.must_erase(start);

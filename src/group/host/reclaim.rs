@@ -71,7 +71,15 @@ impl<S: StateMachine> Host<S> {
         if hosted.replica.machine().is_large() {
             return false; // its next snapshot frees the space
         }
-        let start = hosted.replica.machine().needed();
+        let start = hosted.replica.needed();
+        // The base was taken before the replica knew that it may rely on the archive.
+        if start.offset > hosted.durable_start.offset && hosted.replica.applied_index() == hosted.recorded_base {
+            if hosted.is_moving() {
+                return true;
+            }
+            hosted.durable_start = start;
+            hosted.trim(shell);
+        }
         let erases = hosted.segments.must_erase(start);
         node.is_erasing |= erases && has_space;
         if !hosted.segments.holds_much_below(start) {

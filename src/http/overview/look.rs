@@ -159,7 +159,7 @@ impl Look {
             "name": *topic.name, "replication": topic.replication, "compacted": policy.compacts, "mirrored": is_mirrored,
             "retention_ms": policy.retention.age_ms, "retention_bytes": policy.retention.bytes,
             "records": figures.map(|it| it.records), "bytes": figures.map(|it| it.bytes),
-            "disk_bytes": figures.map(|it| it.disk_bytes),
+            "disk_bytes": figures.map(|it| it.disk_bytes), "archived_bytes": figures.map(|it| it.archived_bytes),
             "records_second": rates.map(|rates| rates[0]), "bytes_second": rates.map(|rates| rates[1]),
             "leaders": list(partitions.iter().map(|partition| partition.leader.map_or(0, |node| node.0))),
             "short": list(short), "moves": list(moves.filter(|_| self.is_whole)),

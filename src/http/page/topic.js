@@ -31,7 +31,8 @@ export function topicView(name, parameters) {
 const tiles = (topic) => [
   tile("Offsets in the log", number(topic.records), topic.mirrored ? "mirrored, and read-only" : `retention: ${retention(topic)}`),
   tile("Offsets appended/s", number(topic.records_second), `${size(topic.bytes_second)}/s`),
-  tile("Size", size(topic.bytes), `${size(topic.disk_bytes)} on all disks`),
+  tile(topic.archived_bytes ? "Local size" : "Size", size(topic.bytes), `${size(topic.disk_bytes)} on all disks`),
+  ...(topic.archived_bytes ? [tile("Archived", size(topic.archived_bytes), "in the bucket")] : []),
   tile("Partitions", number(topic.leaders.length), `with ${counted(topic.replication, "replica")} each`),
 ];
 

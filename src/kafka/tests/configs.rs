@@ -302,7 +302,7 @@ async fn a_refused_setting_is_told_what_would_be_taken() {
         ("message.timestamp.type=Now", r#"message.timestamp.type must be CreateTime or LogAppendTime, not "Now""#),
         ("cleanup.policy=shred", r#"cleanup.policy cannot be "shred": use compact, delete, or both with a comma"#),
         ("flush.ms+1", "cannot append to or subtract from flush.ms: it is not a list"),
-        ("remote.storage.enable=true", "Balsa does not support remote storage"),
+        ("remote.storage.enable=true", "the cluster has no archive; run `balsa archive enable s3://BUCKET/PATH` first"),
         (
             "min.insync.replicas=3",
             "min.insync.replicas=3 needs a replication factor of at least 4, not 1: a write waits for a majority of the replicas",

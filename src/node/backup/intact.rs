@@ -55,7 +55,7 @@ pub(super) async fn is_complete_at(
     }
     let source = SegmentSource::open(&*copier.disk, path, group).await?;
     let mut log = copier.begin((group, Layout::Backup, Vec::new()), &source.base, path).await?;
-    let is_complete = |log: &LogCopy| log.machine().needed().is_after(begins.index, begins.tail);
+    let is_complete = |log: &LogCopy| log.needed().is_after(begins.index, begins.tail);
     if !is_complete(&log) {
         log.add_file(source, entry, None).await?;
     }

@@ -17,6 +17,7 @@
 //! | `check` | verifies the hash chains of all backups |
 //! | `intact` | finds how far the files of one log are intact |
 //! | `restore` | chooses what a new cluster is created from |
+//! | `objects` | rebuilds a damaged object of the archive |
 //! | `topic`, `topic_reader` | find one topic, and read its committed records |
 //!
 //! Invariant: a manifest is written after all its files are durable, and removed before any of them is.
@@ -26,6 +27,7 @@
 mod check;
 mod intact;
 mod list;
+mod objects;
 mod restore;
 mod take;
 mod topic;
@@ -39,6 +41,7 @@ pub use list::{
     backups_in, holds_none, thin_out, Backup, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
     Thinned,
 };
+pub use objects::rebuild_object;
 pub use restore::{remnant_of, Choice};
 pub use take::take;
 pub use topic::{BackedUpPartition, BackedUpTopic};

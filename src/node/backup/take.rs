@@ -390,7 +390,7 @@ impl Taking<'_> {
             Some(first) => {
                 let path = backup_file(&group_dir(&self.dir, partition.group), *first);
                 let begins = SegmentSource::open(&*self.copier.disk, &path, partition.group).await?.base;
-                copy.machine().needed().is_after(begins.index, begins.tail)
+                copy.needed().is_after(begins.index, begins.tail)
             }
             None => copy.is_complete(),
         };

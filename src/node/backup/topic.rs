@@ -157,7 +157,7 @@ impl BackedUpPartition {
         let (begins, before) = (SegmentSource::open(&*copier.disk, first, stored.group).await?.base, copier.bytes());
         let log = copier.of_stored((of.group, Vec::new()), &stored).await?;
         let (tail, time) = (log.at().tail, Some(log.at().timestamp));
-        let lacking = log.machine().lacking(begins.index, begins.tail);
+        let lacking = log.lacking();
         let view = log.machine().view().partition();
         // A new topic gets no queues at all.
         let queues = view.iter().flat_map(PartitionView::all_queues).map(|(group, _)| group).chain(&stored.queues);

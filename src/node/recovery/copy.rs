@@ -3,6 +3,7 @@
 //! Each entry is applied as it is copied. This verifies it against the hash chain and its recorded results, and yields
 //! the state with which each new file starts. Only one chunk of the log is in memory at a time.
 
+use super::archiving::ListFate;
 use super::boundary::NewQueues;
 use super::{Boundary, RecoveryError};
 use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
@@ -11,13 +12,16 @@ use balsa_group::leftover::LeftoverLog;
 use balsa_group::machine::StateMachine;
 use balsa_group::rebuild::Rebuilding;
 use balsa_group::snapshot_file;
-use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand, Queue};
+use balsa_server::archive::Bucket;
+use balsa_state::partition::{ArchiveCommand, Compaction, CompactionCommand, PartitionCommand, Queue};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::JournalOptions;
 use balsa_storage::segments::inspect::segments_in;
-use balsa_storage::segments::{snapshot_path, EntryKind, Frame, SegmentCopy, SegmentSource, Segments, StoredFrame};
+use balsa_storage::segments::{
+    snapshot_path, EntryKind, Frame, Needed, SegmentCopy, SegmentSource, Segments, StoredFrame,
+};
 use futures::future::{try_join, try_join_all};
 use raft::eraftpb::{ConfState, Entry, EntryType};
 use std::ops::Range;
@@ -51,6 +55,8 @@ impl Default for CopySizes {
 pub struct Copier {
     pub disk: Arc<dyn Disk>,
     pub sizes: CopySizes,
+    /// Where a restore uploads archived topics, if it does.
+    pub archive: Option<Arc<Bucket>>,
     bytes: Arc<AtomicU64>,
 }
 
@@ -132,6 +138,7 @@ pub(crate) struct LogCopy {
     log: Rebuilding<Machine>,
     boundary: Option<Boundary>,
     new_queues: NewQueues,
+    list: ListFate,
     /// Whether the boundary has ended the copy.
     is_cut: bool,
     /// The source log, once the copy differs from it by an undone command. The source's frames are verified against it.
@@ -157,7 +164,7 @@ pub(crate) fn is_same_place(one: &Base, other: &Base) -> bool {
 impl Copier {
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, sizes: CopySizes) -> Copier {
-        Copier { disk, sizes, bytes: Arc::default() }
+        Copier { disk, sizes, archive: None, bytes: Arc::default() }
     }
 
     /// Bytes of logs that were written or verified so far, each counted once.
@@ -194,14 +201,37 @@ impl Copier {
         let (copier, open, files) = (self.clone(), Vec::new(), Vec::new());
         let (boundary, original, begins) = (None, None, (log.at().index, log.at().tail));
         let (new_queues, is_cut) = (NewQueues::default(), false);
-        Ok(LogCopy { copier, group, dirs, layout, log, boundary, new_queues, is_cut, original, begins, open, files })
+        Ok(LogCopy {
+            copier,
+            group,
+            dirs,
+            layout,
+            log,
+            boundary,
+            new_queues,
+            list: ListFate::Kept,
+            is_cut,
+            original,
+            begins,
+            open,
+            files,
+        })
     }
 
     /// Copies a stored log for the replicas of `group`.
     pub(crate) async fn of_stored(
         &self,
+        to: (GroupId, Vec<PathBuf>),
+        stored: &StoredLog,
+    ) -> Result<LogCopy, RecoveryError> {
+        self.of_stored_with(to, stored, ListFate::Kept).await
+    }
+
+    pub(super) async fn of_stored_with(
+        &self,
         (group, dirs): (GroupId, Vec<PathBuf>),
         stored: &StoredLog,
+        list: ListFate,
     ) -> Result<LogCopy, RecoveryError> {
         let (base, origin) = match stored.files.first() {
             Some((first, _)) => (SegmentSource::open(&*self.disk, first, stored.group).await?.base, first.as_path()),
@@ -209,6 +239,7 @@ impl Copier {
         };
         let mut copy = self.begin((group, Layout::Replicas, dirs), &base, origin).await?;
         copy.boundary = stored.boundary;
+        copy.list = list;
         for (path, through) in &stored.files {
             let source = SegmentSource::open(&*self.disk, path, stored.group).await?;
             if !copy.add_file(source, *through, stored.until).await? {
@@ -292,7 +323,18 @@ impl LogCopy {
 
     /// Whether the copy has every entry that its state needs. Once it does, later entries do not change that.
     pub fn is_complete(&self) -> bool {
-        self.machine().needed().is_after(self.begins.0, self.begins.1)
+        self.needed().is_after(self.begins.0, self.begins.1)
+    }
+
+    /// Unlike a replica, a copy also needs the entries that are archived.
+    pub fn needed(&self) -> Needed {
+        self.machine().view().partition().map_or_else(|| self.machine().needed(), |partition| partition.needed())
+    }
+
+    /// The offsets that its state needs, and that precede the copy.
+    pub fn lacking(&self) -> Range<Offset> {
+        let (index, tail) = self.begins;
+        self.machine().view().partition().map_or(tail..tail, |partition| partition.lacking_without_archive(index, tail))
     }
 
     /// Whether the hash chain leads from the last entry to this one.
@@ -353,6 +395,9 @@ impl LogCopy {
             let is_kept = self.make_ready(frame.kind == EntryKind::Empty).await?;
             let changed = self.follow(&frame, origin)?;
             taken.extend(is_kept.then_some(changed.unwrap_or(stored)));
+            if matches!(self.list, ListFate::Uploaded(_)) {
+                self.write(&std::mem::take(&mut taken)).await?; // an object may end after any entry
+            }
         }
         self.write(&taken).await?;
         Ok(goes_on)
@@ -406,13 +451,17 @@ impl LogCopy {
             self.log.commit(&first).map_err(RecoveryError::Refused)?;
         }
         let (index, offset) = self.begins;
-        let lacking = self.machine().lacking(index, offset);
-        let forget = (!self.is_complete()).then(|| match self.compaction() {
+        let (is_covered, list_changes) = self.hand_over_list().await?;
+        let lacking = if is_covered { offset..offset } else { self.lacking() };
+        let forget = (!self.is_complete() && !is_covered).then(|| match self.compaction() {
             // A trim would also drop the pieces that the copy has.
             Some(_) => PartitionCommand::Compaction(CompactionCommand::Forget { index, offset }),
             None => PartitionCommand::TrimTo { offset },
         });
-        let commands = forget.into_iter().chain([PartitionCommand::TakenOver { leap: handover.leap }]);
+        let commands = forget
+            .into_iter()
+            .chain(list_changes.into_iter().map(PartitionCommand::Archive))
+            .chain([PartitionCommand::TakenOver { leap: handover.leap }]);
         let commands = commands.map(|command| command.encode()).collect();
         self.make_ready(false).await?;
         let frames = self.log.hand_over((handover.term, time), commands, &handover.voters);
@@ -420,6 +469,25 @@ impl LogCopy {
         let base = self.log.base();
         self.finish().await?;
         Ok(HandedOver { base, lacking })
+    }
+
+    /// Returns whether the old archive continues to supply what precedes the copy, and the commands for the new log's list.
+    async fn hand_over_list(&mut self) -> Result<(bool, Vec<ArchiveCommand>), RecoveryError> {
+        let old = self.machine().view().partition().and_then(|partition| partition.archive);
+        Ok(match (std::mem::replace(&mut self.list, ListFate::Kept), old) {
+            (ListFate::Uploaded(archiving), _) => {
+                let new = archiving.finish().await?;
+                let evict = new.as_ref().map(|list| ArchiveCommand::Evict(list.end().into()));
+                (false, std::iter::once(ArchiveCommand::Replace(new)).chain(evict).collect())
+            }
+            (ListFate::Cleared, Some(_)) => (false, vec![ArchiveCommand::Replace(None)]),
+            (ListFate::Kept, Some(list)) if self.begins.0 <= list.end().index => {
+                // A survivor that was catching up has not applied the eviction of what it lacks.
+                let evict = (list.local.index < self.begins.0).then(|| ArchiveCommand::Evict(list.end().into()));
+                (true, Vec::from_iter(evict))
+            }
+            _ => (false, Vec::new()),
+        })
     }
 
     /// Syncs all files with their names. Returns the first and the last entry of each.
@@ -449,7 +517,9 @@ impl LogCopy {
                 }
             };
         }
-        if self.open.is_empty() && !self.dirs.is_empty() {
+        if let ListFate::Uploaded(archiving) = &mut self.list {
+            archiving.make_ready(|| self.log.base());
+        } else if self.open.is_empty() && !self.dirs.is_empty() {
             let (base, starts_log) = (self.log.base(), self.files.is_empty() && self.layout == Layout::Replicas);
             let (disk, stride) = (&*self.copier.disk, self.copier.sizes.index_stride_bytes);
             for dir in &self.dirs {
@@ -465,6 +535,11 @@ impl LogCopy {
 
     /// Writes the frames that were applied last.
     async fn write(&mut self, frames: &[StoredFrame]) -> Result<(), RecoveryError> {
+        if let ListFate::Uploaded(archiving) = &mut self.list {
+            for frame in frames {
+                archiving.add(frame.clone()).await?;
+            }
+        }
         try_join_all(self.open.iter_mut().map(|open| open.add(frames))).await?;
         self.copier.count(frames.iter().map(StoredFrame::bytes).sum());
         match self.open.first().is_some_and(|open| open.bytes() >= self.copier.sizes.segment_bytes) {

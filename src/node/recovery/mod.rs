@@ -6,6 +6,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `copy` | rewrites a log, verifies each entry, and assigns the log to new replicas |
+//! | `archiving` | uploads a restored log to the new cluster's archive |
 //! | `state` | loads and verifies large states |
 //! | `boundary` | says where a restored log must end, so that transactions stay whole |
 //! | `new_cluster` | writes the directories of a new cluster from a [`SurvivingData`] |
@@ -16,6 +17,7 @@
 //! [`backup`](super::backup) reads the surviving data from a backup; `tasks::succession` recovers one partition in a
 //! running cluster.
 
+mod archiving;
 mod boundary;
 pub(super) mod copy;
 mod forks;
@@ -87,6 +89,9 @@ impl From<SegmentsError> for RecoveryError {
                 return RecoveryError::Disk { path, action: "written", source }
             }
             SegmentsError::ReadFailed { source, .. } => return RecoveryError::Disk { path, action: "read", source },
+            SegmentsError::Unavailable { reason } => {
+                return RecoveryError::Disk { path, action: "written", source: io::Error::other(reason) }
+            }
             SegmentsError::Removed { .. } => "the file is missing".to_owned(),
             SegmentsError::Corrupt { position, what, .. } => format!("damaged at position {position}: {what}"),
             SegmentsError::InvalidState { reason, .. } => reason,

@@ -6,7 +6,8 @@
 //! A directory's identity is written last. No node accepts a directory without one, so an interrupted run leaves
 //! nothing that can start.
 
-use super::copy::{Copier, Handover, StoredLog};
+use super::archiving::{Archiving, ListFate};
+use super::copy::{Copier, Handover, LogCopy, StoredLog};
 use super::state::{for_new_history, StoredState};
 use super::RecoveryError;
 use crate::identity::{self, Genesis, InitialMember};
@@ -16,9 +17,11 @@ use balsa_common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, Replica
 use balsa_common::level::{Level, Program};
 use balsa_group::host::dir_name;
 use balsa_group::machine::StateMachine;
+use balsa_server::archive::Folder;
 use balsa_state::catalog::{Catalog, CatalogPartition, Members, Restart};
 use balsa_state::consumers::Consumers;
 use balsa_state::loss::{account, with_absent, Absent, Ending};
+use balsa_state::partition::Upload;
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::base::Base;
@@ -83,6 +86,7 @@ struct ClusterWriter<'a> {
     surviving_data: &'a SurvivingData,
     nodes: &'a [NewNode],
     restart: Restart,
+    cluster: ClusterId,
 }
 
 /// Creates the cluster. Its incarnations and ids are generated from `seed`, and so is a signing key if the backup has none.
@@ -108,8 +112,14 @@ pub async fn found(
     }
     let mut catalog = surviving_data.catalog.for_new_cluster(&registered(&genesis), &restart, keys_revision);
     catalog.supply_secret(random.gen());
+    if surviving_data.gives_up {
+        catalog.inherit_archive(&surviving_data.catalog);
+    } else if let Some(bucket) = &copier.archive {
+        bucket.write_marker(genesis.cluster_id).await?;
+        catalog.begin_archive(bucket.location().into());
+    }
     nodes.iter().filter(|node| node.is_tls_only).for_each(|node| catalog.require_tls_of(node.id));
-    let founding = ClusterWriter { copier, surviving_data, nodes, restart };
+    let founding = ClusterWriter { copier, surviving_data, nodes, restart, cluster: genesis.cluster_id };
     let mut journals = Journals::create(copier, nodes, &genesis).await?;
 
     let mut endings = founding.partitions(&catalog, &mut journals).await?;
@@ -223,7 +233,7 @@ impl ClusterWriter<'_> {
         let (group, voters) = (partition.group, &partition.members.voters);
         let nothing = StoredLog { base: Some(self.surviving_data.empty(partition)), ..StoredLog::default() };
         let stored = self.surviving_data.logs.get(&group);
-        let copy = self.copier.of_stored((group, self.dirs(group, voters)), stored.unwrap_or(&nothing)).await?;
+        let copy = self.copy(partition, stored.unwrap_or(&nothing)).await?;
         let tail: Offset = copy.at().tail;
         let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
         let (is_cut, stable) = (copy.is_cut(), copy.machine().unstable_from());
@@ -246,6 +256,24 @@ impl ClusterWriter<'_> {
                 ..self.surviving_data.ending_of(partition)
             },
         ))
+    }
+
+    async fn copy(&self, partition: &CatalogPartition, stored: &StoredLog) -> Result<LogCopy, RecoveryError> {
+        let (group, SurvivingData { catalog, gives_up, .. }) = (partition.group, self.surviving_data);
+        let (to, tiering) = ((group, self.dirs(group, &partition.members.voters)), catalog.tiering(partition.topic));
+        if *gives_up {
+            return self.copier.of_stored(to, stored).await;
+        }
+        if let Some(bucket) = self.copier.archive.clone().filter(|_| tiering.is_enabled) {
+            let upload = Upload { cluster: self.cluster, group, ..Upload::default() };
+            let list = ListFate::Uploaded(Archiving::new(bucket, Folder::of(partition), tiering, upload).into());
+            let copy = self.copier.of_stored_with(to.clone(), stored, list).await?;
+            // Compacted records cannot be archived. The first leader deletes what was uploaded.
+            if copy.compaction().is_none() {
+                return Ok(copy);
+            }
+        }
+        self.copier.of_stored_with(to, stored, ListFate::Cleared).await
     }
 
     async fn state(

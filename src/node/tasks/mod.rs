@@ -1,5 +1,6 @@
 //! A node's background tasks, which start together and stop together.
 
+mod archive;
 mod compaction;
 mod leaders;
 mod leftovers;
@@ -17,6 +18,7 @@ pub(super) use nodes_tls::enforce_from_start;
 pub(super) use partition_recovery::{PartitionRecoverer, PartitionRecoveries};
 pub(super) use reconciler::{first_base, Reconciler};
 
+use archive::Archiver;
 use balsa_common::clock::Clock;
 use balsa_group::driver::Leadership;
 use balsa_server::coordinator::{leader_task, leases};
@@ -50,6 +52,7 @@ impl BackgroundTasks {
         let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
         let (dir, incarnation) = (reconciler.dir.clone(), reconciler.me.incarnation);
         let cleaner = Cleaner::new(router.clone(), service.clone(), clock.clone(), log.clone());
+        let archiver = Archiver::new(service.clone(), router.clone(), clock.clone(), log.clone());
         let sweep = Sweep { router: router.clone(), log: log.clone(), seen: Default::default() };
         let groups_dir = journal_dir.with_file_name("groups");
         let previous_logs = PreviousLogs { router: router.clone(), disk: disk.clone(), groups_dir, log: log.clone() };
@@ -67,12 +70,13 @@ impl BackgroundTasks {
             tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(leader_task::run(
                 router.clone(),
-                Retention { service: service.clone(), router, clock, log: log.clone() },
+                Retention { service: service.clone(), router, clock, log: log.clone(), is_for_archived: false },
             )),
             tokio::spawn(service.consumer_groups().coordinate(log)),
             tokio::spawn(service.keys().set_default_keys_quota()),
             tokio::spawn(service.monitoring().record_events()),
             tokio::spawn(service.backups().persist_last_backup(disk, journal_dir)),
+            tokio::spawn(archiver.run()),
         ])
     }
 

@@ -21,6 +21,7 @@ use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::{Committed, Leadership};
+use balsa_server::archive::Wanted;
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::{CommitMark, Router};
 use balsa_server::service::Service;
@@ -44,6 +45,8 @@ pub(super) struct Retention {
     pub router: Router,
     pub clock: Clock,
     pub log: Logger,
+    /// Archived topics have a task of their own, so that a slow store delays no other.
+    pub is_for_archived: bool,
 }
 
 impl LeaderTask for Retention {
@@ -52,19 +55,24 @@ impl LeaderTask for Retention {
     async fn tick(&mut self, tick: &Tick) -> Next {
         let keeps_all = |settings: &TopicSettings| settings.retention_ms.or(settings.retention_bytes).is_none();
         let topics = tick.catalog.topics().filter(|topic| topic.kind() == TopicKind::Records);
+        let is_archived = |topic: &Topic| tick.catalog.is_archived(topic.id);
         let mut large_bookkeeping = BTreeMap::new();
         for topic in
             topics.filter(|topic| !keeps_all(&topic.settings) && !tick.catalog.keeps_all_by_policy(&topic.name))
         {
             for leader in topic.groups.iter().filter_map(|group| tick.leadership(*group)) {
-                if let Some(offset) = self.expired(leader, topic.settings).await {
-                    self.trim(leader, topic, offset).await;
+                if is_archived(topic) == self.is_for_archived {
+                    if let Some(offset) = self.expired(leader, topic.settings).await {
+                        self.trim(leader, topic, offset).await;
+                    }
                 }
                 let bytes = self.large_bookkeeping(leader.group, topic.settings).await;
                 large_bookkeeping.extend(bytes.map(|bytes| (leader.group, bytes)));
             }
         }
-        self.service.queues().set_large_bookkeeping(large_bookkeeping);
+        if !self.is_for_archived {
+            self.service.queues().set_large_bookkeeping(large_bookkeeping);
+        }
         Next::After(ROUND)
     }
 }
@@ -91,10 +99,16 @@ impl Retention {
     /// The highest start offset that leaves this many bytes.
     async fn offset_leaving(&self, group: GroupId, bytes: u64) -> Option<Offset> {
         let sizes = record_sizes(&self.router.partition(group)?);
-        let leaving = move |segments: &Segments| offset_leaving_records(segments, sizes.as_ref(), bytes);
-        let by_segments = self.router.driver().look_at_segments(group, leaving).await.ok()?;
-        // Segments that contain pieces say nothing about the size of a range of offsets.
+        let leaving = move |segments: &Segments| {
+            (segments.start_offset(), offset_leaving_records(segments, sizes.as_ref(), bytes))
+        };
+        let (stored, by_segments) = self.router.driver().look_at_segments(group, leaving).await.ok()?;
         let partition = self.router.partition(group)?;
+        // The files may begin after the log does.
+        if partition.compaction.is_none() && by_segments <= stored {
+            return Some(self.archived_offset_leaving(group, &partition, bytes).await.unwrap_or(partition.start));
+        }
+        // Segments that contain pieces say nothing about the size of a range of offsets.
         let Some(compaction) = partition.compaction.as_ref().filter(|it| partition.start < it.written_at) else {
             return Some(by_segments);
         };
@@ -107,6 +121,20 @@ impl Retention {
             left >= bytes
         });
         Some(oldest_needed.map_or(partition.start, |piece| partition.gap_before(piece.first)))
+    }
+
+    /// The same within the archive. Entries that are in both tiers count once.
+    async fn archived_offset_leaving(&self, group: GroupId, partition: &PartitionView, bytes: u64) -> Option<Offset> {
+        let list = partition.archive.as_ref()?;
+        let end = list.end();
+        let pending = match partition.queues {
+            Some(_) => 0, // they may be locks and acknowledgements
+            None => {
+                self.router.driver().look_at_segments(group, move |it| it.bytes_after_entry(end.index)).await.ok()?
+            }
+        };
+        let surplus = Wanted::RecordBytes((end.record_bytes + pending).checked_sub(bytes)?);
+        Some(self.router.archive_reader(group, list).ok()?.boundary_before(surplus).await.ok()?.offset)
     }
 
     /// The bytes of locks and acknowledgements, if they defeat the topic's size limit.
@@ -128,7 +156,7 @@ impl Retention {
         let (now, view) = (self.clock.now(), driver.view(group)?);
         let known = view.borrow().machine.partition()?;
         let is_silent = known.tail > start && now.0.saturating_sub(known.timestamp.0) > age / ENTRIES_IN_RETENTION;
-        let guess = self.router.offset_for_time(group, known.jumps.ago(now, age)).await.ok()?.ok()?;
+        let guess = self.router.offset_to_expire(group, known.jumps.ago(now, age)).await.ok()?.ok()?;
         if guess <= start && !is_silent {
             return None;
         }
@@ -138,7 +166,7 @@ impl Retention {
         // With the jump that this very entry may have brought.
         self.router.await_applied(CommitMark::of(group, &answer)).await.then_some(())?;
         let known = self.router.partition(group)?;
-        self.router.offset_for_time(group, known.jumps.ago(answer.timestamp, age)).await.ok()?.ok()
+        self.router.offset_to_expire(group, known.jumps.ago(answer.timestamp, age)).await.ok()?.ok()
     }
 
     async fn trim(&self, leader: Leadership, topic: &Topic, offset: Offset) {

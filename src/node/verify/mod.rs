@@ -232,7 +232,7 @@ impl VerifiedDir {
         let mut pieces = PieceCheck::new(state.as_ref(), through);
         // A large state has no records. It needs a snapshot, and an unbroken log from there.
         let large = base.filter(|base| !base.has_state());
-        let start = state.map(|machine| machine.log_start()).or(large.map(|base| base.tail)).unwrap_or_default();
+        let start = state.map(|machine| machine.needed().offset).or(large.map(|base| base.tail)).unwrap_or_default();
         let mut has_snapshot = false;
         let mut log = LogCheck { group, base, start, is_whole, before: None, damage: Vec::new() };
         for (_, file) in files {

@@ -20,6 +20,7 @@ pub struct Holdings {
     pub replicas: Vec<ReplicaMetrics>,
     /// How many offsets of each replica have no record because of compaction.
     pub gaps: BTreeMap<(GroupId, ReplicaId), u64>,
+    pub archived_bytes: BTreeMap<GroupId, u64>,
     /// Empty unless they were asked for, and the node has a replica of their log.
     pub consumers: Vec<GroupOffsets>,
     pub queues: BTreeMap<GroupId, ReplicaQueues>,
@@ -148,6 +149,7 @@ impl From<Holdings> for MeasureReplicasResponse {
             bytes: replica.bytes,
             led_records: replica.led.records,
             led_bytes: replica.led.bytes,
+            archived_bytes: holdings.archived_bytes.get(&replica.group).copied().unwrap_or_default(),
             gaps: holdings.gaps.get(&(replica.group, replica.id)).copied().unwrap_or_default(),
         });
         let consumers = holdings.consumers.into_iter().map(|group| Consumers {
@@ -166,6 +168,8 @@ impl From<Holdings> for MeasureReplicasResponse {
 
 impl From<MeasureReplicasResponse> for Holdings {
     fn from(answer: MeasureReplicasResponse) -> Holdings {
+        let archived = answer.replicas.iter().filter(|replica| replica.archived_bytes > 0);
+        let archived_bytes = archived.map(|replica| (GroupId(replica.group), replica.archived_bytes)).collect();
         let compacted = answer.replicas.iter().filter(|replica| replica.gaps > 0);
         let gaps = compacted.map(|replica| ((GroupId(replica.group), ReplicaId(replica.id)), replica.gaps)).collect();
         let replicas = answer.replicas.into_iter().map(|replica| ReplicaMetrics {
@@ -183,6 +187,6 @@ impl From<MeasureReplicasResponse> for Holdings {
         });
         let mut queues = BTreeMap::<GroupId, ReplicaQueues>::new();
         answer.queues.into_iter().for_each(|row| queues.entry(GroupId(row.group)).or_default().add(row));
-        Holdings { replicas: replicas.collect(), gaps, consumers: consumers.collect(), queues }
+        Holdings { replicas: replicas.collect(), gaps, archived_bytes, consumers: consumers.collect(), queues }
     }
 }

@@ -54,8 +54,17 @@ async fn an_error_of_the_other_node_is_handed_on_and_a_broken_connection_is_in_d
 fn holdings_reach_another_node_whole() {
     use balsa_common::wire::measure_replicas_response::{Consumers, Position, Queue, Replica};
     use balsa_common::wire::{MeasureReplicasResponse, QueueStatus};
-    let replicas =
-        vec![Replica { group: 1, id: 2, start: 3, tail: 4, bytes: 5, led_records: 6, led_bytes: 7, gaps: 11 }];
+    let replicas = vec![Replica {
+        group: 1,
+        id: 2,
+        start: 3,
+        tail: 4,
+        bytes: 5,
+        led_records: 6,
+        led_bytes: 7,
+        gaps: 11,
+        archived_bytes: 12,
+    }];
     let consumers = vec![Consumers { name: "g".into(), members: 8, offsets: vec![Position { group: 9, offset: 10 }] }];
     let status = Some(QueueStatus { start: 12, waiting: 13, locked: 14, failed: 15, ..QueueStatus::default() });
     let status =

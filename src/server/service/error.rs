@@ -271,6 +271,16 @@ fn advice_for_unknown(topic: &str) -> String {
     }
 }
 
+impl Cause {
+    /// Clients retry while the archive is unavailable, but not after damage.
+    pub(super) fn of_read(what: String, source: SegmentsError) -> Cause {
+        match source {
+            SegmentsError::Unavailable { .. } => Cause::Overloaded(format!("{what}: {source}")),
+            source => Cause::Storage { what, source },
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,6 +22,7 @@
 mod access;
 mod agreement;
 mod appends;
+pub mod archives;
 mod backups;
 pub mod consumers;
 mod error;
@@ -105,6 +106,7 @@ struct Shared {
 
     access: Guard,
     appends: appends::AppendsState,
+    archives: archives::ArchivesState,
     backups: backups::BackupsState,
     consumer_groups: consumers::ConsumerGroupsState,
     keys: keys::KeyStoreState,
@@ -134,6 +136,7 @@ impl Service {
         let shared = Shared {
             access: Guard::new(log.clone()),
             appends: Default::default(),
+            archives: Default::default(),
             backups: Default::default(),
             consumer_groups: consumers::ConsumerGroupsState::new(router.clone()),
             keys: Default::default(),

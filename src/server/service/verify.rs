@@ -50,7 +50,7 @@ pub struct VerifyRequest {
 pub struct VerifyAnswer {
     /// The entries that it keeps.
     pub kept: Range<LogIndex>,
-    /// The end offset before these entries, and the first offset that is neither trimmed nor compacted, as far as this
+    /// The end offset before these entries, and the first offset that is not trimmed, compacted or evicted, as far as this
     /// replica knows. Only the original entries of lower offsets may be missing.
     pub first: Offset,
     pub start: Option<Offset>,
@@ -125,10 +125,14 @@ impl Verification<'_> {
         let ToVerify { mut kept, first, .. } = self.to_verify(group, &walk).await?;
         // Behind the other: what was trimmed meanwhile is no loss.
         let needed = self.router.driver().look(group, |view| {
-            view.machine.partition().map(|partition| (partition.needed(), partition.compaction.is_some()))
+            view.machine
+                .partition()
+                .map(|partition| (partition.needed(), partition.local_start(), partition.compaction.is_some()))
         });
         let (start, needed_index) = match needed.flatten() {
-            Some((needed, is_compacted)) => (Some(needed.offset), is_compacted.then_some(needed.index.min(kept.end))),
+            Some((needed, local_start, is_compacted)) => {
+                (Some(needed.offset.max(local_start)), is_compacted.then_some(needed.index.min(kept.end)))
+            }
             None => (None, None),
         };
         if request.after.next() == kept.end && !walk.is_done() {

@@ -140,7 +140,7 @@ impl Catalog {
     }
 
     fn configure_topic(&mut self, configure: ConfigureTopic) -> Result<(), Rejection> {
-        let topic = self.topic(&configure.name).ok_or(Rejection::NotFound)?;
+        let topic = &self.topic(&configure.name).ok_or(Rejection::NotFound)?.clone();
         let batch_bytes_max = configure.batch_bytes_max.map_or(Ok(topic.batch_bytes_max), batch_bytes)?;
         let changed = Topic { settings: topic.settings.with(configure.change), batch_bytes_max, ..Topic::clone(topic) };
         let mut kept = self.kept.get(&topic.id).map(|kept| KeptSettings::clone(kept)).unwrap_or_default();
@@ -155,6 +155,8 @@ impl Catalog {
             let limit = KEPT_SETTINGS_BYTES_MAX as u64;
             return Err(Rejection::LimitReached { which: BOUND_OF_KEPT, limit });
         }
+
+        self.note_archived(topic.id, &kept)?;
 
         // Nothing refuses from here on.
         let is_same = self.kept.get(&topic.id).map_or(kept.is_empty(), |known| **known == kept);

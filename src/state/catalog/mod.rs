@@ -20,6 +20,7 @@
 //! - `proposals`: typed results of commands.
 //! - `kept`: Kafka settings that are stored but ignored.
 //! - `group_settings`: settings of consumer groups.
+//! - `archive`, `tiering`: the bucket for old records, and each topic's settings for it.
 //! - `zones`: availability zones.
 //! - `quotas`: client quotas.
 //! - `access`: users and permissions.
@@ -33,6 +34,7 @@
 //! - `rehearsal`: a mock future feature level, for the simulator only.
 
 mod access;
+mod archive;
 pub mod balance;
 mod cleanup;
 pub mod command;
@@ -62,6 +64,7 @@ mod sections;
 mod settings;
 pub(crate) mod snapshot;
 pub mod state;
+mod tiering;
 mod tls;
 mod topic_settings;
 mod unreachable;
@@ -73,6 +76,7 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
+pub use archive::{ChangeArchive, ClusterArchive, LOCATION_BYTES_MAX};
 pub use cleanup::{list_items, Cleanup};
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
 pub use counters::{Restart, LEAP, SMALL_LEAP};
@@ -91,6 +95,7 @@ pub use schemas::{schema_id_at, SCHEMA_ID_GAP};
 pub use sections::LEVEL_OF_SECTIONS;
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
+pub use tiering::Tiering;
 pub use tls::LEVEL_OF_TLS;
 pub use topic_settings::{
     check_in_sync_min, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, TOPIC_SETTINGS,

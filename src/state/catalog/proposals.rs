@@ -87,3 +87,11 @@ impl SetDefaultRetention {
         change(self.encode())
     }
 }
+
+impl super::ChangeArchive {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}

@@ -57,6 +57,8 @@ impl Catalog {
             default_retention_ms: self.default_retention_ms,
             access: self.access.clone(),
             recoveries: Arc::new(self.recoveries.carried_over()),
+            // The old cluster may still be using its objects.
+            archive: None,
             // The nodes, and what follows from them.
             cluster: Some(Arc::new(Cluster { id: genesis.cluster_id, founders: lives })),
             catalog_group: Arc::new(CatalogGroup { members: genesis.catalog_members(), ..CatalogGroup::default() }),

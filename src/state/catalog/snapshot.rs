@@ -99,6 +99,7 @@ const LEN_MAX: usize = 1
     + super::sections::LEN_MAX
     + super::order::LEN_MAX
     + super::default_retention::LEN
+    + super::archive::LEN_MAX
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
     + (1 + 2)
     + (1 + 4 + NODES_MAX * 4)
@@ -123,6 +124,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_archive(into);
         self.encode_default_retention(into);
         self.encode_orders(into);
         self.encode_level_5_mark(into);
@@ -361,6 +363,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        catalog.decode_archive(&mut reader)?;
         catalog.decode_default_retention(&mut reader)?;
         catalog.decode_orders(&mut reader)?;
         let is_marked = Catalog::decode_level_5_mark(&mut reader);

@@ -131,6 +131,7 @@ impl StateMachine for CatalogMachine {
                 Some(super::zones::KIND_LEADERS) => catalog.set_leader_zones(command),
                 Some(super::quotas::KIND) => catalog.set_quotas(command),
                 Some(super::unreachable::KIND) => catalog.apply_avoiding(command),
+                Some(super::archive::KIND) => catalog.change_archive(command),
                 Some(super::order::KIND) => catalog.set_order(command),
                 Some(super::default_retention::KIND) => catalog.set_default_retention(command),
                 _ => Err(Rejection::Malformed),
@@ -149,6 +150,7 @@ impl StateMachine for CatalogMachine {
             return super::rehearsal::LEVEL;
         }
         match _snapshot.first() {
+            Some(&super::archive::KIND) => crate::partition::LEVEL_OF_ARCHIVES,
             Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
             Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
             Some(&access::LEVEL_5_MARK) => access::LEVEL_OF_BACKUPS,

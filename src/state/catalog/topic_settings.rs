@@ -7,6 +7,7 @@
 use super::cleanup::Cleanup;
 use super::kept::{ConfigureTopic, KeptSettings};
 use super::settings::{SettingsChange, TopicSettings};
+use super::tiering::Tiering;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
 use KeptType::{Double, Flag, Int, List, Long, Text};
 use TopicSettingType::{BatchBytes, Kept, RetentionBytes, RetentionMs, TimestampType};
@@ -17,7 +18,6 @@ pub const DECOMPRESSED_BYTES_MAX: &str = "max.decompressed.message.bytes";
 pub const IN_SYNC_MIN: &str = "min.insync.replicas";
 const IN_SYNC_MIN_DEFAULT: u32 = 2;
 pub(super) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
-const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Kafka's default for the largest batch, which includes the header that once preceded a message.
 const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_DEFAULT as i64 + 12;
@@ -45,7 +45,7 @@ pub enum KeptType {
 }
 
 /// The supported settings, with Kafka's names and defaults. Of the kept ones, only [`DECOMPRESSED_BYTES_MAX`] and those of
-/// [`Cleanup`] have an effect.
+/// [`Cleanup`] and [`Tiering`] have an effect.
 pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     ("retention.ms", RetentionMs),
     ("retention.bytes", RetentionBytes),
@@ -63,8 +63,8 @@ pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     ("follower.replication.throttled.replicas", Kept(List { default: "" })),
     ("index.interval.bytes", Kept(Int { default: 4_096 })),
     ("leader.replication.throttled.replicas", Kept(List { default: "" })),
-    ("local.retention.bytes", Kept(Long { default: -2 })),
-    ("local.retention.ms", Kept(Long { default: -2 })),
+    (Tiering::LOCAL_BYTES, Kept(Long { default: -2 })),
+    (Tiering::LOCAL_MS, Kept(Long { default: -2 })),
     (Cleanup::LAG_MAX, Kept(Long { default: i64::MAX })),
     (DECOMPRESSED_BYTES_MAX, Kept(Int { default: 2_147_483_639 })),
     ("message.timestamp.after.max.ms", Kept(Long { default: 3_600_000 })),
@@ -75,9 +75,9 @@ pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     ("preallocate", Kept(Flag { default: false })),
     ("remote.copy.lag.bytes", Kept(Long { default: -1 })),
     ("remote.copy.lag.ms", Kept(Long { default: 0 })),
-    ("remote.log.copy.disable", Kept(Flag { default: false })),
+    (Tiering::PAUSE, Kept(Flag { default: false })),
     ("remote.log.delete.on.disable", Kept(Flag { default: false })),
-    (REMOTE_STORAGE, Kept(Flag { default: false })),
+    (Tiering::ENABLE, Kept(Flag { default: false })),
     (Cleanup::SEGMENT_BYTES, Kept(Int { default: Cleanup::DEFAULT.segment_bytes as i32 })),
     ("segment.index.bytes", Kept(Int { default: 10_485_760 })),
     ("segment.jitter.ms", Kept(Long { default: 0 })),
@@ -142,7 +142,6 @@ impl KeptType {
             DECOMPRESSED_BYTES_MAX if !value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_DEFAULT) => Err(format!(
                 "{name} cannot be below {BATCH_BYTES_DEFAULT}: Balsa accepts compressed records of that size in all topics"
             )),
-            REMOTE_STORAGE if value != "false" => Err("Balsa does not support remote storage".into()),
             IN_SYNC_MIN if !value.parse::<u32>().is_ok_and(|count| count >= 1) => Err(format!("{name} must be at least 1")),
             _ => Ok(value),
         }

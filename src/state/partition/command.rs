@@ -19,6 +19,7 @@
 //! queues        22 and 26, see `queues`
 //! idempotency   27 and 28, see `idempotency`
 //! mirrors       29 and 30, see `mirror`
+//! archive       31, see `archive`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -27,6 +28,7 @@
 //! Decoding rejects unknown codes and flags, empty or overlong names, and trailing bytes. The service has already
 //! validated the batch.
 
+use super::archive::{self, ArchiveCommand, LEVEL_OF_ARCHIVES};
 use super::compaction::CompactionCommand;
 use super::idempotency::{IdempotentCommand, KIND_APPEND_ONCE, KIND_CLAIM, LEVEL_OF_IDEMPOTENCY};
 use super::mirror::{self, MirrorCommand, LEVEL_OF_MIRRORS};
@@ -166,6 +168,7 @@ pub enum PartitionCommand {
     Queue(QueueCommand),
     Idempotent(IdempotentCommand),
     Mirror(MirrorCommand),
+    Archive(ArchiveCommand),
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -190,6 +193,7 @@ impl Command for PartitionCommand {
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
+            Some(&archive::KIND) => Some(LEVEL_OF_ARCHIVES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
@@ -212,8 +216,10 @@ impl Command for PartitionCommand {
     }
 
     fn is_vital(command: &Bytes) -> bool {
-        matches!(command.first(), Some(&(KIND_TRIM_TO | KIND_HOLD_SETTINGS | KIND_LET_GO | mirror::KIND_CONTROL)))
-            || command.first().copied().is_some_and(CompactionCommand::is_vital)
+        matches!(
+            command.first(),
+            Some(&(KIND_TRIM_TO | KIND_HOLD_SETTINGS | KIND_LET_GO | mirror::KIND_CONTROL | archive::KIND))
+        ) || command.first().copied().is_some_and(CompactionCommand::is_vital)
             || command.first().copied().is_some_and(TransactionCommand::is_vital)
     }
 }
@@ -231,6 +237,7 @@ impl PartitionCommand {
             PartitionCommand::Transaction(command) => command.encode(&mut into),
             PartitionCommand::Idempotent(command) => command.encode(&mut into),
             PartitionCommand::Mirror(command) => command.encode(&mut into),
+            PartitionCommand::Archive(command) => command.encode(&mut into),
             PartitionCommand::Queue(command) => return command.encode(),
             PartitionCommand::Compaction(command) => command.encode(&mut into),
             PartitionCommand::OpenSession { name } => {
@@ -328,6 +335,7 @@ impl PartitionCommand {
             kind @ (mirror::KIND_APPEND | mirror::KIND_CONTROL) => {
                 PartitionCommand::Mirror(MirrorCommand::decode(kind, &mut reader)?)
             }
+            archive::KIND => PartitionCommand::Archive(ArchiveCommand::decode(&mut reader)?),
             kind @ (queues::KIND | queues::KIND_OF_TALLIES) => {
                 PartitionCommand::Queue(QueueCommand::decode(kind, &mut reader)?)
             }

@@ -85,6 +85,9 @@ impl History for PartitionHistory {
         if rng.gen_bool(if partition.mirror.is_some() { 0.3 } else { 0.03 }) {
             return super::mirror::tests::random_command(rng, partition).encoded();
         }
+        if rng.gen_bool(if partition.archive.is_some() { 0.1 } else { 0.003 }) {
+            return super::archive::tests::random_command(rng, partition).encode();
+        }
         // The first one comes late, so that the earlier snapshot versions are tested too.
         if rng.gen_bool(if partition.compaction.is_some() { 0.2 } else { 0.005 }) {
             return super::compaction::tests::random_command(rng, partition).encode();

@@ -14,10 +14,12 @@
 //! - `transactions`: which are open, and which were aborted.
 //! - `queues`: which records each share group has locked or finished.
 //! - `mirror`: whether it is a read-only copy of another log.
+//! - `archive`: which objects in a bucket contain its older entries.
 //! - `jumps`: clock jumps, which retention ignores.
 //! - `timestamp_types`: which records have `LogAppendTime`.
 //! - [`snapshot`]: the snapshot format.
 
+mod archive;
 pub mod command;
 mod compaction;
 mod idempotency;
@@ -37,6 +39,7 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
+pub use archive::{Archive, ArchiveCommand, Block, Extent, Mark, Row, Upload, LEVEL_OF_ARCHIVES};
 pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
 pub use compaction::{
     Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES,

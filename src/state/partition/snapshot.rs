@@ -32,11 +32,12 @@
 //! In version 7 (level 4), `has transactions u8` precedes that state, and the state of `queues` follows.
 //! Version 8 (level 5) adds the tallies of `queues`.
 //! Version 9 (level 5) is its own byte, a whole snapshot of an earlier version, and the keys of `idempotency`.
-//! Version 10 (level 5) adds the state of `mirror` in the same way.
+//! Version 10 (level 5) adds the state of `mirror` in the same way, and version 11 (level 5) that of `archive`.
 //!
 //! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
 //! invariant, and reports the violation: a replica must not continue from an unreachable state.
 
+use super::archive::{self, Archive};
 use super::compaction::{self, Compaction};
 use super::idempotency::{self, IdempotencyKeys};
 use super::jumps::{Jump, JUMPS_MAX};
@@ -70,6 +71,7 @@ pub(super) const VERSION_WITH_QUEUES: u8 = 7;
 pub(super) const VERSION_WITH_TALLIES: u8 = 8;
 pub(super) const VERSION_WITH_IDEMPOTENCY: u8 = 9;
 pub(super) const VERSION_WITH_MIRROR: u8 = 10;
+pub(super) const VERSION_WITH_ARCHIVE: u8 = 11;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -96,9 +98,18 @@ const LEN_MAX: usize = HEADER_LEN
     + (4 + SESSIONS_MAX * (SESSION_LEN_MIN + NAME_BYTES_MAX + SESSION_WINDOW_BATCHES * BATCH_LEN));
 // One byte stays for the tag that tells a partition's snapshot from the catalog's.
 const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
+// A partition never has both.
+const _: () = assert!(archive::LEN_MAX < compaction::LEN_MAX);
 
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
+        let Some(archive) = &self.archive else { return self.encode_without_archive(into) };
+        into.put_u8(VERSION_WITH_ARCHIVE);
+        self.encode_without_archive(into);
+        archive.encode(into);
+    }
+
+    fn encode_without_archive(&self, into: &mut BytesMut) {
         let Some(mirror) = &self.mirror else { return self.encode_without_mirror(into) };
         into.put_u8(VERSION_WITH_MIRROR);
         self.encode_without_mirror(into);
@@ -267,11 +278,11 @@ impl PartitionMachine {
 
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
-        let outermost = reader.u8("version")?;
-        let outer = if outermost == VERSION_WITH_MIRROR { reader.u8("inner version")? } else { outermost };
-        let version = if outer == VERSION_WITH_IDEMPOTENCY { reader.u8("inner version")? } else { outer };
+        let [has_archive, has_mirror, has_keys] = [VERSION_WITH_ARCHIVE, VERSION_WITH_MIRROR, VERSION_WITH_IDEMPOTENCY]
+            .map(|outer| reader.peek() == Some(outer) && reader.u8("outer version").is_ok());
+        let version = reader.u8("version")?;
         ensure((VERSION..=VERSION_WITH_TALLIES).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_MIRROR}")
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_ARCHIVE}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -317,11 +328,18 @@ impl PartitionMachine {
             }
             partition.queues = Some(Arc::new(queues));
         }
-        if outer == VERSION_WITH_IDEMPOTENCY {
+        if has_keys {
             partition.idempotency_keys = IdempotencyKeys::decode(&mut reader, partition.timestamp, partition.tail)?;
         }
-        if outermost == VERSION_WITH_MIRROR {
+        if has_mirror {
             partition.mirror = Some(Arc::new(Mirror::decode(&mut reader, partition.tail)?));
+        }
+        if has_archive {
+            let archive = Archive::decode(&mut reader)?;
+            ensure(partition.fits(&archive) && partition.compaction.is_none(), || {
+                "the archive does not fit the log".into()
+            })?;
+            partition.archive = Some(Arc::new(archive));
         }
         reader.finish()?;
         Ok(partition)

@@ -9,6 +9,7 @@
 //! Expiry uses log time, so replicas agree on which sessions have expired. An expired session is unknown at once; its
 //! memory is freed when the next session is opened.
 
+use super::archive::{Archive, LEVEL_OF_ARCHIVES};
 use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, PRODUCED_AT};
 use super::compaction::{Compaction, LEVEL_OF_COMPACTION};
 use super::idempotency::{self, IdempotencyKeys, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
@@ -128,6 +129,8 @@ pub struct PartitionView {
     pub queues: Option<Arc<Queues>>,
     /// `None` if it was never mirrored.
     pub mirror: Option<Arc<Mirror>>,
+    /// `None` while no object is listed.
+    pub archive: Option<Arc<Archive>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -153,6 +156,8 @@ pub struct PartitionMachine {
     pub(super) transactions: Option<Arc<Transactions>>,
     pub(super) queues: Option<Arc<Queues>>,
     pub(super) mirror: Option<Arc<Mirror>>,
+    /// Invariant: `None` if there is `compaction`.
+    pub(super) archive: Option<Arc<Archive>>,
     pub(super) idempotency_keys: IdempotencyKeys,
 }
 
@@ -192,6 +197,7 @@ impl PartitionMachine {
             transactions: None,
             queues: None,
             mirror: None,
+            archive: None,
             idempotency_keys: IdempotencyKeys::default(),
         }
     }
@@ -552,6 +558,7 @@ impl StateMachine for PartitionMachine {
                 batch_at = matches!(decoded, MirrorCommand::Append(_)).then_some(mirror::BATCH_AT);
                 self.apply_mirrored(decoded)
             }
+            Ok(PartitionCommand::Archive(decoded)) => self.change_archive(place, decoded),
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
                 let types = self.timestamp_types.get_or_insert_with(|| Arc::new(TimestampTypes::all(was_log_time)));
@@ -591,20 +598,25 @@ impl StateMachine for PartitionMachine {
             Some(&super::snapshot::VERSION_WITH_TALLIES) => LEVEL_OF_TALLIES,
             Some(&super::snapshot::VERSION_WITH_IDEMPOTENCY) => LEVEL_OF_IDEMPOTENCY,
             Some(&super::snapshot::VERSION_WITH_MIRROR) => LEVEL_OF_MIRRORS,
+            Some(&super::snapshot::VERSION_WITH_ARCHIVE) => LEVEL_OF_ARCHIVES,
             _ => Level::FIRST,
         }
     }
 
     fn log_start(&self) -> Offset {
-        self.needed().offset
+        self.compaction.as_ref().map_or(self.start, |compaction| compaction.clean)
     }
 
     fn needed(&self) -> Needed {
-        self.compaction.as_ref().map_or(self.start.into(), |compaction| compaction.needed())
+        let local = self.archive.as_ref().and_then(|archive| archive.needed(self.start));
+        self.compaction.as_ref().map(|compaction| compaction.needed()).or(local).unwrap_or(self.start.into())
     }
 
     fn readable_from(&self, stored: Offset) -> Offset {
-        self.compaction.as_ref().map_or(stored, |_| self.start)
+        match self.compaction.is_some() || self.archive.as_ref().is_some_and(|archive| stored <= archive.local.offset) {
+            true => self.start,
+            false => stored,
+        }
     }
 
     fn tail(&self) -> Offset {
@@ -651,6 +663,7 @@ impl StateMachine for PartitionMachine {
             transactions: self.transactions.clone(),
             queues: self.queues.clone(),
             mirror: self.mirror.clone(),
+            archive: self.archive.clone(),
         }
     }
 }

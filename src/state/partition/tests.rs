@@ -595,9 +595,9 @@ fn a_snapshot_has_these_bytes_and_nothing_else_is_one() {
     let longer = Bytes::from([&snapshot[..], &[0]].concat());
     assert!(PartitionMachine::restore(&longer).unwrap_err().contains("1 bytes follow"));
     let mut newer = snapshot.to_vec();
-    newer[0] = 11;
+    newer[0] = 12;
     let error = PartitionMachine::restore(&newer.into()).unwrap_err();
-    assert_eq!(error, "snapshot of a partition: version 11 is not supported; the newest supported version is 10");
+    assert_eq!(error, "snapshot of a partition: version 12 is not supported; the newest supported version is 11");
 }
 
 #[test]

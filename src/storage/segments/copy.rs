@@ -11,7 +11,7 @@ use super::writer::SegmentWriter;
 use super::{index, Frame, ReadBatch, SegmentsError};
 use crate::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::journal::base::{Base, WITHOUT_STATE};
-use balsa_common::ids::{GroupId, LogIndex, Offset, TimestampMs};
+use balsa_common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
 use balsa_common::kept_bytes::Room;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -55,6 +55,47 @@ impl StoredFrame {
     #[must_use]
     pub fn index(&self) -> LogIndex {
         self.0.index
+    }
+
+    #[must_use]
+    pub fn term(&self) -> Term {
+        self.0.term
+    }
+
+    /// The log time.
+    #[must_use]
+    pub fn timestamp(&self) -> TimestampMs {
+        self.0.timestamp
+    }
+
+    /// The highest producer timestamp.
+    #[must_use]
+    pub fn newest(&self) -> TimestampMs {
+        self.0.newest()
+    }
+
+    #[must_use]
+    pub fn chain(&self) -> Digest {
+        self.0.chain()
+    }
+
+    /// The end offset after it, if that was `tail` before.
+    #[must_use]
+    pub fn tail_after(&self, tail: Offset) -> Offset {
+        self.0.tail_after(tail)
+    }
+
+    #[must_use]
+    pub fn encoded(&self) -> &[u8] {
+        &self.0.bytes
+    }
+
+    /// The batches of consecutive frames from an offset on: as many as `bytes_max` allows, but at least one.
+    #[must_use]
+    pub fn batches_in(frames: &[StoredFrame], from: Offset, bytes_max: usize) -> Vec<ReadBatch> {
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let _ = frames.iter().all(|frame| frame.0.read_into(from, bytes_max, &mut bytes, &mut batches));
+        batches
     }
 
     /// What it takes in a file.

@@ -21,6 +21,9 @@ pub enum SegmentsError {
     /// A read failed. Nothing changed.
     #[error("read of {} failed", file.display())]
     ReadFailed { file: PathBuf, source: io::Error },
+    /// The object store did not answer. A later attempt may succeed.
+    #[error("the archive is unavailable: {reason}")]
+    Unavailable { reason: String },
     /// The file was removed (trimmed, or replaced by a snapshot) after the read was located. Locate again.
     #[error("{} was removed before it could be read", file.display())]
     Removed { file: PathBuf },
@@ -77,6 +80,7 @@ impl SegmentsError {
             | SegmentsError::InvalidState { file, .. }
             | SegmentsError::OtherGroup { file, .. } => file,
             SegmentsError::Missing { dir, .. } => dir,
+            SegmentsError::Unavailable { .. } => Path::new("the archive"),
         }
     }
 

@@ -49,7 +49,7 @@ pub use dir::make_groups_dir;
 pub use error::SegmentsError;
 pub use exchange::{ExchangeJob, Exchanged};
 pub use flush::{FlushDone, FlushJob};
-pub use header::segment_path;
+pub use header::{segment_path, SegmentHeader};
 pub use history::{History, HistoryTo};
 pub use needed::{Erasure, Needed};
 pub use open::OpenReport;
@@ -433,6 +433,20 @@ impl Segments {
     pub fn bytes_after(&self, offset: Offset) -> u64 {
         let later = self.segments.iter().skip(self.sealed_below(offset).count() + 1);
         later.map(|segment| segment.summary.end).sum()
+    }
+
+    /// A lower bound for the size of the entries after this one.
+    #[must_use]
+    pub fn bytes_after_entry(&self, index: LogIndex) -> u64 {
+        let later = self.segments.iter().rev().take_while(|segment| segment.summary.last_index > index);
+        let bytes = later.map(|segment @ Segment { summary, .. }| {
+            if summary.base_index >= index {
+                return summary.end - summary.frames_at;
+            }
+            let near = self.with_index(segment, |sparse| sparse.seek(index::Wanted::Index(index.next()))).flatten();
+            near.map_or(0, |near| (summary.end - near.position).saturating_sub(self.options.index_stride_bytes))
+        });
+        bytes.sum()
     }
 
     /// The size of the sealed segments that end below this offset.

@@ -6,7 +6,7 @@ use balsa_common::ids::{LogIndex, Offset};
 pub struct Needed {
     /// The first offset whose original entry is needed.
     pub offset: Offset,
-    /// The oldest entry that is needed for the compacted records in it; `u64::MAX` if there is none.
+    /// The oldest entry that is needed for the compacted records in it, or that is not archived; `u64::MAX` if there is none.
     pub index: LogIndex,
     pub erasure: Erasure,
 }

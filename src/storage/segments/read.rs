@@ -208,11 +208,20 @@ impl Segments {
     #[must_use]
     pub fn oldest_base(&self) -> BaseLocated {
         // Headers before the snapshot segment may have no state.
-        let oldest = self.replayed().next().unwrap_or(self.oldest());
-        let pending = oldest.header.as_ref().or(self.resetting.as_ref().map(|reset| &reset.header));
+        self.base_of(self.replayed().next().unwrap_or(self.oldest()))
+    }
+
+    /// Finds the last base of a partition's log that is not after this entry, or else the oldest.
+    #[must_use]
+    pub fn base_before(&self, index: LogIndex) -> BaseLocated {
+        self.base_of(self.segments.iter().rfind(|segment| segment.summary.base_index <= index).unwrap_or(self.oldest()))
+    }
+
+    fn base_of(&self, segment: &Segment) -> BaseLocated {
+        let pending = segment.header.as_ref().or(self.resetting.as_ref().map(|reset| &reset.header));
         match pending.and_then(SegmentHeader::decode) {
             Some(header) => BaseLocated::Known(Box::new(header.base)),
-            None => BaseLocated::Cold(ColdBase { disk: self.disk.clone(), path: oldest.path.clone() }),
+            None => BaseLocated::Cold(ColdBase { disk: self.disk.clone(), path: segment.path.clone() }),
         }
     }
 

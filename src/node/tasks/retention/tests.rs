@@ -35,7 +35,13 @@ impl Story {
         let node = StubNode::among(2, level).await;
         let stub = balsa_server::stub::serving::ServingNode::of(node);
         let (node, service) = (stub.node, stub.service);
-        let duty = Retention { service, router: node.router.clone(), clock: Clock::default(), log: node.log.clone() };
+        let duty = Retention {
+            is_for_archived: false,
+            service,
+            router: node.router.clone(),
+            clock: Clock::default(),
+            log: node.log.clone(),
+        };
         let story = Story { now: duty.clock.now().0, node, duty, stamps: Arc::default() };
         let stamps = story.stamps.clone();
         story.node.driver().script = Some(Box::new(move |request| {

@@ -65,6 +65,7 @@ pub const TABLE: &[Row] = &[
             "/balsa.v1.Topics/ListTopics",
             "/balsa.v1.Topics/MeasureTopics",
             "/balsa.internal.Mirrors/ListTargets",
+            "/balsa.internal.Archives/GetArchive",
             "/balsa.v1.Cluster/WatchCatalog",
             "/balsa.v1.Consumers/ListGroups",
             "ListGroups",
@@ -78,6 +79,7 @@ pub const TABLE: &[Row] = &[
         &[
             "/balsa.v1.Topics/DescribeTopic",
             "/balsa.v1.Topics/DescribeCompaction",
+            "/balsa.internal.Archives/DescribeTiers",
             "/balsa.v1.Log/Tail",
             "/balsa.v1.Log/OffsetForTime",
             "Metadata",
@@ -148,6 +150,7 @@ pub const TABLE: &[Row] = &[
         "describe cluster, which shows the names of all topics",
         &[
             "/balsa.v1.Cluster/Verify",
+            "/balsa.internal.Archives/VerifyObject",
             "/balsa.v1.Cluster/MeasureReplicas",
             "/balsa.v1.Cluster/Ping",
             "/balsa.v1.Nodes/ListNodes",
@@ -165,6 +168,8 @@ pub const TABLE: &[Row] = &[
         REST,
         "alter cluster",
         &[
+            "/balsa.internal.Archives/ChangeArchive",
+            "/balsa.internal.Archives/CheckArchive",
             "/balsa.v1.Cluster/TransferLeader",
             "/balsa.v1.Nodes/MarkNode",
             "/balsa.v1.Nodes/MovePartition",

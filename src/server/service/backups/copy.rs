@@ -110,6 +110,10 @@ impl Backups<'_> {
                     driver.hold_files(group).await;
                 }
                 let oldest = driver.oldest_base(group).await.map_err(failed)?;
+                let oldest = match self.router.may_be_archived(group) {
+                    true => Box::pin(self.router.archived_base(group)).await.transpose().unwrap_or(oldest),
+                    false => oldest,
+                };
                 Ok(encoded(&oldest.map_err(|error| self.unreadable(&what, &error))?))
             }
             LogPiece::Snapshot { index, position } => {
@@ -139,6 +143,11 @@ impl Backups<'_> {
                         driver.hold_files(group).await;
                     }
                     Ok(frames)
+                }
+                Ok(Frames::Trimmed) if self.router.may_be_archived(group) => {
+                    let frames =
+                        Box::pin(self.router.archived_frames(group, from..end, self.service.clock().now())).await;
+                    Ok(frames.map_err(|error| self.unreadable(&what, &error))?)
                 }
                 Ok(Frames::Trimmed) => Ok(Bytes::new()),
                 Ok(Frames::NotYet) => {

@@ -45,6 +45,7 @@ pub struct TopicFigures {
     pub bytes: u64,
     /// Of the segments of all replicas that answered.
     pub disk_bytes: u64,
+    pub archived_bytes: u64,
     /// No replica of these answered, and the numbers leave them out.
     pub silent_partitions: u32,
     /// What each replica has appended as the leader. The sum of these would fall and rise as nodes go and come.
@@ -85,6 +86,7 @@ impl TopicFigures {
 struct Replicas {
     metrics: BTreeMap<GroupId, Vec<ReplicaMetrics>>,
     gaps: BTreeMap<(GroupId, ReplicaId), u64>,
+    archived_bytes: BTreeMap<GroupId, u64>,
     queues: QueueReports,
 }
 
@@ -110,6 +112,7 @@ impl Replicas {
             name: topic.name.clone(),
             records: newest().map(|replica| self.records_of(replica)).sum(),
             bytes: newest().map(|replica| replica.bytes).sum(),
+            archived_bytes: topic.groups.iter().filter_map(|group| self.archived_bytes.get(group)).sum(),
             disk_bytes: all().map(|replica| replica.bytes).sum(),
             silent_partitions: (topic.groups.len() - newest().count()) as u32,
             led: all().map(|replica| ((replica.group, replica.id), replica.led)).collect(),
@@ -192,7 +195,9 @@ impl Monitoring<'_> {
             .iter()
             .filter_map(|it| Some(((it.group, it.id), self.service.topics().gaps_in(it.group)?)))
             .collect();
-        Ok(Holdings { replicas, gaps, consumers, queues: self.service.queues().local_queues(None) })
+        let archived = |it: &ReplicaMetrics| Some((it.group, self.service.archives().archived_bytes(it.group)?));
+        let archived_bytes = replicas.iter().filter_map(archived).collect();
+        Ok(Holdings { replicas, gaps, archived_bytes, consumers, queues: self.service.queues().local_queues(None) })
     }
 
     /// The lags of all groups in this node's replica, largest first, regardless of the caller's permissions. Millions
@@ -234,6 +239,7 @@ impl Monitoring<'_> {
         for holdings in join_all(asked).await.into_iter().flatten() {
             replicas.add(holdings.replicas);
             replicas.gaps.extend(holdings.gaps);
+            replicas.archived_bytes.extend(holdings.archived_bytes);
             replicas.queues.add(holdings.queues);
             consumers.extend(holdings.consumers);
             tokio::task::yield_now().await;

@@ -5,6 +5,7 @@
 
 use super::status::zones;
 use super::Monitoring;
+use crate::service::archives::ArchiveFigures;
 use crate::service::mirrors::MirrorFigures;
 use crate::service::{KeysSize, NamedFigures, PeerTiming};
 use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
@@ -75,6 +76,7 @@ pub struct PartitionFigures {
     /// The age of the oldest transaction that holds back readers of one that is led here.
     pub oldest_transaction_ms: u64,
     pub mirrors: MirrorFigures,
+    pub archive: ArchiveFigures,
     /// For each zone, those that have no majority without it. The catalog counts as one.
     pub zone_dependents: Vec<(String, u64)>,
     /// How many more nodes may fail before one of them, or the catalog, has no majority.
@@ -170,6 +172,7 @@ impl Monitoring<'_> {
             tolerated_failures: self.tolerance(reachable).await.node_failures.into(),
             moving: catalog.moving().count() as u64,
             mirrors: self.service.mirrors().figures(catalog),
+            archive: self.service.archives().figures(),
             compaction_stuck: self.service.topics().stuck_compactions().len() as u64,
             ..PartitionFigures::default()
         };

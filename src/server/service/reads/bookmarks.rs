@@ -3,12 +3,13 @@
 //! A restore or a recovery assigns offsets again. The hash chain says exactly whether the records before a reader's offset are
 //! the ones that it has read. If the last of them is trimmed, only the id of the history is left to compare.
 
-use super::read::MOVES_MAX;
+use super::read::{DOWNLOAD_WAIT, MOVES_MAX};
 use super::Reads;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_client::Bookmark;
 use balsa_common::ids::{ClusterId, Digest, Offset};
 use balsa_group::driver::{ReadOutcome, TailPoint};
+use tokio::time::timeout;
 
 impl Reads<'_> {
     /// Checks a reader's bookmark against a log that ends at `point`, and fills in the parts that this node knows.
@@ -38,6 +39,7 @@ impl Reads<'_> {
         let hash = match offset {
             _ if offset > tail => None,
             _ if offset == tail && given.hash == point.chain.short() => Some(given.hash),
+            _ if !is_other && self.is_beyond_failing_archive(target, offset).await => None,
             _ => self.hash_before(target, offset).await?,
         };
         let transactions = self.router.partition(target.group()).and_then(|view| view.transactions);
@@ -67,9 +69,18 @@ impl Reads<'_> {
         Digest(id.into()).short().max(1)
     }
 
+    /// Whether only the record before this offset needs the archive, and that is slow or down. The reader must not wait for it.
+    async fn is_beyond_failing_archive(self, target: &Target, offset: Offset) -> bool {
+        let (group, last) = (target.group(), Offset(offset.0.saturating_sub(1)));
+        self.router.is_remote(group, last)
+            && !self.router.is_remote(group, offset)
+            && !matches!(Box::pin(timeout(DOWNLOAD_WAIT, self.router.preload(group, last, false))).await, Ok(Ok(())))
+    }
+
     /// The hash at the record before an offset; `None` if that is trimmed, compacted away or damaged.
     async fn hash_before(self, target: &Target, offset: Offset) -> Result<Option<u64>, Cause> {
         let Some(last) = offset.0.checked_sub(1).map(Offset) else { return Ok(None) };
+        self.await_archive(target, last, false).await?;
         let _room = self.service.memory().room_to_read(0, target.expects_large()).await?;
         for _ in 0..=MOVES_MAX {
             let outcome = self.router.read(target.group(), last, 1).await;

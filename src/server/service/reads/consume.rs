@@ -5,6 +5,8 @@
 //!
 //! A confirmation takes a round trip to other nodes, and a read takes a turn of the event loop. A fetch therefore runs those
 //! of its partitions concurrently.
+//!
+//! A fetch starts the downloads for its archived positions, but waits for them only while it has nothing else to return.
 
 use super::Reads;
 use crate::service::large::begins_large;
@@ -21,16 +23,19 @@ use balsa_group::replica::Role;
 use balsa_state::partition::Abort;
 use balsa_state::MachineView;
 use balsa_storage::segments::ReadBatch;
-use futures::future::join_all;
+use futures::future::{join_all, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
 use std::time::Duration;
-use tokio::time::{timeout, Instant};
+use tokio::time::{sleep, timeout, Instant};
 
 /// Bytes of batches in one answer, whatever was asked for.
 const ANSWER_BYTES_MAX: usize = 8 * READ_RESPONSE_BYTES_MAX;
 /// The number of partitions for which one request confirms its leadership at a time.
 pub const CONFIRMATIONS_AT_ONCE: usize = 512;
+
+/// How long a fetch waits before it reports a failure of the archive.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Where a reader stands in a partition.
 pub struct Position {
@@ -95,10 +100,11 @@ impl Reads<'_> {
         let until = Instant::now() + wait;
         let most = bytes_max.clamp(1, ANSWER_BYTES_MAX);
         let bytes_min = bytes_min.min(most);
+        let mut has_waited = wait.is_zero();
         let mut confirmed = Vec::from_iter(positions.iter().map(|position| position.is_known));
         loop {
             let mut outcomes = self.offsets_at_all(positions, &confirmed).await;
-            let is_full = self.fill_all(positions, &mut outcomes, most).await;
+            let is_full = self.fill_all(positions, &mut outcomes, most, has_waited).await;
             let found: usize = outcomes.iter().flatten().map(Found::bytes).sum();
             let is_enough =
                 is_full || found >= bytes_min.max(1) || bytes_min == 0 || outcomes.iter().any(Result::is_err);
@@ -106,6 +112,7 @@ impl Reads<'_> {
                 self.count_found(&outcomes);
                 return outcomes;
             }
+            has_waited = true;
             confirmed = outcomes.iter().map(|outcome| outcome.as_ref().ok().map(|found| found.term)).collect();
         }
     }
@@ -142,10 +149,18 @@ impl Reads<'_> {
     }
 
     /// Adds about `most` bytes of batches, in the order of the positions. Returns whether more would not fit.
-    async fn fill_all(self, positions: &[Position], outcomes: &mut [FetchResult], most: usize) -> bool {
+    async fn fill_all(
+        self,
+        positions: &[Position],
+        outcomes: &mut [FetchResult],
+        most: usize,
+        has_waited: bool,
+    ) -> bool {
         let mut unread = VecDeque::new();
         for (position, outcome) in positions.iter().zip(outcomes) {
-            if outcome.as_ref().is_ok_and(|found| position.offset < found.end_for(position)) {
+            if outcome.as_ref().is_ok_and(|found| position.offset < found.end_for(position))
+                && self.is_ready(position, has_waited)
+            {
                 unread.push_back((position, outcome));
             }
         }
@@ -178,6 +193,13 @@ impl Reads<'_> {
             }
         }
         is_full
+    }
+
+    /// Whether a read would not wait for the archive. A failure counts only after a pause, or consumers would spin.
+    fn is_ready(self, position: &Position, has_waited: bool) -> bool {
+        let (group, Position { offset, reads_committed, .. }) = (position.target.group(), position);
+        let loaded = || self.router.preload(group, *offset, *reads_committed).now_or_never();
+        !self.router.is_remote(group, *offset) || loaded().is_some_and(|loaded| loaded.is_ok() || has_waited)
     }
 
     fn count_found(self, outcomes: &[FetchResult]) {
@@ -224,6 +246,7 @@ impl Reads<'_> {
     /// Keeps only the memory that its batches need, because concurrent reads may be waiting for the rest.
     async fn attempt_read(self, position: &Position, left: usize, is_large: bool) -> Attempt {
         let (group, bytes_max) = (position.target.group(), position.bytes_max.clamp(1, left));
+        self.await_archive(&position.target, position.offset, position.reads_committed).await?;
         let mut room = self.service.memory().room_to_read(bytes_max, is_large).await?;
         let outcome = match position.reads_committed {
             true => self.router.read_stable(group, position.offset, bytes_max).await,
@@ -278,7 +301,7 @@ impl Reads<'_> {
                 Ok(())
             }
             ReadOutcome::Trimmed { start } => Err(Cause::Trimmed { what: what(), wanted: position.offset, start }),
-            ReadOutcome::Failed(source) => Err(Cause::Storage { what: what(), source }),
+            ReadOutcome::Failed(source) => Err(Cause::of_read(what(), source)),
             // A file that moved is there at the next try.
             ReadOutcome::Moved(_) | ReadOutcome::NotYet => Ok(()),
         }
@@ -296,6 +319,12 @@ impl Reads<'_> {
         let mut grown = FuturesUnordered::new();
         for (mut view, seen, position) in views {
             grown.push(async move {
+                let group = position.target.group();
+                if self.router.is_remote(group, seen)
+                    && Box::pin(self.router.preload(group, seen, position.reads_committed)).await.is_err()
+                {
+                    sleep(FAILURE_PAUSE).await;
+                }
                 // The last view of a driver that has ended stays as it is: waiting for it again would never yield.
                 view.wait_for(|view| {
                     let end = if position.reads_committed { stable_of(view) } else { view.tail };

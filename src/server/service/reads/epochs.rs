@@ -20,6 +20,10 @@ impl Reads<'_> {
         };
         let Some((_, found)) = later.checked_sub(1).map(|before| runs[before]) else {
             // It ended before the oldest entry.
+            let archived = Box::pin(self.router.archived_term_end(group, term)).await;
+            if let Some(end) = archived.map_err(|error| Cause::of_read(target.to_string(), error))? {
+                return Ok(end);
+            }
             let compacted =
                 self.service.topics().compaction_of(target).map(|compaction| compaction.end_of_old_term(term));
             return Ok((term, compacted.unwrap_or_default().max(point.start)));

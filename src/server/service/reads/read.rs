@@ -34,6 +34,9 @@ const FETCH_WAIT_MAX: Duration = Duration::from_millis(PLAIN_READ_WAIT_MS_MAX as
 /// replaces all files: either is over by the next try.
 pub(in crate::service) const MOVES_MAX: u32 = 3;
 
+/// How long a stream stays silent for the archive.
+pub(super) const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
+
 /// What to read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
@@ -245,6 +248,17 @@ impl Reads<'_> {
         })
     }
 
+    /// Waits until a read at this offset needs no download. The read itself reports damage.
+    pub(super) async fn await_archive(self, target: &Target, from: Offset, reads_committed: bool) -> Result<(), Cause> {
+        if !self.router.is_remote(target.group(), from) {
+            return Ok(());
+        }
+        match Box::pin(self.router.preload(target.group(), from, reads_committed)).await {
+            Err(error) if !error.is_corruption() => Err(Cause::of_read(target.to_string(), error)),
+            _ => Ok(()),
+        }
+    }
+
     /// Counts what goes to a reader.
     pub(in crate::service) fn count_answer(self, batches: &[ReadBatch]) {
         self.service
@@ -341,7 +355,7 @@ impl Reads<'_> {
             let found = locate().await;
             match found.map_err(|source| Cause::Command { what: target.to_string(), source })? {
                 Err(SegmentsError::Removed { .. }) if tries.next().is_some() => {} // trimmed meanwhile: located again
-                found => return found.map_err(|source| Cause::Storage { what: target.to_string(), source }),
+                found => return found.map_err(|source| Cause::of_read(target.to_string(), source)),
             }
         }
     }
@@ -410,6 +424,7 @@ impl Cursor {
         let mut tries = 0..MOVES_MAX;
         let mut is_large = self.target.expects_large();
         loop {
+            self.service.reads().await_archive(&self.target, self.next, true).await?;
             let room = self.service.memory().room_to_read(self.bytes_max, is_large).await?;
             let bytes_max = self.service.quotas().limit_to_quota(self.bytes_max);
             let outcome = self.service.router().read_stable(self.target.group(), self.next, bytes_max).await;
@@ -437,9 +452,7 @@ impl Cursor {
                 ReadOutcome::Trimmed { start } => {
                     return Err(Cause::Trimmed { what: what(), wanted: self.next, start })
                 }
-                ReadOutcome::Moved(source) | ReadOutcome::Failed(source) => {
-                    return Err(Cause::Storage { what: what(), source })
-                }
+                ReadOutcome::Moved(source) | ReadOutcome::Failed(source) => return Err(Cause::of_read(what(), source)),
             }
         }
     }
@@ -553,7 +566,9 @@ impl Reader {
             }
             return Ok(false);
         }
-        if self.cursor.service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await.is_err() {
+        if self.cursor.service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await.is_err()
+            || self.is_downloading().await
+        {
             self.cursor.service.access().permit_at(Operation::Read, &self.cursor.target)?;
             // A client would take a silent node for stalled.
             return Ok(self.send(from, Vec::new(), None).await);
@@ -592,6 +607,13 @@ impl Reader {
         let is_sent = self.send(from, batches, Some(room)).await;
         // Nothing is read ahead of a large response, or a few stalled readers would use up the budget.
         Ok(is_sent && (bytes <= SMALL_BYTES_MAX || self.answers.reserve_many(ANSWERS_QUEUED_MAX).await.is_ok()))
+    }
+
+    /// Waits briefly for the archive. Returns whether it is still busy.
+    async fn is_downloading(&self) -> bool {
+        let (router, group, next) = (self.cursor.service.router(), self.cursor.target.group(), self.cursor.next);
+        router.is_remote(group, next)
+            && Box::pin(timeout(DOWNLOAD_WAIT, router.preload(group, next, true))).await.is_err()
     }
 
     /// Moves on behind a batch, unless the read ends before it.

@@ -76,7 +76,7 @@ impl Topics<'_> {
             let what = "cleanup.policy can only be delete until all nodes run 0.4.0 or later (feature level 4)";
             return Err(Cause::Invalid(what.into()).into());
         }
-        Ok(())
+        Ok(Box::pin(self.service.archives().check_settings(present, change, cleanup.compacts)).await?)
     }
 
     /// Asks for a pass. It is done once [`Compaction::served`] reaches the returned index.

@@ -1,7 +1,7 @@
 //! Topics: they are created, listed, described, altered and deleted through the catalog's log.
 //!
 //! [`Topics`] owns the list of stuck compactions, and proposes to the catalog and to partitions. It calls these
-//! capabilities: `access`, `reads`, `recovery`.
+//! capabilities: `access`, `archives`, `reads`, `recovery`.
 
 mod cleanup;
 mod compaction;
@@ -26,7 +26,7 @@ use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, Cleanup, ConfigureTopic, KeptSettings,
-    SettingsChange, TopicKind, TopicNameError, TopicSettings, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT,
+    SettingsChange, Tiering, TopicKind, TopicNameError, TopicSettings, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT,
 };
 use balsa_state::partition::{CompactionCommand, LEVEL_OF_PAUSED_PASSES};
 use balsa_state::partition::{PartitionCommand, LEVEL_OF_COMPACTION, LEVEL_OF_TIMESTAMP_TYPES};
@@ -275,7 +275,11 @@ impl Topics<'_> {
     ) -> Result<(), ServiceError> {
         let settings = |catalog: &Catalog| catalog.topic(name).map(|topic| topic.settings);
         let newest = self.service.newest_catalog().await?;
-        self.check_not_mirrored(name)?;
+        // Where a copy stores its records is its own matter.
+        if change != SettingsChange::default() || kept.is_empty() || !kept.keys().all(|name| Tiering::is_setting(name))
+        {
+            self.check_not_mirrored(name)?;
+        }
         let before = settings(&newest);
         let text = |bound: Option<u64>| bound.map_or("none".into(), |bound| bound.to_string());
         let values =

@@ -241,6 +241,9 @@ impl PartitionMachine {
         if let CompactionCommand::Pause { as_of } = command {
             return Ok(self.pause(as_of));
         }
+        if self.archive.is_some() {
+            return Err(Rejection::Exists);
+        }
         let first = || Compaction { clean: self.start, written_at: self.tail, ..Compaction::default() };
         let mut next = self.compaction.as_deref().cloned().unwrap_or_else(first);
         let value = match command {
@@ -276,7 +279,7 @@ impl PartitionMachine {
 }
 
 impl PartitionView {
-    /// The part of the log that this state needs.
+    /// The part of the log that this state needs, in files or in the archive.
     #[must_use]
     pub fn needed(&self) -> Needed {
         self.compaction.as_ref().map_or(self.start.into(), |compaction| compaction.needed())
@@ -293,6 +296,15 @@ impl PartitionView {
     /// The smallest range that covers all records which are missing if the log begins after this entry and end offset.
     #[must_use]
     pub fn lacking(&self, index: LogIndex, tail: Offset) -> Range<Offset> {
+        match self.archive.as_ref().is_some_and(|archive| index <= archive.end().index) {
+            true => tail..tail,
+            false => self.lacking_without_archive(index, tail),
+        }
+    }
+
+    /// The same for a backup, which has its own copy of every entry.
+    #[must_use]
+    pub fn lacking_without_archive(&self, index: LogIndex, tail: Offset) -> Range<Offset> {
         let pieces = self.compaction.iter().flat_map(|compaction| compaction.pieces());
         let pieces = pieces.filter(|piece| piece.index <= index).map(|piece| piece.first..piece.end);
         let originals = Some(self.needed().offset..tail).filter(|offsets| !offsets.is_empty());

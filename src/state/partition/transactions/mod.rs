@@ -210,7 +210,7 @@ impl PartitionMachine {
 
     /// Forgets the aborts whose markers are trimmed or compacted.
     pub(super) fn forget_aborts(&mut self) {
-        let below = self.needed().offset;
+        let below = self.log_start();
         if let Some(transactions) = self.transactions.as_mut().map(Arc::make_mut) {
             transactions.aborts.remove_before(&below);
             transactions.pages.remove_before(&below);
@@ -218,7 +218,7 @@ impl PartitionMachine {
     }
 
     pub(super) fn stable(&self) -> Offset {
-        self.transactions.as_ref().and_then(|it| it.barrier(self.needed().offset)).unwrap_or(self.tail)
+        self.transactions.as_ref().and_then(|it| it.barrier(self.log_start())).unwrap_or(self.tail)
     }
 }
 

@@ -116,6 +116,7 @@ impl Monitoring<'_> {
             problems.push(Problem { bytes: Some(bytes), ..of(Kind::QueueBookkeepingLarge, group) });
         }
         problems.extend(self.service.mirrors().problems(catalog));
+        problems.extend(self.service.archives().problems(catalog));
         problems.extend(self.transaction_problems(catalog, NAMED_MAX));
         for (group, other) in &driver.doubts {
             // Both nodes report the same fields, so a merged status has the problem once.

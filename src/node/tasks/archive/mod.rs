@@ -1,0 +1,116 @@
+//! Moves old entries to the archive, and deletes the objects that are no longer needed. Nothing else waits for these tasks.
+//!
+//! | file | runs on | what it does |
+//! |---|---|---|
+//! | `leader` | each partition's leader | takes the steps below, one at a time |
+//! | `upload` | | uploads objects, lists them, and evicts their entries from the replicas |
+//! | `sweep` | | releases trimmed objects, and deletes unlisted ones |
+//! | `deleted` | the catalog's leader | deletes the objects of deleted topics |
+//! | `repair` | every node | checks damaged objects again, and rebuilds them if it has the entries |
+//! | `source` | | reads and verifies local entries |
+
+mod deleted;
+mod leader;
+mod repair;
+mod source;
+mod sweep;
+mod upload;
+
+use balsa_common::clock::Clock;
+use balsa_common::ids::{ClusterId, GroupId};
+use balsa_server::archive::{keys, Bucket, Folder};
+use balsa_server::router::{catalog_of, Router};
+use balsa_server::service::Service;
+use futures::stream::{FuturesUnordered, StreamExt};
+use leader::ArchiveLeader;
+use slog::Logger;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep_until, Instant};
+
+const ROUND: Duration = Duration::from_millis(if cfg!(madsim) { 250 } else { 1_000 });
+/// Each has one object in memory.
+const UPLOADS_AT_ONCE: usize = 4;
+const SWEEPS_AT_ONCE: usize = 4;
+/// A put that has failed is assumed to complete within this time, if at all. A later one only wastes space.
+const LATE_PUTS_WITHIN: Duration = Duration::from_secs(if cfg!(madsim) { 20 } else { 300 });
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+pub(super) struct Archiver {
+    service: Service,
+    router: Router,
+    clock: Clock,
+    log: Logger,
+    uploads: Semaphore,
+    sweeps: Semaphore,
+}
+
+impl Archiver {
+    pub fn new(service: Service, router: Router, clock: Clock, log: Logger) -> Archiver {
+        let (uploads, sweeps) = (Semaphore::new(UPLOADS_AT_ONCE), Semaphore::new(SWEEPS_AT_ONCE));
+        Archiver { service, router, clock, log, uploads, sweeps }
+    }
+
+    /// Sleeps until the cluster has an archive.
+    pub async fn run(self) {
+        if self.router.catalog_view().wait_for(|view| catalog_of(view).archive().is_some()).await.is_err() {
+            return;
+        }
+        let Archiver { service, router, clock, log, .. } = &self;
+        let (service, clock, log) = (service.clone(), clock.clone(), log.clone());
+        let retention = super::Retention { service, router: router.clone(), clock, log, is_for_archived: true };
+        let retention = super::leader_task::run(router.clone(), retention);
+        Box::pin(futures::future::join4(self.lead(), self.remove_deleted_topics(), self.repair_damage(), retention))
+            .await;
+    }
+
+    /// Keeps one [`ArchiveLeader`] running for each archived partition that this node leads.
+    async fn lead(&self) {
+        let (mut running, mut groups, mut next) = (FuturesUnordered::new(), BTreeSet::<GroupId>::new(), Instant::now());
+        loop {
+            tokio::select! {
+                biased;
+                Some(group) = running.next() => {
+                    groups.remove(&group);
+                    continue;
+                }
+                () = sleep_until(next) => next = Instant::now() + ROUND,
+            }
+            let catalog = self.router.catalog();
+            let topics =
+                catalog.archive().into_iter().flat_map(|it| &it.topics).filter_map(|id| catalog.topic_by_id(*id));
+            for partition in topics.flat_map(|topic| catalog.partitions_of(topic)) {
+                if let Some(leader) = self.router.leadership(partition.group).filter(|it| groups.insert(it.group)) {
+                    running.push(ArchiveLeader::new(self, leader, Folder::of(partition)).run());
+                }
+            }
+        }
+    }
+
+    fn cluster(&self) -> ClusterId {
+        self.router.catalog().cluster().map(|cluster| cluster.id).unwrap_or_default()
+    }
+
+    /// This cluster, and those that it was recovered from.
+    fn clusters(&self) -> Vec<ClusterId> {
+        let former = self.router.catalog().archive().map(|archive| archive.former.clone()).unwrap_or_default();
+        std::iter::once(self.cluster()).chain(former).collect()
+    }
+
+    /// The bucket, if it is the one that was enabled. A node with a wrong endpoint would store the only copy of records where
+    /// no other node finds it.
+    async fn checked_bucket(&self) -> Result<Arc<Bucket>, Failure> {
+        let bucket = self.router.bucket()?;
+        for cluster in self.clusters() {
+            if bucket.has(&keys::marker(cluster)).await? {
+                return Ok(bucket);
+            }
+        }
+        let (location, marker) = (bucket.location(), keys::marker(self.cluster()));
+        Err(format!("{location}/{marker} is missing; check AWS_ENDPOINT_URL, then repeat `balsa archive enable`")
+            .into())
+    }
+}

@@ -1,0 +1,213 @@
+//! Requests to the archive's store. Each has a deadline, and whatever is read is checked against its hash.
+
+use super::cache::{Cache, Download, Need};
+use super::{keys, locked, unavailable, Folder};
+use balsa_common::background;
+use balsa_common::ids::{ClusterId, GroupId};
+use balsa_common::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_OBJECT_BYTES};
+use balsa_state::partition::{Extent, Row};
+use balsa_storage::segments::SegmentsError;
+use balsa_storage::store::{Listing, Store, StoreError};
+use bytes::Bytes;
+use futures::future::try_join_all;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout, Instant};
+
+/// A request may take this long, and a second more for each `BYTES_PER_SECOND_MIN`.
+const TIMEOUT: Duration = Duration::from_secs(if cfg!(madsim) { 2 } else { 10 });
+const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
+const DOWNLOADS_AT_ONCE: usize = 64;
+const DELETIONS_AT_ONCE: usize = 16;
+const BLOCKS_BYTES: u64 = if cfg!(madsim) { 32 << 10 } else { ARCHIVE_CACHE_BYTES };
+const DIRECTORIES_BYTES: u64 = BLOCKS_BYTES / 2;
+const CACHE_POLL: Duration = Duration::from_millis(20);
+const DAMAGE_MAX: usize = 1_024;
+const MARKER: &[u8] = b"Balsa keeps the only copy of records here. Do not change or expire these objects.\n";
+
+pub struct Bucket {
+    location: String,
+    store: Arc<dyn Store>,
+    blocks: Cache,
+    /// Separate, so that reading does not evict what retention looks at.
+    directories: Cache,
+    downloads: Semaphore,
+    /// By key.
+    damage: Mutex<BTreeMap<String, Damage>>,
+}
+
+/// An object that this node has found to be missing or changed.
+#[derive(Clone)]
+pub struct Damage {
+    pub group: GroupId,
+    pub row: Row,
+    pub reason: String,
+}
+
+#[derive(Clone)]
+pub(super) enum Fault {
+    Store(StoreError),
+    Changed,
+}
+
+async fn in_time<T>(bytes: u64, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
+    let limit = TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+    let late = |_| StoreError::Failed(format!("the store did not respond within {} s", limit.as_secs()));
+    timeout(limit, request).await.map_err(late)?
+}
+
+/// Each request fails with `Unavailable` if the store does, and with `Corrupt` if an object is missing or changed.
+#[allow(clippy::missing_errors_doc)]
+impl Bucket {
+    #[must_use]
+    pub fn new(location: &str, store: Arc<dyn Store>) -> Bucket {
+        Bucket {
+            location: location.to_owned(),
+            store,
+            blocks: Cache::new(BLOCKS_BYTES),
+            directories: Cache::new(DIRECTORIES_BYTES),
+            downloads: Semaphore::new(DOWNLOADS_AT_ONCE),
+            damage: Mutex::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn location(&self) -> &str {
+        &self.location
+    }
+
+    /// Stores an object, and reads it back. Not every store checks what it receives.
+    pub async fn upload(&self, key: &str, parts: Vec<Bytes>) -> Result<(), SegmentsError> {
+        let (store, key) = (self.store.clone(), key.to_owned());
+        let upload = async move {
+            let len = parts.iter().map(|part| part.len() as u64).sum();
+            in_time(len, store.put(&key, parts.clone())).await.map_err(unavailable)?;
+            match is_stored(&*store, &key, &parts, len).await.map_err(unavailable)? {
+                true => Ok(()),
+                false => Err(unavailable("the store has acknowledged an object, but does not return it unchanged")),
+            }
+        };
+        background::result_of(upload).await.unwrap_or_else(|| Err(unavailable("the node is stopping")))
+    }
+
+    pub async fn write_marker(&self, cluster: ClusterId) -> Result<(), SegmentsError> {
+        self.upload(&keys::marker(cluster), vec![MARKER.into()]).await
+    }
+
+    /// Whether an object exists and is not empty.
+    pub async fn has(&self, key: &str) -> Result<bool, SegmentsError> {
+        match in_time(0, self.store.get(key, 0..1)).await {
+            Err(StoreError::Missing) => Ok(false),
+            read => read.map(|_| true).map_err(unavailable),
+        }
+    }
+
+    pub async fn list(&self, prefix: &str, token: Option<String>) -> Result<Listing, SegmentsError> {
+        in_time(0, self.store.list(prefix, token)).await.map_err(unavailable)
+    }
+
+    pub async fn delete(&self, keys: &[String]) -> Result<(), SegmentsError> {
+        for some in keys.chunks(DELETIONS_AT_ONCE) {
+            let deletions = Vec::from_iter(some.iter().map(|key| self.store.delete(key)));
+            in_time(0, try_join_all(deletions)).await.map_err(unavailable)?;
+        }
+        Ok(())
+    }
+
+    /// Reads from the store, whatever the cache has.
+    pub async fn fetch(&self, key: &str, extent: Extent) -> Result<Bytes, SegmentsError> {
+        self.download(key, extent).await.map_err(|fault| self.error(key, extent, fault))
+    }
+
+    async fn download(&self, key: &str, extent: Extent) -> Result<Bytes, Fault> {
+        let read = async {
+            let _turn = self.downloads.acquire().await;
+            self.store.get(key, extent.position..extent.end()).await
+        };
+        let bytes = in_time(extent.len, read).await.map_err(Fault::Store)?;
+        (Extent::of(extent.position, &bytes) == extent).then_some(bytes).ok_or(Fault::Changed)
+    }
+
+    /// `None` if the cache has no space now.
+    pub(super) fn begin_load(
+        self: &Arc<Self>,
+        folder: Folder,
+        row: &Row,
+        extent: Extent,
+        need: Need,
+    ) -> Option<Download> {
+        let cache = if extent == row.directory { &self.directories } else { &self.blocks };
+        cache.load(extent, need, || {
+            let (bucket, key) = (self.clone(), folder.key(row));
+            async move { bucket.download(&key, extent).await }
+        })
+    }
+
+    pub(super) async fn load(
+        self: &Arc<Self>,
+        folder: Folder,
+        row: &Row,
+        extent: Extent,
+        need: Need,
+    ) -> Result<Bytes, SegmentsError> {
+        let began = Instant::now();
+        while began.elapsed() < TIMEOUT {
+            if let Some(download) = self.begin_load(folder, row, extent, need) {
+                let (result, _) = download.await.map_err(unavailable)?;
+                return result.map_err(|fault| self.error(&folder.key(row), extent, fault));
+            }
+            sleep(CACHE_POLL).await;
+        }
+        Err(unavailable("too many readers are waiting for it"))
+    }
+
+    fn error(&self, key: &str, extent: Extent, fault: Fault) -> SegmentsError {
+        match fault {
+            Fault::Store(StoreError::Failed(reason)) => unavailable(reason),
+            Fault::Store(StoreError::Missing) => self.damaged(key, extent, "the object is missing or truncated"),
+            Fault::Changed => self.damaged(key, extent, "its hash does not match"),
+        }
+    }
+
+    pub(super) fn damaged(&self, key: &str, extent: Extent, what: &'static str) -> SegmentsError {
+        SegmentsError::Corrupt { file: format!("{}/{key}", self.location).into(), position: extent.position, what }
+    }
+
+    /// By key.
+    #[must_use]
+    pub fn damage(&self) -> BTreeMap<String, Damage> {
+        locked(&self.damage).clone()
+    }
+
+    pub fn set_damage(&self, key: String, damage: Option<Damage>) {
+        let mut known = locked(&self.damage);
+        match damage {
+            Some(damage) if known.len() < DAMAGE_MAX => drop(known.insert(key, damage)),
+            Some(_) => {}
+            None => drop(known.remove(&key)),
+        }
+    }
+}
+
+/// Whether the store returns these parts, which have `len` bytes together.
+async fn is_stored(store: &dyn Store, key: &str, parts: &[Bytes], len: u64) -> Result<bool, StoreError> {
+    const STEP: u64 = ARCHIVE_OBJECT_BYTES / 3;
+    let (mut read, mut position) = (Bytes::new(), 0);
+    for mut part in parts.iter().cloned() {
+        while !part.is_empty() {
+            if read.is_empty() {
+                let end = len.min(position + STEP);
+                read = in_time(end - position, store.get(key, position..end)).await?;
+                position += read.len() as u64;
+            }
+            let common = read.len().min(part.len());
+            if common == 0 || read.split_to(common) != part.split_to(common) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
