@@ -240,6 +240,34 @@ groups:
             A failover would lose the records of that time. Run balsa mirror status, and check that the mirror runs. See
             docs/troubleshooting.md#a-mirror-lags
 
+      - alert: BalsaArchiveLagging
+        expr: max by (job) (balsa_archive_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Uploads to the archive have lagged for {{ $value | humanizeDuration }}"
+          description: >-
+            Records stay on the local disks until they are uploaded, so the disks may fill. Run balsa archive status. See
+            docs/troubleshooting.md#the-archive-lags-or-fails
+
+      - alert: BalsaArchiveFailing
+        expr: sum by (job) (balsa_archive_failing_partitions) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests to the archive fail for {{ $value }} partitions"
+          description: >-
+            balsa status names the node and the cause. See docs/troubleshooting.md#the-archive-lags-or-fails
+
+      - alert: BalsaArchiveDamaged
+        expr: max by (job) (balsa_archive_damaged_objects) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Archived objects are missing or damaged"
+          description: >-
+            Their records cannot be read. Run balsa verify --archive. See docs/troubleshooting.md#the-archive-lags-or-fails
+
       # The counter moves with the group coordinator, so its values are compared without their instance.
       - alert: BalsaJobsDropped
         expr: >-

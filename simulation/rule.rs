@@ -220,6 +220,11 @@ rules! {
         MIRROR_EXACT = "mirror-exact" =>
             "a mirrored partition has exactly its source's records up to its promotion, and only local ones after it; \
              whole world only",
+        ARCHIVE_COMPLETE = "archive-complete" =>
+            "every replica of an archived partition returns each committed record from the log start on, by offset \
+             and by time, and no aborted one; whole world only",
+        ARCHIVE_TIDY = "archive-tidy" =>
+            "at rest, the bucket has exactly the listed objects, and none of a deleted topic; whole world only",
         VERIFY_TRUE = "verify-true" =>
             "no replica passes verification while its disk lacks a record, and no intact replica fails it; whole \
              world only",

@@ -86,6 +86,10 @@ backup:
   # By default, those of a node.
   resources: {}
 
+archive:
+  # A secret with the nodes' AWS_* variables. Setting it restarts them; then run `balsa archive enable`. See docs/archive.md.
+  secret: ""
+
 mirror:
   # A regular expression. Creates a Deployment that runs `balsa mirror run`. Clear it after the promotion.
   topics: ""

@@ -20,6 +20,7 @@ use balsa::node::{NodeError, World};
 use balsa::server::tls::{TlsMode, TlsOptions};
 use balsa::state::catalog::TopicDefaults;
 use balsa::storage::disk::sim::{Operation, OperationKind, SimDisk};
+use balsa::storage::store::OpenStore;
 use madsim::runtime::Handle;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -89,6 +90,7 @@ pub enum Happened {
 struct State {
     config: NodeConfig,
     disk: SimDisk,
+    stores: Option<OpenStore>,
     process: Process,
     life: u32,
     /// The newest level that its program knows.
@@ -180,6 +182,7 @@ impl Machine {
             state: Mutex::new(State {
                 config: config(id, options),
                 disk: SimDisk::new(),
+                stores: None,
                 process: Process::Down,
                 life: 0,
                 program: PRESENT,
@@ -227,6 +230,11 @@ impl Machine {
         self.state().config.zone = Some(zone.to_owned());
     }
 
+    /// Takes effect at the next start.
+    pub fn set_stores(&self, stores: OpenStore) {
+        self.state().stores = Some(stores);
+    }
+
     /// Starts the process, if it is down.
     pub fn start(self: &Arc<Self>, watch: &Arc<dyn Watch>) {
         let (stop, stopped) = oneshot::channel();
@@ -243,8 +251,10 @@ impl Machine {
         self.stage
             .event(self.id, "start", &[life.into(), level.0.into()], || format!("life {life}, knows level {level}"));
         self.prepare(&disk, seed, watch.clone());
+        let stores = self.state().stores.clone();
         let world = World {
             disk: Arc::new(disk.clone()),
+            stores,
             clock: self.clock.clone(),
             seed,
             observer: Some(self.observer(life, watch.clone())),

@@ -157,7 +157,7 @@ def wait_until_healthy():
 
 @contextlib.contextmanager
 def node_killed(node):
-    """Kills the node, and starts it again after the block."""
+    """Kills the node, or the S3 server if it is "store", and starts it again after the block."""
 
     def request(action):
         step(f"{action} node {node}")

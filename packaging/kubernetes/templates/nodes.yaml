@@ -92,6 +92,10 @@ spec:
           {{- else }}
           args: [start, --config, /etc/balsa/config/nodes.toml, --host, $(POD_HOST)]
           {{- end }}
+          {{- with (.Values.archive).secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:

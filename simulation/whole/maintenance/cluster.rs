@@ -125,6 +125,15 @@ impl Cluster {
         Cluster { stage: stage.clone(), client, rng, onlooker, options, machines }
     }
 
+    /// Further machines, for the cluster whose number is so much higher.
+    pub fn sibling(&mut self, after: u32) -> Cluster {
+        Cluster::new(&self.options, &self.stage, (self.machine(1).id - FIRST_MACHINE) / 10 + after, self.rng.gen())
+    }
+
+    pub fn sizes(&self) -> balsa::node::Sizes {
+        self.options.sizes
+    }
+
     /// Founds the cluster with programs that know this level, and waits until it has come to it.
     pub async fn found(&self, level: Level) -> Judged {
         NODES.for_each(|node| self.start_empty(node, level));

@@ -7,6 +7,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `cluster` | the machines, their operator, and the observer |
+//! | `archived` | a topic moves to an object store that fails |
 //! | `broken_off` | a request is interrupted |
 //! | `copies` | machines start from an image of one that is joining |
 //! | `deleted` | topics are created and deleted |
@@ -15,6 +16,7 @@
 //! | `verified` | a replica's files are damaged, and the replicas are verified |
 //! | `zones` | six nodes in three zones lose a zone; clients have racks and quotas |
 
+mod archived;
 mod broken_off;
 mod cluster;
 mod copies;
@@ -45,6 +47,8 @@ enum Task {
     Snapshots,
     Zones,
     Mirrored,
+    /// The last one, because it also uses the machines after its own.
+    Archived,
 }
 
 /// Each with the share of runs that have it.
@@ -63,6 +67,7 @@ pub async fn run(options: &Options, stage: &Stage, seed: u64) {
         (Task::Snapshots, seed % 16 == 1, rng.gen::<u64>()),
         (Task::Zones, seed % 16 == 2, rng.gen()),
         (Task::Mirrored, seed % 4 == 3, rng.gen()),
+        (Task::Archived, seed % 4 == 0, rng.gen()),
     ];
     for (task, is_drawn, seed) in drawn.into_iter().chain(fixed) {
         if !is_drawn || stage.is_broken() {
@@ -93,6 +98,7 @@ async fn play(task: Task, mut cluster: Cluster) -> Judged {
         Task::Verified => verified::play(&mut cluster).await,
         Task::Snapshots => snapshots::play(&mut cluster).await,
         Task::Mirrored => mirrored::play(&mut cluster).await,
+        Task::Archived => archived::play(&mut cluster).await,
         Task::Zones => zones::play(&mut cluster).await,
     };
     cluster.end();

@@ -33,6 +33,7 @@ pub use archive::Archive;
 pub use ledger::{Ledger, Record};
 pub use restored::trimmed;
 pub use scene::Cast;
+pub use successor::carry;
 
 use super::clients::{administrator, Shared};
 use crate::rule::Rule;

@@ -189,7 +189,7 @@ async fn take_newcomer(scene: &mut Scene) -> Judged {
 }
 
 /// Copies a directory to another disk, and syncs it there.
-async fn carry((from, dir): (&SimDisk, &Path), (to, target): (&SimDisk, &Path)) {
+pub async fn carry((from, dir): (&SimDisk, &Path), (to, target): (&SimDisk, &Path)) {
     let copied = async {
         let mut dirs = BTreeSet::new();
         for file in from.files() {

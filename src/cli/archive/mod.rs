@@ -80,11 +80,11 @@ Those that the recovered partitions do not list are deleted at once, and the
 others by retention. The lost nodes' data directories are incomplete without them.
 
 Example:
-  balsa archive release --yes")]
+  balsa archive release --force")]
     Release {
         /// Confirm that the lost nodes will not be needed
         #[arg(long, required = true)]
-        yes: bool,
+        force: bool,
     },
     /// Forget a bucket that no topic uses
     #[command(after_help = "Example:\n  balsa archive disable")]

@@ -14,13 +14,11 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout, Instant};
 
 /// A request may take this long, and a second more for each `BYTES_PER_SECOND_MIN`.
 const TIMEOUT: Duration = Duration::from_secs(if cfg!(madsim) { 2 } else { 10 });
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
-const DOWNLOADS_AT_ONCE: usize = 64;
 const DELETIONS_AT_ONCE: usize = 16;
 const BLOCKS_BYTES: u64 = if cfg!(madsim) { 32 << 10 } else { ARCHIVE_CACHE_BYTES };
 const DIRECTORIES_BYTES: u64 = BLOCKS_BYTES / 2;
@@ -34,7 +32,6 @@ pub struct Bucket {
     blocks: Cache,
     /// Separate, so that reading does not evict what retention looks at.
     directories: Cache,
-    downloads: Semaphore,
     /// By key.
     damage: Mutex<BTreeMap<String, Damage>>,
 }
@@ -69,7 +66,6 @@ impl Bucket {
             store,
             blocks: Cache::new(BLOCKS_BYTES),
             directories: Cache::new(DIRECTORIES_BYTES),
-            downloads: Semaphore::new(DOWNLOADS_AT_ONCE),
             damage: Mutex::default(),
         }
     }
@@ -123,10 +119,7 @@ impl Bucket {
     }
 
     async fn download(&self, key: &str, extent: Extent) -> Result<Bytes, Fault> {
-        let read = async {
-            let _turn = self.downloads.acquire().await;
-            self.store.get(key, extent.position..extent.end()).await
-        };
+        let read = self.store.get(key, extent.position..extent.end());
         let bytes = in_time(extent.len, read).await.map_err(Fault::Store)?;
         (Extent::of(extent.position, &bytes) == extent).then_some(bytes).ok_or(Fault::Changed)
     }

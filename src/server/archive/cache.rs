@@ -12,7 +12,7 @@ use futures::channel::oneshot;
 use futures::future::{FutureExt, Shared};
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ const RESERVED_FOR: Duration = Duration::from_secs(3);
 /// Readers get the same failure for this long, so that they do not flood a failing store.
 const FAILURE_KEPT_FOR: Duration = Duration::from_secs(1);
 const SLOT_BYTES: u64 = 512;
+const DOWNLOADS_AT_ONCE: usize = 64;
 
 type Hash = [u8; 32];
 /// The outcome, and when it arrived.
@@ -30,13 +31,15 @@ pub(super) enum Need {
     Now,
     /// A reader will come back for it.
     Soon,
-    /// A reader will probably get there. Such blocks take at most half of the cache.
+    /// A reader will probably get there. Such blocks take at most half of the cache, and of the downloads.
     Ahead,
 }
 
 pub(super) struct Cache {
     capacity: u64,
     slots: Mutex<Slots>,
+    /// Each running download has a clone.
+    running: Arc<()>,
 }
 
 #[derive(Default)]
@@ -99,7 +102,7 @@ impl Slots {
 
 impl Cache {
     pub fn new(capacity: u64) -> Cache {
-        Cache { capacity, slots: Mutex::default() }
+        Cache { capacity, slots: Mutex::default(), running: Arc::default() }
     }
 
     /// Joins or starts a download. `None` if there is no space for it now.
@@ -110,11 +113,17 @@ impl Cache {
         let (mut slots, bytes) = (locked(&self.slots), extent.len + SLOT_BYTES);
         let mut slot = match slots.remove(&extent.hash.0).filter(|slot| !slot.has_expired()) {
             Some(slot) => slot,
+            None if Arc::strong_count(&self.running) > DOWNLOADS_AT_ONCE >> u8::from(need == Need::Ahead) => {
+                return None
+            }
             None if need == Need::Ahead && slots.reserved_bytes() + bytes > self.capacity / 2 => return None,
             None => {
                 slots.shrink_to(self.capacity.saturating_sub(bytes))?;
-                let ((done, outcome), download) = (oneshot::channel(), download());
-                background::spawn(async move { drop(done.send((download.await, Instant::now()))) });
+                let ((done, outcome), download, running) = (oneshot::channel(), download(), self.running.clone());
+                background::spawn(async move {
+                    let _ = done.send((download.await, Instant::now()));
+                    drop(running);
+                });
                 Slot { download: outcome.shared(), bytes, last_use: 0, is_read: false }
             }
         };

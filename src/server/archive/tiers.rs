@@ -52,9 +52,14 @@ impl Router {
     /// # Errors
     /// If there is no local replica, or no majority answers.
     pub async fn fresh_partition(&self, group: GroupId) -> Result<PartitionView, CommandError> {
-        let (point, gone) = (self.driver().tail(group).await?, || CommandError::NotHosted(group));
+        self.partition_at(group, self.driver().tail(group).await?.applied).await
+    }
+
+    /// The state of a partition, once its view shows this entry.
+    pub(crate) async fn partition_at(&self, group: GroupId, index: LogIndex) -> Result<PartitionView, CommandError> {
+        let gone = || CommandError::NotHosted(group);
         let mut view = self.driver().view(group).ok_or_else(gone)?;
-        let view = view.wait_for(|view| view.applied >= point.applied).await.map_err(|_| gone())?;
+        let view = view.wait_for(|view| view.applied >= index).await.map_err(|_| gone())?;
         view.machine.partition().ok_or_else(gone)
     }
 

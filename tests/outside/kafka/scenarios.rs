@@ -4,6 +4,7 @@
 //! starts them on its request.
 
 use super::clients::{work_of, TURNS};
+use crate::s3::server::Server;
 use crate::support::{free_ports, in_repository, Cluster, BALSA, FAST_ELECTIONS};
 use std::fs::{read_to_string, File};
 use std::io::{BufRead, BufReader, Write};
@@ -18,12 +19,17 @@ async fn play_variant(name: &str, variant: Option<&str>) {
 }
 
 async fn play_with(name: &str, variant: Option<&str>, settings: &str) {
+    play_beside(None, name, variant, settings).await;
+}
+
+async fn play_beside(mut store: Option<Server>, name: &str, variant: Option<&str>, settings: &str) {
     let settings = format!("create_topics = true\n{FAST_ELECTIONS}\n{settings}");
     let _turn = TURNS.acquire().await.expect("it stays open");
     let mut cluster = Cluster::laid_out_with(&format!("kafka-{name}"), 3, &settings);
     for node in &mut cluster.nodes {
         let config = read_to_string(&node.config).expect("its configuration").replace("{node}", &node.id.to_string());
         std::fs::write(&node.config, config).expect("its configuration");
+        node.wrapped_in = store.as_ref().map(Server::environment).unwrap_or_default();
         node.start();
     }
     cluster.wait_until_up().await;
@@ -46,10 +52,11 @@ async fn play_with(name: &str, variant: Option<&str>, settings: &str) {
     for request in BufReader::new(script.stdout.take().expect("its output")).lines() {
         let request = request.expect("text");
         let (action, id) = request.split_once(' ').expect("an action and a node");
-        let node = &mut cluster.nodes[id.parse::<usize>().expect("a node's id") - 1];
-        match action {
-            "kill" => node.kill(),
-            "start" => node.start(),
+        match (action, id.parse::<usize>(), &mut store) {
+            ("kill", Ok(id), _) => cluster.nodes[id - 1].kill(),
+            ("start", Ok(id), _) => cluster.nodes[id - 1].start(),
+            ("kill", _, Some(store)) => store.kill(),
+            ("start", _, Some(store)) => store.start(&[]),
             _ => panic!("unknown request: {request}"),
         }
         writeln!(answers, "done").expect("the script waits");
@@ -71,6 +78,12 @@ async fn kafka_streams_counts_and_joins_exactly_once_through_kills_and_compactio
 async fn a_mirror_keeps_every_offset_of_a_real_kafka_through_kills() {
     super::side_by_side::Original::installed();
     play("mirror").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat, Maven, Python and rclone; run: cargo test --test outside -- --ignored"]
+async fn consumers_read_an_archived_topic_once_while_nodes_and_the_store_are_killed() {
+    play_beside(Some(Server::new(&[])), "archive", None, "segment_bytes = 4194304").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

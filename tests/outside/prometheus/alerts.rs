@@ -72,6 +72,9 @@ const STORIES: &[Story] = &[
     ("BalsaClockSkew", &[("balsa_peer_clock_skew_seconds{peer='2'}", "0+0x9 -2+0x19 0+0x9")], [12, 16, 31]),
     ("BalsaPeerSlow", &[("balsa_peer_round_trip_seconds{peer='2'}", "0+0x9 0.5+0x19 0+0x9")], [15, 21, 31]),
     ("BalsaMirrorLagging", &[("balsa_mirror_lag_seconds", "5+0x9 90+0x19 5+0x9")], [12, 16, 31]),
+    ("BalsaArchiveLagging", &[("balsa_archive_lag_seconds", "5+0x9 90+0x19 5+0x9")], [12, 16, 31]),
+    ("BalsaArchiveFailing", &[("balsa_archive_failing_partitions", UP_AND_DOWN)], [12, 16, 31]),
+    ("BalsaArchiveDamaged", &[("balsa_archive_damaged_objects", UP_AND_DOWN)], [10, 12, 31]),
     ("BalsaCompactionStuck", &[("balsa_compaction_stuck_partitions", UP_AND_DOWN)], [20, 26, 31]),
     (
         "BalsaTransactionStuck",

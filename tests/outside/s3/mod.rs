@@ -1,6 +1,7 @@
 //! Backups in a real S3 server. Every command gets keys and an endpoint on loopback, and no other environment.
 
-mod server;
+mod archive;
+pub mod server;
 
 use crate::support::secure::Certificates;
 use crate::support::{expect, json_lines, large_keys, run, send_signal, wait_for, Cluster, Signal, BALSA};

@@ -61,6 +61,13 @@ impl Server {
         server
     }
 
+    /// The words before a program that give it this store, and no other environment.
+    pub fn environment(&self) -> Vec<String> {
+        let variables =
+            format!("AWS_ENDPOINT_URL={} AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}", self.endpoint);
+        ["env", "-i"].into_iter().chain(variables.split(' ')).map(str::to_owned).collect()
+    }
+
     /// The file in which an object is stored.
     pub fn file(&self, key: &str) -> PathBuf {
         self.scratch.0.join("buckets/bucket").join(key)

@@ -10,6 +10,7 @@ use super::leader::ArchiveLeader;
 use super::{Failure, LATE_PUTS_WITHIN};
 use balsa_common::ids::{ClusterId, LogIndex, Offset};
 use balsa_common::results::CommandResult;
+use balsa_group::driver::Leadership;
 use balsa_server::archive::Wanted;
 use balsa_state::partition::{ArchiveCommand, PartitionCommand, Upload};
 use std::time::Duration;
@@ -138,7 +139,7 @@ impl ArchiveLeader<'_> {
         let (unlisted, kept): (Vec<_>, Vec<_>) =
             self.unlisted(stored).await?.into_iter().partition(|it| self.may_delete(it.upload));
         if !unlisted.is_empty() {
-            self.settle().await?;
+            self.confirm(&unlisted).await?;
             let keys = Vec::from_iter(self.unlisted(unlisted).await?.into_iter().map(|it| it.key));
             bucket.delete(&keys).await?;
         }
@@ -148,6 +149,21 @@ impl ArchiveLeader<'_> {
             sweep.clusters.pop();
         }
         Ok(())
+    }
+
+    /// Settles the list. An object from beyond this log then shows that the cluster has started from a copy of its disks.
+    async fn confirm(&self, unlisted: &[Stored]) -> Result<(), Failure> {
+        self.settle().await?;
+        let (cluster, Leadership { group, term }) = (self.node.cluster(), self.leader);
+        let applied = self.router.driver().look(group, |view| view.applied).unwrap_or_default();
+        let mut own = unlisted.iter().filter(|it| (it.upload.cluster, it.upload.group) == (cluster, group));
+        match own.find(|it| it.upload.term > term || it.last > applied) {
+            Some(Stored { key, .. }) => Err(format!(
+"{key} is from beyond its log, so nothing is deleted; if this cluster is a copy of another one's disks, stop it"
+)
+            .into()),
+            None => Ok(()),
+        }
     }
 
     fn may_delete(&self, upload: Upload) -> bool {

@@ -313,6 +313,17 @@ impl Reads<'_> {
     }
 
     pub(super) async fn tail_of(self, target: &Target, stale: bool) -> Result<TailPoint, Cause> {
+        let point = self.replica_tail(target, stale).await?;
+        if point.start == Offset::ZERO || !self.router.may_be_archived(target.group()) {
+            return Ok(point);
+        }
+        // The replica may just have received a snapshot, and not yet the list of what precedes it.
+        let state = self.router.partition_at(target.group(), point.applied).await;
+        let state = state.map_err(|source| Cause::Command { what: target.to_string(), source })?;
+        Ok(TailPoint { start: point.start.min(state.start), ..point })
+    }
+
+    async fn replica_tail(self, target: &Target, stale: bool) -> Result<TailPoint, Cause> {
         let group = target.group();
         if !stale || self.router.lacks_start(group) {
             let failed = |error| self.service.route_failed(target.to_string(), group, RouteError::Here(error));

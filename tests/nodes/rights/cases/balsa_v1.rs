@@ -153,6 +153,14 @@ fn cluster() -> Vec<Case> {
             .needs(ALTER_CLUSTER)
             .or_fails("node 9"),
         grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
+        grpc("/balsa.internal.Archives/GetArchive", json!({})).needs(&[]),
+        grpc("/balsa.internal.Archives/ChangeArchive", json!({"disable": true})).needs(ALTER_CLUSTER),
+        grpc("/balsa.internal.Archives/ChangeArchive", json!({"enable": "nowhere"}))
+            .needs(ALTER_CLUSTER)
+            .or_fails("s3://"),
+        grpc("/balsa.internal.Archives/CheckArchive", json!({"location": "nowhere"})).needs(ALTER_CLUSTER),
+        grpc("/balsa.internal.Archives/DescribeTiers", json!({"topic": TOPIC})).needs(DESCRIBE),
+        grpc("/balsa.internal.Archives/VerifyObject", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.v1.Cluster/MeasureReplicas", json!({})).needs(DESCRIBE_CLUSTER).shows("replicas"),
         grpc("/balsa.v1.Cluster/Ping", json!({})).needs(DESCRIBE_CLUSTER).shows("clock"),
         grpc("/balsa.v1.Cluster/KeysQuota", json!({})).needs(&[]),

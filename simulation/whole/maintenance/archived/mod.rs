@@ -1,0 +1,245 @@
+//! A transactional topic moves to a store that fails, while nodes crash and readers check every replica.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `store` | the object store |
+//! | `model` | the writer, the readers and their rules |
+//! | `successors` | restored and recovered clusters run beside the original |
+
+mod model;
+mod store;
+mod successors;
+
+use super::cluster::{said, Cluster, NODES};
+use super::Judged;
+use crate::rule;
+use crate::whole::network::{between, Network};
+use balsa::client::{Client, Retention};
+use balsa::common::level::Level;
+use balsa::common::wire::internal::{change_archive_request::Change, Tiers};
+use balsa::common::wire::Setting;
+use balsa::ids::Offset;
+use balsa::state::partition::Row;
+use madsim::time::sleep;
+use model::{Model, RECORD_BYTES};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::time::Duration;
+use store::SimStore;
+
+const TOPIC: &str = "events";
+const LOCATION: &str = "s3://simulated";
+/// Both are far beyond what a run writes.
+const AMPLE: Retention = Retention::new(Some(3_600_000), Some(1 << 30));
+
+pub async fn play(cluster: &mut Cluster) -> Judged {
+    let (store, model) = (&SimStore::new(cluster.rng.gen()), &Model::default());
+    connect(cluster, store);
+    cluster.found(Level::NEWEST).await?;
+    cluster.make_topic(TOPIC, 1, 0).await?;
+    retry(cluster, async |it| said(it.set_retention(TOPIC, AMPLE).await)).await?;
+    retry(cluster, async |it| said(it.change_archive(Change::Enable(LOCATION.into())).await)).await?;
+    lose_object_before_eviction(cluster, store, model).await?;
+    depose_sweeping_leader(cluster, store, model).await?;
+    lead_with_wrong_endpoint(cluster, store, model).await?;
+
+    let (client, machines) = (cluster.client.clone(), Vec::from_iter(NODES.map(|node| cluster.machine(node).id)));
+    let [writer, reader] = cluster.rng.gen::<[u64; 2]>().map(StdRng::seed_from_u64);
+    tokio::select! {
+        biased;
+        judged = strike(cluster, store, model) => judged?,
+        judged = keep_reading(&client, &machines, model, reader) => judged?,
+        () = keep_writing(&client, model, writer) => unreachable!("it never stops"),
+    }
+    serve_recent_records_without_store(cluster, store, model).await?;
+    check_all(cluster, model).await?;
+    successors::play(cluster, store, model).await?;
+    check_all(cluster, model).await?;
+    delete_by_size_and_with_topic(cluster, store, model).await?;
+    cluster.stage.hit("maintenance.archived");
+    Ok(())
+}
+
+fn connect(cluster: &Cluster, store: &SimStore) {
+    NODES.for_each(|node| cluster.machine(node).set_stores(store.for_machine(node)));
+}
+
+async fn retry<T>(cluster: &Cluster, request: impl AsyncFn(&Client) -> Result<T, String>) -> Judged<T> {
+    cluster
+        .until(rule::LIVENESS, "an operator's request about the archive succeeds", async || {
+            request(&cluster.client).await
+        })
+        .await
+}
+
+async fn configure(cluster: &Cluster, settings: &[(&str, &str)]) -> Judged {
+    let settings = Vec::from_iter(
+        settings.iter().map(|(name, value)| Setting { name: (*name).into(), value: Some((*value).into()) }),
+    );
+    retry(cluster, async |it| said(it.configure_topic(TOPIC, settings.clone()).await)).await
+}
+
+async fn tiers_when(cluster: &Cluster, what: &str, holds: impl Fn(&Tiers) -> bool) -> Judged<Tiers> {
+    let attempt = async || {
+        said(cluster.client.tiers(TOPIC, 0).await)
+            .and_then(|it| if holds(&it) { Ok(it) } else { Err(format!("{it:?}")) })
+    };
+    cluster.until(rule::ARCHIVE_COMPLETE, what, attempt).await
+}
+
+async fn evicted(cluster: &Cluster) -> Judged<Tiers> {
+    tiers_when(cluster, "all records are evicted", |it| it.local_start == it.end).await
+}
+
+async fn trim(cluster: &Cluster, model: &Model, offset: u64) -> Judged {
+    model.trimmed.set(model.trimmed.get().max(offset));
+    retry(cluster, async |it| said(it.trim(TOPIC, 0, Offset(offset)).await)).await.map(drop)
+}
+
+async fn check_all(cluster: &Cluster, model: &Model) -> Judged {
+    futures::future::try_join_all(NODES.map(|node| model.check(cluster, node, model.end()))).await.map(drop)
+}
+
+/// An existing topic opts in. An object disappears while the replicas still have its entries.
+async fn lose_object_before_eviction(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
+    model.write(cluster, 12).await?;
+    configure(cluster, &[("remote.storage.enable", "true"), ("segment.bytes", "3000"), ("segment.ms", "1000")]).await?;
+    tiers_when(cluster, "all records are uploaded", |it| it.archived_end == it.end).await?;
+    let newest = store.keys().into_iter().rfind(|key| key.ends_with(".seg")).unwrap_or_default();
+    store.state().objects.remove(&newest);
+    configure(cluster, &[("local.retention.ms", "0")]).await?;
+    evicted(cluster).await?;
+    check_all(cluster, model).await
+}
+
+/// A leader is frozen while it lists the bucket, and receives a listing with its successor's objects.
+async fn depose_sweeping_leader(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
+    store.state().lister = None;
+    trim(cluster, model, 10).await?;
+    for _ in 0..1_000 {
+        let Some(node) = store.state().lister else {
+            sleep(Duration::from_millis(2)).await;
+            continue;
+        };
+        let (mut network, others) = (Network::default(), Vec::from_iter(NODES.map(|it| cluster.machine(it).sim)));
+        network.cut(&between(&[cluster.machine(node).sim], &others));
+        cluster.machine(node).pause();
+        model.write(cluster, 8).await?;
+        evicted(cluster).await?;
+        cluster.machine(node).resume();
+        cluster.pause(500..1_000).await;
+        network.mend_all();
+        cluster.stage.hit("archive.sweeping-leader-deposed");
+        break;
+    }
+    check_all(cluster, model).await
+}
+
+async fn lead_with_wrong_endpoint(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
+    let restart = |cluster: &mut Cluster, store: &SimStore| {
+        connect(cluster, store);
+        NODES.for_each(|node| cluster.crash(node));
+        NODES.for_each(|node| cluster.start(node));
+    };
+    restart(cluster, &SimStore::new(0));
+    model.write(cluster, 4).await?;
+    cluster.pause(2_000..3_000).await;
+    restart(cluster, store);
+    evicted(cluster).await?;
+    check_all(cluster, model).await
+}
+
+async fn strike(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
+    for _ in 0..12 {
+        store.state().fault_rate = [0.0, 0.05, 0.15, 0.3, 1.0][cluster.rng.gen_range(0..5)];
+        cluster.pause(500..3_000).await;
+        let (node, offset) = (cluster.rng.gen_range(NODES), model.trimmed.get() + cluster.rng.gen_range(1..6));
+        match cluster.rng.gen_range(0..6) {
+            0 | 1 => trim(cluster, model, offset.min(model.end())).await?,
+            2 => drop(cluster.client.transfer_leader(TOPIC, 0, node).await),
+            3 => configure(cluster, &[("remote.log.copy.disable", if node == 1 { "true" } else { "false" })]).await?,
+            _ => {
+                cluster.crash(node);
+                cluster.pause(1..6_000).await;
+                cluster.start(node);
+            }
+        }
+    }
+    configure(cluster, &[("remote.log.copy.disable", "false")]).await
+}
+
+async fn keep_writing(client: &Client, model: &Model, mut rng: StdRng) {
+    loop {
+        let _ = model.transact(client, rng.gen()).await;
+        sleep(Duration::from_millis(rng.gen_range(1..300))).await;
+    }
+}
+
+async fn keep_reading(client: &Client, machines: &[u32], model: &Model, mut rng: StdRng) -> Judged {
+    loop {
+        let from = rng.gen_range(model.trimmed.get()..=model.end());
+        let _ = model.read(machines[rng.gen_range(0..machines.len())], from, rng.gen_bool(0.3)).await?;
+        model.look_up(client, from).await?;
+        sleep(Duration::from_millis(rng.gen_range(1..500))).await;
+    }
+}
+
+async fn serve_recent_records_without_store(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
+    store.state().fault_rate = 0.0;
+    let local_start = evicted(cluster).await?.local_start;
+    store.state().fault_rate = 1.0;
+    let _ = model.read(cluster.machine(1).id, model.trimmed.get(), false).await?;
+    // The marker of a transaction that has timed out may have been evicted since.
+    let local_start = tiers_when(cluster, "the leader answers", |_| true).await?.archived_end.max(local_start);
+    model.write(cluster, 4).await?;
+    let trimmed = model.trimmed.replace(local_start);
+    check_all(cluster, model).await?;
+    model.trimmed.set(trimmed);
+    store.state().fault_rate = 0.0;
+    Ok(())
+}
+
+async fn delete_by_size_and_with_topic(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
+    const KEPT_RECORDS: u64 = 10;
+    model.write(cluster, 2 * KEPT_RECORDS).await?;
+    let before = evicted(cluster).await?;
+    let retention = Retention::new(None, Some(2 * KEPT_RECORDS * RECORD_BYTES as u64));
+    retry(cluster, async |it| said(it.set_retention(TOPIC, retention).await)).await?;
+    let is_applied = |it: &Tiers| it.start > before.start && it.start + KEPT_RECORDS <= it.end;
+    tiers_when(cluster, "retention leaves as much as it should", is_applied).await?;
+    let what = "the bucket has exactly the listed objects";
+    let folder = cluster.until(rule::ARCHIVE_TIDY, what, async || compare(cluster, store).await).await?;
+    store.state().fault_rate = 0.05;
+    // It succeeds once the catalog has forgotten the topic.
+    let disable = async || {
+        let _ = cluster.client.delete_topic(TOPIC).await;
+        said(cluster.client.change_archive(Change::Disable(true)).await)
+    };
+    cluster.until(rule::ARCHIVE_TIDY, "a deleted topic is forgotten", disable).await?;
+    match store.keys().into_iter().find(|key| key.starts_with(&folder)) {
+        Some(key) => Err((rule::ARCHIVE_TIDY, format!("{key} has outlived its topic"))),
+        None => Ok(()),
+    }
+}
+
+/// Verifies the listed objects, and checks that their folder has no others. Returns that folder.
+async fn compare(cluster: &Cluster, store: &SimStore) -> Result<String, String> {
+    let (mut listed, mut after) = (Vec::new(), 0);
+    loop {
+        let object = said(cluster.client.verify_object(TOPIC, 0, after).await)?;
+        let Some(row) = Row::all_in(&object.row).and_then(|mut rows| rows.pop()) else { break };
+        if !object.damage.is_empty() {
+            return Err(object.damage);
+        }
+        after = row.to.index.0;
+        listed.push(object.key);
+    }
+    let (folder, _) = listed.first().and_then(|key| key.rsplit_once('/')).ok_or("nothing is listed")?;
+    // A listed page ends where a listed object does.
+    let last_entry = |key: &str| key.rsplit('-').nth(3).map(str::to_owned);
+    let is_listed = |key: &String| {
+        listed.iter().any(|it| it == key || (key.ends_with(".page") && last_entry(it) == last_entry(key)))
+    };
+    let stray = store.keys().into_iter().find(|key| key.starts_with(folder) && !is_listed(key));
+    stray.map_or(Ok(folder.to_owned()), |key| Err(format!("{key} is not listed")))
+}

@@ -1,0 +1,94 @@
+//! A restored cluster and a recovered one run beside the original. Each gets a second replica, and then deletes all its records.
+
+use super::super::cluster::{said, Cluster};
+use super::super::Judged;
+use super::{connect, evicted, retry, tiers_when, Model, SimStore, LOCATION, TOPIC};
+use crate::rule::{self, Rule};
+use crate::whole::machine::{client_address, peer_address, DATA_DIR};
+use crate::whole::recovery::carry;
+use balsa::common::clock::Clock;
+use balsa::ids::{NodeId, Offset, TimestampMs};
+use balsa::node::backup::{remnant_of, take, Choice};
+use balsa::node::config::NodeAddresses;
+use balsa::node::recovery::{found, Copier, CopySizes, NewNode, RecoveryError, SurvivingData, Survivors};
+use balsa::server::archive::Bucket;
+use balsa::storage::disk::sim::SimDisk;
+use rand::Rng;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+fn refused(error: RecoveryError) -> (Rule, String) {
+    (rule::ARCHIVE_COMPLETE, format!("a restore or recovery fails: {error}"))
+}
+
+pub async fn play(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
+    let (disk, backups, end) = (SimDisk::new(), Path::new("/backups"), model.end());
+    let sizes = CopySizes {
+        segment_bytes: 8 << 10,
+        newest_bytes_max: 1 << 10,
+        index_stride_bytes: 512,
+        journal: cluster.sizes().journal,
+    };
+    let mut copier = Copier::new(Arc::new(disk.clone()), sizes);
+    store.state().fault_rate = 0.03;
+    retry(cluster, async |it| take(it, &copier, backups, &Clock::default()).await.map_err(|error| error.to_string()))
+        .await?;
+    store.state().fault_rate = 0.0;
+
+    // The survivor does not know the objects that follow.
+    let dirs = [PathBuf::from("/survivor")];
+    carry((&cluster.machine(2).disk().fork().restart(), Path::new(DATA_DIR)), (&disk, &dirs[0])).await;
+    model.write(cluster, 6).await?;
+    evicted(cluster).await?;
+    let survivor = Survivors::read(&disk, &dirs).await.map_err(refused)?.surviving_data;
+    run(cluster.sibling(1), (&disk, &copier, &survivor), store, (model, model.trimmed.get())).await?;
+
+    let restored = remnant_of(&copier, backups, &Choice::default()).await.map_err(refused)?;
+    run(cluster.sibling(2), (&disk, &copier, &restored), store, (model, end)).await?;
+    copier.archive = Some(Arc::new(Bucket::new(LOCATION, Arc::new(store.clone()))));
+    run(cluster.sibling(3), (&disk, &copier, &restored), store, (model, end)).await
+}
+
+/// The new cluster must have the records before `end`.
+async fn run(
+    mut new: Cluster,
+    (disk, copier, data): (&SimDisk, &Copier, &SurvivingData),
+    store: &SimStore,
+    (model, end): (&Model, u64),
+) -> Judged {
+    let (machine, id, own) = (new.machine(1).id, data.catalog.first_successor(), SimDisk::new());
+    let (client, peer, dir) =
+        (client_address(machine).to_string(), peer_address(machine).to_string(), PathBuf::from(format!("/{machine}")));
+    let node = NewNode {
+        id,
+        dir: dir.clone(),
+        client_address: client.clone(),
+        peer_address: peer.clone(),
+        is_tls_only: false,
+    };
+    found(copier, data, &[node], (TimestampMs(new.stage.true_ms()), new.rng.gen())).await.map_err(refused)?;
+    carry((disk, &dir), (&own, Path::new(DATA_DIR))).await;
+    connect(&new, store);
+    new.machine(1).becomes(id, vec![NodeAddresses { id, client: client.clone(), peer }], own);
+    new.start(1);
+    let judged = async {
+        model.check(&new, 1, end).await?;
+        new.machine(2).becomes(NodeId::default(), Vec::new(), SimDisk::new());
+        new.machine(2).joins(NodeId::default(), vec![client]);
+        new.start(2);
+        retry(&new, async |it| {
+            said(it.set_replication(TOPIC, 2, false).await)?;
+            let replicas = said(it.describe_topic(TOPIC).await)?.partitions.remove(0).replicas;
+            (replicas.len() == 2).then_some(()).ok_or(format!("the replicas are {replicas:?}"))
+        })
+        .await?;
+        model.check(&new, 2, end).await?;
+        retry(&new, async |it| said(it.trim(TOPIC, 0, Offset(said(it.tiers(TOPIC, 0).await)?.end)).await)).await?;
+        tiers_when(&new, "trimmed objects are released", |it| it.objects <= 1).await?;
+        new.pause(1_000..2_000).await;
+        Ok(())
+    };
+    let judged = judged.await;
+    new.end();
+    judged
+}
