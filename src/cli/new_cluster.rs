@@ -199,6 +199,10 @@ pub(super) fn tell_endings(out: &mut Out, old: &SurvivingData, endings: &[Ending
     for ending in endings {
         out.print(ending_json(ending), &format!("  {ending}"))?;
     }
+    if old.gives_up && old.catalog.archive().is_some() {
+        out.flush()?;
+        eprintln!("{}", super::archive::AFTER_RECOVERY);
+    }
     Ok(())
 }
 

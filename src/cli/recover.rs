@@ -192,6 +192,10 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
             return Err(Failure::failed("interrupted; run it again for the other partitions"));
         }
     }
+    let archived = client.archive(true).await.unwrap_or_default().topics;
+    if archived.iter().any(|topic| recovered.iter().any(|(name, _)| *name == topic.name)) {
+        eprintln!("{}", super::archive::AFTER_RECOVERY);
+    }
     if !force {
         return Err(Failure::precondition(
             "nothing was changed; --force performs the recovery, which cannot be undone",

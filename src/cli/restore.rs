@@ -125,6 +125,9 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     }
     copier.archive = archive.map(Into::into);
     let founded = new.found(&copier, &surviving_data).await.map_err(|failure| advised(&choice, failure))?;
+    if let Some(bucket) = &copier.archive {
+        eprintln!("archived topics are in {}; the new nodes need the AWS_* variables to read them", bucket.location());
+    }
     new.tell(common, &surviving_data, &founded)
 }
 

@@ -139,7 +139,9 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         } => {
             config.extend(delete_config.into_iter().map(|name| Setting { name, value: None }));
             let compaction = compaction.change(no_compact);
-            config.extend(local.settings());
+            // A topic can opt in only once it is no longer compacted.
+            let (afterwards, at_once): (Vec<_>, Vec<_>) = local.settings().partition(|_| no_compact);
+            config.extend(at_once);
             let limits = partitions.is_some() || batch_bytes_max.is_some();
             let keeps = kept.retention.or(kept.retention_bytes).is_some() || compaction.is_some();
             if !limits && !keeps && replication.is_none() && config.is_empty() {
@@ -163,7 +165,11 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             if keeps && !dry_run {
                 alter_cleanup(&client, &topic, kept, compaction).await?;
             }
-            if local.settings().next().is_some() && !keeps && !dry_run {
+            if !afterwards.is_empty() && !dry_run {
+                client.configure_topic(&topic, afterwards).await?;
+            }
+            if local.opts_in() && !dry_run {
+                eprintln!("{topic} is archived; `balsa archive status {topic}` shows its uploads");
                 warn_of_retention(&client, &topic).await; // it deletes archived records too
             }
             if let Some(replication) = replication {

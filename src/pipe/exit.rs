@@ -281,7 +281,7 @@ fn advice(error: &ClientError) -> Option<&'static str> {
         }
         ClientError::Refused { reason: Reason::Corruption, .. } => Some(
             "other replicas store the same records: select one of them with --servers, or skip the damage with \
-             `balsa read --from`",
+             `balsa read --from`. Archived records need `balsa archive repair` instead",
         ),
         ClientError::RecordTooLarge { .. } => {
             Some("`balsa topic alter NAME --batch-bytes-max N` raises the topic's limit")

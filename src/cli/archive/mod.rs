@@ -77,7 +77,8 @@ Example:
     /// Allow the deletion of objects from before an unsafe recovery
     #[command(after_help = "\
 Those that the recovered partitions do not list are deleted at once, and the
-others by retention. The lost nodes' data directories are incomplete without them.
+others by retention. Unlisted ones may contain records that the recovery lost,
+and the lost nodes' data directories are incomplete without them.
 
 Example:
   balsa archive release --force")]
@@ -91,12 +92,18 @@ Example:
     Disable,
 }
 
+/// Printed with the report of an unsafe recovery.
+pub(super) const AFTER_RECOVERY: &str =
+    "archived records stay in the bucket. Run `balsa verify --archive` after the recovery: if the \
+    oldest objects are missing, the survivor had missed a trim, which you must repeat";
+
 // Flattened into `topic create` and `topic alter`.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct LocalRetention {
     /// Archive the topic, and keep only this on disk: 12h, 1d
     ///
-    /// Older records are read from the bucket of `balsa archive enable`. With `none`, they stay on disk too.
+    /// Older records are read from the bucket of `balsa archive enable`. The topic cannot be compacted
+    /// afterwards. `none` only removes the limit.
     #[arg(long, value_name = "TIME", value_parser = age, allow_negative_numbers = true)]
     local_retention: Option<Limit>,
     /// Archive the topic, and keep this much of each partition on disk: 10GB
@@ -109,12 +116,15 @@ fn setting(name: &str, value: Option<impl ToString>) -> Setting {
 }
 
 impl LocalRetention {
-    /// A limit opts the topic in.
+    pub(super) fn opts_in(self) -> bool {
+        [self.local_retention, self.local_retention_bytes].into_iter().flatten().any(|limit| limit.0.is_some())
+    }
+
     pub(super) fn settings(self) -> impl Iterator<Item = Setting> {
         let limits = [(Tiering::LOCAL_MS, self.local_retention), (Tiering::LOCAL_BYTES, self.local_retention_bytes)];
-        let opts_in = limits.iter().any(|(_, limit)| limit.is_some_and(|limit| limit.0.is_some()));
+
         let limits = limits.into_iter().filter_map(|(name, limit)| Some(setting(name, limit?.0)));
-        limits.chain(opts_in.then(|| setting(Tiering::ENABLE, Some(true))))
+        limits.chain(self.opts_in().then(|| setting(Tiering::ENABLE, Some(true))))
     }
 }
 

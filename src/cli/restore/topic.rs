@@ -21,9 +21,10 @@ use balsa_common::clock::utc_text;
 use balsa_common::ids::ProducerId;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_common::moment::duration_text;
+use balsa_common::wire::Setting;
 use balsa_node::backup::{round_starts, BackedUpTopic, Choice, PartitionReader, Rank};
 use balsa_node::recovery::Copier;
-use balsa_state::catalog::{validate_topic_name, Cleanup, TopicKind};
+use balsa_state::catalog::{validate_topic_name, Cleanup, Tiering, TopicKind};
 use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -61,6 +62,7 @@ enum Writer<'a> {
 }
 
 struct Restore<'a> {
+    is_archived: bool,
     offsets: Offsets,
     client: Client,
     copier: Copier,
@@ -161,8 +163,10 @@ pub(super) async fn run(
         })?,
     };
     let marker = marker_of(&target, &source, offsets);
+    let is_archived = opt_in(&client, new, &source).await?;
     let restore = Restore {
         offsets,
+        is_archived,
         client,
         copier: Copier::new(copier.disk.clone(), copier.sizes),
         source: &source,
@@ -208,6 +212,23 @@ async fn create(client: &Client, name: &str, source: &BackedUpTopic, offsets: Of
     let (marker, plain) = (marker_of(&topic, source, offsets), NewTopic::default());
     repeat(Some(Reason::TopicExists), || client.create_topic(&marker, &plain)).await?;
     Ok(topic)
+}
+
+/// Archives the new topic like the old one while it fills, so that it need not fit on the disks. Returns whether it does.
+async fn opt_in(client: &Client, name: &str, source: &BackedUpTopic) -> Result<bool, Failure> {
+    if !Tiering::of(&source.kept_settings).is_enabled || !client.archive(false).await?.is_enabled {
+        return Ok(false);
+    }
+    let settings = source.kept_settings.iter().filter(|(name, _)| Tiering::is_setting(name));
+    let settings = settings.map(|(name, value)| Setting { name: name.to_string(), value: Some(value.to_string()) });
+    client.configure_topic(name, settings.collect()).await?;
+    if Tiering::of(&source.kept_settings).local_bytes.is_none() {
+        eprintln!(
+            "{name} is archived, but its records count as new; if they do not fit on the disks, run: balsa \
+             topic alter {name} --local-retention-bytes 1GB"
+        );
+    }
+    Ok(true)
 }
 
 /// Repeats an idempotent change that the client does not retry. `done` is the refusal of a change that was already made.

@@ -35,19 +35,28 @@ struct Contents {
     topic: Topic,
     /// `None` if a partition has no reachable replica.
     size: Option<TopicSize>,
+    is_archived: bool,
 }
 
 impl Contents {
     async fn of(client: &Client, name: &str) -> Result<Contents, ClientError> {
         let topic = client.describe_topic(name).await?;
-        Ok(Contents { topic, size: client.topic_sizes().await.ok().and_then(|mut sizes| sizes.remove(name)) })
+        let is_archived = client.archive(true).await.is_ok_and(|it| it.topics.iter().any(|topic| topic.name == name));
+        Ok(Contents {
+            topic,
+            is_archived,
+            size: client.topic_sizes().await.ok().and_then(|mut sizes| sizes.remove(name)),
+        })
     }
 
     fn text(&self) -> String {
         let partitions = counted(self.topic.partitions.len() as u64, "partition");
+        let archived = if self.is_archived { ", and its objects in the archive" } else { "" };
         match &self.size {
-            None => format!("{partitions} of unknown size"),
-            Some(size) => format!("{partitions}, {}, {}", counted(size.records, "record"), bytes_text(size.bytes)),
+            None => format!("{partitions} of unknown size{archived}"),
+            Some(size) => {
+                format!("{partitions}, {}, {}{archived}", counted(size.records, "record"), bytes_text(size.bytes))
+            }
         }
     }
 }

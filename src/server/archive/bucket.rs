@@ -34,6 +34,14 @@ pub struct Bucket {
     directories: Cache,
     /// By key.
     damage: Mutex<BTreeMap<String, Damage>>,
+    outage: Mutex<Option<Outage>>,
+}
+
+/// Downloads that have failed in a row.
+struct Outage {
+    failures: u64,
+    last: Instant,
+    reason: String,
 }
 
 /// An object that this node has found to be missing or changed.
@@ -67,6 +75,7 @@ impl Bucket {
             blocks: Cache::new(BLOCKS_BYTES),
             directories: Cache::new(DIRECTORIES_BYTES),
             damage: Mutex::default(),
+            outage: Mutex::default(),
         }
     }
 
@@ -91,6 +100,21 @@ impl Bucket {
 
     pub async fn write_marker(&self, cluster: ClusterId) -> Result<(), SegmentsError> {
         self.upload(&keys::marker(cluster), vec![MARKER.into()]).await
+    }
+
+    /// Fails unless this is the store in which a cluster's archive was enabled.
+    pub async fn check_marker(&self, cluster: ClusterId) -> Result<(), SegmentsError> {
+        self.find_marker(&keys::marker(cluster)).await.map_err(unavailable)
+    }
+
+    async fn find_marker(&self, key: &str) -> Result<(), StoreError> {
+        match in_time(0, self.store.get(key, 0..1)).await {
+            Err(StoreError::Missing) => Err(StoreError::Failed(format!(
+                "{}/{key} is missing; check the node's AWS_ENDPOINT_URL, then repeat `balsa archive enable`",
+                self.location
+            ))),
+            read => read.map(drop),
+        }
     }
 
     /// Whether an object exists and is not empty.
@@ -120,8 +144,27 @@ impl Bucket {
 
     async fn download(&self, key: &str, extent: Extent) -> Result<Bytes, Fault> {
         let read = self.store.get(key, extent.position..extent.end());
-        let bytes = in_time(extent.len, read).await.map_err(Fault::Store)?;
+        let mut read = in_time(extent.len, read).await;
+        // In the wrong store every object is missing, and an operator might trim intact records.
+        if read == Err(StoreError::Missing) {
+            read = self.find_marker(&keys::marker_above(key)).await.and(read);
+        }
+        self.count_failure(read.as_ref().err().filter(|error| **error != StoreError::Missing));
+        let bytes = read.map_err(Fault::Store)?;
         (Extent::of(extent.position, &bytes) == extent).then_some(bytes).ok_or(Fault::Changed)
+    }
+
+    fn count_failure(&self, error: Option<&StoreError>) {
+        let mut outage = locked(&self.outage);
+        let failures = outage.as_ref().map_or(0, |outage| outage.failures) + 1;
+        *outage = error.map(|error| Outage { failures, last: Instant::now(), reason: error.to_string() });
+    }
+
+    /// Why downloads fail, if the last ones have.
+    #[must_use]
+    pub fn outage(&self) -> Option<String> {
+        let outage = locked(&self.outage);
+        outage.as_ref().filter(|it| it.failures > 1 && it.last.elapsed() < 2 * TIMEOUT).map(|it| it.reason.clone())
     }
 
     /// `None` if the cache has no space now.
@@ -160,8 +203,10 @@ impl Bucket {
     fn error(&self, key: &str, extent: Extent, fault: Fault) -> SegmentsError {
         match fault {
             Fault::Store(StoreError::Failed(reason)) => unavailable(reason),
-            Fault::Store(StoreError::Missing) => self.damaged(key, extent, "the object is missing or truncated"),
-            Fault::Changed => self.damaged(key, extent, "its hash does not match"),
+            Fault::Store(StoreError::Missing) => {
+                self.damaged(key, extent, "the archived object is missing or truncated; see docs/archive.md#damage")
+            }
+            Fault::Changed => self.damaged(key, extent, "the archived object has changed; see docs/archive.md#damage"),
         }
     }
 

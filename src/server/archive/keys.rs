@@ -17,6 +17,11 @@ pub fn marker(cluster: ClusterId) -> String {
     format!("archive/{cluster}/enabled")
 }
 
+/// The marker of the cluster that has uploaded an object.
+pub(super) fn marker_above(key: &str) -> String {
+    format!("archive/{}/enabled", key.split('/').nth(1).unwrap_or_default())
+}
+
 pub(crate) fn probes(cluster: ClusterId) -> String {
     format!("archive/{cluster}/probes/")
 }
@@ -51,15 +56,16 @@ impl Folder {
         format!("{}{first:020}-{last:020}-{}-{}-{nonce:016x}.{kind}", self.prefix(cluster), group.0, term.0)
     }
 
-    /// An object's upload and last entry; `None` for a key that Balsa has not written.
+    /// An object's upload, and its first and last entries; `None` for a key that Balsa has not written.
     #[must_use]
-    pub fn parse(self, cluster: ClusterId, key: &str) -> Option<(Upload, LogIndex)> {
+    pub fn parse(self, cluster: ClusterId, key: &str) -> Option<(Upload, [LogIndex; 2])> {
         let name = key.strip_prefix(&self.prefix(cluster))?;
         let name = name.strip_suffix(".seg").or(name.strip_suffix(".page"))?;
         let [first, last, group, term, nonce] = *Vec::from_iter(name.split('-')) else { return None };
-        let [_, last, group, term] = [first.parse().ok()?, last.parse().ok()?, group.parse().ok()?, term.parse().ok()?];
+        let [first, last, group, term] =
+            [first.parse().ok()?, last.parse().ok()?, group.parse().ok()?, term.parse().ok()?];
         let nonce = u64::from_str_radix(nonce, 16).ok()?;
-        Some((Upload { cluster, group: GroupId(group), term: Term(term), nonce }, LogIndex(last)))
+        Some((Upload { cluster, group: GroupId(group), term: Term(term), nonce }, [first, last].map(LogIndex)))
     }
 }
 
@@ -77,7 +83,8 @@ mod tests {
             let mut row = Row { upload, height: rng.gen_range(0..3), ..Row::default() };
             row.to.index = LogIndex(rng.gen());
             let key = folder.key(&row);
-            assert_eq!(folder.parse(cluster, &key), Some((upload, row.to.index)));
+            assert_eq!(marker_above(&key), marker(cluster));
+            assert_eq!(folder.parse(cluster, &key), Some((upload, [LogIndex(1), row.to.index])));
             assert_eq!(folder.parse(ClusterId(rng.gen()), &key), None);
             assert_eq!(Folder { partition: partition + 1, ..folder }.parse(cluster, &key), None);
             for other in

@@ -165,9 +165,9 @@ impl Router {
 
     /// The base with which a backup begins, if the log start is only in the archive.
     pub(crate) async fn archived_base(&self, group: GroupId) -> Read<Option<Base>> {
+        self.hold_archive(group).await;
         let view = self.fresh_partition(group).await.map_err(unavailable)?;
         let Some(list) = view.archive_with(view.start) else { return Ok(None) };
-        self.hold_archive(group).await;
         let reader = self.archive_reader(group, list)?;
         let Some(row) = reader.object(Wanted::Offset(view.start)).await? else { return Ok(None) };
         reader.base_of(&row).await.map(Some)
@@ -180,17 +180,18 @@ impl Router {
         wanted: Range<LogIndex>,
         now: TimestampMs,
     ) -> Read<Bytes> {
-        let list = self.fresh_partition(group).await.map_err(unavailable)?.archive;
-        let Some(list) = list.filter(|list| list.first.index < wanted.start) else { return Ok(Bytes::new()) };
-        if list.needs_hold(now) {
+        if self.partition(group).and_then(|view| view.archive).is_none_or(|list| list.needs_hold(now)) {
             self.hold_archive(group).await;
         }
+        let list = self.fresh_partition(group).await.map_err(unavailable)?.archive;
+        let Some(list) = list.filter(|list| list.first.index < wanted.start) else { return Ok(Bytes::new()) };
+
         let frames = self.archive_reader(group, &list)?.stream(Wanted::After(LogIndex(wanted.start.0 - 1))).await?;
         let frames = frames.iter().filter(|frame| frame.index() < wanted.end);
         Ok(Vec::from_iter(frames.map(StoredFrame::encoded)).concat().into())
     }
 
-    /// If this fails and retention overtakes the backup, it begins again at the new start.
+    /// It precedes the look at the list, so that no release comes in between. If it fails, retention may overtake the backup.
     async fn hold_archive(&self, group: GroupId) {
         let _ = self.propose(group, PartitionCommand::Archive(ArchiveCommand::Hold).encode()).await;
     }

@@ -153,6 +153,8 @@ async fn every_reader_gets_archived_records_until_they_are_trimmed_or_deleted() 
     assert!(archived_bytes > RECORDS * RECORD_BYTES as u64);
     assert_eq!(metrics::scrape(address)["balsa_archive_bytes"], archived_bytes as f64);
     site.balsa("topic alter events --compact", 2, &["both compacted and archived"]);
+    site.done("topic create table --compact");
+    site.done("topic alter table --no-compact --local-retention 1d --retention none");
     site.balsa("archive enable s3://bucket/elsewhere", 2, &[LOCATION]);
 
     let standby = Site::laid_out(&server, 1).started().await;
@@ -209,17 +211,23 @@ async fn restored_clusters_delete_none_of_the_originals_objects_and_a_backup_rep
     });
     assert_eq!(site.objects(), originals);
 
+    let marker = originals.first().unwrap().ancestors().nth(3).unwrap().join("enabled");
     let (first, last) = (originals.first().unwrap(), originals.last().unwrap());
     let mut contents = fs::read(last).unwrap();
     let middle = contents.len() / 2;
     contents[middle] ^= 1;
-    fs::write(last, contents).and(fs::remove_file(first)).unwrap();
+    fs::write(last, contents).and(fs::remove_file(first)).and(fs::remove_file(marker)).unwrap();
+    // Without the marker, this may be the wrong store.
+    site.balsa("verify --archive --timeout 5s", 5, &["AWS_ENDPOINT_URL"]);
+    site.done(&format!("archive enable {LOCATION}"));
     let report: Value = json_lines(&site.balsa("verify --archive -o json", 7, &[])).remove(0);
     assert_eq!((&report["damaged"][0]["start"], &report["damaged"][1]["end"]), (&0.into(), &RECORDS.into()));
     site.wait_for_problem("archive_damaged", true);
     site.done(&format!("archive repair --from {LOCATION}"));
     site.wait_for_problem("archive_damaged", false);
     site.check("read events", 0..RECORDS);
+    site.done(&format!("restore {LOCATION} --topic events --as again"));
+    site.done("archive status again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -245,4 +253,29 @@ async fn a_new_replica_copies_only_local_records_and_recovers_all_but_deletes_no
     wait_for("its own objects to go", || (site.objects() == originals).then_some(()));
     recovered.done("archive release --force");
     wait_for("the old objects to go", || site.objects().is_empty().then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone; run: cargo test --test outside s3:: -- --ignored"]
+async fn an_older_copy_of_the_disks_keeps_the_objects_that_it_does_not_know() {
+    let server = Server::new(&[]);
+    let mut site = Site::with_history(&server, 1).await;
+    let (dir, copy) = (site.cluster.nodes[0].dir.clone(), site.cluster.scratch.0.join("copy"));
+    site.cluster.nodes[0].kill();
+    assert!(Command::new("cp").arg("-r").args([&dir, &copy]).status().unwrap().success());
+    site = site.started().await;
+    site.append(RECORDS..RECORDS + 300);
+    site.wait_until_evicted(RECORDS + 300);
+    let objects = site.objects();
+    site.cluster.nodes[0].kill();
+    fs::remove_dir_all(&dir).and_then(|()| fs::rename(&copy, &dir)).unwrap();
+    // The second time, its own log and term have passed those of the objects.
+    for _ in 0..2 {
+        site.cluster.nodes[0].start();
+        site.wait_for_problem("another history", true);
+        assert!(site.objects().is_superset(&objects));
+        site.done("archive pause events");
+        (0..40).for_each(|number| site.append(number..number + 1));
+        site.cluster.nodes[0].kill();
+    }
 }

@@ -39,9 +39,10 @@ pub async fn play(cluster: &mut Cluster) -> Judged {
     cluster.make_topic(TOPIC, 1, 0).await?;
     retry(cluster, async |it| said(it.set_retention(TOPIC, AMPLE).await)).await?;
     retry(cluster, async |it| said(it.change_archive(Change::Enable(LOCATION.into())).await)).await?;
-    lose_object_before_eviction(cluster, store, model).await?;
+    lose_objects_before_eviction(cluster, store, model).await?;
     depose_sweeping_leader(cluster, store, model).await?;
     lead_with_wrong_endpoint(cluster, store, model).await?;
+    upload_backlog_with_faulty_writes(cluster, store, model).await?;
 
     let (client, machines) = (cluster.client.clone(), Vec::from_iter(NODES.map(|node| cluster.machine(node).id)));
     let [writer, reader] = cluster.rng.gen::<[u64; 2]>().map(StdRng::seed_from_u64);
@@ -100,13 +101,12 @@ async fn check_all(cluster: &Cluster, model: &Model) -> Judged {
     futures::future::try_join_all(NODES.map(|node| model.check(cluster, node, model.end()))).await.map(drop)
 }
 
-/// An existing topic opts in. An object disappears while the replicas still have its entries.
-async fn lose_object_before_eviction(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
-    model.write(cluster, 12).await?;
+/// An existing topic opts in. Its objects disappear while the replicas still have their entries.
+async fn lose_objects_before_eviction(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
+    model.write(cluster, 24).await?;
     configure(cluster, &[("remote.storage.enable", "true"), ("segment.bytes", "3000"), ("segment.ms", "1000")]).await?;
     tiers_when(cluster, "all records are uploaded", |it| it.archived_end == it.end).await?;
-    let newest = store.keys().into_iter().rfind(|key| key.ends_with(".seg")).unwrap_or_default();
-    store.state().objects.remove(&newest);
+    store.state().objects.retain(|key, _| !key.ends_with(".seg"));
     configure(cluster, &[("local.retention.ms", "0")]).await?;
     evicted(cluster).await?;
     check_all(cluster, model).await
@@ -146,6 +146,19 @@ async fn lead_with_wrong_endpoint(cluster: &mut Cluster, store: &SimStore, model
     cluster.pause(2_000..3_000).await;
     restart(cluster, store);
     evicted(cluster).await?;
+    check_all(cluster, model).await
+}
+
+/// Each retry uploads the same entries, while the deletion of the last attempt may still be under way.
+async fn upload_backlog_with_faulty_writes(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
+    store.state().spares_reads = true;
+    store.state().fault_rate = 0.4;
+    model.write(cluster, 70).await?;
+    cluster.pause(20_000..21_000).await;
+    store.state().spares_reads = false;
+    store.state().fault_rate = 0.0;
+    evicted(cluster).await?;
+    sleep(Duration::from_micros(store::LATE_US_MAX)).await;
     check_all(cluster, model).await
 }
 

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const LATE_US_MAX: u64 = 12_000_000;
+pub const LATE_US_MAX: u64 = 12_000_000;
 const LISTED_AT_ONCE: usize = 20;
 
 /// One machine's connection to the store.
@@ -26,6 +26,8 @@ pub struct State {
     pub objects: BTreeMap<String, Bytes>,
     /// The share of requests that go wrong.
     pub fault_rate: f64,
+    /// Only puts and deletions go wrong.
+    pub spares_reads: bool,
     /// The machine whose listing has begun last.
     pub lister: Option<u32>,
     /// Puts and deletions by the time at which they take effect.
@@ -49,6 +51,10 @@ impl State {
         };
     }
 
+    fn read_fault(&mut self) -> Option<Fault> {
+        self.fault().filter(|_| !self.spares_reads)
+    }
+
     fn fault(&mut self) -> Option<Fault> {
         let kind = [Fault::Fails, Fault::Fails, Fault::Fails, Fault::Hangs, Fault::Damages][self.rng.gen_range(0..5)];
         self.rng.gen_bool(self.fault_rate).then_some(kind)
@@ -59,7 +65,14 @@ impl SimStore {
     pub fn new(seed: u64) -> SimStore {
         let (objects, late, rng) = (BTreeMap::new(), BTreeMap::new(), StdRng::seed_from_u64(seed));
         SimStore {
-            state: Arc::new(Mutex::new(State { objects, fault_rate: 0.0, lister: None, late, rng })),
+            state: Arc::new(Mutex::new(State {
+                objects,
+                fault_rate: 0.0,
+                spares_reads: false,
+                lister: None,
+                late,
+                rng,
+            })),
             machine: 0,
         }
     }
@@ -108,7 +121,8 @@ impl SimStore {
         }
         let contents = contents.map(Bytes::from);
         if fault.is_some() && state.rng.gen_bool(0.8) {
-            let at = now_us() + (state.rng.gen_range(0..LATE_US_MAX) >> state.rng.gen_range(0..4));
+            let is_prompt = contents.is_some() && state.rng.gen();
+            let at = now_us() + if is_prompt { 0 } else { state.rng.gen_range(0..LATE_US_MAX) };
             state.late.insert(at, (key.clone(), contents.clone()));
         }
         drop(state);
@@ -129,7 +143,7 @@ impl Store for SimStore {
     }
 
     fn get(&self, key: &str, Range { start, end }: Range<u64>) -> BoxFuture<Result<Bytes, StoreError>> {
-        let (key, fault) = (key.to_owned(), self.state().fault());
+        let (key, fault) = (key.to_owned(), self.state().read_fault());
         self.respond(fault, move |state| {
             let contents = state.objects.get(&key).filter(|it| start < it.len() as u64).ok_or(StoreError::Missing)?;
             Ok(contents.slice(start as usize..contents.len().min(end as usize)))
@@ -137,7 +151,7 @@ impl Store for SimStore {
     }
 
     fn list(&self, prefix: &str, token: Option<String>) -> BoxFuture<Result<Listing, StoreError>> {
-        let (prefix, fault) = (prefix.to_owned(), self.state().fault());
+        let (prefix, fault) = (prefix.to_owned(), self.state().read_fault());
         self.state().lister = Some(self.machine);
         self.respond(fault, move |state| {
             let keys = state.objects.keys().filter(|key| key.starts_with(&prefix) && Some(*key) > token.as_ref());

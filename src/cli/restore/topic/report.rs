@@ -8,7 +8,7 @@ use crate::Common;
 use balsa_common::moment::duration_text;
 use balsa_common::telemetry::listed;
 use balsa_node::backup::BackedUpTopic;
-use balsa_state::catalog::{Cleanup, MIRROR_SETTING};
+use balsa_state::catalog::{Cleanup, Tiering, MIRROR_SETTING};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -84,6 +84,7 @@ impl Restore<'_> {
         let others = kept_settings.iter().map(|(name, value)| (&**name, &**value));
         let others = others.chain(old.settings.has_log_time.then_some(("message.timestamp.type", "LogAppendTime")));
         let others = others.filter(|(name, _)| !COMPACTION_SETTINGS.contains(name) && *name != MIRROR_SETTING);
+        let others = others.filter(|(name, _)| !(self.is_archived && Tiering::is_setting(name)));
         let others = Vec::from_iter(others.map(|(name, value)| format!("{name}={value}")));
         if !others.is_empty() {
             notes.push(format!("these settings were not restored; add them with kafka-configs: {}", others.join(" ")));

@@ -18,7 +18,7 @@ mod upload;
 
 use balsa_common::clock::Clock;
 use balsa_common::ids::{ClusterId, GroupId};
-use balsa_server::archive::{keys, Bucket, Folder};
+use balsa_server::archive::{Bucket, Folder};
 use balsa_server::router::{catalog_of, Router};
 use balsa_server::service::Service;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -103,14 +103,14 @@ impl Archiver {
     /// The bucket, if it is the one that was enabled. A node with a wrong endpoint would store the only copy of records where
     /// no other node finds it.
     async fn checked_bucket(&self) -> Result<Arc<Bucket>, Failure> {
-        let bucket = self.router.bucket()?;
-        for cluster in self.clusters() {
-            if bucket.has(&keys::marker(cluster)).await? {
+        let (bucket, cluster) = (self.router.bucket()?, self.cluster());
+        let Err(error) = bucket.check_marker(cluster).await else { return Ok(bucket) };
+        for former in self.clusters().into_iter().skip(1) {
+            if bucket.check_marker(former).await.is_ok() {
+                bucket.write_marker(cluster).await?;
                 return Ok(bucket);
             }
         }
-        let (location, marker) = (bucket.location(), keys::marker(self.cluster()));
-        Err(format!("{location}/{marker} is missing; check AWS_ENDPOINT_URL, then repeat `balsa archive enable`")
-            .into())
+        Err(error.into())
     }
 }

@@ -8,7 +8,7 @@
 
 use super::leader::ArchiveLeader;
 use super::{Failure, LATE_PUTS_WITHIN};
-use balsa_common::ids::{ClusterId, LogIndex, Offset};
+use balsa_common::ids::{ClusterId, LogIndex, Offset, Term};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::Leadership;
 use balsa_server::archive::Wanted;
@@ -47,6 +47,7 @@ struct Sweep {
 struct Stored {
     key: String,
     upload: Upload,
+    first: LogIndex,
     last: LogIndex,
 }
 
@@ -128,12 +129,9 @@ impl ArchiveLeader<'_> {
         let Some(&cluster) = sweep.clusters.last() else { return Ok(()) };
         let (bucket, _turn) = (self.router.bucket()?, self.node.sweeps.acquire().await?);
         let listing = bucket.list(&self.folder.prefix(cluster), sweep.token.clone()).await?;
-        let stored = Vec::from_iter(
-            listing
-                .keys
-                .into_iter()
-                .filter_map(|key| self.folder.parse(cluster, &key).map(|(upload, last)| Stored { key, upload, last })),
-        );
+        let stored = Vec::from_iter(listing.keys.into_iter().filter_map(|key| {
+            self.folder.parse(cluster, &key).map(|(upload, [first, last])| Stored { key, upload, first, last })
+        }));
         let first = self.view()?.archive.map(|list| list.first.index);
         let is_past_released = stored.last().is_some_and(|it| first.is_some_and(|first| it.last > first));
         let (unlisted, kept): (Vec<_>, Vec<_>) =
@@ -151,19 +149,28 @@ impl ArchiveLeader<'_> {
         Ok(())
     }
 
-    /// Settles the list. An object from beyond this log then shows that the cluster has started from a copy of its disks.
+    /// Settles the list, and checks that these objects are failed uploads: those begin where a listed object ends, and end
+    /// within the log. Any other shows that this cluster, or another one, has started from a copy of the disks.
     async fn confirm(&self, unlisted: &[Stored]) -> Result<(), Failure> {
         self.settle().await?;
-        let (cluster, Leadership { group, term }) = (self.node.cluster(), self.leader);
+        let (cluster, Leadership { group, term }, reader) = (self.node.cluster(), self.leader, self.reader()?);
         let applied = self.router.driver().look(group, |view| view.applied).unwrap_or_default();
-        let mut own = unlisted.iter().filter(|it| (it.upload.cluster, it.upload.group) == (cluster, group));
-        match own.find(|it| it.upload.term > term || it.last > applied) {
-            Some(Stored { key, .. }) => Err(format!(
-"{key} is from beyond its log, so nothing is deleted; if this cluster is a copy of another one's disks, stop it"
-)
-            .into()),
-            None => Ok(()),
+        for Stored { key, upload, first, last } in unlisted {
+            // A restore uploads in term zero.
+            if (upload.cluster, upload.group) != (cluster, group) || upload.term == Term::ZERO {
+                continue;
+            }
+            let after = LogIndex(first.0.saturating_sub(1));
+            let is_misplaced = match &reader {
+                Some(reader) => reader.boundary_before(Wanted::After(after)).await?.index < after,
+                None => false,
+            };
+            if is_misplaced || upload.term > term || *last > applied {
+                let advice = "stop any cluster that runs on a copy of this one's disks, or move such objects away";
+                return Err(format!("{key} is from another history of the log, so nothing is deleted; {advice}").into());
+            }
         }
+        Ok(())
     }
 
     fn may_delete(&self, upload: Upload) -> bool {

@@ -91,7 +91,8 @@ impl<'a> Archives<'a> {
 
     /// Names a few partitions for each kind of problem.
     pub(in crate::service) fn problems(self, catalog: &Catalog) -> Vec<Problem> {
-        let (reports, node) = (self.reports().clone(), Some(self.service.node()));
+        let (mut reports, node) = (Vec::from_iter(self.reports().clone()), Some(self.service.node()));
+        reports.sort_by_key(|(_, report)| std::cmp::Reverse(report.pending_bytes));
         let of = |kind, group| Some(Problem { node, ..Problem::of_partition(kind, catalog.partition(group)?) });
         let failing = reports.iter().filter_map(|(group, report)| {
             let problem = match *group {
@@ -100,25 +101,29 @@ impl<'a> Archives<'a> {
             };
             Some(Problem { detail: report.failure.clone()?, ..problem })
         });
-        let lagging =
-            reports.iter().filter(|(_, report)| report.failure.is_none() && report.lag_ms() >= WARNING_LAG_MS);
-        let lagging = lagging.max_by_key(|(_, report)| report.pending_bytes).and_then(|(group, report)| {
+        let lagging = reports.iter().find(|(_, report)| report.failure.is_none() && report.lag_ms() >= WARNING_LAG_MS);
+        let lagging = lagging.and_then(|(group, report)| {
             let (bytes, age_ms) = (Some(report.pending_bytes), Some(report.lag_ms()));
             Some(Problem { bytes, age_ms, ..of(ProblemKind::ArchiveLagging, *group)? })
         });
         let damaged = self.damage().into_iter().filter_map(|Damage { group, row, reason }| {
             let (start, end) = (Some(row.from.offset), Some(row.to.offset));
-            Some(Problem { start, end, detail: reason, ..of(ProblemKind::ArchiveDamaged, group)? })
+            Some(Problem { start, end, detail: reason, node: None, ..of(ProblemKind::ArchiveDamaged, group)? })
         });
         let unreleased = reports.iter().filter(|(_, report)| report.unreleased > 0).filter_map(|(group, report)| {
             Some(Problem { count: Some(report.unreleased), ..of(ProblemKind::ArchiveUnreleased, *group)? })
         });
+        let outage = catalog
+            .archive()
+            .and_then(|_| self.router.bucket().map_or_else(|error| Some(error.to_string()), |it| it.outage()));
+        let unreadable = outage.map(|detail| Problem { node, detail, ..Problem::new(ProblemKind::ArchiveUnreachable) });
         // Only a restore leaves topics in this state.
         let is_waiting = catalog.archive().is_none() && catalog.opted_in().next().is_some();
         let absent = is_waiting.then(|| Problem::new(ProblemKind::ArchiveAbsent));
         failing
             .take(NAMED_MAX)
             .chain(lagging)
+            .chain(unreadable)
             .chain(damaged.take(NAMED_MAX))
             .chain(unreleased.take(NAMED_MAX))
             .chain(absent)

@@ -76,7 +76,10 @@ impl Archives<'_> {
         if !failures.is_empty() {
             return Err(refused(failures.join("\nand ")).into());
         }
-        step("write to the bucket", bucket.write_marker(self.cluster())).await.map_err(refused_here)?;
+        let former = catalog.archive().map(|archive| archive.former.clone()).unwrap_or_default();
+        for cluster in former.into_iter().chain([self.cluster()]) {
+            step("write to the bucket", bucket.write_marker(cluster)).await.map_err(refused_here)?;
+        }
         self.change(format!("enable the archive at {location}"), ChangeArchive::Enable(location.into())).await
     }
 

@@ -110,10 +110,12 @@ impl Backups<'_> {
                     driver.hold_files(group).await;
                 }
                 let oldest = driver.oldest_base(group).await.map_err(failed)?;
-                let oldest = match self.router.may_be_archived(group) {
-                    true => Box::pin(self.router.archived_base(group)).await.transpose().unwrap_or(oldest),
-                    false => oldest,
-                };
+                if self.router.may_be_archived(group) {
+                    let archived = Box::pin(self.router.archived_base(group)).await;
+                    if let Some(base) = archived.map_err(|error| Cause::of_read(what.clone(), error))? {
+                        return Ok(encoded(&base));
+                    }
+                }
                 Ok(encoded(&oldest.map_err(|error| self.unreadable(&what, &error))?))
             }
             LogPiece::Snapshot { index, position } => {
@@ -147,7 +149,7 @@ impl Backups<'_> {
                 Ok(Frames::Trimmed) if self.router.may_be_archived(group) => {
                     let frames =
                         Box::pin(self.router.archived_frames(group, from..end, self.service.clock().now())).await;
-                    Ok(frames.map_err(|error| self.unreadable(&what, &error))?)
+                    Ok(frames.map_err(|error| Cause::of_read(what.clone(), error))?)
                 }
                 Ok(Frames::Trimmed) => Ok(Bytes::new()),
                 Ok(Frames::NotYet) => {

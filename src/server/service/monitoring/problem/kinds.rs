@@ -251,12 +251,16 @@ kinds! {
         advice: "See docs/mirror.md#when-a-mirror-stops.",
     }
     ArchiveFailing = "archive_failing", WARNING.local() => {
-        text: "node {node} cannot archive {log}, and {bytes} bytes wait on the local disks: {detail}",
+        text: "node {node} cannot upload or delete objects of {log}, of which {bytes} bytes are pending: {detail}",
         advice: "Fix the cause before the disks are full. See docs/archive.md#when-the-store-fails.",
     }
     ArchiveLagging = "archive_lagging", WARNING.local() => {
         text: "the uploads of {log} have lagged for {age}, and {bytes} bytes wait on the local disks",
         advice: "This is normal after a large topic opts in. Check that PENDING falls in `balsa archive status`.",
+    }
+    ArchiveUnreachable = "archive_unreachable", WARNING.local() => {
+        text: "node {node} cannot read archived records: {detail}",
+        advice: "Their readers wait. See docs/archive.md#when-the-store-fails.",
     }
     ArchiveDamaged = "archive_damaged", WARNING.local() => {
         text: "the archive of {log} is unreadable from offset {start}: {detail}",
@@ -266,8 +270,8 @@ kinds! {
         text: "node {node} cannot delete the archived objects of a deleted topic: {detail}",
     }
     ArchiveUnreleased = "archive_unreleased", NOTE.local() => {
-        text: "objects of {log} from before a recovery are kept, though it does not list them ({count}); see `balsa \
-               archive release --help`",
+        text: "objects of {log} from before a recovery are not listed ({count}), and may contain lost records; see \
+               `balsa archive release --help`",
     }
     ArchiveAbsent = "archive_absent", NOTE => {
         text: "this restored cluster has no archive, so local retention does not apply; see `balsa archive enable --help`",
