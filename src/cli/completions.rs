@@ -154,6 +154,8 @@ mod tests {
             .map(|verb| format!("topic; and __fish_seen_subcommand_from {verb}"));
         let of_partition =
             ["move", "transfer-leader"].map(|verb| format!("partition; and __fish_seen_subcommand_from {verb}"));
+        let of_archive = ["status", "pause", "resume", "repair"]
+            .map(|verb| format!("archive; and __fish_seen_subcommand_from {verb}"));
         let of_consumers = ["consumers group; and __fish_seen_subcommand_from reset".to_owned()];
         let others: [&[String]; 2] = [
             &["append produce", "read consume", "work"].map(str::to_owned),
@@ -161,7 +163,8 @@ mod tests {
         ];
         assert_eq!(
             takers,
-            [&of_topic[..], &of_partition, others[0], &of_consumers, others[1], &["verify".to_owned()]].concat()
+            [&of_topic[..], &of_partition, others[0], &of_consumers, others[1], &["verify".to_owned()], &of_archive]
+                .concat()
         );
         assert_eq!(script(Shell::Bash).matches("$(_balsa_topics)").count(), takers.len());
         assert_eq!(script(Shell::Zsh).matches(":_balsa_topics'").count(), takers.len() + 3, "zsh repeats aliases");

@@ -51,7 +51,7 @@ Examples:
     Alter {
         /// The topic
         topic: String,
-        /// Increase the number of partitions to N; this changes which partition a key maps to
+        /// Increase the partitions to N; keys then map to other partitions
         #[arg(long, short, value_name = "N", value_parser = values::partition_count())]
         partitions: Option<u32>,
         /// Maximum batch size, up to 16MiB
@@ -102,7 +102,7 @@ struct Kept {
     /// Delete records older than this: 12h, 7d; none or -1 for no limit
     #[arg(long, value_name = "TIME", value_parser = age, allow_negative_numbers = true)]
     retention: Option<Limit>,
-    /// Delete a partition's oldest records beyond this size: 10GB, 500MiB, none or -1 [default: none]
+    /// Delete a partition's oldest records beyond this: 10GB, none or -1
     #[arg(long, value_name = "BYTES", value_parser = bytes, allow_negative_numbers = true)]
     retention_bytes: Option<Limit>,
 }

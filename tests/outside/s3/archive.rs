@@ -240,10 +240,12 @@ async fn a_new_replica_copies_only_local_records_and_recovers_all_but_deletes_no
     joining.start();
     site.cluster.wait_until_up().await;
     site.done("topic alter events --replication 2");
+    let address = site.cluster.nodes[0].client;
+    wait_for("the move to end", || (metrics::scrape(address)["balsa_partitions_moving"] == 0.0).then_some(()));
     site.done("verify");
     site.cluster.nodes.iter_mut().rev().for_each(|node| node.kill());
     let (originals, dir) = (site.objects(), &site.cluster.nodes[1].dir);
-    let recovered = site.successor(&format!("recover apply {}", dir.display())).await;
+    let recovered = site.successor(&format!("recover apply --force {}", dir.display())).await;
     assert!(recovered.figure("local_bytes") < 6 << 20);
     recovered.append(RECORDS..RECORDS + 10);
     recovered.wait_until_evicted(RECORDS + 10);
