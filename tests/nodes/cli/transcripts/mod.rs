@@ -35,7 +35,7 @@ const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nodes/cli/
 const READS: &str =
     "DescribeTopic ListTopics MeasureTopics Tail OffsetForTime Read Status WatchCatalog Verify ListNodes \
     ListGroups DescribeGroup DescribeAccess ListRefusals Range Watch OpenSession CloseSession LeaseKeepAlive \
-    DescribeCompaction ListTransactions DescribeTransaction Acquire Heartbeat ListQuotas CallRegistry";
+    DescribeCompaction ListTransactions DescribeTransaction Acquire Heartbeat ListQuotas CallRegistry GetArchive";
 
 macro_rules! transcripts {
     ($($name:ident),*) => {$(
