@@ -517,7 +517,8 @@ impl Nodes<'_> {
         }
         let moved = self.router.driver().transfer(target.group(), None, to).await;
         moved.map_err(|error| {
-            self.service.route_failed(target.to_string(), target.group(), RouteError::Here(error)).into()
+            let cause = self.service.route_failed(target.to_string(), group, RouteError::Here(error));
+            self.service.error_at(target, cause)
         })
     }
 

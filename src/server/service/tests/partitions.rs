@@ -83,6 +83,17 @@ async fn a_full_disk_at_another_node_is_that_of_the_leader() {
 }
 
 #[tokio::test]
+async fn a_follower_that_is_asked_to_transfer_the_leadership_names_the_leader() {
+    let stub = ServingNode::among(3).await;
+    let (group, target) = (stub.topic("t", 1, 3)[0], target_of(&stub).await);
+    stub.reach(&[2, 3]);
+    stub.driver().group(group).step_down(Some(replica(2, 1)));
+    stub.set_majority(group, false); // the stub then refuses as a follower does
+    let refused = stub.service.nodes().transfer_leader(&target, NodeId(1)).await.unwrap_err();
+    assert_eq!(refused.leader.map(|leader| leader.node), Some(NodeId(2)));
+}
+
+#[tokio::test]
 async fn a_producer_is_sent_to_the_leader_and_its_batch_is_not_handed_to_a_follower() {
     let stub = ServingNode::among(3).await;
     let (group, target) = (stub.topic("t", 1, 3)[0], target_of(&stub).await);
