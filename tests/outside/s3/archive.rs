@@ -1,9 +1,12 @@
 //! The archive in a real S3 server. `tests/kafka/archive` has Kafka's clients.
 
 use super::server::{Server, KEY_ID, SECRET};
+use crate::page::browser::Browser;
 use crate::support::{
     expect, http, json_lines, metrics, printed, run, wait_for, wait_up_to, Cluster, BALSA, FAST_ELECTIONS,
 };
+use balsa::machine::{At, Machine, MachineOptions, StateMachine};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -280,4 +283,38 @@ async fn an_older_copy_of_the_disks_keeps_the_objects_that_it_does_not_know() {
         (0..40).for_each(|number| site.append(number..number + 1));
         site.cluster.nodes[0].kill();
     }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Numbers(Vec<u64>);
+
+impl StateMachine for Numbers {
+    type Command = u64;
+    type Reply = ();
+
+    fn apply(&mut self, _: &At, number: u64) {
+        self.0.push(number);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone and chromium; run: cargo test --test outside s3:: -- --ignored"]
+async fn a_state_machine_and_the_page_read_archived_records() {
+    let server = Server::new(&[]);
+    let site = Site::laid_out(&server, 1).started().await;
+    let (client, numbers) = (site.cluster.client(), Vec::from_iter(987_000..987_020));
+    let open = || Machine::<Numbers>::open(&client, "events", MachineOptions::default());
+    let first = open().await.unwrap();
+    for number in &numbers {
+        first.call(*number).await.unwrap();
+    }
+    site.done(&format!("archive enable {LOCATION}"));
+    site.done(&format!("topic alter events {ARCHIVED}"));
+    wait_for("an eviction", || (site.figure("local_start") == site.figure("end")).then_some(()));
+    assert_eq!(open().await.unwrap().query(|state| state.0.clone()).await.unwrap(), numbers);
+
+    let mut browser = Browser::start();
+    browser.go(&format!("http://{}/#/topics/events", site.cluster.nodes[0].client));
+    browser.shows(&["in the bucket", "987019"]);
+    browser.had_no_fault();
 }

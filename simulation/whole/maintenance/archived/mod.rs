@@ -4,8 +4,10 @@
 //! |---|---|
 //! | `store` | the object store |
 //! | `model` | the writer, the readers and their rules |
+//! | `incidents` | faults at chosen moments |
 //! | `successors` | restored and recovered clusters run beside the original |
 
+mod incidents;
 mod model;
 mod store;
 mod successors;
@@ -13,7 +15,6 @@ mod successors;
 use super::cluster::{said, Cluster, NODES};
 use super::Judged;
 use crate::rule;
-use crate::whole::network::{between, Network};
 use balsa::client::{Client, Retention};
 use balsa::common::level::Level;
 use balsa::common::wire::internal::{change_archive_request::Change, Tiers};
@@ -39,10 +40,7 @@ pub async fn play(cluster: &mut Cluster) -> Judged {
     cluster.make_topic(TOPIC, 1, 0).await?;
     retry(cluster, async |it| said(it.set_retention(TOPIC, AMPLE).await)).await?;
     retry(cluster, async |it| said(it.change_archive(Change::Enable(LOCATION.into())).await)).await?;
-    lose_objects_before_eviction(cluster, store, model).await?;
-    depose_sweeping_leader(cluster, store, model).await?;
-    lead_with_wrong_endpoint(cluster, store, model).await?;
-    upload_backlog_with_faulty_writes(cluster, store, model).await?;
+    incidents::play(cluster, store, model).await?;
 
     let (client, machines) = (cluster.client.clone(), Vec::from_iter(NODES.map(|node| cluster.machine(node).id)));
     let [writer, reader] = cluster.rng.gen::<[u64; 2]>().map(StdRng::seed_from_u64);
@@ -56,6 +54,7 @@ pub async fn play(cluster: &mut Cluster) -> Judged {
     check_all(cluster, model).await?;
     successors::play(cluster, store, model).await?;
     check_all(cluster, model).await?;
+    successors::trim_during_backup(cluster, store, model).await?;
     delete_by_size_and_with_topic(cluster, store, model).await?;
     cluster.stage.hit("maintenance.archived");
     Ok(())
@@ -80,6 +79,10 @@ async fn configure(cluster: &Cluster, settings: &[(&str, &str)]) -> Judged {
     retry(cluster, async |it| said(it.configure_topic(TOPIC, settings.clone()).await)).await
 }
 
+async fn set_paused(cluster: &Cluster, is_paused: bool) -> Judged {
+    configure(cluster, &[("remote.log.copy.disable", &is_paused.to_string())]).await
+}
+
 async fn tiers_when(cluster: &Cluster, what: &str, holds: impl Fn(&Tiers) -> bool) -> Judged<Tiers> {
     let attempt = async || {
         said(cluster.client.tiers(TOPIC, 0).await)
@@ -101,67 +104,6 @@ async fn check_all(cluster: &Cluster, model: &Model) -> Judged {
     futures::future::try_join_all(NODES.map(|node| model.check(cluster, node, model.end()))).await.map(drop)
 }
 
-/// An existing topic opts in. Its objects disappear while the replicas still have their entries.
-async fn lose_objects_before_eviction(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
-    model.write(cluster, 24).await?;
-    configure(cluster, &[("remote.storage.enable", "true"), ("segment.bytes", "3000"), ("segment.ms", "1000")]).await?;
-    tiers_when(cluster, "all records are uploaded", |it| it.archived_end == it.end).await?;
-    store.state().objects.retain(|key, _| !key.ends_with(".seg"));
-    configure(cluster, &[("local.retention.ms", "0")]).await?;
-    evicted(cluster).await?;
-    check_all(cluster, model).await
-}
-
-/// A leader is frozen while it lists the bucket, and receives a listing with its successor's objects.
-async fn depose_sweeping_leader(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
-    store.state().lister = None;
-    trim(cluster, model, 10).await?;
-    for _ in 0..1_000 {
-        let Some(node) = store.state().lister else {
-            sleep(Duration::from_millis(2)).await;
-            continue;
-        };
-        let (mut network, others) = (Network::default(), Vec::from_iter(NODES.map(|it| cluster.machine(it).sim)));
-        network.cut(&between(&[cluster.machine(node).sim], &others));
-        cluster.machine(node).pause();
-        model.write(cluster, 8).await?;
-        evicted(cluster).await?;
-        cluster.machine(node).resume();
-        cluster.pause(500..1_000).await;
-        network.mend_all();
-        cluster.stage.hit("archive.sweeping-leader-deposed");
-        break;
-    }
-    check_all(cluster, model).await
-}
-
-async fn lead_with_wrong_endpoint(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
-    let restart = |cluster: &mut Cluster, store: &SimStore| {
-        connect(cluster, store);
-        NODES.for_each(|node| cluster.crash(node));
-        NODES.for_each(|node| cluster.start(node));
-    };
-    restart(cluster, &SimStore::new(0));
-    model.write(cluster, 4).await?;
-    cluster.pause(2_000..3_000).await;
-    restart(cluster, store);
-    evicted(cluster).await?;
-    check_all(cluster, model).await
-}
-
-/// Each retry uploads the same entries, while the deletion of the last attempt may still be under way.
-async fn upload_backlog_with_faulty_writes(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
-    store.state().spares_reads = true;
-    store.state().fault_rate = 0.4;
-    model.write(cluster, 70).await?;
-    cluster.pause(20_000..21_000).await;
-    store.state().spares_reads = false;
-    store.state().fault_rate = 0.0;
-    evicted(cluster).await?;
-    sleep(Duration::from_micros(store::LATE_US_MAX)).await;
-    check_all(cluster, model).await
-}
-
 async fn strike(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
     for _ in 0..12 {
         store.state().fault_rate = [0.0, 0.05, 0.15, 0.3, 1.0][cluster.rng.gen_range(0..5)];
@@ -170,7 +112,7 @@ async fn strike(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judge
         match cluster.rng.gen_range(0..6) {
             0 | 1 => trim(cluster, model, offset.min(model.end())).await?,
             2 => drop(cluster.client.transfer_leader(TOPIC, 0, node).await),
-            3 => configure(cluster, &[("remote.log.copy.disable", if node == 1 { "true" } else { "false" })]).await?,
+            3 => set_paused(cluster, node == 1).await?,
             _ => {
                 cluster.crash(node);
                 cluster.pause(1..6_000).await;
@@ -178,7 +120,7 @@ async fn strike(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judge
             }
         }
     }
-    configure(cluster, &[("remote.log.copy.disable", "false")]).await
+    set_paused(cluster, false).await
 }
 
 async fn keep_writing(client: &Client, model: &Model, mut rng: StdRng) {
@@ -222,6 +164,9 @@ async fn delete_by_size_and_with_topic(cluster: &Cluster, store: &SimStore, mode
     tiers_when(cluster, "retention leaves as much as it should", is_applied).await?;
     let what = "the bucket has exactly the listed objects";
     let folder = cluster.until(rule::ARCHIVE_TIDY, what, async || compare(cluster, store).await).await?;
+    store.state().fault_rate = 1.0;
+    let _ = cluster.client.delete_topic(TOPIC).await;
+    sleep(Duration::from_secs(2)).await;
     store.state().fault_rate = 0.05;
     // It succeeds once the catalog has forgotten the topic.
     let disable = async || {
@@ -235,18 +180,23 @@ async fn delete_by_size_and_with_topic(cluster: &Cluster, store: &SimStore, mode
     }
 }
 
-/// Verifies the listed objects, and checks that their folder has no others. Returns that folder.
-async fn compare(cluster: &Cluster, store: &SimStore) -> Result<String, String> {
+/// The keys of the listed objects, or what is wrong with one.
+async fn verified_keys(client: &Client) -> Result<Result<Vec<String>, String>, String> {
     let (mut listed, mut after) = (Vec::new(), 0);
     loop {
-        let object = said(cluster.client.verify_object(TOPIC, 0, after).await)?;
-        let Some(row) = Row::all_in(&object.row).and_then(|mut rows| rows.pop()) else { break };
+        let object = said(client.verify_object(TOPIC, 0, after).await)?;
+        let Some(row) = Row::all_in(&object.row).and_then(|mut rows| rows.pop()) else { return Ok(Ok(listed)) };
         if !object.damage.is_empty() {
-            return Err(object.damage);
+            return Ok(Err(object.damage));
         }
         after = row.to.index.0;
         listed.push(object.key);
     }
+}
+
+/// Verifies the listed objects, and checks that their folder has no others. Returns that folder.
+async fn compare(cluster: &Cluster, store: &SimStore) -> Result<String, String> {
+    let listed = verified_keys(&cluster.client).await??;
     let (folder, _) = listed.first().and_then(|key| key.rsplit_once('/')).ok_or("nothing is listed")?;
     // A listed page ends where a listed object does.
     let last_entry = |key: &str| key.rsplit('-').nth(3).map(str::to_owned);

@@ -23,7 +23,8 @@ pub struct Model {
     committed: RefCell<BTreeMap<u64, (u64, TimestampMs)>>,
     /// Also of the transactions whose commit has an unknown outcome.
     allowed: RefCell<BTreeSet<u64>>,
-    payloads: Cell<u64>,
+    /// The last one that was written.
+    pub payloads: Cell<u64>,
     /// The highest log start that anybody has asked for.
     pub trimmed: Cell<u64>,
 }
@@ -75,7 +76,7 @@ impl Model {
             Ok(())
         };
         let ended =
-            timeout(Duration::from_secs(20), reading).await.unwrap_or(Err(Status::deadline_exceeded("too slow")));
+            timeout(Duration::from_secs(50), reading).await.unwrap_or(Err(Status::deadline_exceeded("too slow")));
         let end = tail.filter(|_| ended.is_ok()).or(found.last().map(|(offset, _)| *offset)).unwrap_or(from).max(from);
         let broken =
             |what: String| Err((rule::ARCHIVE_COMPLETE, format!("machine {machine}, from offset {from}: {what}")));

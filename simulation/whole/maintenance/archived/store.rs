@@ -7,7 +7,7 @@ use bytes::Bytes;
 use madsim::time::sleep;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,6 +30,13 @@ pub struct State {
     pub spares_reads: bool,
     /// The machine whose listing has begun last.
     pub lister: Option<u32>,
+    /// While this is set, the response to a read of a whole object stays on its way.
+    pub delays_read_back: bool,
+    /// The machine and the key of the last such read.
+    pub delayed: Option<(u32, String)>,
+    pub reads: u64,
+    /// The next puts and deletions report a failure, but take effect after these delays.
+    pub next_writes_late_us: VecDeque<u64>,
     /// Puts and deletions by the time at which they take effect.
     late: BTreeMap<u64, (String, Option<Bytes>)>,
     rng: StdRng,
@@ -70,6 +77,10 @@ impl SimStore {
                 fault_rate: 0.0,
                 spares_reads: false,
                 lister: None,
+                delays_read_back: false,
+                delayed: None,
+                reads: 0,
+                next_writes_late_us: VecDeque::new(),
                 late,
                 rng,
             })),
@@ -120,7 +131,10 @@ impl SimStore {
             (contents[at], fault) = (contents[at] ^ 1, None);
         }
         let contents = contents.map(Bytes::from);
-        if fault.is_some() && state.rng.gen_bool(0.8) {
+        if let Some(delay_us) = state.next_writes_late_us.pop_front() {
+            fault = Some(Fault::Fails);
+            state.late.insert(now_us() + delay_us, (key.clone(), contents.clone()));
+        } else if fault.is_some() && state.rng.gen_bool(0.8) {
             let is_prompt = contents.is_some() && state.rng.gen();
             let at = now_us() + if is_prompt { 0 } else { state.rng.gen_range(0..LATE_US_MAX) };
             state.late.insert(at, (key.clone(), contents.clone()));
@@ -144,9 +158,22 @@ impl Store for SimStore {
 
     fn get(&self, key: &str, Range { start, end }: Range<u64>) -> BoxFuture<Result<Bytes, StoreError>> {
         let (key, fault) = (key.to_owned(), self.state().read_fault());
-        self.respond(fault, move |state| {
+        let (store, machine) = (self.clone(), self.machine);
+        let is_delayed = self.state().delays_read_back && start == 0 && key.ends_with(".seg");
+        let response = self.respond(fault, move |state| {
+            state.reads += 1;
+            if is_delayed {
+                state.delayed = Some((machine, key.clone()));
+            }
             let contents = state.objects.get(&key).filter(|it| start < it.len() as u64).ok_or(StoreError::Missing)?;
             Ok(contents.slice(start as usize..contents.len().min(end as usize)))
+        });
+        Box::pin(async move {
+            let response = response.await;
+            while is_delayed && store.state().delays_read_back {
+                sleep(Duration::from_millis(10)).await;
+            }
+            response
         })
     }
 

@@ -2,7 +2,7 @@
 
 use super::super::cluster::{said, Cluster};
 use super::super::Judged;
-use super::{connect, evicted, retry, tiers_when, Model, SimStore, LOCATION, TOPIC};
+use super::{connect, evicted, retry, tiers_when, trim, verified_keys, Model, SimStore, LOCATION, TOPIC};
 use crate::rule::{self, Rule};
 use crate::whole::machine::{client_address, peer_address, DATA_DIR};
 use crate::whole::recovery::carry;
@@ -18,18 +18,40 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 fn refused(error: RecoveryError) -> (Rule, String) {
-    (rule::ARCHIVE_COMPLETE, format!("a restore or recovery fails: {error}"))
+    (rule::ARCHIVE_COMPLETE, format!("a backup, restore or recovery fails: {error}"))
 }
 
-pub async fn play(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
-    let (disk, backups, end) = (SimDisk::new(), Path::new("/backups"), model.end());
+fn copier(cluster: &Cluster, disk: &SimDisk) -> Copier {
     let sizes = CopySizes {
         segment_bytes: 8 << 10,
         newest_bytes_max: 1 << 10,
         index_stride_bytes: 512,
         journal: cluster.sizes().journal,
     };
-    let mut copier = Copier::new(Arc::new(disk.clone()), sizes);
+    Copier::new(Arc::new(disk.clone()), sizes)
+}
+
+/// A backup that is reading the archive must still find the objects of a later trim.
+pub async fn trim_during_backup(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
+    let listed = retry(cluster, async |it| verified_keys(it).await?).await?;
+    let (copier, clock, reads) = (copier(cluster, &SimDisk::new()), Clock::default(), store.state().reads);
+    let trimming = async {
+        let is_reading = async || (store.state().reads > reads + 30).then_some(()).ok_or_else(String::new);
+        cluster.until(rule::LIVENESS, "a backup reads the archive", is_reading).await?;
+        trim(cluster, model, model.end() - 60).await
+    };
+    let (taken, trimmed) =
+        futures::future::join(take(&cluster.client, &copier, Path::new("/backups"), &clock), trimming).await;
+    taken.map_err(refused).and(trimmed)?;
+    match listed.iter().find(|key| !store.state().objects.contains_key(*key)) {
+        Some(key) => Err((rule::ARCHIVE_COMPLETE, format!("{key} was deleted during a backup"))),
+        None => Ok(()),
+    }
+}
+
+pub async fn play(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
+    let (disk, backups, end) = (SimDisk::new(), Path::new("/backups"), model.end());
+    let mut copier = copier(cluster, &disk);
     store.state().fault_rate = 0.03;
     retry(cluster, async |it| take(it, &copier, backups, &Clock::default()).await.map_err(|error| error.to_string()))
         .await?;
