@@ -219,6 +219,7 @@ fn only_entries_that_append_count_as_records() {
         let (bytes, record_bytes) = (100 + frame.bytes(), if offset > 10 { frame.bytes() } else { 0 });
         let after = Mark { index, term, offset: Offset(offset), time, bytes, record_bytes, chain, ..mark(1) };
         assert_eq!(mark(1).after(&frame), after);
+        assert_eq!(Mark { newest: time, ..mark(1) }.after(&frame).newest, time, "the highest timestamp stays");
         let base = balsa_storage::journal::base::Base {
             index,
             term,
