@@ -3,7 +3,7 @@
 //! The simulation has its own channels, which carry values instead of bytes and connect automatically.
 
 #[cfg(not(madsim))]
-pub use real::{dial, Dialer, Stream};
+pub use real::{dial, tcp_connector, Dialer, Stream};
 #[cfg(madsim)]
 pub use tokio::net::TcpStream as Stream;
 
@@ -129,10 +129,17 @@ mod real {
         }
     }
 
-    /// `limit` is divided among the addresses that the name has.
-    async fn open(server: Uri, limit: Option<Duration>) -> Result<Socket, StdError> {
+    /// Its sockets send small writes at once.
+    #[must_use]
+    pub fn tcp_connector() -> HttpConnector {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
+        tcp
+    }
+
+    /// `limit` is divided among the addresses that the name has.
+    async fn open(server: Uri, limit: Option<Duration>) -> Result<Socket, StdError> {
+        let mut tcp = tcp_connector();
         tcp.set_connect_timeout(limit);
         Ok(Socket::new(tcp.call(server).await?.into_inner(), true))
     }

@@ -58,9 +58,8 @@ impl Transport {
         let tls = rustls::ClientConfig::builder_with_provider(balsa_common::tls::provider());
         let tls = tls.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let tls = tls.with_root_certificates(roots).with_no_client_auth();
-        let mut tcp = connect::HttpConnector::new();
+        let mut tcp = balsa_common::dial::tcp_connector();
         tcp.enforce_http(false);
-        tcp.set_nodelay(true);
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
         let client = Client::builder(TokioExecutor::new()).build(connector);
