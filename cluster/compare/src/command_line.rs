@@ -1,7 +1,7 @@
 //! The options, and what `--help` says of them.
 
 use crate::load::Timing;
-use crate::peers::{self, Over};
+use crate::peers;
 use crate::rows;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::net::SocketAddr;
@@ -15,8 +15,7 @@ use std::time::Duration;
 For each peer its cluster and Balsa's are started, and loaded in turns, round by round; then both are killed and their data
 removed. The table goes to standard output, progress to standard error. A peer that is not installed is named and skipped.
 
-Peers: bound, bound-grpc, bound-raft, etcd, rabbitmq, zookeeper, kafka, kafka-default, nats, nats-default, rabbitmq-stream.
-The last one and those called default acknowledge before they sync.
+Peers: bound, etcd, kafka, kafka-default. The last one acknowledges before it syncs.
 A second Balsa can be the peer: balsa-one has one partition, and balsa-other runs the binary given by --other-balsa.
 Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, keys-64, keys-1000, watch-1000, kafka-100,
 kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024, rdkafka-keys, rdkafka, e2e-keys, e2e.
@@ -58,7 +57,7 @@ pub struct Options {
     /// How long to load before measuring, each time
     #[arg(long, default_value_t = 1, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=3600))]
     pub warmup: u32,
-    /// How long to load Kafka or ZooKeeper before their first row; a quarter of it before each later row
+    /// How long to load Kafka before its first row; a quarter of it before each later row
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=3600))]
     pub jvm_warmup: u32,
     /// A property of librdkafka's producer, for both sides; may be repeated
@@ -67,14 +66,13 @@ pub struct Options {
     /// Connections that each load is spread over, fewer if less is in flight
     #[arg(long, default_value_t = 4, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub connections: u32,
-    /// Partitions of Balsa's and Kafka's topics, and of the bounds; the other peers have one log each
+    /// Partitions of Balsa's and Kafka's topics, and of the bound; etcd has one log
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub partitions: u32,
     /// Measure from kill -9 of the leader to the next acknowledged append, and nothing else
     #[arg(long)]
     pub failover: bool,
-    /// Measure how fast one consumer reads a partition from the disk, beside the disk alone and gRPC alone, and nothing
-    /// else
+    /// Measure how fast one consumer reads a partition from the disk, beside the disk alone, and nothing else
     #[arg(long, conflicts_with = "failover")]
     pub reads: bool,
     /// What to print
@@ -103,18 +101,9 @@ pub struct Programs {
     /// etcd [default: on PATH]
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
-    /// nats-server [default: on PATH]
-    #[arg(long, value_name = "PATH")]
-    pub nats_server: Option<PathBuf>,
-    /// RabbitMQ's own rabbitmq-server, not a wrapper that changes the user [default: where Debian has it]
-    #[arg(long, value_name = "PATH")]
-    pub rabbitmq_server: Option<PathBuf>,
     /// Directory with Kafka's jars
     #[arg(long, value_name = "DIR")]
     pub kafka: Option<PathBuf>,
-    /// zookeeper.jar, whose manifest names what it needs [default: where Debian has it]
-    #[arg(long, value_name = "PATH")]
-    pub zookeeper_jar: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -140,19 +129,6 @@ pub enum Hidden {
         /// The other two, if this is the first
         #[arg(long, num_args = 2)]
         followers: Vec<SocketAddr>,
-        /// The first has number 1
-        #[arg(long)]
-        number: u64,
-        #[arg(long)]
-        over: Over,
-    },
-    /// Sends files over gRPC
-    #[command(hide = true)]
-    FileNode {
-        #[arg(long)]
-        listen: SocketAddr,
-        #[arg(long, num_args = 1..)]
-        files: Vec<PathBuf>,
     },
 }
 

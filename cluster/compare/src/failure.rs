@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// Why a peer was not measured, or the comparison not made.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The peer is not on this machine, or not in a version that can do this: it is named and skipped.
+    /// The peer is not on this machine: it is named and skipped.
     #[error("{0}")]
     Absent(String),
     /// A file, a process or a socket of ours failed.

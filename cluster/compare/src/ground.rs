@@ -91,27 +91,24 @@ pub fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// The program `given`, or the first of `names` that is on PATH or is an absolute path that exists.
+/// The program `given`, or else `name` on PATH.
 ///
 /// # Errors
 /// `Absent`, with what to install.
-pub fn find_program(given: Option<&Path>, names: &[&str], install: &str) -> Result<PathBuf, Failure> {
+pub fn find_program(given: Option<&Path>, name: &str, install: &str) -> Result<PathBuf, Failure> {
     if let Some(path) = given {
         let found = on_path(path).ok_or_else(|| Failure::Absent(format!("there is no {}", path.display())));
         return found;
     }
-    let found = names.iter().find_map(|name| on_path(Path::new(name)));
-    found.ok_or_else(|| Failure::Absent(format!("{} is not installed: {install}", names[0])))
+    on_path(Path::new(name)).ok_or_else(|| Failure::Absent(format!("{name} is not installed: {install}")))
 }
 
 fn on_path(name: &Path) -> Option<PathBuf> {
     if name.components().count() > 1 {
         return fs::canonicalize(name).ok();
     }
-    // Debian puts servers into directories that are not on everybody's PATH.
     let path = env::var_os("PATH").unwrap_or_default();
-    let dirs = env::split_paths(&path).chain([PathBuf::from("/usr/sbin"), PathBuf::from("/sbin")]);
-    dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
+    env::split_paths(&path).map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
 #[cfg(test)]
@@ -130,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_missing_program_is_named_with_what_to_install() {
-        let error = find_program(None, &["no-such-server"], "apt-get install no-such-package").unwrap_err();
+        let error = find_program(None, "no-such-server", "apt-get install no-such-package").unwrap_err();
         assert_eq!(error.told(), "no-such-server is not installed: apt-get install no-such-package");
         assert!(matches!(error, Failure::Absent(_)));
     }

@@ -57,19 +57,6 @@ pub async fn drive<L: Lane>(
         }
         acks.push(noted);
     }
-    gather(tasks, acks, window, probe).await
-}
-
-/// Waits for client tasks that end with the window, and measures what they noted.
-///
-/// # Errors
-/// The first task's that fails.
-pub async fn gather(
-    mut tasks: JoinSet<Result<(), Failure>>,
-    acks: Vec<Arc<Mutex<Acks>>>,
-    window: Window,
-    probe: CpuProbe,
-) -> Result<Measured, Failure> {
     let all = async {
         while let Some(ended) = tasks.join_next().await {
             ended.map_err(|error| Failure::of("a client task", error))??;

@@ -6,7 +6,7 @@
 //! | `rows` | what is measured: the loads, and whom each is put to |
 //! | `run` | the order of things: who is started when, whose turn it is; the only module that decides it |
 //! | `peers` | one file for each peer: how its cluster is started and loaded |
-//! | `bound` | three processes that write, sync and acknowledge, and nothing else; over plain TCP, or over gRPC |
+//! | `bound` | three processes that write, sync and acknowledge, and nothing else |
 //! | `load`, `lanes` | closed loops, windows of time, latencies |
 //! | `librdkafka` | the producer and consumer that load both Balsa and Kafka |
 //! | `leaders` | the check that leaders are spread over the nodes |

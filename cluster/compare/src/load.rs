@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// Longest latency told apart, in microseconds.
 const LATENCY_MAX_US: u64 = 120_000_000;
 
-/// How Balsa's client asks, and that of the bound over gRPC. Other peers know but one way, whatever this says.
+/// How Balsa's client asks. Other peers know but one way, whatever this says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// One call for each append.

@@ -1,14 +1,11 @@
 //! Compares Balsa with its peers; see the library's modules, and `README.md` in this folder.
 
-use balsa_compare::bound::node::{self, run_rounds};
+use balsa_compare::bound::node;
 use balsa_compare::bound::store::Store;
-use balsa_compare::bound::{grpc, raft};
 use balsa_compare::command_line::{CommandLine, Format, Hidden, Options};
 use balsa_compare::failure::Failure;
 use balsa_compare::outcome::Outcome;
-use balsa_compare::peers::Over;
 use balsa_compare::run::run;
-use balsa_compare::servers::{adopt_orphans, end_orphans};
 use balsa_compare::table;
 use clap::Parser;
 use std::io::{self, Write};
@@ -36,31 +33,17 @@ fn main() -> ExitCode {
 }
 
 fn bound_node(hidden: Hidden) -> Result<(), Failure> {
-    let listen_on = |address| TcpListener::bind(address).map_err(Failure::io(format!("listen on {address}")));
-    let (listen, file, partitions, followers, number, over) = match hidden {
-        Hidden::BoundNode { listen, file, partitions, followers, number, over } => {
-            (listen, file, partitions, followers, number, over)
-        }
-        Hidden::FileNode { listen, files } => {
-            return grpc::read::serve(listen_on(listen)?, files).map_err(Failure::io("send files"));
-        }
-    };
+    let Hidden::BoundNode { listen, file, partitions, followers } = hidden;
     let disk = Store::create(&file, partitions).map_err(Failure::io(format!("write {}", file.display())))?;
-    let listener = listen_on(listen)?;
-    let ended = match (<[_; 2]>::try_from(followers), over) {
-        (Ok(followers), Over::Tcp) => node::lead(listener, followers, disk),
-        (Ok(followers), Over::Grpc) => grpc::server::lead(listener, move |shared| run_rounds(shared, followers, disk)),
-        (Ok(followers), Over::Raft) => {
-            grpc::server::lead(listener, move |shared| raft::node::lead(shared, followers, partitions, disk))
-        }
-        (Err(_), Over::Tcp | Over::Grpc) => node::follow(&listener, disk),
-        (Err(_), Over::Raft) => raft::node::follow(&listener, number, partitions, disk),
+    let listener = TcpListener::bind(listen).map_err(Failure::io(format!("listen on {listen}")))?;
+    let ended = match <[_; 2]>::try_from(followers) {
+        Ok(followers) => node::lead(listener, followers, disk),
+        Err(_) => node::follow(&listener, disk),
     };
     ended.map_err(Failure::io("go on as a node of the bound"))
 }
 
 fn compare(options: &Options) -> Result<ExitCode, Failure> {
-    adopt_orphans()?;
     let runtime = Runtime::new().map_err(Failure::io("start the runtime"))?;
     let mut outcome = Outcome::default();
     // On this thread, not on one of the runtime's: servers die with the thread that starts them.
@@ -73,7 +56,6 @@ fn compare(options: &Options) -> Result<ExitCode, Failure> {
     });
     // What still runs are clients whose servers are gone; nobody waits for them.
     runtime.shutdown_background();
-    end_orphans();
     let interrupted = interrupted?;
     let text = match options.output {
         Format::Text => table::text(&outcome),

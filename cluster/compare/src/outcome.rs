@@ -54,8 +54,8 @@ pub struct Failover {
 #[derive(Debug)]
 pub struct Reads {
     pub record_bytes: usize,
-    /// Bytes a second in each round: the disk alone, gRPC alone, Balsa.
-    pub rounds: Vec<[f64; 3]>,
+    /// Bytes a second in each round: the disk alone, Balsa.
+    pub rounds: Vec<[f64; 2]>,
 }
 
 /// All that one run has seen so far.
@@ -157,8 +157,7 @@ fn failover_json(failover: &Failover) -> Value {
 }
 
 fn reads_json(reads: &Reads) -> Value {
-    let rounds = reads.rounds.iter().map(
-        |[disk, grpc, balsa]| json!({ "disk_bytes_per_s": disk, "grpc_bytes_per_s": grpc, "balsa_bytes_per_s": balsa }),
-    );
+    let rounds =
+        reads.rounds.iter().map(|[disk, balsa]| json!({ "disk_bytes_per_s": disk, "balsa_bytes_per_s": balsa }));
     json!({ "record_bytes": reads.record_bytes, "rounds": rounds.collect::<Vec<_>>() })
 }

@@ -1,19 +1,16 @@
-//! How fast one consumer reads a partition from the disk, beside the disk alone and gRPC alone.
+//! How fast one consumer reads a partition from the disk, beside the disk alone.
 //!
-//! All three read the same kind of file, one after the other, and each time the page cache has forgotten it.
+//! Both read the same kind of file, one after the other, and each time the page cache has forgotten it.
 
-use crate::bound::grpc::read::read_all;
 use crate::command_line::Options;
 use crate::failure::Failure;
-use crate::ground::{free_ports, local, Ground};
+use crate::ground::Ground;
 use crate::outcome::{Outcome, Reads};
 use crate::peers::{Balsa, Peer};
-use crate::servers::Servers;
 use rustix::fs::{fadvise, Advice};
 use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 const RECORD_BYTES: [usize; 2] = [1_024, 100];
@@ -22,10 +19,10 @@ const BATCH: usize = 100;
 const REST: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 1 << 20;
 
-/// Writes a topic for each size of records, and reads it in turns with the others.
+/// Writes a topic for each size of records, and reads it in turns from its files and through Balsa.
 ///
 /// # Errors
-/// What any of them says.
+/// The disk's or Balsa's.
 pub async fn measure(
     options: &Options,
     ground: &Ground,
@@ -39,26 +36,17 @@ pub async fn measure(
         balsa.fill(&topic, record_bytes, BATCH, options.seconds).await?;
         tokio::time::sleep(REST).await;
         let logs = balsa.largest_logs()?;
-        let bound = local(free_ports(1)?[0]);
-        let mut servers = Servers::default();
-        let mut serve = Command::new(std::env::current_exe().map_err(Failure::io("find this program"))?);
-        serve.args(["file-node", "--listen", &bound.to_string(), "--files"]).args(&logs[0]);
-        servers.start("gRPC alone", ground.cluster("grpc")?.join("log"), &mut serve)?;
         outcome.reads.push(Reads { record_bytes, rounds: Vec::new() });
         for number in 0..options.rounds {
             forget(&logs)?;
             let disk = timed(|| read_files(&logs[0]))?;
             forget(&logs)?;
-            let batch_bytes = (BATCH * record_bytes) as u64;
-            let grpc = tokio::task::spawn_blocking(move || timed(|| read_all(bound, batch_bytes))).await;
-            let grpc = grpc.map_err(|error| Failure::of("the client", error))??;
-            forget(&logs)?;
             let balsa = balsa.read(&topic).await?;
             let gb = |bytes_per_s: f64| format!("{:.2}", bytes_per_s / 1e9);
             let of = options.rounds;
-            eprintln!("  {}/{of}: disk {} GB/s, gRPC {}, Balsa {}", number + 1, gb(disk), gb(grpc), gb(balsa));
+            eprintln!("  {}/{of}: disk {} GB/s, Balsa {}", number + 1, gb(disk), gb(balsa));
             if let Some(reads) = outcome.reads.last_mut() {
-                reads.rounds.push([disk, grpc, balsa]);
+                reads.rounds.push([disk, balsa]);
             }
         }
         balsa.stop();

@@ -14,8 +14,8 @@ pub struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Against {
     Everybody,
-    /// The bounds, or a second Balsa: a question about our own distance from the disk.
-    Bounds,
+    /// The bound, or a second Balsa: a question about our own distance from the disk.
+    Bound,
     /// etcd, or another Balsa binary: keys.
     Etcd,
     /// Only Kafka, whose producer loads both.
@@ -28,7 +28,7 @@ impl Row {
     pub fn is_for(&self, peer: &str) -> bool {
         match self.against {
             Against::Everybody => !peer.starts_with("kafka"),
-            Against::Bounds => matches!(peer, "bound" | "bound-grpc" | "bound-raft" | "balsa-one" | "balsa-other"),
+            Against::Bound => matches!(peer, "bound" | "balsa-one" | "balsa-other"),
             Against::Etcd => matches!(peer, "etcd" | "balsa-other"),
             Against::KafkaProtocol => peer.starts_with("kafka") || peer.starts_with("balsa"),
             Against::Kafka => peer.starts_with("kafka"),
@@ -48,7 +48,7 @@ pub const ROWS: &[Row] = &[
         key: "kib-batch",
         title: "batches of 100 records of 1 KiB, 32 in flight",
         load: Load { mode: Mode::Stream, in_flight: 32, batch: 100, record_bytes: 1024 },
-        against: Against::Bounds,
+        against: Against::Bound,
     },
     of_keys("keys-64", "puts of 10,000 keys in turn with 100 B, 64 in flight", Mode::Keys, 64),
     of_keys("keys-1000", "puts of 10,000 keys in turn with 100 B, 1,000 in flight", Mode::Keys, 1000),

@@ -1,11 +1,9 @@
 //! The processes of one cluster: started so that they can't outlive us, their processor time, and their end.
 //!
-//! A server may be a tree: a shell script around a virtual machine around helpers. Time is counted and signals are sent
-//! over the whole tree. Invariant: when a `Servers` is dropped none of its processes is left.
+//! Each server is one process. Invariant: when a `Servers` is dropped none of its processes is left.
 
 use crate::failure::Failure;
-use rustix::process::{kill_process, set_parent_process_death_signal, Pid, Signal};
-use std::collections::BTreeMap;
+use rustix::process::{set_parent_process_death_signal, Signal};
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -31,7 +29,7 @@ struct Server {
 /// Reads the processor time of the servers that ran when it was made; outlives the borrow of the cluster.
 #[derive(Clone, Debug)]
 pub struct CpuProbe {
-    roots: Vec<u32>,
+    pids: Vec<u32>,
 }
 
 impl Servers {
@@ -80,20 +78,14 @@ impl Servers {
 
     /// The probe of their processor time.
     pub fn cpu(&self) -> CpuProbe {
-        CpuProbe { roots: self.running.iter().map(|server| server.child.id()).collect() }
+        CpuProbe { pids: self.running.iter().map(|server| server.child.id()).collect() }
     }
 
-    /// Kills one server with all its children, as `kill -9` does, and waits until it is gone.
+    /// Kills one server, as `kill -9` does, and waits until it is gone.
     pub fn kill(&mut self, at: usize) {
         let server = &mut self.running[at];
-        let tree = tree_of(server.child.id());
-        for pid in &tree {
-            signal(*pid);
-        }
+        let _ = server.child.kill();
         let _ = server.child.wait();
-        for pid in tree {
-            reap(pid);
-        }
     }
 
     /// Kills all: their data is removed anyway.
@@ -112,77 +104,20 @@ impl Drop for Servers {
 }
 
 impl CpuProbe {
-    /// User and system time of all the trees so far, ended children included.
+    /// User and system time of all the servers so far, ended children included.
     pub fn time(&self) -> Duration {
-        let processes = processes();
-        let ticks: u64 =
-            self.roots.iter().flat_map(|root| tree_in(&processes, *root)).map(|pid| processes[&pid].1).sum();
+        let stats = self.pids.iter().filter_map(|pid| fs::read_to_string(format!("/proc/{pid}/stat")).ok());
+        let ticks: u64 = stats.filter_map(|line| parse_stat(&line)).sum();
         Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
     }
 }
 
-/// Has orphans handed to us and not to the system's first process, so that a server's children can be found and stopped
-/// when it is gone.
-///
-/// # Errors
-/// `Failed`.
-pub fn adopt_orphans() -> Result<(), Failure> {
-    let me = rustix::process::getpid();
-    rustix::process::set_child_subreaper(Some(me)).map_err(|error| Failure::of("cannot adopt orphans", error))
-}
-
-/// Kills what servers left behind, such as daemons that they started beside themselves, and collects their exit status.
-/// Only for the end, when nothing is left that others wait for.
-pub fn end_orphans() {
-    let me = std::process::id();
-    for pid in tree_of(me).into_iter().filter(|pid| *pid != me) {
-        signal(pid);
-    }
-    while let Ok(Some(_)) = rustix::process::waitpid(None, rustix::process::WaitOptions::empty()) {}
-}
-
-/// Parent and processor ticks of every process.
-fn processes() -> BTreeMap<u32, (u32, u64)> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter_map(|pid| Some((pid, parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?))).collect()
-}
-
-/// Parent, and ticks of the process and its ended children, from a line of `/proc/PID/stat`.
-fn parse_stat(line: &str) -> Option<(u32, u64)> {
+/// Ticks of the process and its ended children, from a line of `/proc/PID/stat`.
+fn parse_stat(line: &str) -> Option<u64> {
     // The name in parentheses may hold blanks and parentheses; nothing behind it does.
     let (_, rest) = line.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
-    let ticks: Option<u64> = (11..15).map(|at| fields.get(at)?.parse::<u64>().ok()).sum();
-    Some((fields.get(1)?.parse().ok()?, ticks?))
-}
-
-fn tree_of(root: u32) -> Vec<u32> {
-    tree_in(&processes(), root)
-}
-
-fn tree_in(processes: &BTreeMap<u32, (u32, u64)>, root: u32) -> Vec<u32> {
-    let mut tree: Vec<u32> = processes.contains_key(&root).then_some(root).into_iter().collect();
-    let mut next = 0;
-    while next < tree.len() {
-        let parent = tree[next];
-        tree.extend(processes.iter().filter(|(_, (of, _))| *of == parent).map(|(pid, _)| *pid));
-        next += 1;
-    }
-    tree
-}
-
-fn signal(pid: u32) {
-    if let Some(pid) = Pid::from_raw(pid as i32) {
-        let _ = kill_process(pid, Signal::KILL);
-    }
-}
-
-/// Waits for an orphan that was killed. Those that were never ours to wait for are refused at once.
-fn reap(pid: u32) {
-    if let Some(pid) = Pid::from_raw(pid as i32) {
-        let _ = rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::empty());
-    }
+    (11..15).map(|at| fields.get(at)?.parse::<u64>().ok()).sum()
 }
 
 fn last_lines(log: &PathBuf) -> String {
@@ -202,34 +137,6 @@ mod tests {
     #[test]
     fn a_name_with_parentheses_does_not_shift_the_fields() {
         let line = "42 (a) b (c)) S 7 42 42 0 -1 4194304 500 0 0 0 11 22 33 44 20 0 1 0 100 0 0";
-        assert_eq!(parse_stat(line), Some((7, 110)));
-    }
-
-    #[test]
-    fn a_server_is_stopped_with_its_children() {
-        let dir = std::env::temp_dir();
-        let log = dir.join(format!("servers-test-{}.log", std::process::id()));
-        let mut servers = Servers::default();
-        let mut shell = Command::new("sh");
-        shell.args(["-c", "sleep 300 & sleep 300"]);
-        servers.start("shell", log.clone(), &mut shell).expect("sh starts");
-        let root = servers.running[0].child.id();
-        let deadline = std::time::Instant::now() + Duration::from_secs(10);
-        let mut tree = tree_of(root);
-        while tree.len() < 3 && std::time::Instant::now() < deadline {
-            std::thread::yield_now();
-            tree = tree_of(root);
-        }
-        assert_eq!(tree.len(), 3, "the shell and its two children");
-        servers.stop();
-        let alive = |pid: &u32| {
-            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-            stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
-        };
-        while tree.iter().any(alive) && std::time::Instant::now() < deadline {
-            std::thread::yield_now();
-        }
-        assert!(!tree.iter().any(alive), "all three are gone");
-        let _ = fs::remove_file(log);
+        assert_eq!(parse_stat(line), Some(110));
     }
 }

@@ -75,15 +75,12 @@ fn failover_cells(failovers: &[Failover]) -> Vec<Vec<String>> {
 }
 
 fn reads_cells(reads: &[Reads]) -> Vec<Vec<String>> {
-    let heads = ["", "disk GB/s", "gRPC GB/s", "Balsa GB/s", "gRPC/disk", "Balsa/disk", "Balsa/gRPC", "rounds"];
+    let heads = ["", "disk GB/s", "Balsa GB/s", "Balsa/disk", "rounds"];
     let mut cells = vec![heads.map(String::from).to_vec()];
     for one in reads {
         let column = |at: usize| median(one.rounds.iter().map(|round| round[at] / 1e9));
-        let of = |at: usize, other: usize| {
-            let pairs: Vec<(f64, f64)> = one.rounds.iter().map(|round| (round[at], round[other])).collect();
-            ratio(&pairs).map(|ratio| ratio.of_medians)
-        };
-        let figures = [column(0), column(1), column(2), of(1, 0), of(2, 0), of(2, 1)];
+        let pairs: Vec<(f64, f64)> = one.rounds.iter().map(|&[disk, balsa]| (balsa, disk)).collect();
+        let figures = [column(0), column(1), ratio(&pairs).map(|ratio| ratio.of_medians)];
         let figures: Option<Vec<String>> = figures.into_iter().map(|figure| Some(format!("{:.2}", figure?))).collect();
         let Some(figures) = figures else { continue };
         cells.push(
@@ -165,15 +162,12 @@ mod tests {
             balsa_version: "0.1.0".to_string(),
             pairings: vec![
                 pairing(who("etcd", "etcd", "3.4.23", true), vec![round(30_000.0, 10_000.0), round(20_000.0, 5_000.0)]),
-                pairing(who("nats-default", "NATS, default", "2.9.10", false), vec![round(1_234_567.0, 100_000.0)]),
-                pairing(who("zookeeper", "ZooKeeper", "3.8.0", true), vec![]),
+                pairing(who("kafka-default", "Kafka", "4.4.0", false), vec![round(1_234_567.0, 100_000.0)]),
+                pairing(who("kafka", "Kafka", "4.4.0", true), vec![]),
             ],
             failovers: vec![Failover { who: who("etcd", "etcd", "3.4.23", true), seconds: vec![1.5, 1.25, 2.0] }],
-            reads: vec![Reads {
-                record_bytes: 100,
-                rounds: vec![[2e9, 1e9, 9e8], [2.5e9, 1.5e9, 1.2e9], [2.2e9, 1.2e9, 9e8]],
-            }],
-            skipped: vec![("RabbitMQ stream".to_string(), "rabbitmq-server is not installed".to_string())],
+            reads: vec![Reads { record_bytes: 100, rounds: vec![[2e9, 9e8], [2.5e9, 1.2e9], [2.2e9, 9e8]] }],
+            skipped: vec![("the other Balsa".to_string(), "name its binary with --other-balsa".to_string())],
             failed: vec![],
         }
     }
@@ -182,20 +176,20 @@ mod tests {
     fn the_table_reads_like_this() {
         let expected = "\
 unary-64: single records of 100 B, one call each, 64 in flight
-                                        records/s  CPU µs/record  p50 ms  p99 ms  p99.9 ms  stolen  Balsa/it  round by round  p99 Balsa/it
-  Balsa 0.1.0                              30,000           25.0    1.00    2.00     10.00     8 %
-  etcd 3.4.23                               7,500           25.0    4.00    8.00     40.00     8 %      3.33    3.00 to 4.00          0.25
-  NATS, default 2.9.10 (does not sync)    100,000           25.0    4.00    8.00     40.00     8 %      12.3    12.3 to 12.3          0.25
+                               records/s  CPU µs/record  p50 ms  p99 ms  p99.9 ms  stolen  Balsa/it  round by round  p99 Balsa/it
+  Balsa 0.1.0                     30,000           25.0    1.00    2.00     10.00     8 %
+  etcd 3.4.23                      7,500           25.0    4.00    8.00     40.00     8 %      3.33    3.00 to 4.00          0.25
+  Kafka 4.4.0 (does not sync)    100,000           25.0    4.00    8.00     40.00     8 %      12.3    12.3 to 12.3          0.25
 
 failover: kill -9 of the leader, to the next acknowledged append
                median s  least  greatest  kills
   etcd 3.4.23      1.50   1.25      2.00      3
 
 reads: one consumer, from the disk
-                 disk GB/s  gRPC GB/s  Balsa GB/s  gRPC/disk  Balsa/disk  Balsa/gRPC  rounds
-  100 B records       2.20       1.20        0.90       0.55        0.41        0.75       3
+                 disk GB/s  Balsa GB/s  Balsa/disk  rounds
+  100 B records       2.20        0.90        0.41       3
 
-skipped: RabbitMQ stream: rabbitmq-server is not installed
+skipped: the other Balsa: name its binary with --other-balsa
 ";
         assert_eq!(text(&outcome()), expected);
     }

@@ -1,17 +1,13 @@
-//! The bounds from end to end: three real processes, real files and sockets.
+//! The bound from end to end: three real processes, real files and sockets.
 
 use balsa_compare::command_line::Options;
 use balsa_compare::ground::Ground;
 use balsa_compare::load::{Load, Mode, Timing};
-use balsa_compare::peers::{Bound, Over, Peer};
+use balsa_compare::peers::{Bound, Peer};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const QUICK: Timing = Timing { warmup: Duration::from_millis(100), measured: Duration::from_secs(1) };
-
-fn load(mode: Mode, in_flight: usize, batch: usize, record_bytes: usize) -> Load {
-    Load { mode, in_flight, batch, record_bytes }
-}
 
 /// A directory of this test's own: the tests of this file share a process, and so the name below it.
 fn ground(test: &str) -> Ground {
@@ -20,20 +16,19 @@ fn ground(test: &str) -> Ground {
     Ground::new(&below, false).expect("the target directory is on a disk")
 }
 
-async fn acknowledges_every_kind_of_load_and_leaves_nothing(over: Over, modes: &[Mode]) {
-    let ground = ground(&format!("{over:?}"));
+#[tokio::test]
+async fn the_bound_acknowledges_every_kind_of_load_and_leaves_nothing() {
+    let ground = ground("loads");
     let program = PathBuf::from(env!("CARGO_BIN_EXE_balsa-compare"));
-    let mut bound = Bound::new(&Options::by_default(), over).with_program(program);
+    let mut bound = Bound::new(&Options::by_default()).with_program(program);
     bound.start(&ground).await.expect("it starts");
-    for mode in modes {
-        for (in_flight, batch, record_bytes) in [(1, 1, 100), (64, 1, 100), (1000, 1, 100), (32, 100, 1024)] {
-            let load = load(*mode, in_flight, batch, record_bytes);
-            let measured = bound.load(&load, QUICK).await.expect("it acknowledges");
-            assert!(
-                measured.records_per_s > 0.0 && measured.latency.p50_ms <= measured.latency.p99_ms,
-                "{load:?}: {measured:?}"
-            );
-        }
+    for (in_flight, batch, record_bytes) in [(1, 1, 100), (64, 1, 100), (1000, 1, 100), (32, 100, 1024)] {
+        let load = Load { mode: Mode::Stream, in_flight, batch, record_bytes };
+        let measured = bound.load(&load, QUICK).await.expect("it acknowledges");
+        assert!(
+            measured.records_per_s > 0.0 && measured.latency.p50_ms <= measured.latency.p99_ms,
+            "{load:?}: {measured:?}"
+        );
     }
     bound.attempt(0).await.expect("it still takes a single record");
     let probe = bound.servers().cpu();
@@ -46,26 +41,9 @@ async fn acknowledges_every_kind_of_load_and_leaves_nothing(over: Over, modes: &
 }
 
 #[tokio::test]
-async fn the_bound_acknowledges_every_kind_of_load_and_leaves_nothing() {
-    acknowledges_every_kind_of_load_and_leaves_nothing(Over::Tcp, &[Mode::Stream]).await;
-}
-
-#[tokio::test]
-async fn over_grpc_it_does_so_by_calls_and_by_streams() {
-    acknowledges_every_kind_of_load_and_leaves_nothing(Over::Grpc, &[Mode::Unary, Mode::Stream]).await;
-}
-
-#[tokio::test]
-async fn with_raft_it_does_so_too() {
-    acknowledges_every_kind_of_load_and_leaves_nothing(Over::Raft, &[Mode::Unary, Mode::Stream]).await;
-}
-
-#[tokio::test]
 async fn a_dead_node_is_told_of_and_not_waited_for() {
     let ground = ground("dead");
-    for over in [Over::Tcp, Over::Grpc] {
-        let mut bound = Bound::new(&Options::by_default(), over).with_program(PathBuf::from("/bin/false"));
-        let failure = bound.start(&ground).await.expect_err("it can't start");
-        assert!(failure.told().contains("ended with"), "{}", failure.told());
-    }
+    let mut bound = Bound::new(&Options::by_default()).with_program(PathBuf::from("/bin/false"));
+    let failure = bound.start(&ground).await.expect_err("it can't start");
+    assert!(failure.told().contains("ended with"), "{}", failure.told());
 }

@@ -15,14 +15,11 @@
 //! With several partitions each node also writes requests, in turn, to a file for each of them, once the journal alone
 //! holds so much that a start would take long. A log that serves partitions one by one has to do that.
 //!
-//! All numbers are little-endian. `grpc` is the same with another way from clients to the first node. `raft` also has a
-//! group of Raft for each partition between that and the disks.
+//! All numbers are little-endian.
 
 pub mod client;
-pub mod grpc;
 mod inbox;
 pub mod node;
-pub mod raft;
 mod rounds;
 mod shared;
 pub mod store;

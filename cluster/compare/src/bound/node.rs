@@ -39,10 +39,10 @@ pub fn follow(listener: &TcpListener, mut disk: Store) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs the first node for clients over plain TCP. Returns when it fails.
+/// Runs the first node. Returns when it fails.
 ///
 /// # Errors
-/// Those of `run_rounds`.
+/// The disk's or a follower's socket's; the one of connecting if a follower is not there.
 pub fn lead(listener: TcpListener, followers: [SocketAddr; 2], disk: Store) -> io::Result<()> {
     let shared = Arc::new(Shared::default());
     let for_clients = shared.clone();
@@ -50,12 +50,8 @@ pub fn lead(listener: TcpListener, followers: [SocketAddr; 2], disk: Store) -> i
     run_rounds(&shared, followers, disk)
 }
 
-/// Makes rounds of what clients ask for, however it came, and has them acknowledged at two of three syncs. Returns when
-/// it fails.
-///
-/// # Errors
-/// The disk's or a follower's socket's; the one of connecting if a follower is not there.
-pub fn run_rounds(shared: &Arc<Shared>, followers: [SocketAddr; 2], mut disk: Store) -> io::Result<()> {
+/// Makes rounds of what clients ask for, and has them acknowledged at two of three syncs.
+fn run_rounds(shared: &Arc<Shared>, followers: [SocketAddr; 2], mut disk: Store) -> io::Result<()> {
     let mut links = Vec::new();
     for (number, address) in followers.into_iter().enumerate() {
         let link = connect(address)?;
@@ -99,11 +95,7 @@ fn take_clients(shared: &Arc<Shared>, listener: &TcpListener) {
 
 fn take_requests(shared: &Shared, client: TcpStream) -> io::Result<()> {
     client.set_nodelay(true)?;
-    let mut answers = client.try_clone()?;
-    let number = shared.join(move |count| {
-        // A client that is gone has nobody to tell; its reader, below, takes it off the list.
-        let _ = answers.write_all(&count.to_le_bytes());
-    });
+    let number = shared.join(client.try_clone()?);
     let ended = pass_requests_on(shared, number, &client);
     shared.leave(number);
     ended
@@ -114,7 +106,7 @@ fn pass_requests_on(shared: &Shared, number: usize, client: &TcpStream) -> io::R
     while inbox.fill(client)? {
         let (whole, count) = whole_requests(inbox.bytes());
         if count > 0 {
-            shared.add_requests(number, count, |pending| pending.extend_from_slice(&inbox.bytes()[..whole]));
+            shared.add_requests(number, count, &inbox.bytes()[..whole]);
             inbox.used(whole);
         }
     }
@@ -145,7 +137,7 @@ pub(super) fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
 }
 
-pub(super) fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     loop {
         match TcpStream::connect(address) {

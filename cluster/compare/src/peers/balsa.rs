@@ -191,7 +191,7 @@ impl Peer for Balsa {
         }
         let beside = env::current_exe().ok().map(|path| path.with_file_name("balsa")).filter(|path| path.is_file());
         let how = "build it with `cargo build --profile dist` at the top of the sources and name it with --balsa";
-        self.program = find_program(self.given.as_deref().or(beside.as_deref()), &["balsa"], how)?;
+        self.program = find_program(self.given.as_deref().or(beside.as_deref()), "balsa", how)?;
         Ok(version_of(std::process::Command::new(&self.program).arg("--version")))
     }
 

@@ -60,7 +60,7 @@ impl Peer for Etcd {
 
     fn find(&mut self) -> Result<String, Failure> {
         self.program =
-            find_program(self.given.as_deref(), &["etcd"], "apt-get install etcd-server, or name it with --etcd")?;
+            find_program(self.given.as_deref(), "etcd", "apt-get install etcd-server, or name it with --etcd")?;
         Ok(version_of(Command::new(&self.program).arg("--version")))
     }
 

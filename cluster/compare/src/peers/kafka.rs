@@ -52,7 +52,7 @@ impl Programs {
     /// `Absent`.
     pub fn find(&mut self) -> Result<String, Failure> {
         let jars = self.given.as_ref().ok_or_else(|| Failure::Absent(INSTALL.to_string()))?;
-        self.java = find_program(None, &["java"], "apt-get install default-jre-headless")?;
+        self.java = find_program(None, "java", "apt-get install default-jre-headless")?;
         let files = std::fs::read_dir(jars).map_err(Failure::io(format!("look into {}", jars.display())))?;
         let names = files.flatten().map(|file| file.file_name().to_string_lossy().into_owned());
         let mut versions =

@@ -4,12 +4,9 @@ mod balsa;
 mod bound;
 mod etcd;
 mod kafka;
-mod nats;
-mod rabbitmq;
-mod zookeeper;
 
 pub use balsa::Balsa;
-pub use bound::{Bound, Over};
+pub use bound::Bound;
 
 use crate::command_line::Options;
 use crate::failure::Failure;
@@ -60,7 +57,7 @@ pub trait Peer: Send {
     /// Starts the cluster on a directory that is empty, and returns when it takes appends.
     ///
     /// # Errors
-    /// `Absent` if its version can't do what is asked; else what its servers or their clients say.
+    /// What its servers or their clients say.
     async fn start(&mut self, ground: &Ground) -> Result<(), Failure>;
 
     /// Puts a load to it and measures.
@@ -95,36 +92,15 @@ pub fn all(options: &Options) -> Vec<Box<dyn Peer>> {
     vec![
         Box::new(Balsa::with_one_partition(options)),
         Box::new(Balsa::other(options)),
-        Box::new(Bound::new(options, Over::Tcp)),
-        Box::new(Bound::new(options, Over::Grpc)),
-        Box::new(Bound::new(options, Over::Raft)),
+        Box::new(Bound::new(options)),
         Box::new(etcd::Etcd::new(options)),
-        Box::new(rabbitmq::RabbitMq::new(options, rabbitmq::Kind::QuorumQueue)),
-        Box::new(zookeeper::ZooKeeper::new(options)),
         Box::new(kafka::Kafka::new(options, kafka::Syncing::Always)),
         Box::new(kafka::Kafka::new(options, kafka::Syncing::Default)),
-        Box::new(nats::Nats::new(options, nats::Syncing::Always)),
-        Box::new(nats::Nats::new(options, nats::Syncing::Default)),
-        Box::new(rabbitmq::RabbitMq::new(options, rabbitmq::Kind::Stream)),
     ]
 }
 
 /// Keys of all peers.
-pub const KEYS: &[&str] = &[
-    "balsa-one",
-    "balsa-other",
-    "bound",
-    "bound-grpc",
-    "bound-raft",
-    "etcd",
-    "rabbitmq",
-    "zookeeper",
-    "kafka",
-    "kafka-default",
-    "nats",
-    "nats-default",
-    "rabbitmq-stream",
-];
+pub const KEYS: &[&str] = &["balsa-one", "balsa-other", "bound", "etcd", "kafka", "kafka-default"];
 
 /// Tries until it succeeds, watching that no server dies meanwhile.
 ///
@@ -154,15 +130,14 @@ where
     }
 }
 
-/// What a program says of its version when asked: the first word that begins with a digit, or with a `v` and a digit.
+/// What a program says of its version when asked: the first word that begins with a digit.
 pub(crate) fn version_of(asking: &mut Command) -> String {
     let said = asking.stdin(Stdio::null()).output();
     first_version(&said.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default())
 }
 
 fn first_version(text: &str) -> String {
-    let words = text.split_whitespace().map(|word| word.trim_start_matches('v'));
-    let mut numbered = words.filter(|word| word.starts_with(|first: char| first.is_ascii_digit()));
+    let mut numbered = text.split_whitespace().filter(|word| word.starts_with(|first: char| first.is_ascii_digit()));
     numbered.next().unwrap_or("of unknown version").to_string()
 }
 
@@ -173,7 +148,6 @@ mod tests {
     #[test]
     fn versions_are_found_in_what_programs_say() {
         assert_eq!(first_version("etcd Version: 3.4.23\nGit SHA: x"), "3.4.23");
-        assert_eq!(first_version("nats-server: v2.9.10"), "2.9.10");
         assert_eq!(first_version("balsa 0.1.0"), "0.1.0");
         assert_eq!(first_version("nothing"), "of unknown version");
     }
