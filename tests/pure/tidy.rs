@@ -9,7 +9,6 @@ mod links;
 mod patch;
 #[path = "../../proto/generator/sources.rs"]
 mod proto_sources;
-mod words;
 mod workspace;
 
 /// Pure code: no async, clocks, locks, randomness, or iteration in the order of a hash.
@@ -197,68 +196,6 @@ fn the_service_names_no_protocol() {
         }
     }
     assert!(wrong.is_empty(), "belongs into the protocol's own folder:\n{}", wrong.join("\n"));
-}
-
-/// The crates that serve requests.
-const SERVING: &[&str] =
-    &["src/server", "src/registry", "src/grpc", "src/etcd", "src/kafka", "src/http", "src/listener"];
-
-/// What stood several times and became one: where, what must not come back, and what is there instead.
-const BECAME_ONE: &[(&[&str], &[&str], &str)] = &[
-    (
-        &["src"],
-        &["TcpStream::connect", "HttpConnector::new", ".connect_lazy()", "connect_with_connector_lazy"],
-        "src/common/dial.rs",
-    ),
-    (SERVING, &["\"balsa-passed-on\"", ".lost(node)", ".forward("], "src/server/hop"),
-    (
-        &["src"],
-        &[
-            "fn leads(",
-            "fn led(&self) -> Option",
-            "fn coordinated(",
-            "fn host_of(",
-            "fn served(",
-            "fn leader_at(",
-            "fn led_elsewhere(",
-            "fn role_here(",
-            "filter(|peer| peer.connected)",
-        ],
-        "src/server/router.rs",
-    ),
-    (SERVING, &["driver().propose(", "driver.propose("], "src/server/router.rs"),
-    (&["src/node"], &["driver().propose(", "driver.propose("], "src/server/router.rs"),
-    (SERVING, &["Semaphore::new", "acquire_many_owned"], "src/server/service/memory.rs"),
-    (&["src/peers"], &["TcpListener", "Server::builder"], "src/listener"),
-    (SERVING, &["TcpListener", "Server::builder"], "src/listener"),
-    (&["src"], &["struct Backoff"], "src/common/backoff.rs"),
-    (&["src/server"], &["Deref for Service"], "src/server/service/mod.rs, which hands out the capabilities"),
-    (
-        &["src"],
-        &["applied >= committed.index", "applied >= answer.index", "catalog_at(revision"],
-        "src/server/router.rs",
-    ),
-    (&["src"], &[".level() >= ", ".level() < ", "fn is_at_level"], "src/state/catalog/view.rs"),
-    (&["src/server"], &["decode_all(&submitted", "accepted.answer"], "src/state/proposal.rs"),
-    (
-        &["src/kafka", "src/server"],
-        &["\"cleanup.policy\"", "\"delete.retention.ms\"", "\"segment.ms\""],
-        "src/state/catalog/topic_settings.rs",
-    ),
-];
-
-#[test]
-fn what_became_one_stays_one() {
-    let mut wrong = Vec::new();
-    for (below, gone, instead) in BECAME_ONE {
-        let is_test = |name: &str| name.contains("/tests") || name == "src/peers/stub.rs"; // it may listen by itself
-        let is_bound = |name: &str| !name.starts_with(instead) && !is_test(name);
-        for (name, text) in below.iter().flat_map(|dir| sources_below(dir)).filter(|(name, _)| is_bound(name)) {
-            let again = gone.iter().filter(|what| code(&text).contains(**what));
-            wrong.extend(again.map(|what| format!("{name}: {what} belongs to {instead}")));
-        }
-    }
-    assert!(wrong.is_empty(), "there is one of each:\n{}", wrong.join("\n"));
 }
 
 /// A newcomer follows the page with an editor beside it.

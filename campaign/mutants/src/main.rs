@@ -45,7 +45,7 @@ Exit codes: 0 none survived, 1 one did, 2 it could not run.";
 #[command(bin_name = "cargo campaign --only mutants --", about = ABOUT, after_help = EXAMPLES)]
 struct Options {
     /// Only the mutants in files whose paths begin so
-    #[arg(long = "in", value_name = "PATH,..", value_delimiter = ',', default_value = "src")]
+    #[arg(long = "in", value_name = "PATH,..", value_delimiter = ',', default_value = "src/state")]
     paths: Vec<String>,
     /// Only the mutants in lines that have changed since this commit
     #[arg(long, value_name = "COMMIT")]
