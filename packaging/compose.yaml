@@ -10,7 +10,7 @@
 name: balsa
 
 x-node: &node
-  image: ${BALSA_IMAGE:-localhost/balsa:0.5.0}
+  image: ${BALSA_IMAGE:-localhost/balsa:0.6.0}
   pull_policy: never
   command: [start, --config, /etc/balsa.toml]
   restart: unless-stopped

@@ -1,4 +1,4 @@
-//! What releases 0.2.0 to 0.4.0 added to `balsa::client`, without `views`. It is only compiled.
+//! What releases 0.2.0 to 0.5.0 added to `balsa::client`, without `views`. It is only compiled.
 
 use balsa::client::*;
 use balsa::ids::{GroupId, LogIndex, NodeId, Offset, TimestampMs};
@@ -24,6 +24,7 @@ const _: fn(&[u8]) -> std::result::Result<Tls, TlsError> = Tls::trusting;
 const _: fn(&[u8], &[u8], &[u8]) -> std::result::Result<Tls, TlsError> = Tls::with_certificate;
 const _: fn(Tls, &str, &str) -> std::result::Result<Tls, TlsError> = Tls::with_password;
 const _: fn(Tls, &str) -> std::result::Result<Tls, TlsError> = Tls::with_token;
+const _: fn(Tls, fn(bool) -> std::result::Result<std::sync::Arc<str>, String>) -> Tls = Tls::with_token_source;
 const _: fn(Vec<String>, ClientOptions, &Tls) -> Result<Client> = Client::connect_by_tls;
 const _: fn(&Client, &str) -> Result<Client> = Client::with_client_id;
 const _: fn(&ClientError) -> bool = ClientError::is_unauthenticated;

@@ -5,9 +5,9 @@ use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 use std::collections::BTreeMap;
 
-/// `balsa.v1` at release 0.4.0, from `protoc -I proto --descriptor_set_out FILE balsa/v1/balsa.proto`. It contains all
-/// that 0.2.0 and 0.3.0 had.
-const RELEASE_0_4_0: &[u8] = include_bytes!("../released_data/balsa-v1-0.4.0.binpb");
+/// `balsa.v1` at release 0.5.0, from `protoc -I proto --descriptor_set_out FILE balsa/v1/balsa.proto`. It contains all
+/// that earlier releases had.
+const RELEASE_0_5_0: &[u8] = include_bytes!("../released_data/balsa-v1-0.5.0.binpb");
 
 /// Each message, field, value and call of `balsa.v1` by its name, with all that makes its bytes.
 fn described(descriptors: &[u8]) -> BTreeMap<String, String> {
@@ -50,7 +50,7 @@ fn describe(
 #[test]
 fn the_protocol_only_grows() {
     let today = described(balsa::common::wire::DESCRIPTORS);
-    for (release, descriptors) in [("0.1.0", balsa::client::wire::DESCRIPTORS), ("0.4.0", RELEASE_0_4_0)] {
+    for (release, descriptors) in [("0.1.0", balsa::client::wire::DESCRIPTORS), ("0.5.0", RELEASE_0_5_0)] {
         let released = described(descriptors);
         assert!(released.len() > 200, "all is found");
         for (name, what) in &released {

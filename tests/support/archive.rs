@@ -11,6 +11,7 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 /// Unpacks all files into `dir`. Where a journal is not written yet it is zeros, which take no room on disk here.
 pub fn unpack(archive: &[u8], dir: &Path) -> io::Result<()> {
     let mut tar = ruzstd::decoding::StreamingDecoder::new(archive).map_err(io::Error::other)?;
+    let mut long_name = String::new();
     loop {
         let mut header = [0; BLOCK];
         tar.read_exact(&mut header)?;
@@ -20,12 +21,16 @@ pub fn unpack(archive: &[u8], dir: &Path) -> io::Result<()> {
             return Ok(());
         }
         let size = u64::from_str_radix(&size, 8).map_err(io::Error::other)?;
+        let mut content = tar.by_ref().take(size);
+        let name = if long_name.is_empty() { name } else { std::mem::take(&mut long_name) };
         if is_file {
-            let path = dir.join(name);
+            let path = dir.join(name.trim_end_matches('\0'));
             fs::create_dir_all(path.parent().expect("it lies in a folder"))?;
-            write(&mut tar.by_ref().take(size), &mut File::create(path)?, size)?;
+            write(&mut content, &mut File::create(path)?, size)?;
+        } else if header[156] == b'L' {
+            content.read_to_string(&mut long_name)?; // GNU tar stores the next entry's name so
         }
-        let padding = size.next_multiple_of(BLOCK as u64) - if is_file { size } else { 0 };
+        let padding = content.limit() + size.next_multiple_of(BLOCK as u64) - size;
         io::copy(&mut tar.by_ref().take(padding), &mut io::sink())?;
     }
 }

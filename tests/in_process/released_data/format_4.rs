@@ -40,7 +40,7 @@ fn newest_of_each_key(records: Vec<Value>) -> Vec<Value> {
 
 impl Reopened {
     /// What a command prints with `-o json`. Blanks part the words of `line`.
-    fn json_lines(&self, line: &str) -> Vec<Value> {
+    pub fn json_lines(&self, line: &str) -> Vec<Value> {
         let arguments = Vec::from_iter(line.split(' ').chain(["-o", "json"]));
         self.balsa(&arguments).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
@@ -76,6 +76,11 @@ impl Reopened {
             "quotas" => only(&self.json_lines("quota list"), &["client_id", "produce_bytes_per_second"]),
             "keys" => self.keys(0).await.iter().map(as_etcdctl_prints).collect(),
             "leases" => self.leases().await.into_iter().map(|id| json!({ "id": id })).collect(),
+            "history" | "standby" | "promoted" | "hooks" => self.records(what, 0).await,
+            "issuers" => {
+                let listed = self.json_lines("issuer list");
+                only(listed[0]["issuers"].as_array().expect("a list"), &["name", "url", "audiences", "roles"])
+            }
             _ => panic!("unknown fact: {what}"),
         }
     }
@@ -91,9 +96,10 @@ impl Reopened {
 }
 
 /// Checks all facts, commits a transaction after the stored ones, restarts the nodes, and checks all facts again.
-async fn opens_whole(dir: &Path, facts: &str) {
+/// Returns the restarted nodes.
+pub(super) async fn opens_whole(dir: &Path, facts: &str, written_ms: i64) -> Reopened {
     let facts = Vec::from_iter(facts.lines().map(|line| serde_json::from_str::<Fact>(line).expect("a fact")));
-    let opened = Reopened::new(dir, WRITTEN_MS);
+    let opened = Reopened::new(dir, written_ms);
     for fact in &facts {
         assert_eq!(opened.check_rows(fact).await.len(), 0, "{}", fact.what);
     }
@@ -105,16 +111,18 @@ async fn opens_whole(dir: &Path, facts: &str) {
     wait_until("the transaction's marker", is_visible).await;
     opened.stop().await;
 
-    let again = Reopened::new(dir, WRITTEN_MS);
+    let again = Reopened::new(dir, written_ms);
     for fact in &facts {
         assert_eq!(again.check_rows(fact).await.len(), usize::from(fact.what == "transfers/0"), "{}", fact.what);
     }
-    again.stop().await;
+    again
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn what_release_0_4_0_stored_opens_whole() {
     let scratch = unpacked(ARCHIVE);
-    opens_whole(&scratch.0.join("clean"), include_str!("../../released_data/format-4.clean.jsonl")).await;
-    opens_whole(&scratch.0.join("data"), include_str!("../../released_data/format-4.jsonl")).await;
+    let clean = include_str!("../../released_data/format-4.clean.jsonl");
+    for (state, facts) in [("clean", clean), ("data", include_str!("../../released_data/format-4.jsonl"))] {
+        opens_whole(&scratch.0.join(state), facts, WRITTEN_MS).await.stop().await;
+    }
 }

@@ -3,10 +3,12 @@
 //! Each archive in `tests/released_data` was written by its release's program, and is never made again. It holds two states
 //! of one cluster of three nodes: `clean`, after an ordered stop, and `data`, later, all three ended by `kill -9`. The
 //! `.jsonl` beside it has what that program read in `data`: for each partition the number of records, the first offset, and
-//! the SHA-256 of what `balsa read -o json` printed. Format 4 describes more, in [`format_4`].
+//! the SHA-256 of what `balsa read -o json` printed. See [`format_4`] and [`format_5`] for what later ones add.
 //! All data was made up by a script.
 
+mod bucket;
 mod format_4;
+mod format_5;
 mod later_releases;
 mod nodes;
 
@@ -58,9 +60,10 @@ fn stored(text: &str) -> Vec<Stored> {
 fn unpacked(archive: &[u8]) -> Scratch {
     let scratch = Scratch::new("released-data");
     archive::unpack(archive, &scratch.0).expect("the archive");
-    for (state, id) in [("clean", 1), ("clean", 2), ("clean", 3), ("data", 1), ("data", 2), ("data", 3)] {
-        let dir = scratch.0.join(state);
-        fs::rename(dir.join(format!("node{id}/data")), dir.join(id.to_string())).expect("it is there");
+    for dir in ["clean", "data"].map(|state| scratch.0.join(state)).iter().filter(|dir| dir.exists()) {
+        for id in 1..=3 {
+            fs::rename(dir.join(format!("node{id}/data")), dir.join(id.to_string())).expect("it is there");
+        }
     }
     scratch
 }

@@ -52,3 +52,13 @@ async fn the_backups_of_release_0_4_0_are_restored() {
     assert_eq!(keys.count, 80);
     new.nobody_panicked();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored recovery::released"]
+async fn the_backups_of_release_0_5_0_are_restored() {
+    let new = restored(include_bytes!("../../released_data/format-5.tar.zst")).await;
+    assert_eq!(done(&new, "read history").lines().count(), 12_700, "archived records need no bucket");
+    assert_eq!(done(&new, "read small --last 1"), "between two backups\n");
+    assert_eq!(done(&new, "schema list"), "items\norders-value\nthings\n");
+    new.nobody_panicked();
+}

@@ -1,146 +1,82 @@
 //! The upgrade from the latest release and back, with that release's features in use at every step.
 
-use super::{cluster_of, upgrade_and_go_back, use_keys_and_groups, Release};
-use crate::support::{expect, printed, wait_for, Cluster, BALSA};
-use balsa::batch::RecordRef;
-use balsa::client::{LogTransaction, Outgoing};
-use serde_json::{json, Value};
-use std::fs::{self, File};
-use std::process::Command;
-use std::time::Duration;
+use super::step::{Step, Transfers};
+use super::{upgrade_and_go_back, wrapped_cluster_of, Release};
+use crate::s3::server::Server;
+use crate::support::{http, run, wait_for, Cluster};
+use serde_json::Value;
 
-const LATEST: Release = Release { commit: "0841fa9a", level: 4 };
-
-/// Longer than any restart, so that only the test ends a transaction.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// One round of work between two restarts. It checks what earlier steps stored, and adds to it.
-struct Step<'a> {
-    cluster: &'a Cluster,
-    /// The command line: today's or the release's.
-    program: &'a str,
-    number: usize,
-}
-
-/// What the steps have written to the topic `transfers`.
-#[derive(Default)]
-struct Transfers {
-    /// The values that readers must see in each partition.
-    committed: String,
-    open: Option<LogTransaction>,
-}
+const LATEST: Release = Release { commit: "57513947", level: 5 };
 
 impl Step<'_> {
-    /// What a command prints that must succeed. Blanks part the words of `line`.
-    fn run(&self, line: &str) -> String {
-        self.run_fed(line, "")
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} -o json"))).expect("one object")
     }
 
-    fn run_fed(&self, line: &str, input: &str) -> String {
-        let file = self.cluster.scratch.0.join("input");
-        fs::write(&file, input).expect("written");
-        let input = File::open(file).expect("it was written");
-        let servers = self.cluster.servers().join(",");
-        let output =
-            Command::new(self.program).args(line.split(' ')).env("BALSA_SERVERS", servers).stdin(input).output();
-        let output = output.expect("the command runs");
-        expect(&output, 0, &[]);
-        printed(&output)
+    fn expect_one_record_per_step(&self, topic: &str) {
+        let numbers = String::from_iter((0..=self.number).map(|number| format!("{number}\n")));
+        assert_eq!(self.run(&format!("read {topic}")), numbers, "{topic}");
     }
 
-    fn wait_to_print(&self, line: &str, wanted: &str) {
-        let what = format!("`{line}` to print {wanted:?} in step {}", self.number);
-        wait_for(&what, || (self.run(line) == wanted).then_some(()));
+    /// Reads all records once they are only in the bucket.
+    fn use_archive(&self) {
+        wait_for("an eviction", || {
+            let described = self.json("topic describe history");
+            (described["archive"]["partitions"][0]["local_start"] == self.number + 1).then_some(())
+        });
+        self.expect_one_record_per_step("history");
     }
 
-    fn create_topics(&self) {
-        for topic in ["transfers --partitions 2", "users --compact", "jobs", "orders"] {
-            self.run(&format!("topic create {topic}"));
-        }
+    fn use_mirror(&self, source: &Cluster) {
+        run(source, &format!("append standby {}", self.number), "");
+        self.run(&format!("mirror run --once --from {} --topics standby", source.nodes[0].client));
+        self.expect_one_record_per_step("standby");
     }
 
-    /// Commits or aborts the transaction that was open during the restart, and opens the next.
-    async fn use_transactions(&self, transfers: &mut Transfers) {
-        match transfers.open.take() {
-            Some(open) if self.number.is_multiple_of(3) => open.abort().await.expect("it aborts"),
-            Some(open) => {
-                open.commit().await.expect("it commits");
-                transfers.committed += &format!("open in {}\n", self.number - 1);
+    /// Repeats the request of the previous step, and sends a new one, through each node.
+    fn use_idempotency_keys(&self) {
+        for body in [self.number.saturating_sub(1), self.number].map(|number| number.to_string()) {
+            let headers = format!("idempotency-key: {body}\r\nconnection: close\r\ncontent-length: {}\r\n", body.len());
+            for node in &self.cluster.nodes {
+                let post = || http::whole_answer(node.client, "POST", "/topics/hooks/records", &headers, &body);
+                wait_for("the append", || post().filter(|(status, ..)| *status == 200));
             }
-            None => {}
         }
-        transfers.committed += &format!("{}\n", self.number);
-        for partition in 0..2 {
-            self.run_fed(&format!("append transfers --atomic -p {partition}"), &self.number.to_string());
-            self.wait_to_print(&format!("read transfers -p {partition}"), &transfers.committed);
-        }
-
-        let mut open = self.cluster.client().transaction_with_timeout(TRANSACTION_TIMEOUT).await.expect("it begins");
-        let value = format!("open in {}", self.number);
-        for partition in [Some(0), Some(1)] {
-            let record = RecordRef { value: Some(value.as_bytes()), ..RecordRef::default() };
-            open.append("transfers", Outgoing { partition, record }).await.expect("the record is buffered");
-        }
-        open.flush().await.expect("the records are appended");
-        assert_eq!(self.run("read transfers -p 0"), transfers.committed, "an open transaction is invisible");
-        transfers.open = Some(open);
+        self.expect_one_record_per_step("hooks");
     }
 
-    /// Overwrites one of three keys, so that the newest three values remain.
-    fn use_compaction(&self) {
-        self.run(&format!("append users --key user-{} {}", self.number % 3, self.number));
-        self.run("topic compact users");
-        let newest: String = (self.number.saturating_sub(2)..=self.number).map(|value| format!("{value}\n")).collect();
-        self.wait_to_print("read users", &newest);
-    }
-
-    fn use_queue(&self) {
-        self.run(&format!("append jobs job-{}", self.number));
-        let done = self.run("work jobs --as workers --until-empty --lock-time 60s -- cat");
-        assert_eq!(done, format!("job-{}", self.number), "accepted jobs are not delivered again");
-    }
-
-    /// Registers a version with one more field, appends a record with it, and decodes the records of all versions.
-    fn use_schemas(&self) {
-        let names = |version| (0..=version).map(|field| format!("field{field}"));
-        let fields =
-            Value::from_iter(names(self.number).map(|name| json!({"name": name, "type": "int", "default": 0})));
-        let file = self.cluster.scratch.0.join("order.avsc");
-        fs::write(&file, json!({"type": "record", "name": "Order", "fields": fields}).to_string()).expect("written");
-        self.run(&format!("schema register orders-value {}", file.display()));
-
-        let order = |version| Value::from_iter(names(version).map(|name| (name, version)));
-        self.run(&format!("append orders --schema orders-value {}", order(self.number)));
-        let decoded = self.run("read orders --decode");
-        let decoded: Vec<Value> = decoded.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-        assert_eq!(decoded, Vec::from_iter((0..=self.number).map(order)));
-    }
-
-    fn use_quotas(&self) {
+    fn use_default_retention(&self) {
         if self.number > 0 {
-            let quota: Value = serde_json::from_str(&self.run("quota list -o json")).expect("one quota");
-            assert_eq!(quota["produce_bytes_per_second"], self.number << 20, "the previous step's quota applies");
+            self.run("topic create plain");
+            let retention_ms = &self.json("topic describe plain")["config"]["retention.ms"];
+            assert_eq!(*retention_ms, (self.number * 3_600_000).to_string(), "the previous step's default applies");
+            self.run("topic delete plain");
         }
-        self.run(&format!("quota set --client-id importer --produce {}MiB", self.number + 1));
+        self.run(&format!("topic defaults --retention {}h", self.number + 1));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the repository's history to build 0.4.0; run: cargo test --test outside -- --ignored upgrade::"]
+#[ignore = "needs rclone, and the history to build 0.5.0; run: cargo test --test outside -- --ignored upgrade::"]
 async fn a_cluster_of_the_latest_release_is_upgraded_node_by_node_and_taken_back_while_it_serves() {
-    let (mut cluster, released) = cluster_of(LATEST).await;
+    let store = Server::new(&[]);
+    let (mut cluster, released) = wrapped_cluster_of(LATEST, &store.environment()).await;
+    let source = Cluster::start("upgrade-source", 1).await;
+    run(&source, "topic create standby", "");
     let mut transfers = Transfers::default();
     upgrade_and_go_back(&mut cluster, &released, LATEST.level, async |cluster, number| {
-        let step = Step { cluster, program: [released.as_str(), BALSA][number % 2], number };
+        let step = Step::new(cluster, &released, number);
         if number == 0 {
-            step.create_topics();
+            step.run("archive enable s3://bucket/balsa");
+            step.run("topic create history --local-retention 1ms -c segment.ms=500");
+            step.run("topic create hooks");
         }
-        use_keys_and_groups(cluster, number);
-        step.use_transactions(&mut transfers).await;
-        step.use_compaction();
-        step.use_queue();
-        step.use_schemas();
-        step.use_quotas();
+        step.run(&format!("append history {number}"));
+        step.use_level_4(&mut transfers).await;
+        step.use_mirror(&source);
+        step.use_idempotency_keys();
+        step.use_default_retention();
+        step.use_archive();
     })
     .await;
 }

@@ -1,9 +1,10 @@
 //! Clusters of released programs are upgraded node by node while they serve, and taken back.
 //!
-//! `.ci/run` builds only the latest release, so a test that needs an earlier one belongs in `older_releases`.
+//! The merge gate builds only the latest release, so a test that needs an earlier one belongs in `older_releases`.
 
 mod latest_release;
 mod older_releases;
+mod step;
 
 use crate::support::numbers::Numbers;
 use crate::support::{expect, json_lines, printed, run, tools, wait_for, Cluster, BALSA};
@@ -21,10 +22,16 @@ struct Release {
 
 /// A cluster of three nodes with a topic, and its program.
 async fn cluster_of(release: Release) -> (Cluster, String) {
+    wrapped_cluster_of(release, &[]).await
+}
+
+/// The same with these words before each node's command.
+async fn wrapped_cluster_of(release: Release, wrapper: &[String]) -> (Cluster, String) {
     let released = tools::release(release.commit);
     let mut cluster = Cluster::laid_out("upgrade", 3);
     for node in &mut cluster.nodes {
         node.program = released.clone();
+        node.wrapped_in = wrapper.to_vec();
         node.start();
     }
     cluster.wait_until_up().await;

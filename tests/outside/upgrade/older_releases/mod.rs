@@ -1,4 +1,4 @@
-//! Upgrades from the releases before the latest. `.ci/run all` runs them.
+//! Upgrades from the releases before the latest. `.ci/run upgrades` runs them.
 
 mod compaction;
 mod full_keys;
@@ -6,6 +6,7 @@ mod level_4;
 mod problems;
 mod transactions;
 
+use super::step::{Step, Transfers};
 use super::{cluster_of, upgrade_and_go_back, use_keys_and_groups, wait_for_level, Release, PARTITIONS, TOPIC};
 use crate::support::numbers::Numbers;
 use crate::support::secure::Secure;
@@ -15,6 +16,7 @@ use std::fs;
 const FIRST: Release = Release { commit: "503b44f", level: 1 };
 const SECOND: Release = Release { commit: "16ecb37", level: 2 };
 const THIRD: Release = Release { commit: "429058c8", level: 3 };
+const FOURTH: Release = Release { commit: "0841fa9a", level: 4 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the repository's history to build 0.1.0; run: cargo test --test outside -- --ignored upgrade::"]
@@ -112,4 +114,15 @@ async fn a_cluster_of_the_third_release_is_upgraded_node_by_node_and_taken_back_
     let (mut cluster, released) = cluster_of(THIRD).await;
     upgrade_and_go_back(&mut cluster, &released, THIRD.level, async |cluster, step| use_keys_and_groups(cluster, step))
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the repository's history to build 0.4.0; run: cargo test --test outside -- --ignored upgrade::"]
+async fn a_cluster_of_the_fourth_release_is_upgraded_node_by_node_and_taken_back_while_it_serves() {
+    let (mut cluster, released) = cluster_of(FOURTH).await;
+    let mut transfers = Transfers::default();
+    upgrade_and_go_back(&mut cluster, &released, FOURTH.level, async |cluster, number| {
+        Step::new(cluster, &released, number).use_level_4(&mut transfers).await;
+    })
+    .await;
 }
