@@ -363,7 +363,7 @@ async fn append(client: &Client, value: &str) -> Result<Receipt, ClientError> {
 
 #[tokio::test]
 async fn whatever_breaks_a_producer_in_a_session_appends_each_record_once_and_in_order() {
-    for seed in 0..6 {
+    let runs = (0..6).map(async |seed| {
         let (fake, client) = fake_and_client().await;
         let jitter = Jitter::new(seed);
         let no_leader = detail(wire::Reason::NoLeader, wire::Outcome::DidNotHappen);
@@ -391,7 +391,8 @@ async fn whatever_breaks_a_producer_in_a_session_appends_each_record_once_and_in
             next += u64::from(receipt.count);
         }
         assert_eq!(next, 500);
-    }
+    });
+    futures::future::join_all(runs).await;
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::LazyLock;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::service::Routes;
@@ -132,10 +132,24 @@ const PATHS: &[(&str, &str, Calls)] = &[
     ),
 ];
 
+/// The methods by path.
+static CALLS: LazyLock<BTreeMap<String, MethodDescriptor>> = LazyLock::new(|| {
+    let pool = DescriptorPool::decode(DESCRIPTORS).expect("the descriptors come out of builds");
+    let mut calls = BTreeMap::new();
+    for (service, folder, names) in PATHS {
+        let service = pool.get_service_by_name(service).expect("it is described");
+        for (path, name) in *names {
+            let method = service.methods().find(|method| method.name() == *name).expect("it is described");
+            let path = [folder, *path].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
+            calls.insert(format!("/v3/{path}"), method);
+        }
+    }
+    calls
+});
+
 /// See the module's text. Cheap to clone.
 #[derive(Clone)]
 pub struct Gateway {
-    calls: Arc<BTreeMap<String, MethodDescriptor>>,
     services: Routes,
 }
 
@@ -143,17 +157,7 @@ impl Gateway {
     /// Hands calls to these services.
     #[must_use]
     pub fn new(services: Routes) -> Gateway {
-        let pool = DescriptorPool::decode(DESCRIPTORS).expect("the descriptors come out of builds");
-        let mut calls = BTreeMap::new();
-        for (service, folder, names) in PATHS {
-            let service = pool.get_service_by_name(service).expect("it is described");
-            for (path, name) in *names {
-                let method = service.methods().find(|method| method.name() == *name).expect("it is described");
-                let path = [folder, *path].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
-                calls.insert(format!("/v3/{path}"), method);
-            }
-        }
-        Gateway { calls: Arc::new(calls), services }
+        Gateway { services }
     }
 
     /// The paths of the API.
@@ -171,7 +175,7 @@ impl Gateway {
 async fn answer(State(gateway): State<Gateway>, request: Request) -> Response {
     // Clients of before etcd 3.4 know another beginning.
     let path = request.uri().path().replacen("/v3beta/", "/v3/", 1);
-    let Some(method) = gateway.calls.get(&path).cloned() else {
+    let Some(method) = CALLS.get(&path).cloned() else {
         return failed(&Status::not_found("Not Found"));
     };
     if request.method() != Method::POST {

@@ -1,6 +1,7 @@
 //! Whom the two ports of a stub node serve, by protocol and by TLS.
 
 mod hops;
+mod lifetimes;
 mod surveys;
 
 use super::*;

@@ -378,10 +378,14 @@ async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_on
             });
         }
     });
-    for command in ["node list", "user list", "role list", "rights", "leaders", "recover show"] {
-        let output = output_with(command, "no majority");
-        assert!(output.status.success(), "{command} answers, and warns: {}", said(&output));
-    }
+    std::thread::scope(|scope| {
+        for command in ["node list", "user list", "role list", "rights", "leaders", "recover show"] {
+            scope.spawn(move || {
+                let output = output_with(command, "no majority");
+                assert!(output.status.success(), "{command} answers, and warns: {}", said(&output));
+            });
+        }
+    });
     for command in ["kv watch k", "leaders --follow"] {
         let words = Vec::from_iter(["--timeout", "1s"].into_iter().chain(command.split(' ')));
         let watch = Running::start(&cluster.scratch, words[2], &cluster.servers()[0], &words);

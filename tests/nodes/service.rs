@@ -10,6 +10,7 @@ use bytes::Bytes;
 use prost::{encoding, Message};
 use prost_types::{field_descriptor_proto::Type, DescriptorProto, FileDescriptorSet};
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use tonic::transport::Channel;
 use tonic::Code;
 use tonic_health::pb::{health_client::HealthClient, HealthCheckRequest};
@@ -512,13 +513,15 @@ async fn reflection_lists_what_is_served_and_nothing_else_in_both_its_versions()
     assert_eq!(reflected!(v1alpha, channel), served);
 }
 
+static PROTOCOL: LazyLock<prost_types::FileDescriptorProto> =
+    LazyLock::new(|| FileDescriptorSet::decode(wire::DESCRIPTORS).expect("our descriptors").file.remove(0));
+
 /// All texts that the request of a method holds, one long and the others short. The long one is at `long`, counted
 /// from 0; `None` if there are not that many.
 fn filled(message: &str, long: &mut usize, text: &str) -> Vec<u8> {
-    let file = FileDescriptorSet::decode(wire::DESCRIPTORS).expect("our descriptors").file.remove(0);
     let named = |among: &[DescriptorProto], name: &str| among.iter().find(|one| one.name() == name).cloned();
     let mut path = message.trim_start_matches(".balsa.v1.").split('.');
-    let outer = path.next().and_then(|name| named(&file.message_type, name));
+    let outer = path.next().and_then(|name| named(&PROTOCOL.message_type, name));
     let described = path.fold(outer, |outer, name| named(&outer?.nested_type, name));
     let mut bytes = Vec::new();
     for field in &described.expect("a message of ours").field {
@@ -546,7 +549,7 @@ fn filled(message: &str, long: &mut usize, text: &str) -> Vec<u8> {
 #[tokio::test]
 async fn every_text_of_every_request_is_held_against_its_bound_and_refused_within_what_headers_hold() {
     let (cluster, leader, _) = with_topic("service-names").await;
-    let services = FileDescriptorSet::decode(wire::DESCRIPTORS).expect("our descriptors").file.remove(0).service;
+    let services = &PROTOCOL.service;
     let methods = services.iter().flat_map(|service| service.method.iter().map(move |method| (service, method)));
     let mut checked = 0;
     for (service, method) in methods {

@@ -10,7 +10,7 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 /// Most nodes of a test are idle most of the time.
-const NODES_PER_CORE: u32 = 6;
+const NODES_PER_CORE: u32 = 8;
 /// What a test that keeps a core busy weighs, beside its nodes.
 const BUSY_CORE_NODES: u32 = 3;
 /// After this time a test runs anyway. The admitted tests may be waiting for a lock that it holds.

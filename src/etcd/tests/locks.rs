@@ -109,7 +109,7 @@ async fn a_waiter_is_sent_away_when_the_keys_leave_its_node() {
 }
 
 /// Both nodes wait the same seconds.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_without_a_leader_ends_waits_and_the_watches_that_demand_one_and_a_node_with_one_ends_none() {
     let mut nodes = Vec::new();
     for is_cut_off in [false, true] {

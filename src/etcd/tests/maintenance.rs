@@ -188,7 +188,7 @@ async fn a_replica_that_has_just_started_reports_no_revision_from_before_it_stop
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_starts_without_a_majority_reports_what_it_has_stored_and_that_nobody_leads() {
     let (stub, etcd) = start().await;
     lose_leader(&stub);

@@ -396,7 +396,7 @@ async fn records_go_out_at_once_but_for_events_with_long_ids() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_overview_looks_once_a_second_and_its_rates_forget_what_is_older_than_a_few() {
     let stub = ServingNode::among(1).await;
     let (group, begun) = (stub.topic("t", 1, 1)[0], Instant::now());

@@ -197,7 +197,7 @@ async fn a_user_sees_its_topics_and_what_it_may_do() {
     assert_eq!(root.ask(all).await.topics[1].topic_authorized_operations, 3576);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_coordinator_is_named_for_each_group_that_the_user_may_describe() {
     let node = ServingNode::among(2).await;
     let offsets = node.coordinate();
@@ -258,7 +258,7 @@ async fn librdkafka_gets_unreachable_nodes_too_unless_it_asks_for_no_topics() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_an_isolated_node_disconnects_clients_and_only_those_that_keep_finding_no_leader() {
     let node = ServingNode::among(3).await;
     node.topic("led", 1, 1);

@@ -181,7 +181,7 @@ async fn plain_is_offered_within_tls_alone_and_acts_for_nobody_else() {
 }
 
 /// Kafka's clients give up for good on `SASL_AUTHENTICATION_FAILED`, and connect again if they hear nothing.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_too_busy_to_check_a_password_does_not_call_it_wrong() {
     let node = guarded().await;
     let _busy = node.service.access().hold_passwords().await;

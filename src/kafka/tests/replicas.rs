@@ -87,7 +87,7 @@ async fn elect(client: &mut Client, election_type: i8, partitions: Option<Vec<i3
     results.replica_election_results[0].partition_result.iter().map(|it| (it.partition_id, it.error_code)).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_election_succeeds_only_once_the_preferred_leader_leads_and_is_never_unclean() {
     let node = ServingNode::among(3).await;
     let (groups, mut client) = (node.topic("t", 4, 3), Client::of(&node));

@@ -152,7 +152,7 @@ async fn no_node_lists_transactions_while_the_coordinator_is_unreachable() {
     assert_eq!(client.ask(ListTransactionsRequest::default()).await, ListTransactionsResponse::default());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_are_refused_below_feature_level_4() {
     let node = ServingNode::at(1, Level(3)).await;
     let _ = (node.topic("t", 1, 1), node.coordinate());

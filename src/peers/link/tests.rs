@@ -198,7 +198,7 @@ async fn a_link_that_stops_sends_all_that_waits_and_ends_when_the_other_side_has
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_peer_that_takes_nothing_is_lost_after_a_second_and_its_stream_is_given_up_after_two() {
     let ((mut node, mut link), (connection, _far), began) = (link(), connection(), Instant::now());
     node.peers.beat();

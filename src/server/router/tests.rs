@@ -110,7 +110,7 @@ fn what_may_have_happened_is_never_tried_again() {
     assert!(!full.may_have_happened() && !full.is_retriable());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_command_is_proposed_below_its_level_not_even_by_a_leader() {
     let node = StubNode::among(1, Level(2)).await;
     let command = AccessCommand { secret: [0; 32], changes: Vec::new() }.change().command;

@@ -189,7 +189,7 @@ async fn the_port_says_what_it_speaks() {
         assert_eq!(ask(address, "POST", path, "").0, 405, "{path}");
     }
     assert_eq!(get(address, "/metrics/").0, 404);
-    let grpc = "content-type: application/grpc\r\n";
+    let grpc = "content-type: application/grpc\r\nconnection: close\r\n";
     assert_eq!(ask(address, "POST", "/balsa.v1.Cluster/Status", grpc), (505, "gRPC needs HTTP/2\n".to_owned()));
     let unknown = raw::call(address, "Nothing/Here", b"", None).await.status;
     assert_eq!(unknown.code(), Code::Unimplemented, "clients of gRPC hear it in their own way");

@@ -154,6 +154,7 @@ async fn the_command_line_needs_no_more_rights_than_the_table_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored rights::logins"]
 async fn a_connection_that_names_no_user_is_closed_in_time_however_busy_it_is() {
     let secure = Secure::start("rights-strangers", 1, "");
     let (user, began) = (Caller::administrator(&secure).await, Instant::now());

@@ -3,7 +3,6 @@
 use crate::support::secure::{Certificates, Secure};
 use crate::support::{expect, printed, wait_for, Cluster, Node, TIMEOUT};
 use balsa::common::ids::NodeId;
-use balsa::common::limits::HTTP1_CONNECTION_MS_MAX;
 use balsa::common::tls::Connector;
 use balsa::peers::{introduce, Introduction};
 use std::fs;
@@ -97,8 +96,6 @@ async fn no_certificate_but_a_nodes_opens_the_nodes_port_and_the_log_says_why() 
         ask_as_node(node, Some(&caller)).await.expect_err(logged);
         node.wait_to_log(logged);
     }
-    // Strangers can't use up a node's connections by staying.
-    assert!(ends_soon(plain_http2(node), Duration::from_millis(HTTP1_CONNECTION_MS_MAX) + TIMEOUT / 6));
 }
 
 #[test]

@@ -84,10 +84,15 @@ impl Story {
         }));
         let scripted = offered.clone();
         cluster.node.driver().script = Some(Box::new(move |request| {
-            let DriverRequest::Copy { group, wanted } = request else { return Some(request) };
-            scripted.lock().unwrap().answer(group, wanted);
+            match request {
+                DriverRequest::Copy { group, wanted } => scripted.lock().unwrap().answer(group, wanted),
+                DriverRequest::Figures { reply } => drop(reply.send(Vec::new())),
+                other => return Some(other),
+            }
             None
         }));
+        // Without this task, each backup's report waits for a timeout.
+        tokio::spawn(cluster.node.service.backups().persist_last_backup(Arc::new(SimDisk::new()), "/".into()));
         let disk = SimDisk::new();
         Story { cluster, offered, copier: copier(&disk), disk }
     }

@@ -14,7 +14,7 @@ fn wide(key_bytes: usize, headers: usize) -> Bytes {
     builder.build()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_that_an_older_node_cannot_read_is_accepted_below_level_4() {
     let (wide_ones, document) = ([wide(65_537, 0), wide(0, 1_001)], gzipped(&large(1, 3_000_000)));
     for (level, is_accepted) in [(Level(3), false), (Level(4), true)] {
@@ -78,7 +78,7 @@ async fn an_older_reader_gets_the_records_before_a_batch_that_it_cannot_read_and
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_large_append_waits_for_other_large_ones_and_a_small_one_does_not() {
     let stub = ServingNode::among(1).await;
     stub.topic("t", 1, 1);
