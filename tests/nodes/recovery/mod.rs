@@ -56,13 +56,19 @@ fn found(line: &str, new: &mut Cluster) -> Output {
 
 /// The same for what must succeed, and starts them. Returns what it said of partitions.
 pub async fn found_and_start(line: &str, new: &mut Cluster) -> Vec<serde_json::Value> {
+    let partitions = found_and_spawn(line, new);
+    new.wait_until_up().await;
+    partitions
+}
+
+/// The same without waiting for the nodes.
+fn found_and_spawn(line: &str, new: &mut Cluster) -> Vec<serde_json::Value> {
     let output = found(line, new);
     expect(&output, 0, &["was created"]);
     for node in &mut new.nodes {
         expect(&alone(&format!("verify --dir {}", node.dir.display())), 0, &["is intact"]);
         node.start();
     }
-    new.wait_until_up().await;
     json_lines(&output).into_iter().filter(|line| line["what"] == "partition").collect()
 }
 

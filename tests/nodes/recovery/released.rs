@@ -1,7 +1,7 @@
 //! Backups that a release wrote are verified and restored by today's program.
 
-use super::{alone, done, found_and_start, run};
-use crate::support::{archive, expect, json_lines, Cluster};
+use super::{alone, done, found_and_spawn, run};
+use crate::support::{archive, expect, json_lines, wait_for, Cluster};
 use balsa::client::KeyRange;
 use std::collections::HashSet;
 
@@ -12,7 +12,13 @@ async fn restored(archive: &[u8]) -> Cluster {
     let backups = new.scratch.0.join("backups").display().to_string();
     expect(&alone(&format!("backup verify {backups}")), 0, &[]);
     assert_eq!(json_lines(&alone(&format!("backup list {backups} -o json"))).len(), 2);
-    found_and_start(&format!("restore {backups}"), &mut new).await;
+    found_and_spawn(&format!("restore {backups}"), &mut new);
+    new.wait_until_serving().await;
+    wait_for("a healthy cluster, except that no identity provider or mirror runs", || {
+        let status = json_lines(&run(&new, "status -o json")).pop()?;
+        let mut kinds = status["problem_details"].as_array()?.iter().map(|problem| &problem["kind"]);
+        kinds.all(|kind| kind == "issuer_unavailable" || kind == "mirror_lagging").then_some(())
+    });
     new
 }
 
@@ -58,6 +64,9 @@ async fn the_backups_of_release_0_4_0_are_restored() {
 async fn the_backups_of_release_0_5_0_are_restored() {
     let new = restored(include_bytes!("../../released_data/format-5.tar.zst")).await;
     assert_eq!(done(&new, "read history").lines().count(), 12_700, "archived records need no bucket");
+    for (topic, records) in [("transfers", 120), ("standby", 400), ("promoted", 401), ("hooks", 1)] {
+        assert_eq!(done(&new, &format!("read {topic}")).lines().count(), records, "{topic}");
+    }
     assert_eq!(done(&new, "read small --last 1"), "between two backups\n");
     assert_eq!(done(&new, "schema list"), "items\norders-value\nthings\n");
     new.nobody_panicked();
