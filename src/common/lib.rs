@@ -8,6 +8,7 @@ pub mod backoff;
 pub mod clock;
 pub mod dial;
 pub mod directories;
+pub mod file_lock;
 pub mod ids;
 #[cfg(not(madsim))]
 pub mod isolation;

@@ -2,7 +2,8 @@
 //! copies.
 
 use balsa_common::directories;
-use std::fs::{self, File, TryLockError};
+use balsa_common::file_lock::FileLock;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,26 +17,26 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Folder {
     path: PathBuf,
     pub name: String,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl Folder {
     /// Takes the folder for this copy alone. A new folder gets the name `fresh`.
     pub fn take(path: &Path, fresh: String) -> io::Result<Folder> {
         directories::create_durable(path)?;
-        let lock = File::create(path.join("lock"))?;
-        for attempt in 1.. {
-            match lock.try_lock() {
-                Ok(()) => break,
-                Err(TryLockError::WouldBlock) if attempt < LOCK_ATTEMPTS => std::thread::sleep(LOCK_PAUSE),
-                Err(TryLockError::WouldBlock) => {
+        let mut retries = 1..LOCK_ATTEMPTS;
+        let lock = loop {
+            match FileLock::try_acquire(&path.join("lock")) {
+                Ok(lock) => break lock,
+                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
+                Err(_) if retries.next().is_some() => std::thread::sleep(LOCK_PAUSE),
+                Err(_) => {
                     return Err(io::Error::other(
                         "another copy of the state machine is using it; each copy needs its own directory",
                     ))
                 }
-                Err(TryLockError::Error(error)) => return Err(error),
             }
-        }
+        };
         let mut folder = Folder { path: path.to_owned(), name: fresh, _lock: lock };
         match folder.read(NAME)?.filter(|name| !name.is_empty()) {
             Some(name) => folder.name = String::from_utf8_lossy(&name).trim().to_owned(),

@@ -11,9 +11,11 @@
 
 use super::store::{Span, Store};
 use super::ViewError;
+use balsa_common::file_lock::FileLock;
 use balsa_common::ids::Offset;
 use std::collections::BTreeMap;
-use std::fs::{self, File, TryLockError};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const KEPT: &str = ".kept";
@@ -24,7 +26,7 @@ const WHAT_LEN: usize = 16;
 pub(super) struct Folders {
     dir: PathBuf,
     what: String,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl Folders {
@@ -37,12 +39,10 @@ impl Folders {
         let dir = dir.join(topic).join(name.chars().map(plain).collect::<String>());
         let failed = |error| ViewError::Files(dir.clone(), error);
         fs::create_dir_all(&dir).map_err(failed)?;
-        let lock = File::create(dir.join("lock")).map_err(failed)?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(ViewError::InUse(dir)),
-            Err(TryLockError::Error(error)) => return Err(failed(error)),
-        }
+        let lock = FileLock::try_acquire(&dir.join("lock")).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => ViewError::InUse(dir.clone()),
+            _ => failed(error),
+        })?;
         let what = blake3::hash(format!("{identity}\0{definition}").as_bytes()).to_hex()[..WHAT_LEN].to_string();
         Ok(Folders { dir, what, _lock: lock })
     }

@@ -17,9 +17,10 @@ use super::deletion::{self, Deletions};
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
 use super::{memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
 use balsa_common::directories;
+use balsa_common::file_lock::FileLock;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -157,23 +158,11 @@ impl Disk for RealDisk {
 
     fn lock(&self, path: &Path) -> BoxFuture<io::Result<Box<dyn LockGuard>>> {
         let path = path.to_owned();
-        self.bulk.run(move || {
-            let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-            match file.try_lock() {
-                Ok(()) => Ok(Box::new(RealLock { _file: file }) as Box<dyn LockGuard>),
-                Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
-                Err(TryLockError::Error(error)) => Err(error),
-            }
-        })
+        self.bulk.run(move || Ok(Box::new(FileLock::try_acquire(&path)?) as Box<dyn LockGuard>))
     }
 }
 
-/// Holds the lock by holding the file open.
-struct RealLock {
-    _file: File,
-}
-
-impl LockGuard for RealLock {}
+impl LockGuard for FileLock {}
 
 /// An open file and the threads that serve it.
 struct RealFile {
