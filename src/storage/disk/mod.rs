@@ -17,6 +17,8 @@ use std::sync::Arc;
 #[cfg(not(madsim))]
 mod deletion;
 #[cfg(not(madsim))]
+mod descriptors;
+#[cfg(not(madsim))]
 pub mod file_system;
 #[cfg(not(madsim))]
 mod memory;

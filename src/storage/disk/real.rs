@@ -15,7 +15,7 @@
 
 use super::deletion::{self, Deletions};
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
-use super::{memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
+use super::{descriptors, memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
 use balsa_common::directories;
 use balsa_common::file_lock::FileLock;
 use bytes::Bytes;
@@ -64,10 +64,18 @@ impl RealDisk {
             Lane::Bulk => &self.bulk,
         }
     }
-}
 
-impl Disk for RealDisk {
-    fn open(&self, path: &Path, mode: OpenMode, lane: Lane) -> BoxFuture<io::Result<Arc<dyn DiskFile>>> {
+    /// Runs an operation that needs a descriptor.
+    fn retrying<T: Send + 'static>(
+        &self,
+        path: &Path,
+        attempt: impl Fn(&RealDisk, &Path) -> BoxFuture<io::Result<T>> + Send + 'static,
+    ) -> BoxFuture<io::Result<T>> {
+        let (disk, path) = (self.clone(), path.to_owned());
+        descriptors::retrying(move || attempt(&disk, &path))
+    }
+
+    fn try_open(&self, path: &Path, mode: OpenMode, lane: Lane) -> BoxFuture<io::Result<Arc<dyn DiskFile>>> {
         let (path, threads) = (path.to_owned(), self.lane(lane).clone());
         self.lane(lane).run(move || {
             let mut options = OpenOptions::new();
@@ -95,7 +103,7 @@ impl Disk for RealDisk {
         })
     }
 
-    fn create_dir_all(&self, path: &Path) -> BoxFuture<io::Result<()>> {
+    fn try_create_dir_all(&self, path: &Path) -> BoxFuture<io::Result<()>> {
         let (disk, path) = (self.clone(), path.to_owned());
         let (done, synced) = oneshot::channel();
         let made = self.bulk.run(move || {
@@ -110,13 +118,49 @@ impl Disk for RealDisk {
         })
     }
 
-    fn list(&self, dir: &Path) -> BoxFuture<io::Result<Vec<PathBuf>>> {
+    fn try_list(&self, dir: &Path) -> BoxFuture<io::Result<Vec<PathBuf>>> {
         let dir = dir.to_owned();
         self.bulk.run(move || {
             let mut paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
             paths.sort();
             Ok(paths)
         })
+    }
+
+    fn try_remove_dir_all(&self, path: &Path) -> BoxFuture<io::Result<()>> {
+        let path = path.to_owned();
+        self.bulk.run(move || match fs::remove_dir_all(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        })
+    }
+
+    fn try_sync_dir(&self, dir: &Path) -> BoxFuture<io::Result<()>> {
+        let (done, outcome) = oneshot::channel();
+        self.dir_syncs.add(dir, done, &self.bulk);
+        Box::pin(outcome_of(outcome))
+    }
+}
+
+impl Disk for RealDisk {
+    fn open(&self, path: &Path, mode: OpenMode, lane: Lane) -> BoxFuture<io::Result<Arc<dyn DiskFile>>> {
+        self.retrying(path, move |disk, path| disk.try_open(path, mode, lane))
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> BoxFuture<io::Result<()>> {
+        self.retrying(dir, RealDisk::try_create_dir_all)
+    }
+
+    fn list(&self, dir: &Path) -> BoxFuture<io::Result<Vec<PathBuf>>> {
+        self.retrying(dir, RealDisk::try_list)
+    }
+
+    fn remove_dir_all(&self, dir: &Path) -> BoxFuture<io::Result<()>> {
+        self.retrying(dir, RealDisk::try_remove_dir_all)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> BoxFuture<io::Result<()>> {
+        self.retrying(dir, RealDisk::try_sync_dir)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<io::Result<()>> {
@@ -132,20 +176,6 @@ impl Disk for RealDisk {
     fn remove(&self, path: &Path) -> BoxFuture<io::Result<()>> {
         let (deletions, path) = (self.deletions.clone(), path.to_owned());
         self.bulk.run(move || deletions.remove(&path))
-    }
-
-    fn remove_dir_all(&self, path: &Path) -> BoxFuture<io::Result<()>> {
-        let path = path.to_owned();
-        self.bulk.run(move || match fs::remove_dir_all(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            other => other,
-        })
-    }
-
-    fn sync_dir(&self, dir: &Path) -> BoxFuture<io::Result<()>> {
-        let (done, outcome) = oneshot::channel();
-        self.dir_syncs.add(dir, done, &self.bulk);
-        Box::pin(outcome_of(outcome))
     }
 
     fn free_bytes(&self, path: &Path) -> BoxFuture<io::Result<u64>> {
@@ -475,7 +505,10 @@ impl DirSyncs {
             let served = syncs.lock().remove(&dir).unwrap_or_default();
             let synced = directories::sync(&dir);
             for done in served {
-                let outcome = synced.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string()));
+                let outcome = synced.as_ref().copied().map_err(|error| match error.raw_os_error() {
+                    Some(code) => io::Error::from_raw_os_error(code),
+                    None => io::Error::new(error.kind(), error.to_string()),
+                });
                 let _ = done.send(outcome); // nobody waits any more
             }
             Ok(())
