@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Topics and records", &["topic", "append", "read", "work", "consumers", "transaction", "view"]),
     ("Keys and locks", &["kv", "lock", "elect"]),
-    ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "quota", "archive"]),
+    ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "clients", "quota", "archive"]),
     ("Backup and recovery", &["backup", "restore", "mirror", "recover", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights"]),
     ("Tools", &["schema", "fault", "bench", "machine", "completions"]),

@@ -16,6 +16,7 @@ mod backup_location;
 mod bench;
 mod certificate;
 mod child;
+mod clients;
 mod compaction;
 mod completions;
 mod consumers;
@@ -102,6 +103,7 @@ enum CliCommand {
     Lock(lock::LockArgs),
     Elect(lock::ElectArgs),
     Leaders(leaders::LeadersArgs),
+    Clients(clients::ClientsArgs),
     Quota(quota::QuotaArgs),
     Verify(verify::VerifyArgs),
     Backup(backup::BackupArgs),
@@ -214,6 +216,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Lock(args) => lock::lock(common, args).await,
         CliCommand::Elect(args) => lock::elect(common, args).await,
         CliCommand::Leaders(args) => leaders::run(common, args).await,
+        CliCommand::Clients(_) => clients::run(common).await,
         CliCommand::Quota(args) => quota::run(common, args).await,
         CliCommand::Verify(args) => verify::run(common, args).await,
         CliCommand::Backup(args) => backup::run(common, args).await,

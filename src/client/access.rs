@@ -32,6 +32,22 @@ impl Client {
 
     #[doc(hidden)]
     #[cfg(not(madsim))]
+    pub async fn list_clients(&self) -> Result<wire::internal::ListClientsResponse, ClientError> {
+        use wire::internal::{clients_client::ClientsClient, ListClientsRequest};
+        let call = |channel, request| async move {
+            let mut clients = ClientsClient::new(channel).max_decoding_message_size(super::STATUS_BYTES_MAX);
+            clients.list_clients(request).await.map_err(|status| match status.code() {
+                tonic::Code::Unimplemented => {
+                    tonic::Status::failed_precondition("listing clients needs Balsa 0.6.0 or later")
+                }
+                _ => status,
+            })
+        };
+        self.ask(None, ListClientsRequest {}, call).await
+    }
+
+    #[doc(hidden)]
+    #[cfg(not(madsim))]
     pub async fn check_token(&self, token: String) -> Result<wire::internal::CheckTokenResponse, ClientError> {
         use wire::internal::{tokens_client::TokensClient, CheckTokenRequest};
         let call = |channel, request| async move {

@@ -6,6 +6,9 @@ use std::future::Future;
 /// So many things are computed at a time; others get their turn whenever one waits for something.
 #[cfg(not(madsim))]
 const THREADS: usize = 2;
+/// The callers of [`result_of_blocking`] limit themselves to fewer.
+#[cfg(not(madsim))]
+const BLOCKING_THREADS_MAX: usize = 16;
 /// The `nice` value of background threads, relative to the network threads.
 #[cfg(all(target_os = "linux", not(madsim)))]
 const NICENESS: i32 = 10;
@@ -47,6 +50,11 @@ pub async fn result_of_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Se
     }
 }
 
+#[cfg(madsim)]
+pub async fn result_of_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    result_of(async move { work() }).await
+}
+
 /// Drops a large value on another thread, without waiting behind computations. A simulation drops it here.
 pub fn free<T: Send + 'static>(value: T) {
     #[cfg(not(madsim))]
@@ -62,7 +70,11 @@ fn runtime() -> Option<&'static tokio::runtime::Runtime> {
     static RUNTIME: std::sync::OnceLock<Option<tokio::runtime::Runtime>> = std::sync::OnceLock::new();
     let built = RUNTIME.get_or_init(|| {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        builder.worker_threads(THREADS).max_blocking_threads(2 * THREADS).thread_name("balsa-aside").enable_all();
+        builder
+            .worker_threads(THREADS)
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("balsa-aside")
+            .enable_all();
         #[cfg(target_os = "linux")] // elsewhere it would be the whole process
         builder.on_thread_start(|| _ = rustix::process::nice(NICENESS));
         builder.build().ok()

@@ -94,10 +94,12 @@ pub const FORWARD_HELD_BYTES_MAX: usize = bound(APPENDS_HELD_BYTES_MAX / 8, 128 
 pub const HTTP2_FRAME_BYTES_MAX: u32 = 256 << 10;
 /// Calls and streams that one connection of a client may have open.
 pub const CONNECTION_STREAMS_MAX: u32 = 4_096;
-/// Connections of clients that do not speak HTTP/2: silent ones, and the requests of HTTP/1.
-pub const HTTP1_CONNECTIONS_MAX: usize = 256;
-/// How long such a connection may last.
-pub const HTTP1_CONNECTION_MS_MAX: u64 = 30_000;
+/// TLS handshakes in progress on one port. Further connections wait.
+pub const HANDSHAKES_MAX: usize = 512;
+/// How long a client may make no progress while others wait for what it holds.
+pub const CLIENT_STALL_MS_MAX: u64 = 5_000;
+/// The lifetime of a connection that is silent, or carries only HTTP/1 requests outside the APIs. It is Kafka's idle time.
+pub const HTTP1_CONNECTION_MS_MAX: u64 = 600_000;
 /// How much may come over such a connection, in bytes. Its requests have no bodies; the id of an event is the longest header.
 pub const HTTP1_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Streams that a node sends over plain HTTP at a time. Each holds one answer of a read at most.
@@ -128,6 +130,8 @@ pub const RECORDS_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (2 << 20);
 pub const ERROR_TEXT_BYTES_MAX: usize = 1 << 10;
 /// Bytes of appends one node holds for clients at a time; beyond this they are refused.
 pub const APPENDS_HELD_BYTES_MAX: usize = 256 << 20;
+/// The same for writes of keys, requests to the registry, and Kafka requests other than Produce.
+pub const COORDINATION_HELD_BYTES_MAX: usize = 64 << 20;
 /// Bytes of large requests that a node receives or holds at a time, in addition.
 pub const LARGE_REQUESTS_HELD_BYTES_MAX: usize = 128 << 20;
 /// Bytes of large batches that a node replicates at a time. More would fill the journals, and stop all appends.
@@ -144,7 +148,7 @@ pub const PLAIN_PARTS_MAX: usize = 100_000;
 /// Longest that a read of plain records waits for one, in milliseconds.
 pub const PLAIN_READ_WAIT_MS_MAX: u32 = 60_000;
 /// Bytes of answers to reads one node holds for clients at a time; beyond this readers wait for room, a while.
-pub const READS_HELD_BYTES_MAX: usize = 256 << 20;
+pub const READS_HELD_BYTES_MAX: usize = bound(256 << 20, 64 << 10);
 /// The same, in addition, for reads that may return a large batch.
 pub const LARGE_READS_HELD_BYTES_MAX: usize = 256 << 20;
 
@@ -200,8 +204,7 @@ pub const TOKEN_MS: u64 = 24 * 3_600_000;
 pub const TOKEN_MS_MAX: u64 = 366 * TOKEN_MS;
 /// Different refusals that a node keeps for `balsa rights on --dry-run`.
 pub const REFUSALS_MAX: usize = 4_000;
-/// Connections that have named no user while rights are on, and how long each is kept.
-pub const STRANGERS_MAX: usize = 1_024;
+/// The time from a connection's first request to its login, while permissions are on.
 pub const STRANGER_MS_MAX: u64 = 30_000;
 
 /// Producer sessions open in one partition.
@@ -310,7 +313,7 @@ pub const KEYS_REQUEST_BYTES_MAX: usize = 3 << 19;
 /// Largest answer of a transaction on keys, in bytes.
 pub const KEYS_ANSWER_BYTES_MAX: usize = 2 << 20;
 /// A read that visits more keys and changes runs on a background thread.
-pub const KEYS_INLINE_VISITS_MAX: usize = bound(10_000, 16);
+pub const KEYS_INLINE_VISITS_MAX: usize = bound(1_000, 16);
 /// A node's memory for large responses with keys. The reads that build them have as much again.
 pub const KEYS_HELD_BYTES_MAX: usize = 256 << 20;
 /// How long a client may stop reading a stream that keeps old versions of keys in memory.
@@ -366,7 +369,7 @@ const _: () = assert!(SMALL_BYTES_MAX + (1 << 20) <= REQUEST_BYTES_MAX);
 const _: () = assert!(KEYS_COMMAND_BYTES_MAX + (64 << 10) <= SMALL_BYTES_MAX);
 // The details have a leader's address as well, and are four thirds as long in a header.
 const _: () = assert!(3 * ERROR_TEXT_BYTES_MAX + (ERROR_TEXT_BYTES_MAX + ADDRESS_BYTES_MAX + 256) * 4 / 3 < 8 << 10);
-const _: () = assert!(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT <= READS_HELD_BYTES_MAX / 64);
+const _: () = assert!(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT <= READS_HELD_BYTES_MAX / 64 || cfg!(madsim));
 const _: () = assert!((SMALL_BYTES_MAX as u64) * 2 < JOURNAL_FIRST_FILE_BYTES);
 const _: () = assert!((ENTRY_BYTES_MAX as u64) * 2 < JOURNAL_RESTATED_BYTES_MAX);
 const _: () = assert!(JOURNAL_RESTATED_BYTES_MAX < JOURNAL_FILE_BYTES);

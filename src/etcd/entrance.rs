@@ -79,9 +79,11 @@ impl Protocol for Etcd {
             std::ops::ControlFlow::Continue(request) => request,
             std::ops::ControlFlow::Break(answer) => return Ok(answer),
         };
-        let answer = transport::call(handler(EtcdService { service, feed: self.0.feed.clone() }), request).await?;
+        let answer =
+            transport::call(handler(EtcdService { service: service.clone(), feed: self.0.feed.clone() }), request)
+                .await?;
         #[cfg(not(madsim))]
-        let answer = super::large::encode(answer).await;
+        let answer = super::large::encode(service, answer).await;
         Ok(answer)
     }
 

@@ -10,11 +10,11 @@ use axum::http::{Method, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use axum::Router;
-use balsa_common::background;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_common::wire::etcd::DESCRIPTORS;
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::errors::http_status;
+use balsa_server::rpc::metering::ReservedResponse;
 use balsa_server::service::table;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::stream::{self, StreamExt};
@@ -214,18 +214,16 @@ async fn call(mut services: Routes, method: &MethodDescriptor, request: Request)
     if let Some(status) = failure(answer.headers()) {
         return Err(status);
     }
+    let memory = answer.extensions().get::<ReservedResponse>().cloned().map(axum::Extension);
     let large = answer.extensions().get::<super::large::Large>().cloned();
     let mut answers = Answers { body: answer.into_body(), received: BytesMut::new(), kind: method.output() };
     if !method.is_server_streaming() {
         let object = match large {
-            None => answers.next().await?.map(Bytes::from),
-            Some(large) => {
-                let object = background::result_of(async move { answers.next().await }).await;
-                object.transpose()?.flatten().map(|object| large.hold(object.into()))
-            }
+            None => answers.next().await?,
+            Some(large) => large.compute(async move { answers.next().await }).await??,
         };
         let object = object.ok_or_else(|| Status::internal("the call returned no response"))?;
-        return Ok(([(CONTENT_TYPE, "application/json")], object).into_response());
+        return Ok(([(CONTENT_TYPE, "application/json")], memory, object).into_response());
     }
     let lines = stream::unfold(Some(answers), |answers| async move {
         let mut answers = answers?;
@@ -286,6 +284,9 @@ impl Answers {
                 if self.received.len() >= PREFIX + length {
                     self.received.advance(PREFIX);
                     let message = self.received.split_to(length).freeze();
+                    if self.received.is_empty() {
+                        self.received = BytesMut::new(); // frees the buffer
+                    }
                     return self.json(message).map(Some);
                 }
             }

@@ -11,7 +11,7 @@ use balsa_common::wire::etcd::etcdserverpb::{
     CompactionRequest, CompactionResponse, Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use balsa_server::rpc::Reply;
+use balsa_server::rpc::{streaming, Reply};
 use balsa_server::service::{LocalKeys, Reserved};
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -46,7 +46,8 @@ impl Kv for EtcdService {
             return Ok(Response::new(parts.boxed()));
         }
         let keys = self.keys().await?;
-        Ok(Response::new(range_stream::stream(&keys, request).await?))
+        let memory = (self.service.budgets().key_responses.clone(), self.service.account().clone());
+        Ok(streaming::respond(range_stream::stream(&keys, request).await?, Some(memory)))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Reply<PutResponse> {

@@ -1,45 +1,41 @@
-//! Encodes large responses on a background thread, and keeps their memory reserved until the transport has sent them.
+//! Encodes large responses off the network threads.
 
-use super::errors::STOPPED;
-use balsa_common::background;
+use super::errors::{to_status, STOPPED};
+use balsa_server::rpc::metering::ReservedResponse;
 use balsa_server::rpc::transport::Answer;
-use balsa_server::service::Reservation;
-use bytes::Bytes;
+use balsa_server::service::Service;
 use futures::stream::{self, StreamExt};
+use futures::FutureExt;
 use http_body_util::{BodyStream, StreamBody};
-use std::sync::Arc;
+use std::future::Future;
 use tonic::body::Body;
 use tonic::Status;
 
 /// Marks a response as large, among its extensions.
 #[derive(Clone)]
-pub(super) struct Large(pub Arc<Reservation>);
-
-struct Held {
-    bytes: Bytes,
-    _memory: Arc<Reservation>,
-}
-
-impl AsRef<[u8]> for Held {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
+pub(super) struct Large {
+    service: Service,
+    bytes: usize,
 }
 
 impl Large {
-    /// The same bytes, which keep the reservation for as long as any part of them exists.
-    pub fn hold(&self, bytes: Bytes) -> Bytes {
-        Bytes::from_owner(Held { bytes, _memory: self.0.clone() })
+    /// Runs an encoding of the response. All its input is there, so it never waits.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Status> {
+        let done = self.service.compute(self.bytes, || work.now_or_never()).await;
+        Ok(done.map_err(to_status)?.ok_or(STOPPED)?)
     }
 }
 
 /// tonic encodes a message when its body is first polled.
-pub(super) async fn encode(answer: Answer) -> Answer {
-    let Some(large) = answer.extensions().get::<Large>().cloned() else { return answer };
-    let (head, body) = answer.into_parts();
-    let frames = BodyStream::new(body).map(move |frame| frame.map(|frame| frame.map_data(|data| large.hold(data))));
-    match background::result_of(frames.boxed().collect::<Vec<_>>()).await {
-        Some(frames) => Answer::from_parts(head, Body::new(StreamBody::new(stream::iter(frames)))),
-        None => Status::from(STOPPED).into_http(),
+pub(super) async fn encode(service: Service, answer: Answer) -> Answer {
+    let Some(bytes) = answer.extensions().get::<ReservedResponse>().map(|it| it.0.amount()) else { return answer };
+    let ((mut head, body), large) = (answer.into_parts(), Large { service, bytes });
+    head.extensions.insert(large.clone());
+    match large.compute(BodyStream::new(body).boxed().collect::<Vec<_>>()).await {
+        Ok(frames) => Answer::from_parts(head, Body::new(StreamBody::new(stream::iter(frames)))),
+        Err(status) => status.into_http(),
     }
 }

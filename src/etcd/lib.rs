@@ -66,7 +66,7 @@ fn respond<T>(reserved: Reserved<T>) -> Response<T> {
     let mut response = Response::new(reserved.response);
     #[cfg(not(madsim))]
     if let Some(memory) = reserved.memory {
-        response.extensions_mut().insert(large::Large(Arc::new(memory)));
+        response.extensions_mut().insert(balsa_server::rpc::metering::ReservedResponse(Arc::new(memory)));
     }
     response
 }

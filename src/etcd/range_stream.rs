@@ -6,7 +6,7 @@ use balsa_common::limits::{KEYS_INLINE_VISITS_MAX, READ_RESPONSE_BYTES_MAX};
 use balsa_common::results::KeysRejection;
 use balsa_common::wire::etcd::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use balsa_common::wire::etcd::mvccpb::KeyValue;
-use balsa_server::service::LocalKeys;
+use balsa_server::service::{LocalKeys, Service};
 use balsa_state::keys::{KeyRange, Keys};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -21,14 +21,16 @@ pub(super) async fn stream(
     let refused = |rejection: KeysRejection| to_status(rejection.into());
     let known = keys.for_stream(&request).await.map_err(to_status)?;
     let (header, revision) = (header(keys, None, known.revision()), known.readable(request.revision).map_err(refused)?);
-    let is_long = known.read_cost(&request) > KEYS_INLINE_VISITS_MAX;
-    Ok(outlet::stream(is_long, move |outlet| async move {
+    let worker = (known.read_cost(&request) > KEYS_INLINE_VISITS_MAX).then(|| keys.service().clone());
+    Ok(outlet::stream(false, move |outlet| async move {
         let mut rest = KeyRange::new(&request.key, &request.range_end);
-        let count = known.count(&rest, revision);
+        let (keys, range) = (known.clone(), rest.clone());
+        let count = compute(worker.as_ref(), move || keys.count(&range, revision)).await?;
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(count);
         let (mut left, more) = if request.count_only { (0, false) } else { (limit.min(count), limit < count) };
         loop {
-            let kvs = part(&known, &rest, revision, left, request.keys_only);
+            let (keys, range) = (known.clone(), rest.clone());
+            let kvs = compute(worker.as_ref(), move || part(&keys, &range, revision, left, request.keys_only)).await?;
             left -= kvs.len();
             let Some(last) = kvs.last().filter(|_| left > 0) else {
                 let last = RangeResponse { header, kvs, more, count: count as i64 };
@@ -39,6 +41,16 @@ pub(super) async fn stream(
             outlet.send(RangeStreamResponse { range_response }).await?;
         }
     }))
+}
+
+async fn compute<T: Send + 'static>(
+    worker: Option<&Service>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    match worker {
+        Some(service) => service.compute(READ_RESPONSE_BYTES_MAX, work).await.map_err(to_status),
+        None => Ok(work()),
+    }
 }
 
 /// The first keys of a range that fit into one response, and at least one.

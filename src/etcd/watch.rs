@@ -17,7 +17,7 @@ use balsa_common::wire::etcd::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use balsa_common::wire::etcd::mvccpb::{event::EventType, Event};
-use balsa_server::rpc::Reply;
+use balsa_server::rpc::{streaming, Reply};
 use balsa_server::service::{Cause, LocalKeys, ServiceError};
 use balsa_state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
@@ -30,12 +30,15 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 /// Answers that wait for the client before the stream waits.
 const ANSWERS_QUEUED_MAX: usize = 16;
 /// Bytes of events in one answer, unless those of one revision are more: they are told together.
-const ANSWER_BYTES: usize = 1 << 20;
+const ANSWER_BYTES: usize = 64 << 10;
+const FRAGMENT_BYTES: usize = 1 << 20;
+/// A response with more events waits until the stream's queue is empty.
+const QUEUED_EVENTS_MAX: usize = 16;
 /// How often a watch that asked for it is told how far it is, while nothing happens. Kubernetes resumes watches of quiet
 /// resources from there, and its tools have etcd tell it as often.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
@@ -98,7 +101,8 @@ impl Watch for EtcdService {
         let feed = Feed::subscribe(&self.feed, &keys);
         let watching = Watching { keys, feed, watchers: BTreeMap::new(), next_id: 0, answers, requires_leader };
         tokio::spawn(watching.run(request.into_inner()));
-        Ok(Response::new(ReceiverStream::new(told).boxed()))
+        let memory = (self.service.budgets().key_responses.clone(), self.service.account().clone());
+        Ok(streaming::respond(ReceiverStream::new(told).boxed(), Some(memory)))
     }
 }
 
@@ -173,11 +177,15 @@ impl Watching {
     }
 
     async fn send(&self, answer: WatchResponse) -> Result<(), Ended> {
-        if let Ok(permit) = self.answers.try_reserve() {
+        let places = if answer.events.len() > QUEUED_EVENTS_MAX { ANSWERS_QUEUED_MAX } else { 1 };
+        if let Some(permit) = self.answers.try_reserve_many(places).ok().and_then(|mut permits| permits.next()) {
             permit.send(Ok(answer));
             return Ok(());
         }
-        let sent = self.answers.send(Ok(answer));
+        let sent = async {
+            drop(self.answers.reserve_many(places).await);
+            self.answers.send(Ok(answer)).await
+        };
         let may_stall = self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64;
         let sent = match may_stall {
             true => tokio::time::timeout(STALL_MAX, sent).await.map_err(|_| Ended(Some(STALLED.into())))?,
@@ -427,7 +435,7 @@ fn parts(mut answer: WatchResponse, in_fragments: bool) -> Vec<WatchResponse> {
     if !in_fragments || answer.encoded_len() < REQUEST_BYTES_MAX / 2 {
         return vec![answer];
     }
-    let (earlier, last) = super::divide(std::mem::take(&mut answer.events), ANSWER_BYTES);
+    let (earlier, last) = super::divide(std::mem::take(&mut answer.events), FRAGMENT_BYTES);
     let earlier = earlier.into_iter().map(|events| WatchResponse { fragment: true, events, ..answer.clone() });
     earlier.chain([WatchResponse { events: last, ..answer.clone() }]).collect()
 }

@@ -33,7 +33,8 @@ pub fn lacks_room(message: &Message, free_bytes: u64, beside: u64) -> bool {
 /// behind still get on. The catalog's entries are few.
 #[must_use]
 pub(crate) fn overloads(cap: &JournalCap, group: GroupId, message: &Message) -> bool {
-    cap.is_behind() && group != GroupId::CATALOG && brings_entries(message)
+    let bytes = message.entries.iter().map(|entry| entry.data.len()).sum();
+    brings_entries(message) && group != GroupId::CATALOG && cap.is_behind(group, bytes)
 }
 
 /// Whether a message brings any. Those that ask for a read, and that answer it, carry its context as an entry.

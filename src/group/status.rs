@@ -129,6 +129,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// The bytes that it has accepted as leader, and not yet committed.
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        self.proposals.queued_bytes() + self.raw_node.raft.uncommitted_size() as u64
+    }
+
     /// This replica's role.
     #[must_use]
     pub fn role(&self) -> Role {

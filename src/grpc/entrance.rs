@@ -5,7 +5,8 @@ use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 #[cfg(not(madsim))]
 use balsa_common::wire::internal::{
-    dead_letters_server::DeadLettersServer, schemas_server::SchemasServer, tokens_server::TokensServer,
+    clients_server::ClientsServer, dead_letters_server::DeadLettersServer, schemas_server::SchemasServer,
+    tokens_server::TokensServer,
 };
 use balsa_common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
@@ -70,6 +71,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
     let routes = routes
         .add_service(guarded!(SchemasServer))
         .add_service(guarded!(DeadLettersServer))
+        .add_service(guarded!(ClientsServer))
         .add_service(guarded!(TokensServer));
     routes
 }

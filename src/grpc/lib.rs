@@ -6,6 +6,8 @@
 
 mod access;
 mod archives;
+#[cfg(not(madsim))]
+mod clients;
 mod cluster;
 mod consumers;
 #[cfg(not(madsim))]

@@ -8,6 +8,7 @@ use balsa_common::limits::{READ_RESPONSE_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
 use balsa_common::wire::{self, log_client::LogClient};
 use balsa_server::hop::{is_passed_on, Hop};
 use balsa_server::rpc::errors::stream_failure;
+use balsa_server::rpc::streaming;
 use balsa_server::rpc::Reply;
 use balsa_server::service::{
     Acknowledgement, AppendRequest, BatchRange, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer,
@@ -66,7 +67,7 @@ impl wire::log_server::Log for GrpcService {
                 service.access().permit(Operation::Read, Kind::Topic, &topic)?;
                 answer
             });
-            return Ok(Response::new(answers.boxed()));
+            return Ok(streaming::respond(answers.boxed(), None));
         }
         let from = match asked.from {
             Some(WireFrom::Offset(offset)) => ReadFrom::Offset(Offset(offset)),
@@ -93,7 +94,7 @@ impl wire::log_server::Log for GrpcService {
             accepts_large_batches: asked.accepts_large_batches,
         };
         let answers = self.service.reads().read(target, asked).await?;
-        Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
+        Ok(streaming::respond(ReceiverStream::new(answers).map(read_response).boxed(), None))
     }
 
     async fn tail(&self, request: Request<wire::TailRequest>) -> Reply<wire::TailResponse> {

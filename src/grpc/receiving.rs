@@ -7,10 +7,11 @@ use balsa_client::connections::THROTTLE_NOTICES_HEADER;
 use balsa_common::limits::{RECORDS_MESSAGE_BYTES_MAX, SMALL_BYTES_MAX};
 use balsa_common::wire::AppendStreamRequest;
 use balsa_server::arrival::{Arrival, Port};
+use balsa_server::budget::Awaited;
 use balsa_server::rpc::request_size::{message_len, PREFIX_LEN};
 use balsa_server::rpc::transport::{self, Answer, Failure, Request};
 use balsa_server::rpc::Handler;
-use balsa_server::service::{Cause, QuotaShare, Reservation, Service, ServiceError};
+use balsa_server::service::{Cause, QuotaShare, Reservation, Service, ServiceError, Traffic};
 use balsa_state::catalog::QuotaKind;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -187,9 +188,9 @@ impl Incoming {
     }
 
     async fn take_large(&mut self, len: usize) -> Result<Received, Status> {
-        let room = {
-            let waiting = self.arrival.permit_to_wait();
-            self.service.memory().room_for_large_request(len, waiting.is_some()).await?
+        let room = match self.arrival.permit_to_wait() {
+            Some(_waiting) => self.service.memory().room_for(Traffic::Records, len).await?,
+            None => self.service.memory().room_now(Traffic::Records, len)?,
         };
         let Ok(framed) = tokio::time::timeout(BODY_TIMEOUT, self.take(len)).await else {
             let why = format!("a request of {len} bytes did not arrive within {} s", BODY_TIMEOUT.as_secs());
@@ -209,6 +210,7 @@ impl Incoming {
             if taken.len() == len {
                 return Ok(taken.freeze());
             }
+            let _wait = (len > SMALL_BYTES_MAX).then(|| self.service.account().await_client(Awaited::Request));
             self.unread = self.data().await?.ok_or_else(truncated)?;
         }
     }
@@ -279,7 +281,7 @@ mod tests {
     #[tokio::test]
     async fn without_memory_two_large_messages_of_a_connection_wait_and_small_ones_pass() {
         let (node, arrival) = (ServingNode::among(1).await, Arrival::new(String::new(), Port::Clients, Proof::Plain));
-        let all = node.service.memory().room_for_large_request(LARGE_REQUESTS_HELD_BYTES_MAX, false).await.unwrap();
+        let all = node.service.memory().room_now(Traffic::Records, LARGE_REQUESTS_HELD_BYTES_MAX).unwrap();
         let receive = |len| incoming(&node, &arrival, &message(len), 1 << 20).only(false).boxed();
         let mut waiting = [SMALL_BYTES_MAX; 2].map(receive);
         assert!(waiting.iter_mut().all(|one| one.now_or_never().is_none()));

@@ -2,7 +2,8 @@
 
 use axum::body::{Body, HttpBody};
 use balsa_registry::{Code, RegistryError};
-use balsa_server::service::{Reservation, Service};
+use balsa_server::budget::Awaited;
+use balsa_server::service::{Reservation, Service, Traffic};
 use futures::StreamExt;
 use http_body_util::BodyDataStream;
 use std::time::Duration;
@@ -14,41 +15,44 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct ReservedBody {
     pub bytes: Vec<u8>,
-    pub reservations: Vec<Reservation>,
-}
-
-impl AsRef<[u8]> for ReservedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
+    pub reservation: Option<Reservation>,
 }
 
 /// Its errors are the registry's, which have an HTTP status.
 pub(super) async fn receive(
     service: &Service,
+    traffic: Traffic,
     body: &mut Body,
     bytes_max: usize,
 ) -> Result<ReservedBody, RegistryError> {
-    let received = tokio::time::timeout(BODY_TIMEOUT, receive_chunks(service, body, bytes_max)).await;
+    let received = tokio::time::timeout(BODY_TIMEOUT, receive_chunks(service, traffic, body, bytes_max)).await;
     received.map_err(|_| Code::RequestTimeout.because("the body did not arrive in time"))?
 }
 
-/// Reserves memory as data arrives, so that a client cannot block appends by announcing a body.
-async fn receive_chunks(service: &Service, body: &mut Body, bytes_max: usize) -> Result<ReservedBody, RegistryError> {
+/// Reserves memory as data arrives, so that a slow client holds little.
+async fn receive_chunks(
+    service: &Service,
+    traffic: Traffic,
+    body: &mut Body,
+    bytes_max: usize,
+) -> Result<ReservedBody, RegistryError> {
     let too_large = || Code::TooLarge.because(format!("the body exceeds the limit of {bytes_max} bytes"));
     if HttpBody::size_hint(body).lower() > bytes_max as u64 {
         return Err(too_large());
     }
-    let (mut chunks, mut received, mut reserved) = (BodyDataStream::new(body), ReservedBody::default(), 0);
-    while let Some(chunk) = chunks.next().await {
+    let (mut chunks, mut received) = (BodyDataStream::new(body), ReservedBody::default());
+    loop {
+        let wait = service.account().await_client(Awaited::Request);
+        let Some(chunk) = chunks.next().await else { break };
+        drop(wait);
         let chunk = chunk.map_err(|error| Code::BadRequest.because(format!("cannot read the body: {error}")))?;
         let needed = received.bytes.len() + chunk.len();
         if needed > bytes_max {
             return Err(too_large());
         }
-        if needed > reserved {
-            received.reservations.push(service.memory().room_for(needed.next_power_of_two() - reserved).await?);
-            reserved = needed.next_power_of_two();
+        if needed > received.reservation.as_ref().map_or(0, Reservation::amount) {
+            received.reservation = None; // a request that waits must hold nothing
+            received.reservation = Some(service.memory().room_for(traffic, needed.next_power_of_two()).await?);
         }
         received.bytes.extend_from_slice(&chunk);
     }

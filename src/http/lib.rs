@@ -38,7 +38,7 @@ use balsa_common::ids::TimestampMs;
 use balsa_common::metrics::Metrics;
 use balsa_server::rpc::Entrance;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,8 +55,6 @@ struct Shared {
     entrance: Entrance,
     stopping: AtomicBool,
     origins: Origins,
-    /// How many streams are open.
-    streams: AtomicUsize,
     /// Counts the appends without an idempotency key, so that they take turns among the partitions.
     appends: AtomicU64,
     /// A stream of events says something so often: proxies close silent ones.
@@ -95,18 +93,8 @@ impl Http {
     /// Of a node that starts now, and counts in `metrics`.
     #[must_use]
     pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins) -> Http {
-        let (started, (stopping, streams, appends, looking)) = (Clock::default().now(), Default::default());
-        Http(Arc::new(Shared {
-            metrics,
-            started,
-            entrance,
-            stopping,
-            origins,
-            streams,
-            appends,
-            heartbeat: HEARTBEAT,
-            looking,
-        }))
+        let (started, (stopping, appends, looking)) = (Clock::default().now(), Default::default());
+        Http(Arc::new(Shared { metrics, started, entrance, stopping, origins, appends, heartbeat: HEARTBEAT, looking }))
     }
 
     /// The node is about to stop.

@@ -1,6 +1,6 @@
 //! Carries the schema registry's REST API: authentication, bounded bodies and content types. `registry` does the rest.
 
-use super::body::{receive, ReservedBody};
+use super::body::receive;
 use super::Shared;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -13,7 +13,11 @@ use axum::Router;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_registry::{self as registry, Guids, RegistryError};
 use balsa_server::arrival::Arrival;
+use balsa_server::budget::SMALL_CLAIM_BYTES;
+use balsa_server::rpc::metering::ReservedResponse;
 use balsa_server::service::table::judged;
+use balsa_server::service::ServiceError;
+use balsa_server::service::Traffic;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -32,8 +36,6 @@ const CONTENT_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
 /// Confluent's clients send it from version 8 on.
 const ACCEPTS_UNKNOWN: &str = "confluent-accept-unknown-properties";
-/// A smaller response reserves no memory, so that a lookup does not wait for slow consumers.
-const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn router() -> Router<Arc<Shared>> {
     let paths = ROOTS.into_iter().flat_map(|root| ["", "/", "/{*rest}"].map(|rest| format!("{root}{rest}")));
@@ -55,15 +57,18 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
 async fn call(shared: &Shared, head: &Parts, mut body: Body) -> Result<Response, RegistryError> {
     // All roots have the same gate.
     let service = shared.enter(head, "/subjects").await?;
-    let received = receive(&service, &mut body, REQUEST_BYTES_MAX).await?;
+    let received = receive(&service, Traffic::Coordination, &mut body, REQUEST_BYTES_MAX).await?;
     let target = head.uri.path_and_query().map_or("", |target| target.as_str());
     let guids = if head.headers.contains_key(ACCEPTS_UNKNOWN) { Guids::Shown } else { Guids::Hidden };
     let response = registry::handle(&service, head.method.as_str(), target, &received.bytes, guids).await;
-    let mut body = ReservedBody { bytes: response.body.into_bytes(), reservations: Vec::new() };
-    if head.method.is_safe() && body.bytes.len() > SMALL_RESPONSE_BYTES_MAX {
-        body.reservations.push(service.memory().room_for_answer(body.bytes.len()).await?);
+    let bytes = response.body.len();
+    let mut response = respond(head, response.status, response.body.into());
+    if head.method.is_safe() && bytes > SMALL_CLAIM_BYTES {
+        let memory =
+            service.budgets().key_responses.take(service.account(), bytes).await.map_err(ServiceError::from)?;
+        response.extensions_mut().insert(ReservedResponse(Arc::new(memory)));
     }
-    Ok(respond(head, response.status, Bytes::from_owner(body)))
+    Ok(response)
 }
 
 fn respond(head: &Parts, status: u16, body: Bytes) -> Response {

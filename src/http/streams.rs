@@ -12,17 +12,14 @@ use axum::http::request::Parts;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use balsa_client::connections::CLIENT_ID_HEADER;
-use balsa_common::limits::HTTP_STREAMS_MAX;
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::errors::http_status;
-use balsa_server::service::{Cause, Service, ServiceError};
+use balsa_server::service::{Cause, Reservation, Service, ServiceError};
 use futures::StreamExt;
 use serde_json::json;
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::Future;
-use std::sync::atomic::Ordering;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -40,7 +37,10 @@ pub(super) enum Format {
 }
 
 /// One of the streams that a node may have, until it is dropped.
-pub(super) struct Slot(Arc<Shared>);
+pub(super) struct Slot {
+    _place: Reservation,
+    heartbeat: Duration,
+}
 
 /// Where a stream writes.
 pub(super) struct Sink {
@@ -65,14 +65,10 @@ impl Shared {
 
 impl Slot {
     /// Takes one for this request, whose connection lasts from now on.
-    pub fn take(shared: &Arc<Shared>, head: &Parts) -> Result<Slot, Status> {
-        let (open, slot) = (shared.streams.fetch_add(1, Ordering::Relaxed), Slot(shared.clone()));
-        if open >= HTTP_STREAMS_MAX {
-            let why = format!("this node has reached its limit of {HTTP_STREAMS_MAX} HTTP streams");
-            return Err(ServiceError::from(Cause::Overloaded(why)).into());
-        }
+    pub fn take(shared: &Shared, service: &Service, head: &Parts) -> Result<Slot, Status> {
+        let _place = service.budgets().http_streams.take_now(service.account(), 1).map_err(ServiceError::from)?;
         head.extensions.get::<Arrival>().inspect(|arrival| arrival.stay());
-        Ok(slot)
+        Ok(Slot { _place, heartbeat: shared.heartbeat })
     }
 
     /// Answers with what `write` writes, for as long as `permit` lets it.
@@ -88,7 +84,7 @@ impl Slot {
     {
         let (chunks, chunks_end) = mpsc::channel(1);
         let writing = write(Sink { format, chunks: chunks.clone() });
-        let (sink, heartbeat) = (Sink { format, chunks }, self.0.heartbeat);
+        let (sink, heartbeat) = (Sink { format, chunks }, self.heartbeat);
         tokio::spawn(async move {
             if format == Format::Events {
                 sink.send(RETRY).await;
@@ -111,12 +107,6 @@ impl Slot {
             Ok::<_, Infallible>(chunk)
         });
         (format.headers(), Body::from_stream(body)).into_response()
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.0.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

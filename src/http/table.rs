@@ -8,6 +8,7 @@ use balsa_common::ids::{NodeId, TimestampMs};
 use balsa_common::metrics::{self, Cause, Durations, Failure, KeyOperation, KeyRequests, Metrics, Requests};
 use balsa_common::usage::Usage;
 use balsa_group::driver::DriverStatus;
+use balsa_server::budget::{Pressure, ResourceUsage};
 use balsa_server::service::archives::ArchiveFigures;
 use balsa_server::service::mirrors::MirrorFigures;
 use balsa_server::service::{Figures, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
@@ -89,6 +90,7 @@ pub(super) fn text(
         table.gauge("balsa_compaction_stuck_partitions", help, figures.partitions.compaction_stuck);
         table.mirrors(&figures.partitions.mirrors);
         table.archive(&figures.partitions.archive);
+        table.resources(&figures.resources);
         table.peers(figures);
         table.timings(&figures.timings);
         table.topics(&figures.named);
@@ -325,6 +327,18 @@ impl Table {
         let help = "Age of the oldest transaction that holds back readers of a partition that this node leads";
         let age = ConstGauge::new(figures.oldest_transaction_ms as f64 / 1e3);
         self.0.register("balsa_oldest_transaction_age_seconds", help, age);
+    }
+
+    fn resources(&mut self, all: &[ResourceUsage]) {
+        let each = |value: fn(&ResourceUsage) -> u64| {
+            all.iter().map(move |usage| (vec![("resource", usage.resource.name.to_owned())], value(usage)))
+        };
+        self.gauges("balsa_resource_used", "The amount of a shared resource in use", each(|it| it.used() as u64));
+        self.gauges("balsa_resource_limit", "The limit of a shared resource", each(|it| it.resource.limit as u64));
+        let help = "Whether clients have just waited long for a resource, or were refused or closed";
+        self.gauges("balsa_resource_exhausted", help, each(|it| (it.pressure == Pressure::Exhausted).into()));
+        let help = "Connections that were closed because others needed a resource";
+        self.counters("balsa_resource_closed_connections", help, each(|it| it.closed_connections));
     }
 
     fn topics(&mut self, figures: &NamedFigures) {

@@ -200,6 +200,7 @@ fn figures() -> Figures {
         unaccepted,
     };
     Figures {
+        resources: Vec::new(),
         node: NodeId(1),
         cluster: None,
         level: Level(2),
@@ -504,7 +505,7 @@ async fn a_node_sends_256_streams_and_their_connections_last() {
     let stub = ServingNode::among(1).await;
     stub.topic("t", 1, 1);
     let http = serving(&stub);
-    http.0.streams.store(255, Ordering::Relaxed);
+    let _others = stub.service.budgets().http_streams.charge(stub.service.account(), 255);
     let open = async |path| {
         let arrival = client(Proof::Plain);
         let request = http::Request::get(path).extension(arrival.clone()).body(Body::empty()).unwrap();

@@ -6,6 +6,7 @@ use super::errors::{
     self, code_of, Refusal, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE, NONE, UNSUPPORTED_VERSION,
 };
 use super::messages::*;
+use super::topics::each_topic;
 use super::{dialled, number, Handlers};
 use balsa_client::{Leader, Partition, Topic};
 use balsa_common::access::{Kind, Operation};
@@ -86,11 +87,7 @@ impl Handlers {
                 topics.into_iter().map(|topic| self.to_metadata(topic)).collect()
             }
             (false, Some(topics)) => {
-                let mut told = Vec::new();
-                for topic in topics {
-                    told.push(self.metadata_of(header, topic, request.allow_auto_topic_creation).await);
-                }
-                told
+                each_topic(topics, |topic| self.metadata_of(header, topic, request.allow_auto_topic_creation)).await
             }
         };
         for topic in topics.iter_mut().filter(|topic| topic.error_code == NONE) {

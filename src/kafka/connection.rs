@@ -21,9 +21,10 @@ use super::retries::Retries;
 use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
 use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Term};
-use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use balsa_server::arrival::Arrival;
-use balsa_server::service::{QuotaShare, ReadRoutes, Reservation, Service, ServiceError};
+use balsa_server::budget::{Account, Awaited, OpenCall, SMALL_CLAIM_BYTES};
+use balsa_server::service::{QuotaShare, ReadRoutes, Reservation, Service, ServiceError, Traffic};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -54,12 +55,16 @@ pub struct Header {
     correlation: i32,
     pub(super) caller: Arc<Caller>,
     pub(super) age: Age,
+    _call: OpenCall,
 }
 
 /// The client of a connection, and what it was told.
 #[derive(Default)]
 pub(super) struct Caller {
     pub host: String,
+    account: Account,
+    /// For each partition that the last Fetch left out, how many in a row have done so.
+    pub left_out: Mutex<BTreeMap<GroupId, u32>>,
     /// The connections on which its requests are forwarded.
     pub others: Others,
     /// The partitions in which it knows where the log ends, and who led them then.
@@ -154,7 +159,13 @@ impl Kafka {
         let service = service.access().enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
         let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
         let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
-        let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
+        let caller = &Arc::new(Caller {
+            host: arrival.host().to_string(),
+            account: arrival.account().clone(),
+            others,
+            delays,
+            ..Caller::default()
+        });
         let sessions = ConnectionSessions::new(self.sessions.clone());
         let mut handlers = Handlers {
             service,
@@ -171,7 +182,8 @@ impl Kafka {
         if !arrival.is_from_node() {
             caller.charged.get_or_init(|| handlers.service.clone());
         }
-        let (incoming, mut outgoing) = tokio::io::split(stream);
+        let (incoming, outgoing) = tokio::io::split(stream);
+        let mut outgoing = caller.account.watch(outgoing, Awaited::Pipeline);
         let handlers = &handlers;
         let mut inbox = Inbox::new(AsyncReadExt::chain(&begun[..], incoming), handlers.service.clone());
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
@@ -193,7 +205,11 @@ impl Kafka {
                     Err(End::Overtaken | End::Isolated) => break,
                     answer => answer.map_err(to_io)?,
                 };
-                if let Some((parts, rooms)) = answer {
+                if let Some((parts, mut rooms)) = answer {
+                    let bytes = parts.iter().map(Bytes::len).sum();
+                    if rooms.is_empty() && bytes > SMALL_CLAIM_BYTES {
+                        rooms.push(handlers.service.budgets().key_responses.charge(&caller.account, bytes));
+                    }
                     caller.responding(&handlers.service);
                     write_parts(&mut outgoing, parts).await?;
                     drop(rooms);
@@ -206,6 +222,7 @@ impl Kafka {
             biased;
             ended = writing => ended,
             ended = reading => ended,
+            () = std::future::poll_fn(|context| caller.account.poll_closed(context)) => Ok(()),
             () = handlers.not_renewed() => Ok(()),
             () = handlers.service.stopped() => Ok(()),
         }
@@ -272,7 +289,12 @@ impl Header {
         let mut tagged = Reader::new(fields.rest(), version, api.is_flexible(version));
         tagged.skip_tagged()?;
         *request = tagged.rest();
+        let _call = caller.account.begin_call("kafka", &client);
+        if caller.account.is_excess() {
+            caller.account.close(); // Kafka has no error for this, and its clients try another node
+        }
         Ok(Ok(Header {
+            _call,
             api,
             version,
             client,
@@ -335,22 +357,20 @@ impl Handlers {
         if allowed.is_err() || len > KAFKA_REQUEST_BYTES_MAX {
             return self.begin_in_parts(inbox, len, caller, &mut patience).await;
         }
-        let room = match patience.wait(inbox, self.room_for(len)).await {
+        let room = match patience.wait(inbox, self.room_for(patience.traffic(), len)).await {
             Some(Ok(room)) => room?,
             Some(Err(_)) => return self.begin_in_parts(inbox, len, caller, &mut patience).await,
             None => return Ok(None),
         };
-        let request = timeout(BODY_TIMEOUT, read_whole(inbox, len)).await??;
+        let request =
+            timeout(BODY_TIMEOUT, read_whole(&mut caller.account.watch(&mut *inbox, Awaited::Request), len)).await??;
         let begun = self.begin(request, caller, Some(room), patience.deadline_to_submit(inbox));
         patience.unless_gone(inbox, begun).await.transpose().map_err(to_io)
     }
 
     /// Room for so much of a request, once there is some.
-    pub(super) async fn room_for(&self, len: usize) -> io::Result<Reservation> {
-        let room = match len > SMALL_BYTES_MAX {
-            true => self.service.memory().room_for_large_request(len, true).await,
-            false => self.service.memory().room_for(len).await,
-        };
+    pub(super) async fn room_for(&self, traffic: Traffic, len: usize) -> io::Result<Reservation> {
+        let room = self.service.memory().room_for(traffic, len).await;
         room.map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error.to_string()))
     }
 
@@ -390,6 +410,7 @@ impl Handlers {
                     correlation,
                     caller: client.clone(),
                     age: Age::Unknown,
+                    _call: client.account.begin_call("kafka", ""),
                 };
                 return Ok(Box::pin(std::future::ready(header.answer(&refused, Vec::new()))));
             }

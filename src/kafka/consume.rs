@@ -10,6 +10,8 @@ use balsa_common::ids::{Offset, Term, TimestampMs};
 use balsa_common::results::Rejection;
 use balsa_server::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use futures::future::join_all;
+use std::cmp::Reverse;
+use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -78,6 +80,10 @@ impl Handlers {
                 bytes_min = 0;
             }
         }
+        // Those that were left out longest go first, so that none starves.
+        let left_out = || header.caller.left_out.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = std::mem::take(&mut *left_out());
+        reads.sort_by_key(|(position, _)| Reverse(earlier.get(&position.target.group())));
         let (positions, slots): (Vec<Position>, Vec<Slot>) = reads.into_iter().unzip();
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
         let outcomes =
@@ -89,6 +95,9 @@ impl Handlers {
             match outcome {
                 Ok(mut found) => {
                     header.leader_terms().insert(target.group(), found.term);
+                    if found.is_left_out {
+                        left_out().insert(target.group(), earlier.get(&target.group()).unwrap_or(&0) + 1);
+                    }
                     rooms.extend(found.room.take());
                     *response = fetched(response.partition_index, found, reads_committed);
                 }

@@ -14,7 +14,7 @@ use super::messages::*;
 use super::Handlers;
 use balsa_common::dial::Stream;
 use balsa_common::ids::NodeId;
-use balsa_common::limits::{BATCH_BYTES_DEFAULT, READ_RESPONSE_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
 use balsa_server::arrival::Port;
 use balsa_server::hop::{Hop, A_NODE};
 use balsa_server::service::Reservation;
@@ -307,33 +307,26 @@ impl Handlers {
         if elsewhere.len() > 1 || !request.topics.is_empty() {
             request.max_wait_ms = request.max_wait_ms.min(SHORT_WAIT_MS);
         }
+        let memory = self.service.memory();
         let part = &FetchRequest {
             topics: Vec::new(),
             max_bytes: request.max_bytes.min(READ_RESPONSE_BYTES_MAX as i32),
             ..request.clone()
         };
-        let others = elsewhere.into_iter().map(|(node, topics)| async move {
-            let room =
-                self.service.memory().room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT).await.ok()?;
+        let has_room = memory.await_room_to_forward().await.is_ok();
+        let others = elsewhere.into_iter().filter(|_| has_room).map(|(node, topics)| {
             let whole = |topics| FetchRequest { topics, ..part.clone() };
-            let topics: Vec<FetchedTopic> =
-                self.ask(header, node, topics, whole, |answer: FetchResponse| answer.responses).await;
-            let batches = topics.iter().flat_map(|topic| &topic.partitions).flat_map(|fetched| &fetched.records.0);
-            let bytes: usize = batches.map(Bytes::len).sum();
-            Some((
-                topics,
-                if bytes > SMALL_BYTES_MAX { self.service.memory().room_for_large_answer(bytes)? } else { room },
-            ))
+            self.ask(header, node, topics, whole, |answer: FetchResponse| answer.responses)
         });
-        let here = async {
-            match request.topics.is_empty() {
-                true => (FetchResponse::default(), Vec::new()),
-                false => self.fetch_here(header, request).await,
-            }
+        let others: Vec<Vec<FetchedTopic>> = join_all(others).await;
+        // Last, or two nodes could each hold memory while they wait for the other's.
+        let (mut answer, mut rooms) = match request.topics.is_empty() {
+            true => (FetchResponse::default(), Vec::new()),
+            false => self.fetch_here(header, FetchRequest { max_wait_ms: 0, ..request }).await,
         };
-        let ((mut answer, mut rooms), others) = futures::join!(here, join_all(others));
-        for (topics, room) in others.into_iter().flatten() {
-            rooms.push(room);
+        for topics in others {
+            let batches = topics.iter().flat_map(|topic| &topic.partitions).flat_map(|fetched| &fetched.records.0);
+            rooms.push(memory.charge_records(batches.map(Bytes::len).sum()));
             topics.into_iter().for_each(|topic| add(&mut answer.responses, topic));
         }
         (answer, rooms)

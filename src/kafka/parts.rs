@@ -17,7 +17,9 @@ use super::produce::{failed, NO_ACKS};
 use super::topic_ref::RECORDS_BY_ID;
 use super::{apis, Handlers};
 use balsa_batch::BatchError;
-use balsa_common::limits::{BATCH_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_common::limits::BATCH_BYTES_MAX;
+use balsa_server::budget::{Awaited, Watched};
+use balsa_server::service::Traffic;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::FutureExt;
@@ -36,7 +38,7 @@ const PARTITIONS_MAX: usize = 100_000;
 
 /// The fields of a request as they arrive.
 struct Arriving<'a, S> {
-    incoming: BufReader<Take<&'a mut Inbox<S>>>,
+    incoming: BufReader<Take<Watched<'a, &'a mut Inbox<S>>>>,
     patience: &'a mut Patience,
     is_flexible: bool,
 }
@@ -138,6 +140,7 @@ impl Handlers {
         let unread = len - head_len + head.len();
         inbox.put_back(head);
         let is_flexible = header.api.is_flexible(header.version);
+        let inbox = self.service.account().watch(inbox, Awaited::Request);
         let mut arriving = Arriving { incoming: BufReader::new(inbox.take(unread as u64)), patience, is_flexible };
 
         let transactional_id = match header.version {
@@ -183,11 +186,15 @@ impl Handlers {
             Err((MESSAGE_TOO_LARGE, BatchError::TooLong { len, max: BATCH_BYTES_MAX }.to_string()))
         } else {
             let room = async {
-                // A large batch may wait long for memory, so the earlier ones release theirs first.
-                while (len > SMALL_BYTES_MAX || under_way.bytes + len > IN_FLIGHT_BYTES) && under_way.wait().await {}
-                self.room_for(len).await
+                while under_way.bytes + len > IN_FLIGHT_BYTES && under_way.wait().await {}
+                if let Some(room) = self.service.memory().try_room_for(Traffic::Records, len) {
+                    return Ok(room);
+                }
+                // Only this task releases the memory of the earlier batches.
+                while under_way.wait().await {}
+                self.room_for(Traffic::Records, len).await
             };
-            let Some(room) = arriving.patience.wait(arriving.incoming.get_mut().get_mut(), room).await else {
+            let Some(room) = arriving.patience.wait(arriving.incoming.get_mut().get_mut().stream, room).await else {
                 return Ok(None);
             };
             room.map_err(|refusal| (NOT_ENOUGH_REPLICAS, refusal))
@@ -203,8 +210,10 @@ impl Handlers {
             }
         };
         let batch: Bytes = timeout(BODY_TIMEOUT, read_whole(&mut arriving.incoming, len)).await??;
-        let (inbox, request) =
-            (arriving.incoming.get_mut().get_mut(), request(ProducePartition { index, records: Some(batch) }));
+        let (inbox, request) = (
+            &mut *arriving.incoming.get_mut().get_mut().stream,
+            request(ProducePartition { index, records: Some(batch) }),
+        );
         let submitted = self.produce(header, request, arriving.patience.deadline_to_submit(inbox));
         let Some(outcome) = arriving.patience.unless_gone(inbox, submitted).await else { return Ok(None) };
         let outcome = async move {

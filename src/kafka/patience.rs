@@ -12,7 +12,7 @@ use super::connection::{to_io, Caller, Header, BODY_TIMEOUT};
 use super::inbox::Inbox;
 use super::parts::HEAD_BYTES;
 use super::produce::NO_ACKS;
-use balsa_server::service::{Cause, Service, ServiceError};
+use balsa_server::service::{Cause, Service, ServiceError, Traffic};
 use balsa_state::catalog::QuotaKind;
 use bytes::Bytes;
 use std::future::Future;
@@ -63,6 +63,7 @@ pub(super) struct Patience {
     /// Set for a Produce in a cluster with quotas.
     quota: Option<(Service, Arc<Caller>)>,
     refusal: Option<String>,
+    is_produce: bool,
 }
 
 impl<S: AsyncRead + Unpin> Inbox<S> {
@@ -89,6 +90,7 @@ impl<S: AsyncRead + Unpin> Inbox<S> {
         let refusal = self.refusal.as_ref().filter(|(at, _)| deadline.is_some() && sent < *at);
         Ok(Patience {
             deadline,
+            is_produce: true,
             quota: header.metered().map(|service| (service, caller.clone())),
             refusal: refusal.map(|(_, text)| text.clone()),
         })
@@ -106,6 +108,14 @@ fn read_head(mut head: Bytes, caller: &Arc<Caller>) -> Result<Option<(Header, i1
 }
 
 impl Patience {
+    pub fn traffic(&self) -> Traffic {
+        if self.is_produce {
+            Traffic::Records
+        } else {
+            Traffic::Coordination
+        }
+    }
+
     /// Waits until the connection is within its quota, and charges `len` bytes.
     pub async fn await_quota<S: AsyncRead + Unpin>(
         &mut self,

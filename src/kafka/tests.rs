@@ -12,6 +12,7 @@ mod consumers;
 mod fetch_sessions;
 mod login;
 mod one_address;
+mod overload;
 mod produce;
 mod queues;
 mod quota_admin;

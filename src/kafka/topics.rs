@@ -10,6 +10,8 @@ use balsa_common::access::Operation;
 use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use balsa_server::service::{Cause, ServiceError, StoredTopic};
 use balsa_state::catalog::{validate_topic_name, ConfigureTopic, TopicDefaults, TopicSettings, REPLICATION_DEFAULT};
+use futures::future::join_all;
+use std::future::Future;
 
 /// Left to the cluster.
 const ANY: i32 = -1;
@@ -22,23 +24,33 @@ fn at_most(count: u32, limit: usize, code: i16, what: &str) -> Result<(), Refusa
     }
 }
 
+/// Handles the topics of a request concurrently, because each may wait for a commit and an election. The results keep
+/// their order.
+pub(super) async fn each_topic<T, F: Future>(topics: Vec<T>, handle: impl Fn(T) -> F) -> Vec<F::Output> {
+    const AT_ONCE: usize = 256;
+    let (mut results, mut topics) = (Vec::new(), topics.into_iter());
+    while topics.len() > 0 {
+        results.extend(join_all(topics.by_ref().take(AT_ONCE).map(&handle)).await);
+    }
+    results
+}
+
 /// What clients are told of a node's data directory.
 pub(super) const LOG_DIR: &str = "balsa";
 
 impl Handlers {
     pub(super) async fn create_topics(&self, _: &Header, request: CreateTopicsRequest) -> CreateTopicsResponse {
-        let mut topics = Vec::new();
-        for topic in request.topics {
+        let topics = each_topic(request.topics, |topic| async move {
             let name = topic.name.clone();
-            topics.push(match self.create_topic(topic, request.validate_only).await {
+            match self.create_topic(topic, request.validate_only).await {
                 Ok(created) => created,
                 Err((error_code, text)) => {
                     let error_message = Some(text);
                     CreatedTopic { name, error_code, error_message, configs: None, ..CreatedTopic::default() }
                 }
-            });
-        }
-        CreateTopicsResponse { topics, throttle_time_ms: 0 }
+            }
+        });
+        CreateTopicsResponse { topics: topics.await, throttle_time_ms: 0 }
     }
 
     /// What holds for topics that a client does not describe, as this node knows it.
@@ -132,19 +144,17 @@ impl Handlers {
             ..=5 => request.topic_names.into_iter().map(by_name).collect(),
             _ => request.topics,
         };
-        let mut responses = Vec::new();
-        for DeletableTopic { name, topic_id } in topics {
+        let responses = each_topic(topics, |DeletableTopic { name, topic_id }| async move {
             let Some(name) = name.or_else(|| self.service.topics().topic_named(topic_id)) else {
                 let error_code = errors::UNKNOWN_TOPIC_ID;
-                responses.push(DeletedTopic { topic_id, error_code, ..DeletedTopic::default() });
-                continue;
+                return DeletedTopic { topic_id, error_code, ..DeletedTopic::default() };
             };
             let deleted = self.service.topics().delete_topic(&name, false).await;
             let deleted = deleted.inspect_err(|error| _ = self.refuse(header, code_of(error), error));
             let (error_code, error_message) = to_fields(deleted.map_err(to_refusal));
-            responses.push(DeletedTopic { name: Some(name), topic_id, error_code, error_message });
-        }
-        DeleteTopicsResponse { responses, throttle_time_ms: 0 }
+            DeletedTopic { name: Some(name), topic_id, error_code, error_message }
+        });
+        DeleteTopicsResponse { responses: responses.await, throttle_time_ms: 0 }
     }
 
     /// What this node has on its disk. Its directory is no concern of clients.
@@ -181,13 +191,12 @@ impl Handlers {
         _: &Header,
         request: CreatePartitionsRequest,
     ) -> CreatePartitionsResponse {
-        let mut results = Vec::new();
-        for CreatePartitionsTopic { name, count, assignments } in request.topics {
+        let results = each_topic(request.topics, |CreatePartitionsTopic { name, count, assignments }| async move {
             let added = self.add_partitions(&name, count, assignments.is_some(), request.validate_only).await;
             let (error_code, error_message) = to_fields(added);
-            results.push(TopicError { name, error_code, error_message });
-        }
-        CreatePartitionsResponse { results, throttle_time_ms: 0 }
+            TopicError { name, error_code, error_message }
+        });
+        CreatePartitionsResponse { results: results.await, throttle_time_ms: 0 }
     }
 
     async fn add_partitions(&self, name: &str, count: i32, placed: bool, validate_only: bool) -> Result<(), Refusal> {

@@ -4,6 +4,7 @@
 //! and TLS with the handshake record type. Inside TLS the first byte is checked again, because Kafka clients do not use
 //! ALPN.
 
+use super::capacity::Acceptor;
 use super::http_connection::HttpConnection;
 use super::refusal;
 use super::stream::Stream;
@@ -12,12 +13,10 @@ use super::unreadable::Unreadable;
 use balsa_common::isolation::Socket;
 use balsa_common::tls::{why_broken, Plain};
 use balsa_kafka::Kafka;
-use balsa_server::arrival::{Arrival, Port, Proof};
+use balsa_server::arrival::Port;
 use balsa_server::tls::{Tls, TlsMode};
-use futures::StreamExt;
 use std::io;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -45,32 +44,22 @@ type ForHttp = io::Result<HttpConnection>;
 
 impl Dispatcher {
     /// Serves Kafka connections, and returns a stream of the HTTP connections.
-    pub(crate) fn dispatch_all(
-        self,
-        mut incoming: impl futures::Stream<Item = io::Result<TcpStream>> + Send + Unpin + 'static,
-    ) -> ReceiverStream<ForHttp> {
+    pub(crate) fn dispatch_all(self, mut acceptor: Acceptor) -> ReceiverStream<ForHttp> {
         let (http, http_end) = mpsc::channel(ACCEPTED_QUEUED_MAX);
         tokio::spawn(async move {
-            while let Some(accepted) = tokio::select! {
+            while let Some((stream, arrival)) = tokio::select! {
                 biased;
                 () = http.closed() => None,
-                accepted = incoming.next() => accepted,
+                accepted = acceptor.next() => Some(accepted),
             } {
-                match accepted {
-                    Err(error) => drop(http.send(Err(error)).await),
-                    Ok(stream) => {
-                        let host = stream.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
-                        let arrival = Arrival::new(host, self.port, Proof::Plain);
-                        // Read the mode once, so that a plaintext connection is either refused now or closed when TLS
-                        // is enforced.
-                        let mode = if self.port == Port::Nodes { self.tls.nodes() } else { self.tls.clients() };
-                        let may_end = self.port == Port::Nodes && mode == TlsMode::Also;
-                        let socket = Socket::new(stream, self.port == Port::Nodes);
-                        let plain = Plain::new(socket, may_end.then(|| self.tls.enforcement()));
-                        let connection = self.connections.admit(Stream::Left(plain), arrival);
-                        drop(tokio::spawn(self.clone().receive(connection, mode, http.clone())));
-                    }
-                }
+                // Read the mode once, so that a plaintext connection is either refused now or closed when TLS
+                // is enforced.
+                let mode = if self.port == Port::Nodes { self.tls.nodes() } else { self.tls.clients() };
+                let may_end = self.port == Port::Nodes && mode == TlsMode::Also;
+                let socket = Socket::new(stream, self.port == Port::Nodes);
+                let plain = Plain::new(socket, may_end.then(|| self.tls.enforcement()));
+                let connection = self.connections.admit(Stream::Left(plain), arrival);
+                drop(tokio::spawn(self.clone().receive(connection, mode, http.clone())));
             }
         });
         ReceiverStream::new(http_end)
@@ -104,6 +93,7 @@ impl Dispatcher {
         } else if first.is_some() && self.port == Port::Clients {
             connection.note_as(self.tls.note_plain_client(connection.arrival().host()));
         }
+        connection.await_login(&self.connections);
         match first {
             Some(KAFKA) => {
                 connection.accept();
@@ -125,7 +115,7 @@ impl Dispatcher {
             let setting = if self.port == Port::Nodes { "tls_nodes" } else { "tls" };
             return Err(refused(format!("the client uses TLS, but {setting} is off in this node's configuration")));
         };
-        let secured = connection.secured(&certificates, self.port).await;
+        let secured = connection.secured(&self.connections, &certificates, self.port).await;
         secured.map_err(|error| refused(format!("TLS handshake failed: {}", why_broken(&error))))
     }
 }

@@ -1,14 +1,16 @@
 //! Accepts connections and dispatches them to the protocols. The client port serves gRPC, HTTP and Kafka. The peer port
 //! serves the peer links, and forwarded gRPC and Kafka requests.
 //!
-//! `first_byte` detects the protocol and TLS. `trials` limits idle and slow connections. `authority` corrects a header that
-//! some gRPC clients get wrong. Each protocol builds its own responses.
+//! `capacity` limits the number of connections, and `trials` their lifetimes. `first_byte` detects the protocol and TLS.
+//! `authority` corrects a header that some gRPC clients get wrong. Each protocol builds its own responses.
 //!
 //! The listener runs as soon as the node has bound its address. Until the node is ready, it refuses requests and
 //! reports `NOT_SERVING`. It stops before the node shuts down.
 
 #[cfg(not(madsim))]
 mod authority;
+#[cfg(not(madsim))]
+mod capacity;
 #[cfg(not(madsim))]
 mod first_byte;
 #[cfg(not(madsim))]
@@ -24,8 +26,6 @@ mod serving;
 #[cfg(madsim)]
 #[path = "simulated.rs"]
 mod serving;
-#[cfg(not(madsim))]
-mod slots;
 mod standard;
 #[cfg(not(madsim))]
 mod stream;

@@ -1,5 +1,6 @@
 //! The TCP server, with its gRPC and HTTP routes.
 
+use super::capacity::Acceptor;
 use super::first_byte::Dispatcher;
 use super::refusal;
 use super::trials::Connections;
@@ -10,6 +11,7 @@ use balsa_etcd::Gateway;
 use balsa_grpc as grpc;
 use balsa_peers::{self as peers, LinksService};
 use balsa_server::arrival::Port;
+use balsa_server::rpc::metering::Metering;
 use balsa_server::rpc::transport::Receiving;
 use std::future::Future;
 use std::io;
@@ -18,7 +20,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tonic::service::Routes;
-use tonic::transport::server::TcpIncoming;
 use tonic::transport::Server;
 
 /// A silent client is asked whether it still lives, so that clients that died while they followed a log leave nothing
@@ -29,10 +30,14 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
+/// Connections that the kernel keeps until they are accepted. All clients reconnect at once after a restart.
+const LISTEN_QUEUE_LEN: i32 = 4_096;
+
 pub(super) type Socket = TcpListener;
 
 pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
     let listener = TcpListener::bind(address).await?;
+    rustix::net::listen(&listener, LISTEN_QUEUE_LEN)?;
     Ok((listener.local_addr()?, listener))
 }
 
@@ -51,10 +56,10 @@ pub(super) async fn serve(
         // Monitoring counts the connections of clients alone.
         Port::Nodes => (peers::STREAM_WINDOW_BYTES, peers::CONNECTION_WINDOW_BYTES, Arc::default()),
     };
-    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE_INTERVAL));
     let unreadable = Arc::new(Unreadable::new(port, log.clone()));
-    let (connections, refused) = (Connections::new(metrics), refusal::of_http(port));
+    let (connections, refused) = (Connections::new(metrics, entrance.connections().clone()), refusal::of_http(port));
     let unauthenticated = connections.unauthenticated.clone();
+    let acceptor = Acceptor::new(listener, port, entrance.connections().clone(), unauthenticated.clone());
     let dispatcher = Dispatcher { port, connections, tls: tls.clone(), refused, kafka, unreadable };
     let server = Server::builder()
         .accept_http1(port == Port::Clients)
@@ -65,8 +70,8 @@ pub(super) async fn serve(
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
         .max_frame_size(HTTP2_FRAME_BYTES_MAX);
-    let serving =
-        server.serve_with_incoming_shutdown(Receiving(routes.prepare()), dispatcher.dispatch_all(incoming), stopping);
+    let routes = Metering { routes: Receiving(routes.prepare()), entrance: entrance.clone() };
+    let serving = server.serve_with_incoming_shutdown(routes, dispatcher.dispatch_all(acceptor), stopping);
     let renewing = async {
         if port == Port::Clients {
             tls.keep_current(&log).await;

@@ -2,17 +2,16 @@
 //!
 //! An HTTP/2 client identifies itself in its first bytes, and keep-alive pings then monitor it. Any other connection is
 //! silent or carries an HTTP/1 request, which is short unless it is an API call or a stream. Such a connection is *on
-//! trial*: its lifetime and total bytes are limited, and the oldest is evicted if there are too many. These connections
-//! therefore cannot exhaust a node or lock out HTTP/2 clients. For every protocol, the limits of `unauthenticated` also apply
-//! until the client authenticates.
+//! trial*: its lifetime and total bytes are limited. For every protocol, the limits of `unauthenticated` also apply until
+//! the client authenticates, and a budget can close the connection through its account.
 
 use super::frames::PREFACE;
-use super::slots::{Slot, Slots};
 use super::stream::{poll_first_byte, Stream};
 use super::unauthenticated::Unauthenticated;
-use balsa_common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX};
+use balsa_common::limits::{HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX, STRANGER_MS_MAX};
 use balsa_common::metrics::Metrics;
 use balsa_server::arrival::{Arrival, Port};
+use balsa_server::budget::{Awaited, OpenConnections, Registration};
 use balsa_server::tls::{Certificates, PlainClient};
 use futures::future::BoxFuture;
 use futures::FutureExt;
@@ -23,13 +22,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
 use tonic::transport::server::Connected;
 
 /// All connections of a node's clients. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Connections {
     metrics: Arc<Metrics>,
-    trials: Slots,
+    lifetime: Duration,
+    open: OpenConnections,
+    handshake_steps: Arc<Semaphore>,
     pub unauthenticated: Unauthenticated,
 }
 
@@ -48,33 +51,37 @@ struct Stay {
     arrival: Arrival,
     /// What names a client without TLS in a status.
     plain_client: Option<PlainClient>,
+    _listed: Registration,
     metrics: Arc<Metrics>,
 }
 
 struct Trial {
-    _place: Slot,
     /// How much has come.
     bytes: usize,
     /// Whether all of it belongs to the preface.
     is_preface: bool,
-    /// Completes when its time is over or it has to give way.
+    /// Completes when its time is over.
     ends: Pin<Box<dyn Future<Output = ()> + Send>>,
     is_over: bool,
 }
 
 impl Connections {
-    pub fn new(metrics: Arc<Metrics>) -> Connections {
-        let trials = Slots::new(HTTP1_CONNECTIONS_MAX, Duration::from_millis(HTTP1_CONNECTION_MS_MAX));
-        Connections { metrics, trials, unauthenticated: Unauthenticated::default() }
+    pub fn new(metrics: Arc<Metrics>, open: OpenConnections) -> Connections {
+        let lifetime = Duration::from_millis(HTTP1_CONNECTION_MS_MAX);
+        let handshake_steps = Arc::new(Semaphore::new(2 * tokio::runtime::Handle::current().metrics().num_workers()));
+        Connections { metrics, lifetime, open, handshake_steps, unauthenticated: Unauthenticated::default() }
     }
 
     /// Takes in a new connection.
     pub fn admit<S>(&self, stream: S, arrival: Arrival) -> Connection<S> {
         self.metrics.connections.rise();
-        let (_place, ends) = self.trials.take();
-        let trial = Trial { _place, bytes: 0, is_preface: true, ends: Box::pin(ends), is_over: false };
-        let (stranger, metrics) = (Some(self.unauthenticated.time_is_up()), self.metrics.clone());
-        Connection { stream, stay: Stay { trial: Some(trial), stranger, arrival, plain_client: None, metrics } }
+        let trial = Trial { bytes: 0, is_preface: true, ends: Box::pin(sleep(self.lifetime)), is_over: false };
+        let port = if arrival.is_from_node() { Port::Nodes } else { Port::Clients };
+        let (_listed, metrics) = (self.open.register(arrival.account().clone(), port), self.metrics.clone());
+        Connection {
+            stream,
+            stay: Stay { trial: Some(trial), stranger: None, arrival, plain_client: None, _listed, metrics },
+        }
     }
 }
 
@@ -84,16 +91,16 @@ impl Stay {
         self.stranger.take_if(|_| self.arrival.is_named());
         if self.stranger.as_mut().is_some_and(|stranger| stranger.poll_unpin(context).is_ready()) {
             self.stranger = Some(Box::pin(std::future::ready(())));
-            return Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "the client did not authenticate in time, or there were too many unauthenticated connections",
-            ));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not authenticate in time"));
         }
         Ok(())
     }
 
     /// Fails once the trial is over without success.
     fn poll_trial(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if self.arrival.account().poll_closed(context).is_ready() {
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "other clients need what this one holds"));
+        }
         self.poll_name(context)?;
         if self.arrival.stays() {
             self.trial = None;
@@ -104,16 +111,14 @@ impl Stay {
         }
         trial.is_over = trial.is_over || trial.ends.as_mut().poll(context).is_ready();
         match trial.is_over {
-            true => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "the connection timed out, or there were too many connections",
-            )),
+            true => Err(io::Error::new(io::ErrorKind::TimedOut, "the connection timed out")),
             false => Ok(()),
         }
     }
 
     /// Looks at what came.
     fn judge(&mut self, came: &[u8]) {
+        self.arrival.account().count_received(came.len());
         let Some(trial) = &mut self.trial else { return };
         let expected = &PREFACE[trial.bytes.min(PREFACE.len())..];
         trial.is_preface &= came.iter().zip(expected).all(|(came, expected)| came == expected);
@@ -135,22 +140,51 @@ impl Connection<Stream> {
     }
 
     /// Upgrades the connection to TLS. Its limits still apply.
-    pub async fn secured(self, certificates: &Certificates, port: Port) -> io::Result<Connection<Stream>> {
+    ///
+    /// A step of a handshake takes milliseconds of CPU. So only a few are runnable at a time, or Raft's heartbeats would
+    /// wait behind all of them.
+    pub async fn secured(
+        self,
+        all: &Connections,
+        certificates: &Certificates,
+        port: Port,
+    ) -> io::Result<Connection<Stream>> {
         let Connection { stream, mut stay } = self;
         let Stream::Left(plain) = stream else { return Err(io::ErrorKind::InvalidData.into()) };
         let mut handshake = pin!(certificates.accept(port, plain.socket));
-        let tls = poll_fn(|context| {
-            stay.poll_trial(context)?;
-            handshake.as_mut().poll(context)
-        });
-        let (tls, proof) = tls.await?;
-        stay.arrival = Arrival::new(stay.arrival.host().to_string(), port, proof);
+        let account = stay.arrival.account().clone();
+        let _place = all.open.handshakes(port).take(&account, 1).await.map_err(io::Error::other)?;
+        let steps = async {
+            loop {
+                let turn = all.handshake_steps.acquire().await;
+                tokio::task::yield_now().await;
+                let step = poll_fn(|context| {
+                    stay.poll_trial(context)?;
+                    handshake.as_mut().poll(context)
+                });
+                if let Poll::Ready(done) = futures::poll!(step) {
+                    return done;
+                }
+                drop(turn);
+                let _wait = account.await_client(Awaited::Request);
+                futures::pending!();
+            }
+        };
+        let (tls, proof) = tokio::time::timeout(Duration::from_millis(STRANGER_MS_MAX), steps).await??;
+        stay.arrival = stay.arrival.with_proof(proof);
         Ok(Connection { stream: Stream::Right(Box::new(tls)), stay })
     }
 
     /// It stays on trial whatever it speaks: it is refused.
     pub(crate) fn keep_on_trial(&mut self) {
-        self.stay.trial.iter_mut().for_each(|trial| trial.is_preface = false);
+        if let Some(trial) = &mut self.stay.trial {
+            (trial.is_preface, trial.ends) = (false, Box::pin(sleep(Duration::from_millis(STRANGER_MS_MAX))));
+        }
+    }
+
+    /// Starts the time for its login. Some clients connect long before their first request.
+    pub fn await_login(&mut self, all: &Connections) {
+        self.stay.stranger = Some(all.unauthenticated.time_is_up());
     }
 
     /// A status names its host for as long as it lasts.
@@ -180,9 +214,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.stay.trial.is_none() && self.stay.stranger.is_none() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
-        }
         self.stay.poll_trial(context)?;
         let before = buffer.filled().len();
         std::task::ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
@@ -194,7 +225,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.stay.poll_trial(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = std::task::ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
+        self.stay.arrival.account().count_sent(written);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_write_vectored(
@@ -203,7 +236,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.stay.poll_trial(context)?;
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let written = std::task::ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts))?;
+        self.stay.arrival.account().count_sent(written);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -211,6 +246,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stay.poll_trial(context)?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
@@ -239,8 +275,8 @@ mod tests {
     const LONG: Duration = Duration::from_secs(600);
     const SHORT: Duration = Duration::from_millis(20);
 
-    fn connections(trials_max: usize, timeout: Duration) -> Connections {
-        Connections { trials: Slots::new(trials_max, timeout), ..Connections::new(Arc::default()) }
+    fn connections(lifetime: Duration) -> Connections {
+        Connections { lifetime, ..Connections::new(Arc::default(), OpenConnections::default()) }
     }
 
     /// A connection, and the client's end of it.
@@ -257,32 +293,31 @@ mod tests {
         (all.admit(Stream::Left(plain), Arrival::new(String::new(), Port::Clients, Proof::Plain)), client)
     }
 
-    /// How many are on trial, and how many are open.
-    fn count(all: &Connections) -> (usize, u64) {
-        (all.trials.queue().taken.len(), all.metrics.connections.get())
+    fn is_on_trial<S>(connection: &Connection<S>) -> bool {
+        connection.stay.trial.is_some()
     }
 
     #[tokio::test]
     async fn the_whole_preface_ends_a_trial_and_nothing_else_does() {
-        let all = connections(9, LONG);
+        let all = connections(LONG);
         let ((mut http1, mut client1), (mut http2, mut client2)) = (connect(&all), connect(&all));
-        assert_eq!(count(&all), (2, 2));
+        assert_eq!(all.metrics.connections.get(), 2);
         let mut buffer = [0; 64];
         client1.write_all(b"PRI * HTTP/1.1\r\nthis goes on for long").await.unwrap();
         assert_eq!(http1.read(&mut buffer).await.unwrap(), 37);
         client2.write_all(&PREFACE[..7]).await.unwrap();
         assert_eq!(http2.read(&mut buffer).await.unwrap(), 7);
-        assert_eq!(count(&all), (2, 2));
+        assert!(is_on_trial(&http2));
         client2.write_all(&[&PREFACE[7..], b"more"].concat()).await.unwrap();
         assert_eq!(http2.read(&mut buffer).await.unwrap(), 21);
-        assert_eq!(count(&all), (1, 2));
+        assert!(is_on_trial(&http1) && !is_on_trial(&http2));
         drop((http1, http2));
-        assert_eq!(count(&all), (0, 0));
+        assert_eq!((all.metrics.connections.get(), all.open.count()), (0, 0));
     }
 
     #[tokio::test]
     async fn who_is_silent_or_slow_or_takes_no_answer_is_closed() {
-        let all = connections(9, SHORT);
+        let all = connections(SHORT);
         let ((mut silent, _client1), (mut slow, mut client2)) = (connect(&all), connect(&all));
         let (mut deaf, _client3) = connect(&all);
         client2.write_all(b"GET / HT").await.unwrap();
@@ -295,19 +330,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_oldest_gives_way_when_there_are_too_many() {
-        let all = connections(2, LONG);
-        let ((mut first, _client1), (mut second, mut client2)) = (connect(&all), connect(&all));
-        let _third = connect(&all);
-        assert_eq!(count(&all), (2, 3));
-        assert!(first.read_u8().await.is_err());
-        client2.write_all(b"G").await.unwrap();
-        assert_eq!(second.read_u8().await.unwrap(), b'G');
-    }
-
-    #[tokio::test]
     async fn a_request_without_end_is_cut_off() {
-        let all = connections(9, LONG);
+        let all = connections(LONG);
         let (mut connection, mut client) = connect(&all);
         client.write_all(&vec![b'a'; HTTP1_REQUEST_BYTES_MAX + 1]).await.unwrap();
         let error = connection.read_to_end(&mut Vec::new()).await.expect_err("too long");
@@ -316,23 +340,23 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_has_brought_a_request_of_an_api_is_bounded_no_more() {
-        let all = connections(9, LONG);
+        let all = connections(LONG);
         let (mut connection, mut client) = connect(&all);
         connection.stay.arrival.stay();
         client.write_all(&vec![b'a'; HTTP1_REQUEST_BYTES_MAX + 1]).await.unwrap();
         drop(client);
         assert_eq!(connection.read_to_end(&mut Vec::new()).await.unwrap(), HTTP1_REQUEST_BYTES_MAX + 1);
-        assert_eq!(count(&all), (0, 1));
+        assert!(!is_on_trial(&connection));
     }
 
     #[tokio::test]
     async fn a_request_may_be_as_long_as_the_bound_and_a_connection_that_gave_way_stays_closed() {
-        let all = connections(1, LONG);
+        let all = connections(LONG);
         let (mut connection, mut client) = connect(&all);
         client.write_all(&vec![b'a'; HTTP1_REQUEST_BYTES_MAX]).await.unwrap();
         connection.read_exact(&mut vec![0; HTTP1_REQUEST_BYTES_MAX]).await.unwrap();
         connection.write_all(b"answer").await.unwrap();
-        let _newer = connect(&all);
+        connection.stay.arrival.account().close();
         assert!(
             connection.write(b"x").await.is_err() && connection.write_vectored(&[IoSlice::new(b"x")]).await.is_err()
         );
@@ -341,7 +365,7 @@ mod tests {
     #[tokio::test]
     async fn a_stranger_whose_time_is_up_is_closed_whatever_it_speaks_unless_it_has_named_a_user() {
         for is_named in [false, true] {
-            let (mut connection, mut client) = connect(&connections(9, LONG));
+            let (mut connection, mut client) = connect(&connections(LONG));
             client.write_all(&[PREFACE, b"more"].concat()).await.unwrap();
             connection.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
             connection.stay.stranger = Some(Box::pin(async {}));
@@ -354,12 +378,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_is_refused_stays_on_trial_though_it_speaks_http_2() {
-        let all = connections(9, LONG);
+        let all = connections(LONG);
         let (mut connection, mut client) = connect_by_tcp(&all).await;
         connection.keep_on_trial();
         client.write_all(PREFACE).await.unwrap();
         connection.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
-        assert_eq!(count(&all), (1, 1));
+        assert!(is_on_trial(&connection));
     }
 
     #[tokio::test]
@@ -367,30 +391,23 @@ mod tests {
         use balsa_server::tls::stub::{CertificateFile, LASTING};
         use balsa_server::tls::TlsMode::Only;
         let tls = CertificateFile::new(LASTING).tls(Only, Only, &balsa_common::telemetry::silent_logger());
-        let (mut silent, _client) = connect_by_tcp(&connections(9, SHORT)).await;
+        let (mut silent, _client) = connect_by_tcp(&connections(SHORT)).await;
         assert_eq!(silent.first_byte().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
-        let secured = silent.secured(&tls.current().unwrap(), Port::Clients).await;
+        let secured = silent.secured(&connections(SHORT), &tls.current().unwrap(), Port::Clients).await;
         assert_eq!(secured.err().map(|error| error.kind()), Some(io::ErrorKind::TimedOut));
     }
 
     #[tokio::test]
     async fn the_preface_alone_ends_a_trial_and_a_name_does_not() {
-        let all = connections(9, LONG);
+        let all = connections(LONG);
         let ((mut http2, mut client2), (mut named, mut client1)) = (connect(&all), connect(&all));
         client2.write_all(PREFACE).await.unwrap();
         http2.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
-        assert_eq!(count(&all), (1, 2));
+        assert!(!is_on_trial(&http2));
         named.stay.arrival.mark_as_named();
         named.write_u8(0).await.unwrap();
         client1.write_all(&vec![b'a'; HTTP1_REQUEST_BYTES_MAX + 1]).await.unwrap();
         drop(client1);
         assert_eq!(named.read_to_end(&mut Vec::new()).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
-    }
-
-    #[tokio::test]
-    async fn a_port_has_256_connections_on_trial() {
-        let all = Connections::new(Arc::default());
-        let _open: Vec<_> = (0..300).map(|_| connect(&all)).collect();
-        assert_eq!(count(&all), (256, 300));
     }
 }

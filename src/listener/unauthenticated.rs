@@ -1,11 +1,10 @@
 //! Limits on unauthenticated connections.
 //!
-//! When all permissions are enforced, such a connection can only log in. It has a deadline for that, and the oldest is
-//! evicted if there are too many. When some permissions are disabled, anonymous clients are legitimate and stay
-//! connected.
+//! When all permissions are enforced, such a connection can only log in. It has a deadline for that, and is the
+//! first to be closed for lack of descriptors. When some permissions are disabled, anonymous clients are legitimate and
+//! stay connected.
 
-use super::slots::Slots;
-use balsa_common::limits::{STRANGERS_MAX, STRANGER_MS_MAX};
+use balsa_common::limits::STRANGER_MS_MAX;
 use balsa_common::watch;
 use balsa_server::rpc::Entrance;
 use futures::future::{BoxFuture, FutureExt};
@@ -16,19 +15,19 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(super) struct Unauthenticated {
     are_bounded: Arc<watch::Sender<bool>>,
-    slots: Slots,
 }
 
 impl Default for Unauthenticated {
     fn default() -> Unauthenticated {
-        Unauthenticated {
-            are_bounded: Arc::new(watch::Sender::new(false)),
-            slots: Slots::new(STRANGERS_MAX, Duration::from_millis(STRANGER_MS_MAX)),
-        }
+        Unauthenticated { are_bounded: Arc::new(watch::Sender::new(false)) }
     }
 }
 
 impl Unauthenticated {
+    pub fn must_log_in(&self) -> bool {
+        *self.are_bounded.borrow()
+    }
+
     /// Switches the bounds on and off with the rights. It never completes.
     pub(crate) async fn follow_rights(&self, entrance: &Entrance) {
         let service = entrance.serving().await;
@@ -48,7 +47,7 @@ impl Unauthenticated {
             let mut are_bounded = all.are_bounded.subscribe();
             loop {
                 let _ = are_bounded.wait_for(|bounded| *bounded).await.is_ok();
-                let (_place, ends) = all.slots.take();
+                let ends = tokio::time::sleep(Duration::from_millis(STRANGER_MS_MAX));
                 tokio::select! {
                     biased;
                     _ = are_bounded.wait_for(|bounded| !*bounded).map(drop) => {}
@@ -78,23 +77,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_oldest_gives_way_while_rights_are_on_and_one_with_a_name_leaves_its_place() {
-        let all = Unauthenticated {
-            slots: Slots::new(2, Duration::from_millis(STRANGER_MS_MAX)),
-            ..Unauthenticated::default()
-        };
-        let mut unauthenticated: Vec<_> = (0..3).map(|_| all.time_is_up()).collect();
-        assert!(!unauthenticated.iter_mut().any(is_up) && all.slots.queue().taken.is_empty());
-        all.are_bounded.send_replace(true);
-        assert!(!unauthenticated.iter_mut().any(is_up));
-        assert_eq!(unauthenticated.iter_mut().map(is_up).collect::<Vec<_>>(), [true, false, false]);
-        unauthenticated.pop();
-        assert_eq!(all.slots.queue().taken.len(), 1);
-        all.are_bounded.send_replace(false);
-        assert!(!is_up(&mut unauthenticated[1]) && all.slots.queue().taken.is_empty());
-    }
-
-    #[tokio::test]
     async fn strangers_are_bounded_only_while_all_rights_are_on() {
         use balsa_common::access::AccessChange::{SwitchKeys, SwitchRest};
         let (node, entrance) = (balsa_server::stub::serving::ServingNode::among(1).await, Entrance::default());
@@ -108,15 +90,5 @@ mod tests {
             assert_eq!(*all.are_bounded.borrow(), keys && rest);
             assert_eq!(heard.changed().now_or_never().is_some(), keys, "connections hear of each change");
         }
-    }
-
-    #[tokio::test]
-    async fn a_port_keeps_1024_strangers() {
-        let all = Unauthenticated::default();
-        all.are_bounded.send_replace(true);
-        let mut unauthenticated: Vec<_> =
-            (0..1_025).map(|_| tokio::task::unconstrained(all.time_is_up()).boxed()).collect();
-        assert!(!unauthenticated.iter_mut().any(is_up));
-        assert_eq!(unauthenticated.iter_mut().map(is_up).filter(|is_up| *is_up).count(), 1);
     }
 }

@@ -7,7 +7,7 @@ use super::handshake::{HandshakeError, Known};
 use super::outbox::weight_of;
 use super::wire::GroupMessage;
 use super::{PeerAddress, PeerStatus};
-use balsa_common::ids::{Incarnation, NodeId, Revision};
+use balsa_common::ids::{GroupId, Incarnation, NodeId, Revision};
 use balsa_common::level::Level;
 use balsa_common::limits;
 use balsa_common::watch;
@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, Notify, Semaphore};
 /// All peers ever known.
 #[derive(Default)]
 pub(super) struct Directory {
+    pub coordination: Mutex<Vec<GroupId>>,
     peers: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
     /// The catalog's revision that was told last.
     revision: AtomicU64,
@@ -53,6 +54,8 @@ pub(super) struct Peer {
     pub calls: mpsc::UnboundedSender<Call>,
     /// The remaining budget, in bytes, for commands forwarded to this peer.
     pub calls_room: Arc<Semaphore>,
+    /// The same for coordination, which records cannot use up.
+    pub coordination_room: Arc<Semaphore>,
 }
 
 /// The candidate addresses of a peer. Any of them may be stale if the peer has moved: the catalog's until the peer
@@ -171,6 +174,7 @@ impl Peer {
             dropped_messages: AtomicU64::new(0),
             dropped_bytes: AtomicU64::new(0),
             calls,
+            coordination_room: Arc::new(Semaphore::new(limits::FORWARD_HELD_BYTES_MAX / 2)),
             calls_room: Arc::new(Semaphore::new(limits::FORWARD_HELD_BYTES_MAX)),
         };
         (peer, FarEnds { mailbox: mailbox_end, calls: calls_end })

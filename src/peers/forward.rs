@@ -5,6 +5,7 @@
 //! the lane breaks before the response, the command *may have happened*, and this module does not retry it.
 //!
 //! Pending commands are limited to `limits::FORWARD_HELD_BYTES_MAX` per peer; further ones are rejected immediately.
+//! Coordination has half as much again.
 
 use super::directory::Peer;
 use super::handshake::check_answerer;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use slog::{debug, Logger};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot, OwnedSemaphorePermit};
+use tokio::sync::{mpsc, oneshot, OwnedSemaphorePermit, Semaphore};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -70,13 +71,19 @@ impl Peer {
         &self,
         group: GroupId,
         command: Bytes,
+        is_coordination: bool,
     ) -> Result<oneshot::Receiver<Result<wire::Applied, ForwardError>>, NotSent> {
         let node = self.node;
         if !self.is_up() {
             return Err(NotSent::NotConnected { node });
         }
         let bytes = command.len() + COMMAND_OVERHEAD_BYTES;
-        let room = self.calls_room.clone().try_acquire_many_owned(bytes as u32).map_err(|_| {
+        // Large puts always leave room for keep-alives.
+        let has_share = is_coordination && 8 * bytes <= self.coordination_room.available_permits();
+        let take = |room: &Arc<Semaphore>| room.clone().try_acquire_many_owned(bytes as u32);
+        let room =
+            take(&self.calls_room).or_else(|full| if has_share { take(&self.coordination_room) } else { Err(full) });
+        let room = room.map_err(|_| {
             let limit = limits::FORWARD_HELD_BYTES_MAX;
             NotSent::Overloaded { node, held: limit - self.calls_room.available_permits(), limit }
         })?;

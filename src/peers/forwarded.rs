@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, OwnedSemaphorePermit, Semaphore};
 use tonic::{Status, Streaming};
 
-/// Twice what an honest asker holds, since its count runs ahead of ours.
+/// More than an honest asker holds, since its count runs ahead of ours.
 const HELD_BYTES_MAX: usize = 2 * limits::FORWARD_HELD_BYTES_MAX;
 /// Answers sent at a time.
 const ANSWERS_AT_A_TIME: usize = 1024;

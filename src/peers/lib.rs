@@ -279,6 +279,15 @@ impl Peers {
         self.shared.directory.level()
     }
 
+    /// Names the Raft groups of the catalog and the internal topics. They have their own share of each queue.
+    pub fn set_coordination_groups(&self, groups: Vec<GroupId>) {
+        *self.coordination_groups() = groups;
+    }
+
+    pub fn coordination_groups(&self) -> std::sync::MutexGuard<'_, Vec<GroupId>> {
+        self.shared.directory.coordination.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+
     /// Passes a command on to `to`, once. Commands to the same node are proposed there in the order of these calls.
     ///
     /// # Errors
@@ -290,7 +299,7 @@ impl Peers {
         command: Bytes,
     ) -> impl Future<Output = Result<wire::Applied, ForwardError>> + Send + 'static {
         let asked = match self.shared.directory.find(to) {
-            Some(peer) => peer.call(group, command),
+            Some(peer) => peer.call(group, command, self.coordination_groups().contains(&group)),
             None => Err(NotSent::Unknown { node: to }),
         };
         async move {

@@ -295,13 +295,14 @@ fn an_address_has_300_visible_characters_at_most() {
 #[test]
 fn a_peer_without_a_link_gets_no_command_and_one_that_is_dropped_gives_its_room_back() {
     let (peer, mut ends) = Peer::new(NodeId(2), None);
-    let call = |bytes: usize| peer.call(GroupId(1), vec![0; bytes].into()).err();
+    let call = |bytes: usize| peer.call(GroupId(1), vec![0; bytes].into(), false).err();
     assert_eq!((call(1), ends.calls.len()), (Some(NotSent::NotConnected { node: NodeId(2) }), 0));
     peer.set_up(Some("node2".into()));
     let (limit, overhead) = (limits::FORWARD_HELD_BYTES_MAX, forward::COMMAND_OVERHEAD_BYTES);
     assert_eq!(call(limit - 2 * overhead), None);
     assert_eq!(call(1), Some(NotSent::Overloaded { node: NodeId(2), held: limit - overhead, limit }));
     assert_eq!(call(0), None);
+    assert!(peer.call(GroupId(2), "renew".into(), true).is_ok(), "records leave coordination its share");
     drop(ends.calls.try_recv());
     assert_eq!(call(1), None);
 }

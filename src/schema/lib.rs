@@ -130,10 +130,24 @@ impl Schema {
     /// # Errors
     /// If the JSON is invalid or does not fit the schema.
     pub fn encode(&self, id: u32, json: &str, message: Option<&str>) -> Result<Vec<u8>, Violation> {
+        self.encode_until(id, json, message, &Interrupt::default())
+    }
+
+    /// The same for a caller that may give up. Protobuf takes linear time, and always finishes.
+    ///
+    /// # Errors
+    /// As [`Schema::encode`], or if it is interrupted.
+    pub fn encode_until(
+        &self,
+        id: u32,
+        json: &str,
+        message: Option<&str>,
+        interrupt: &Interrupt,
+    ) -> Result<Vec<u8>, Violation> {
         let payload = match self {
-            Schema::Avro(schema) => schema.encode(json)?,
+            Schema::Avro(schema) => schema.encode_until(json, interrupt)?,
             Schema::Protobuf(schema) => schema.encode(json, message)?,
-            Schema::Json(schema) => schema.encode(json)?,
+            Schema::Json(schema) => schema.encode_until(json, interrupt)?,
         };
         Ok([&[0][..], &id.to_be_bytes(), &payload].concat())
     }

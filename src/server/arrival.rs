@@ -2,6 +2,7 @@
 //!
 //! The listener records them for each connection. `AccessControl::enter` uses them to authenticate the caller.
 
+use crate::budget::Account;
 use balsa_common::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,6 +44,7 @@ struct Facts {
     stays: AtomicBool,
     is_named: AtomicBool,
     channels: Channels,
+    account: Account,
     /// Each stream that waits for memory has a clone.
     waiting: Arc<()>,
 }
@@ -50,12 +52,23 @@ struct Facts {
 impl Arrival {
     #[must_use]
     pub fn new(host: String, port: Port, proof: Proof) -> Arrival {
-        Arrival::over(Channels::default(), host, port, proof)
+        Arrival::over(Channels::default(), Account::new(host.as_str().into()), host, port, proof)
     }
 
-    fn over(channels: Channels, host: String, port: Port, proof: Proof) -> Arrival {
+    /// The same connection after its TLS handshake.
+    #[must_use]
+    pub fn with_proof(&self, proof: Proof) -> Arrival {
+        Arrival::over(self.channels(), self.account().clone(), self.host().to_string(), self.0.port, proof)
+    }
+
+    #[must_use]
+    pub fn account(&self) -> &Account {
+        &self.0.account
+    }
+
+    fn over(channels: Channels, account: Account, host: String, port: Port, proof: Proof) -> Arrival {
         let (stays, is_named, waiting) = Default::default();
-        Arrival(Arc::new(Facts { host: host.into(), port, proof, stays, is_named, channels, waiting }))
+        Arrival(Arc::new(Facts { host: host.into(), port, proof, stays, is_named, channels, account, waiting }))
     }
 
     /// Lets one of this connection's streams wait for memory while it keeps the result, unless too many do.
@@ -148,7 +161,7 @@ impl Arrival {
             Some(name) => Proof::Client(name),
             None => Proof::Anonymous,
         };
-        Arrival::over(self.channels(), host.to_owned(), Port::Clients, proof)
+        Arrival::over(self.channels(), self.account().clone(), host.to_owned(), Port::Clients, proof)
     }
 }
 

@@ -5,6 +5,7 @@
 
 pub mod archive;
 pub mod arrival;
+pub mod budget;
 pub mod coordinator;
 pub mod event_loops;
 pub mod hop;

@@ -24,6 +24,7 @@ mod members;
 mod mirror;
 mod monitoring;
 mod outages;
+mod overload;
 mod page;
 mod queues;
 mod quotas;

@@ -460,6 +460,54 @@ pub struct VerifiedObject {
     #[prost(string, tag = "3")]
     pub damage: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListClientsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListClientsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub clients: ::prost::alloc::vec::Vec<ClientUsage>,
+    /// Nodes that did not respond, or whose release cannot list clients.
+    #[prost(uint32, repeated, tag = "2")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<u32>,
+}
+/// The connections to one node that have the same user, client id, address and protocol.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientUsage {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub protocol: ::prost::alloc::string::String,
+    /// Another node has opened these connections for its client.
+    #[prost(bool, tag = "6")]
+    pub forwarded: bool,
+    #[prost(uint32, tag = "7")]
+    pub connections: u32,
+    #[prost(uint64, tag = "8")]
+    pub received_bytes_per_second: u64,
+    #[prost(uint64, tag = "9")]
+    pub sent_bytes_per_second: u64,
+    /// The longest time for which the node has been waiting for one of them to send or read.
+    #[prost(uint64, tag = "10")]
+    pub stalled_ms: u64,
+    #[prost(message, repeated, tag = "11")]
+    pub held: ::prost::alloc::vec::Vec<HeldResource>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeldResource {
+    #[prost(string, tag = "1")]
+    pub resource: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub amount: u64,
+    /// Otherwise the amount is a count.
+    #[prost(bool, tag = "3")]
+    pub is_bytes: bool,
+}
 /// Generated client implementations.
 pub mod schemas_client {
     #![allow(unused_variables, dead_code, missing_docs)]
@@ -975,6 +1023,83 @@ pub mod archives_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.Archives/VerifyObject",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod clients_client {
+    #![allow(unused_variables, dead_code, missing_docs)]
+    use tonic::codegen::*;
+    #[derive(Debug, Clone)]
+    pub struct ClientsClient<T, F = IdentityInterceptor> {
+        inner: tonic::client::Grpc<T, F>,
+    }
+    impl ClientsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: std::convert::TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl ClientsClient<tonic::transport::Channel> {
+        pub fn new(inner: tonic::transport::Channel) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+    }
+    impl<F: tonic::service::Interceptor> ClientsClient<tonic::transport::Channel, F> {
+        pub fn with_interceptor(
+            inner: tonic::transport::Channel,
+            interceptor: F,
+        ) -> ClientsClient<tonic::transport::Channel, F> {
+            let inner = tonic::client::Grpc::with_interceptor(inner, interceptor);
+            Self { inner }
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        pub async fn list_clients(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListClientsRequest>,
+        ) -> Result<tonic::Response<super::ListClientsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Clients/ListClients",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -1844,5 +1969,142 @@ pub mod archives_server {
         F: tonic::service::Interceptor,
     {
         const NAME: &'static str = "balsa.internal.Archives";
+    }
+}
+/// Generated server implementations.
+pub mod clients_server {
+    #![allow(unused_imports, unused_variables, dead_code, missing_docs, unused_mut)]
+    use tonic::codegen::{
+        http::uri::PathAndQuery,
+        futures::{
+            stream::{self, Stream, StreamExt},
+            future::FutureExt,
+        },
+        *,
+    };
+    pub trait Clients: Send + Sync + 'static {
+        fn list_clients(
+            &self,
+            request: tonic::Request<super::ListClientsRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::ListClientsResponse>, tonic::Status>> + std::marker::Send;
+    }
+    #[derive(Debug)]
+    pub struct ClientsServer<T: Clients, F> {
+        inner: Arc<T>,
+        interceptor: F,
+    }
+    impl<T: Clients> ClientsServer<T, IdentityInterceptor> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self { inner, interceptor: Ok }
+        }
+    }
+    impl<T: Clients, F> ClientsServer<T, F>
+    where
+        F: tonic::service::Interceptor,
+    {
+        pub fn with_interceptor(inner: T, interceptor: F) -> Self {
+            Self {
+                inner: Arc::new(inner),
+                interceptor,
+            }
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+    }
+    impl<T, F> tonic::codegen::Service<(PathAndQuery, tonic::Request<BoxMessageStream>)>
+    for ClientsServer<T, F>
+    where
+        T: Clients,
+        F: tonic::service::Interceptor,
+    {
+        type Response = tonic::Response<BoxMessageStream>;
+        type Error = tonic::Status;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(
+            &mut self,
+            (path, request): (PathAndQuery, tonic::Request<BoxMessageStream>),
+        ) -> Self::Future {
+            let inner = self.inner.clone();
+            let mut request = match request.intercept(&mut self.interceptor) {
+                Ok(r) => r,
+                Err(e) => return Box::pin(async move { Err(e) }),
+            };
+            match path.path() {
+                "/balsa.internal.Clients/ListClients" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::ListClientsRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .list_clients(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                _ => {
+                    Box::pin(async move {
+                        Err(tonic::Status::invalid_argument(format!("no path: {path}")))
+                    })
+                }
+            }
+        }
+    }
+    impl<T, F> Clone for ClientsServer<T, F>
+    where
+        T: Clients,
+        F: Clone,
+    {
+        fn clone(&self) -> Self {
+            Self {
+                inner: self.inner.clone(),
+                interceptor: self.interceptor.clone(),
+            }
+        }
+    }
+    impl<T, F> tonic::transport::NamedService for ClientsServer<T, F>
+    where
+        T: Clients,
+        F: tonic::service::Interceptor,
+    {
+        const NAME: &'static str = "balsa.internal.Clients";
     }
 }

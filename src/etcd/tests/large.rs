@@ -8,7 +8,7 @@ use balsa_common::wire::etcd::etcdserverpb::{RangeRequest, RequestOp, TxnRequest
 #[tokio::test]
 async fn reads_of_many_keys_are_complete_and_a_physical_compaction_frees_them() {
     let (stub, etcd) = start().await;
-    let (keys, count) = (stub.keys().await, KEYS_INLINE_VISITS_MAX + 1);
+    let (keys, count) = (stub.keys().await, 10 * KEYS_INLINE_VISITS_MAX + 1);
     keys.set_quota(1 << 30, true).await.unwrap();
     let put = |number| PutRequest { key: format!("k{number:06}").into(), ..PutRequest::default() };
     let success = (0..count).map(|number| RequestOp { request: Some(Request::RequestPut(put(number))) }).collect();

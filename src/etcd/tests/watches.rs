@@ -277,10 +277,10 @@ async fn progress_of_a_slow_client_comes_behind_all_that_it_missed() {
 }
 
 #[tokio::test]
-async fn news_beyond_a_mebibyte_are_cut_between_revisions_and_each_answer_says_how_far_it_goes() {
+async fn news_beyond_64_kibibytes_are_cut_between_revisions_and_each_answer_says_how_far_it_goes() {
     let (stub, etcd) = start().await;
     let mut stream = etcd.watch([json!({"key": "a", "watch_id": 1})]).await;
-    let large = "x".repeat(600_000);
+    let large = "x".repeat(40_000);
     for (key, value) in [("a", &*large), ("a", &large), ("other", ""), ("a", ""), ("other", "")] {
         put_elsewhere(&stub, key, value, 0);
     }

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot, OwnedSemaphorePermit};
+use tokio::sync::{mpsc, oneshot};
 
 /// Commands that wait in one queue of the driver before senders wait.
 const QUEUE_LEN: usize = 4_096;
@@ -67,7 +67,7 @@ pub enum Waiter {
     /// One answer.
     Once(oneshot::Sender<CommitResult>),
     /// A single response to a caller that reserved memory for the command. Responding releases the reservation.
-    Roomed(oneshot::Sender<CommitResult>, OwnedSemaphorePermit),
+    Roomed(oneshot::Sender<CommitResult>, Box<dyn Send + Sync>),
     /// One of many requests; the receiver bounds how many it has under way. The only one who may wait for several
     /// commands.
     Numbered {

@@ -9,6 +9,7 @@
 //!
 //! Invariant: a failed group commit stops the loop, and therefore the node.
 
+mod backlog;
 mod copies;
 mod error;
 mod followers;
@@ -114,6 +115,7 @@ struct Driver<S: StateMachine> {
     peers: Peers,
     journal: JournalHandle,
     queues: Queues<S::View>,
+    backlog: backlog::Backlog,
     cache_bytes: usize,
     /// During shutdown: the deadline, in ticks, for the leadership transfers, and the callers that wait for them.
     transferring_leadership: Option<(u64, Vec<oneshot::Sender<()>>)>,
@@ -201,6 +203,7 @@ async fn build_loops<S: StateMachine>(
             peers: peers.clone(),
             journal,
             queues,
+            backlog: Default::default(),
             transferring_leadership: None,
             stalls: StallDetector::new(Duration::from_millis(options.replica.tick_ms), metrics.clone()),
             failure: None,
@@ -283,7 +286,7 @@ impl<S: StateMachine> Driver<S> {
                     Some(request) => self.on_request(request),
                     None => return None,
                 },
-                Some(append) = self.queues.appends.recv(), if !self.host.appends_wait() => self.on_append(append),
+                Some(append) = self.queues.appends.recv() => self.on_append(append),
             }
             self.drain_events(&mut sources);
         }
@@ -308,9 +311,6 @@ impl<S: StateMachine> Driver<S> {
             self.on_request(request);
         }
         for _ in 0..EVENTS_PER_TURN {
-            if self.host.appends_wait() {
-                break;
-            }
             let Ok(append) = self.queues.appends.try_recv() else { break };
             self.on_append(append);
         }
@@ -323,6 +323,7 @@ impl<S: StateMachine> Driver<S> {
             if let Some(failure) = self.failure() {
                 return Some(failure);
             }
+            self.release_backlog();
             let dirty = self.host.take_dirty();
             if dirty.is_empty() {
                 break;
@@ -465,6 +466,7 @@ impl<S: StateMachine> Driver<S> {
             }
         });
         self.host.set_jumps(jumps.unwrap_or(JumpNotices::Unclear));
+        self.host.set_coordination_groups(&self.peers.coordination_groups());
         self.host.tick_groups(present, full);
         if self.siblings.is_first() {
             self.peers.beat();
@@ -487,7 +489,7 @@ impl<S: StateMachine> Driver<S> {
         self.check_leader_transfers();
     }
 
-    fn on_append(&mut self, append: Append) {
+    fn propose(&mut self, append: Append) {
         let Append { group, term, commands, waiter } = append;
         let count = commands.count();
         if let Err(error) = self.check_term(group, term).and_then(|()| self.host.admit(group, &commands)) {
@@ -604,6 +606,7 @@ impl<S: StateMachine> Driver<S> {
             (self.host.damaged(), self.health.time(self.clock.now(), || self.peers.status().len() + 1).0);
         let forks = self.host.forks();
         DriverStatus {
+            backlog: self.backlog.sizes(),
             lags,
             fed,
             full,

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 /// How this node and the groups that it leads stand.
 #[derive(Clone, Debug, Default)]
 pub struct DriverStatus {
+    /// The bytes of appends that wait for the journal.
+    pub backlog: Vec<(GroupId, usize)>,
     /// By how many entries each member is behind, for the groups that are led here and awake. Of one that is quiescent
     /// nobody is.
     pub lags: BTreeMap<GroupId, Vec<(NodeId, u64)>>,
@@ -55,6 +57,7 @@ impl DriverStatus {
         let mut whole = DriverStatus::default();
         for status in statuses {
             let DriverStatus {
+                backlog,
                 lags,
                 fed,
                 full,
@@ -71,6 +74,7 @@ impl DriverStatus {
                 time,
             } = status;
             fed.into_iter().for_each(|(node, groups)| *whole.fed.entry(node).or_default() += groups);
+            whole.backlog.extend(backlog);
             whole.lags.extend(lags);
             whole.lost.extend(lost);
             whole.healing.add(healing);

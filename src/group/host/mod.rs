@@ -23,6 +23,7 @@
 //! reported as synced; a response follows commit and apply; a group's files are deleted only after its tombstone is
 //! durable.
 
+mod admission;
 mod bases;
 mod commits;
 mod comparing;
@@ -54,11 +55,10 @@ use super::cap::JournalCap;
 use super::commit_notices::CommitNotices;
 use super::digests::StateDigest;
 use super::effects::{Answer, Token};
-use super::entry::Commands;
 use super::inbound;
 use super::jobs::{self, Job, JobDone};
 use super::log_time::{ClockTrust, JumpNotices};
-use super::machine::{Command, StateMachine};
+use super::machine::StateMachine;
 use super::observe::Observed;
 use super::quiescence;
 use super::repair::Ask;
@@ -470,6 +470,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Groups that something happened to, ascending; they are clean from here on.
     pub fn take_dirty(&mut self) -> Vec<GroupId> {
+        self.node.cap.admitted_bytes = 0;
         let mut dirty = std::mem::take(&mut self.node.dirty);
         dirty.sort_unstable();
         dirty.dedup();
@@ -559,41 +560,6 @@ impl<S: StateMachine> Host<S> {
         if hosted.has_work() {
             node.dirty.push(group);
         }
-    }
-
-    /// Whether commands may be proposed here now. What may is counted as gone into the journal.
-    ///
-    /// # Errors
-    /// If the group isn't hosted here, or there is no room for them.
-    pub fn admit(&mut self, group: GroupId, commands: &Commands) -> Result<(), CommandError> {
-        let node = &mut self.node;
-        let vital = node.cap.is_passed() && commands.iter().all(|command| S::Command::is_vital(&command));
-        if !node.cap.lets_by(group, vital, commands.entry_len()) {
-            return Err(match node.reserve_reached {
-                true => CommandError::DiskFull { group, full: vec![node.options.node] },
-                false => CommandError::JournalFull,
-            });
-        }
-        let hosted = self.groups.get(&group).filter(|hosted| !hosted.is_fenced());
-        let hosted = hosted.ok_or(CommandError::NotHosted(group))?;
-        let stuck = !node.full.is_empty() && !hosted.majority_outside(&node.full);
-        if stuck && commands.iter().any(|command| S::Command::adds_data(&command)) {
-            return Err(CommandError::DiskFull { group, full: node.full.clone() });
-        }
-        if is_for_clients(group) {
-            node.note_appended(commands.entry_len() as u64);
-        }
-        Ok(())
-    }
-
-    /// Whether appends should wait before they are admitted: the journal's disk is behind, or it is over its cap and
-    /// has not been for long.
-    #[must_use]
-    pub(crate) fn appends_wait(&self) -> bool {
-        let node = &self.node;
-        let since = node.tick - node.over_cap_since;
-        let passed = node.cap.is_passed() && since < node.options.replica.election_ticks as u64;
-        passed || node.cap.is_behind_with_led()
     }
 
     /// Commits have waited long enough for an append that tells of them.

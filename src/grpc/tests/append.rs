@@ -59,7 +59,7 @@ async fn a_receipt_says_where_and_when_and_a_refusal_stores_nothing() {
     ] {
         assert_eq!(refusal(calls.append(Request::new(request))).await, expected);
     }
-    let all_room = node.service.memory().room_for(256 << 20).await.unwrap();
+    let all_room = [&node.service.budgets().appends, &node.service.budgets().waiting_appends].map(exhaust);
     assert_eq!(refusal(calls.append(Request::new(append(small(1))))).await.0, Reason::Overloaded);
     drop(all_room);
     assert_eq!(node.offsets(group), (0, 5));

@@ -340,10 +340,9 @@ async fn an_answer_that_waits_for_its_reader_takes_only_the_room_of_its_batches(
     let (node, _) = filled().await;
     let mut answers = open(&node, read(From::Offset(1))).await;
     settle().await;
-    drop(at_once(node.service.memory().room_for_answer((256 << 20) - 1_024)).await.unwrap());
-    assert!(node.service.memory().room_for_answer(256 << 20).now_or_never().is_none());
+    assert_eq!(used(&node.service.budgets().reads).await, 1_024);
     arrived(&mut answers).await;
-    assert!(at_once(node.service.memory().room_for_answer(256 << 20)).await.is_ok());
+    assert_eq!(used(&node.service.budgets().reads).await, 0);
 }
 
 #[tokio::test]
@@ -358,4 +357,17 @@ async fn a_wait_for_a_record_ends_with_that_record_or_with_the_replica() {
     assert!(futures::poll!(&mut later).is_pending());
     node.driver().drop_replica(group);
     at_once(later).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_waits_for_memory_sends_empty_responses_and_skips_nothing() {
+    let (node, _) = filled().await;
+    let all = exhaust(&node.service.budgets().reads);
+    let mut answers = open(&node, read(From::Offset(1))).await;
+    for _ in 0..3 {
+        let empty = answers.next().await.unwrap().unwrap();
+        assert_eq!((empty.batches.len(), empty.next_offset), (0, 1));
+    }
+    drop(all);
+    assert!(!answers.next().await.unwrap().unwrap().batches.is_empty());
 }

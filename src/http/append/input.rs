@@ -66,7 +66,7 @@ struct Envelope<'a> {
 }
 
 /// For keys and for values.
-type Encoders = [Option<Encoder>; 2];
+pub(super) type Encoders = [Option<Encoder>; 2];
 
 impl Input {
     pub fn of(query: &mut Query, head: &Parts) -> Result<Input, Failure> {
@@ -84,6 +84,11 @@ impl Input {
         Ok(Input { format, key: query.bytes("key").map(Bytes::from) })
     }
 
+    pub fn has_lines(&self) -> bool {
+        self.format != Format::Value
+    }
+
+    /// The records before their schemas are applied.
     pub fn records(&self, body: &[u8], encoders: &Encoders) -> Result<Vec<PlainRecord>, Failure> {
         let records = match self.format {
             _ if body.is_empty() => Vec::new(),
@@ -103,13 +108,10 @@ impl Input {
                 json.map_err(|error| Failure::invalid(format!("record {} is not JSON: {error}", records.len() + 1)))?;
             let record = self.record(json.get().as_bytes(), encoders);
             let record = record.map_err(|why| Failure::invalid(format!("record {}: {why}", records.len() + 1)))?;
-            // The shared key, or a schema's defaults, can make records much larger than the body.
-            bytes += stored_bytes(&record);
+            // The shared key can make records much larger than the body. With a schema, the encoded size counts.
+            bytes += if encoders.iter().all(Option::is_none) { stored_bytes(&record) } else { 0 };
             if records.len() == HTTP_RECORDS_MAX || bytes > REQUEST_BYTES_MAX {
-                let why = format!(
-                    "a request may have at most {HTTP_RECORDS_MAX} records, of {REQUEST_BYTES_MAX} bytes in all"
-                );
-                return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, why));
+                return Err(too_large());
             }
             records.push(record);
         }
@@ -130,13 +132,6 @@ impl Input {
             },
         };
         record.key = record.key.or_else(|| self.key.clone());
-        for ((name, part), encoder) in
-            [("key", &mut record.key), ("value", &mut record.value)].into_iter().zip(encoders)
-        {
-            if let (Some(json), Some(encoder)) = (part, encoder) {
-                *json = encoder.encode(json).map_err(|why| format!("the {name} {why}"))?.into();
-            }
-        }
         Ok(record)
     }
 }
@@ -159,6 +154,11 @@ impl Envelope<'_> {
         }
         Ok(PlainRecord { key, value, headers, timestamp: self.create_time.map(TimestampMs) })
     }
+}
+
+pub(super) fn too_large() -> Failure {
+    let why = format!("a request may have at most {HTTP_RECORDS_MAX} records, of {REQUEST_BYTES_MAX} bytes in all");
+    Failure::new(StatusCode::PAYLOAD_TOO_LARGE, why)
 }
 
 /// About what a record takes in a batch.

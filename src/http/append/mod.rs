@@ -6,7 +6,7 @@
 mod encode;
 mod input;
 
-use super::body::{discard, receive};
+use super::body::{discard, receive, ReservedBody};
 use super::query::Query;
 use super::Shared;
 use axum::body::Body;
@@ -19,18 +19,17 @@ use axum::Json;
 use balsa_batch::BatchError;
 use balsa_client::partition_of_key;
 use balsa_common::access::Operation;
-use balsa_common::background;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_registry::RegistryError;
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::errors::http_status;
 use balsa_server::service::table::judged;
-use balsa_server::service::{Cause, PlainRecord, PreparedBatch, Service, ServiceError};
+use balsa_server::service::{Cause, PlainRecord, PreparedBatch, Service, ServiceError, Traffic};
 use balsa_state::catalog::QuotaKind;
 use balsa_state::partition::IdempotencyKey;
 use encode::Encoder;
 use futures::future::join_all;
-use input::Input;
+use input::{Encoders, Input};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -40,7 +39,7 @@ use tonic::Status;
 
 const PARAMETERS: &str =
     "key, partition, format, schema, schema_version, message, key_schema, key_schema_version and key_message";
-/// A larger body is parsed on a background thread, as is any with a schema.
+/// A larger body is parsed off the network threads.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Serialize)]
@@ -97,19 +96,9 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     query.finish(PARAMETERS)?;
     let key = idempotency_key(&service, head)?;
 
-    let body = receive(&service, body, REQUEST_BYTES_MAX).await?;
-    let (body_bytes, has_schema) = (body.bytes.len(), encoders.iter().any(Option::is_some));
-    let parse = move || {
-        let records = input.records(&body.bytes, &encoders)?;
-        let fingerprint = key.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
-        Ok::<_, Failure>((records, fingerprint, body.reservations))
-    };
-    let (records, fingerprint, reservations) = match has_schema || body_bytes > INLINE_BYTES_MAX {
-        true => background::result_of(async move { parse() })
-            .await
-            .ok_or_else(|| Status::internal("parsing was aborted"))?,
-        false => parse(),
-    }?;
+    let body = Arc::new(receive(&service, Traffic::Records, body, REQUEST_BYTES_MAX).await?);
+    let records = parse(&service, input, body.clone(), &encoders).await?;
+    let fingerprint = key.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
     service.quotas().await_quota_briefly(QuotaKind::Produce, records.iter().map(input::stored_bytes).sum()).await?;
 
     let turn = key.map_or_else(|| shared.appends.fetch_add(1, Ordering::Relaxed), IdempotencyKey::to_number);
@@ -124,8 +113,23 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     }
     // A partition may remember a key for longer than its claim lasts, and must not take new records for a retry.
     let key = key.map(|key| IdempotencyKey::of([&key.0[..], &fingerprint.to_le_bytes()]));
-    drop((records, reservations)); // the batches reserve from the same budget
+    drop((records, body)); // the batches reserve from the same budget
     append_all(&service, topic, plan, key).await
+}
+
+async fn parse(
+    service: &Service,
+    input: Input,
+    body: Arc<ReservedBody>,
+    encoders: &Encoders,
+) -> Result<Vec<PlainRecord>, Failure> {
+    let (bytes, has_lines, copies) = (body.bytes.len(), input.has_lines(), encoders.clone());
+    let split = move || input.records(&body.bytes, &copies);
+    let records = if bytes > INLINE_BYTES_MAX { service.compute(bytes, split).await? } else { split() }?;
+    match encoders.iter().any(Option::is_some) {
+        true => encode::encode_all(service, records, encoders.clone(), has_lines).await,
+        false => Ok(records),
+    }
 }
 
 /// Users cannot suppress each other's records by using the same key.

@@ -20,6 +20,7 @@ use axum::Extension;
 use balsa_common::access::Operation;
 use balsa_server::arrival::Arrival;
 use balsa_server::service::Service;
+use balsa_server::service::Traffic;
 use balsa_state::catalog::{GROUP_SETTINGS, TOPIC_SETTINGS};
 use serde_json::{json, Value};
 use std::sync::Arc;
@@ -56,7 +57,7 @@ async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut b
             if is_change {
                 shared.origins.permit_page_change(head)?;
             }
-            let body = receive(&service, &mut body, BODY_BYTES_MAX).await?;
+            let body = receive(&service, Traffic::Coordination, &mut body, BODY_BYTES_MAX).await?;
             return gateway.call(&method, head, &body.bytes).await;
         }
     };

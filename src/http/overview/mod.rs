@@ -42,7 +42,7 @@ async fn begin(shared: Arc<Shared>, head: &Parts) -> Result<Response, Status> {
     let (read_only, has_records) = (shared.origins.why_read_only(head), query.flag("records")?.unwrap_or(true));
     let records =
         focus.topic.clone().filter(|_| has_records).map(|topic| (topic, Wanted::of(query, head, Format::Events)));
-    let slot = Slot::take(&shared, head)?;
+    let slot = Slot::take(&shared, &service, head)?;
     let permit = |service: &Service| service.access().admit(Kind::Cluster);
     Ok(slot.stream(service.clone(), Format::Events, permit, |sink| async move {
         let reading = async {

@@ -4,7 +4,6 @@
 
 use crate::streams::is_passing;
 use balsa_batch::Record;
-use balsa_common::background;
 use balsa_registry::schema_by_id;
 use balsa_schema::{check_limit, find_schema, schema_headers, Schema, SchemaName};
 use balsa_server::service::schemas::state::Registry;
@@ -64,7 +63,7 @@ pub(super) struct Encoded {
 type Lookup = Option<Result<Encoded, (Option<u32>, Status)>>;
 
 pub(super) struct Decoder {
-    service: Service,
+    pub service: Service,
     /// Read once per fetch. Big-endian numbers look like schema ids, and each unknown id would cost a linearizable read.
     registry: Option<Result<Arc<Registry>, Status>>,
     /// Also kept for one fetch, so that a lost permission takes effect.
@@ -85,7 +84,10 @@ impl Decoder {
 
     pub async fn decode(&mut self, record: &Record) -> DecodedFields {
         let [key, value] = self.look_up(record).await;
-        DecodedFields { decoded_key: decode_part(key).await, decoded_value: decode_part(value).await }
+        DecodedFields {
+            decoded_key: decode_part(&self.service, key).await,
+            decoded_value: decode_part(&self.service, value).await,
+        }
     }
 
     /// The key and the value, unless they are displayed as they are stored.
@@ -155,12 +157,12 @@ impl Decoder {
     }
 }
 
-async fn decode_part(lookup: Lookup) -> Option<Decoded> {
+async fn decode_part(service: &Service, lookup: Lookup) -> Option<Decoded> {
     let Encoded { schema_id, schema, payload } = match lookup? {
         Ok(encoded) => encoded,
         Err((schema_id, status)) => return Some(Decoded::Failed { schema_id, error: status.message().into() }),
     };
-    let decoding = background::result_of(async move {
+    let decoding = service.compute(payload.len(), move || {
         let balsa_schema::Decoded { json, message, other_message } = schema.decode(&payload)?;
         let doubt =
             message.zip(other_message).map(|(message, other)| format!("shown as {message}, but it may be {other}"));

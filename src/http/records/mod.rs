@@ -34,7 +34,7 @@ pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<
 async fn begin(shared: &Arc<Shared>, topic: String, head: &Parts, format: Format) -> Result<Response, Status> {
     let service = shared.enter(head, "/topics/{topic}/records").await?;
     let wanted = Wanted::of(Query::of(&head.uri), head, format)?;
-    let slot = Slot::take(shared, head)?;
+    let slot = Slot::take(shared, &service, head)?;
     let reader = Reader::open(&service, &topic, wanted).await?;
     let permit = move |service: &Service| service.access().permit(Operation::Read, Kind::Topic, &topic);
     Ok(slot.stream(service, format, permit, |sink| async move { reader.run(&sink).await }))

@@ -2,19 +2,10 @@
 
 use super::decode::{Decoder, Encoded};
 use balsa_batch::Record;
-use balsa_common::background;
 use balsa_schema::{Displayed, Filter};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
 use tonic::Status;
-
-/// All searches take turns on one background thread, which leaves the other to snapshots and the registry.
-static TURN: Semaphore = Semaphore::const_new(1);
-/// A turn ends with the record that reaches this time. A search whose client has gone takes no further turn.
-const TURN_TIME: Duration = Duration::from_millis(10);
 
 /// Whether each record matches.
 ///
@@ -29,18 +20,12 @@ pub(super) async fn matches(
     for record in records {
         pending.push_back((record.clone(), decoder.schemas_to_search(record).await?));
     }
-    while !pending.is_empty() {
-        let (filter, turn) = (filter.clone(), TURN.acquire().await);
-        let searching = background::result_of(async move {
-            let (_turn, began) = (turn, Instant::now());
-            while let Some((record, encoded)) = pending.pop_front_if(|_| began.elapsed() < TURN_TIME) {
-                verdicts.push(is_match(&filter, &record, encoded));
-            }
-            (pending, verdicts)
-        });
-        (pending, verdicts) = searching.await.ok_or_else(|| Status::internal("the search was aborted"))?;
-    }
-    Ok(verdicts)
+    let filter = filter.clone();
+    let searching = decoder.service.compute_in_steps(usize::MAX, move |_| {
+        verdicts.extend(pending.pop_front().map(|(record, encoded)| is_match(&filter, &record, encoded)));
+        pending.is_empty().then(|| std::mem::take(&mut verdicts))
+    });
+    Ok(searching.await?)
 }
 
 fn is_match(filter: &Filter, record: &Record, encoded: [Option<Encoded>; 2]) -> bool {

@@ -10,7 +10,7 @@ use crate::errors::{Refusal, NONE, NOT_LEADER_OR_FOLLOWER};
 use crate::messages::*;
 use crate::Handlers;
 use balsa_common::ids::NodeId;
-use balsa_common::limits::{BATCH_BYTES_DEFAULT, QUEUE_RECORDS_MAX, READ_RESPONSE_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_common::limits::QUEUE_RECORDS_MAX;
 use balsa_server::service::queues::AcquireRequest;
 use balsa_server::service::{ServiceError, Target};
 use std::collections::BTreeMap;
@@ -116,18 +116,14 @@ impl Fetch<'_> {
         );
         let topics = topics.into_iter().map(|(topic_id, partitions)| ShareTopic { topic_id, partitions }).collect();
         let request = ShareFetchRequest { topics, max_wait_ms: wait.as_millis() as i32, ..self.request.clone() };
-        let mut room = service.memory().room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT).await.ok()?;
+        service.memory().await_room_to_forward().await.ok()?;
         let hop = service.hop(node);
         let answer = tokio::select! {
             biased;
             () = self.session.closed() => return None,
             answer = hop.while_reached(self.session.leaders.ask(&hop, asked.request(&request))) => answer.ok()?.ok()?,
         };
-        room.shrink_to(answer.len());
-        if answer.len() > SMALL_BYTES_MAX {
-            // The records are locked by now, and dropping them would cost a delivery.
-            room = service.memory().room_for_large_answer(answer.len()).unwrap_or(room);
-        }
+        let room = service.memory().charge_records(answer.len());
         let response = asked.answer::<ShareFetchResponse>(answer).ok().filter(|it| it.error_code == NONE)?;
         self.outcomes.rooms.push(room);
         self.outcomes.locked_for(response.acquisition_lock_timeout_ms as u32);

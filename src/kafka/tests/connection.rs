@@ -7,7 +7,6 @@ use crate::{Kafka, KafkaOptions};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use balsa_server::arrival::{Arrival, Port, Proof};
 use bytes::Bytes;
-use futures::FutureExt;
 use std::io::{self, ErrorKind};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -208,7 +207,7 @@ async fn a_very_long_request_that_cannot_be_read_ends_its_connection_too() {
 async fn a_very_long_request_takes_room_for_sixteen_mebibytes_at_a_time() {
     let node = ServingNode::among(1).await;
     node.topic("a", 1, 1);
-    let _all_other_room = node.service.memory().room_for((256 - 16) << 20).await.unwrap();
+    let _all_other_room = node.service.budgets().appends.charge(node.service.account(), (256 - 16) << 20);
     let response = Client::of(&node).ask(produce(vec![("a", 0, largest()); 20])).await;
     assert_eq!(produced(&response), Vec::from_iter((0..20).map(|offset| ("a", 0, NONE, offset))));
 }
@@ -217,7 +216,7 @@ async fn a_very_long_request_takes_room_for_sixteen_mebibytes_at_a_time() {
 async fn a_request_is_not_read_before_there_is_room_for_it() {
     let node = ServingNode::among(1).await;
     let group = node.topic("t", 1, 1)[0];
-    let (mut client, all_room) = (Client::of(&node), node.service.memory().room_for(256 << 20).await.unwrap());
+    let (mut client, all_room) = (Client::of(&node), exhaust(&node.service.budgets().appends));
     client.send(produce([("t", 0, small(1))])).await;
     assert!(client.hears_nothing().await && node.offsets(group) == (0, 0));
     drop(all_room);
@@ -235,11 +234,14 @@ async fn a_request_keeps_its_room_until_it_is_answered() {
         client.send(waiting).await;
         client.send(produce(vec![("t", 1, largest()); batches])).await;
         assert!(client.hears_nothing().await);
-        assert!(node.service.memory().room_for((256 << 20) - bytes).now_or_never().is_none(), "{batches} batches");
+        assert!(
+            used(&node.service.budgets().appends).await + used(&node.service.budgets().coordination).await > bytes,
+            "{batches} batches"
+        );
         node.append(group, small(1));
         client.receive::<FetchRequest>().await;
         client.receive::<ProduceRequest>().await;
-        assert!(at_once(node.service.memory().room_for(256 << 20)).await.is_ok());
+        assert_eq!(used(&node.service.budgets().appends).await, 0);
     }
 }
 

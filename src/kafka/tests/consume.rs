@@ -120,8 +120,8 @@ async fn an_answer_has_eight_mebibytes_at_most_and_its_room_comes_back() {
     let (node, groups, mut client) = filled().await;
     (0..9).for_each(|_| node.append(groups[0], large(1, 1_000_000)));
     assert_eq!(fetched(client.ask(fetch(&[("t", 0, 6)])).await), [Ok((6..14).collect())]);
-    assert!(at_once(node.service.memory().room_for_answer(256 << 20)).await.is_ok());
-    assert!(at_once(node.service.memory().room_for(256 << 20)).await.is_ok());
+    assert_eq!(used(&node.service.budgets().reads).await, 0);
+    assert_eq!(used(&node.service.budgets().appends).await, 0);
 }
 
 #[tokio::test]

@@ -188,7 +188,7 @@ async fn a_node_that_is_too_busy_to_check_a_password_does_not_call_it_wrong() {
     let mut client = by_tls(&node);
     shake(&mut client, 1, "PLAIN").await;
     client.send(SaslAuthenticateRequest { auth_bytes: "\0ann\0secret".into() }).await;
-    assert!(client.end().await.contains("too many password checks are pending"));
+    assert!(client.end().await.contains("password_checks"));
 }
 
 #[tokio::test]
@@ -241,7 +241,7 @@ async fn the_requests_of_a_login_have_64_kibibytes_at_most_and_need_no_room() {
     long.send_bytes(padded((64 << 10) + 1)).await;
     assert_eq!(long.end().await, "authentication is required, but the request has no credentials");
 
-    let (mut client, _all_room) = (Client::of(&node), node.service.memory().room_for(256 << 20).await.unwrap());
+    let (mut client, _all_room) = (Client::of(&node), exhaust(&node.service.budgets().coordination));
     at_once(client.ask_in(0, ApiVersionsRequest::default())).await;
     client.send_bytes(padded(64 << 10)).await;
     assert_eq!(at_once(client.receive_bytes()).await[..6], [0, 0, 0, 77, 0, 0]);

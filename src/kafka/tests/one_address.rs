@@ -14,7 +14,6 @@ use balsa_listener::Listener;
 use balsa_server::arrival::{Port, Proof};
 use balsa_server::stub::registration;
 use balsa_state::catalog::{CatalogCommand, NodeRegistration};
-use futures::FutureExt;
 use tokio::io::AsyncReadExt;
 
 const ONE_ADDRESS: KafkaOptions = KafkaOptions {
@@ -300,12 +299,9 @@ async fn an_answer_keeps_its_room_until_its_client_has_taken_it_whichever_node_h
         let mut client = Client::over(1_000, Port::Clients, &story.node, ONE_ADDRESS, Proof::Plain);
         client.send(fetch(&[("t", partition, 0)])).await;
         let mut answer = vec![0; client.stream.read_u32().await.unwrap() as usize];
-        assert!(
-            story.node.service.memory().room_for_answer((256 << 20) - 99_000).now_or_never().is_none(),
-            "{partition}"
-        );
+        assert!(used(&story.node.service.budgets().reads).await > 99_000, "{partition}");
         client.stream.read_exact(&mut answer).await.unwrap();
-        assert!(at_once(story.node.service.memory().room_for_answer(256 << 20)).await.is_ok());
+        assert_eq!(used(&story.node.service.budgets().reads).await, 0);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::client::*;
 use crate::KafkaOptions;
-use balsa_common::limits::APPENDS_HELD_BYTES_MAX;
 use balsa_server::arrival::{Port, Proof};
 use balsa_server::hop::A_NODE;
 use balsa_state::catalog::{QuotaEntity, QuotaKind, QuotaName};
@@ -28,7 +27,7 @@ async fn over_its_quota_only_a_clients_batches_wait_in_order_and_without_memory(
     assert!(second.hears_nothing().await);
     assert_eq!(node.offsets(group), (0, 1));
     assert_eq!(node.metrics.throttled[0].waits.get(), 1);
-    assert!(node.service.memory().room_for(APPENDS_HELD_BYTES_MAX).await.is_ok());
+    assert_eq!(used(&node.service.budgets().appends).await, 0);
 
     let mut peer = Client::at(Port::Nodes, &node, KafkaOptions::default(), Proof::Plain);
     peer.send_bytes(A_NODE).await;
@@ -86,7 +85,7 @@ async fn a_muted_request_is_refused_before_its_timeout_and_no_later_one_overtake
 async fn a_request_that_waits_for_memory_is_refused_before_its_timeout() {
     let node = ServingNode::among(1).await;
     let (group, mut client) = (node.topic("t", 1, 1)[0], Client::of(&node));
-    let all_memory = node.service.memory().room_for(APPENDS_HELD_BYTES_MAX).await.unwrap();
+    let all_memory = exhaust(&node.service.budgets().appends);
     assert_eq!(produced(&client.ask(bulk(1)).await), [("t", 0, NOT_ENOUGH_REPLICAS, -1)]);
     drop(all_memory);
     assert_eq!(produced(&client.ask(bulk(1)).await), [("t", 0, NONE, 0)]);

@@ -44,7 +44,7 @@ async fn a_peer_that_is_refused_cannot_keep_its_connection() {
         let it = listening(Off, Only).await;
         it.tls.enforce(requires_tls);
         let mut stream = plain_http2(&it, Nodes).await;
-        skip_ms(HTTP1_CONNECTION_MS_MAX).await;
+        skip_ms(STRANGER_MS_MAX).await;
         assert_eq!(answers_ping(&mut stream).await, !requires_tls);
     }
 }
@@ -59,5 +59,17 @@ async fn unauthenticated_connections_are_closed_only_if_permissions_are_on() {
         }
         skip_ms(STRANGER_MS_MAX).await;
         assert_eq!([answers(&mut kafka).await, answers_ping(&mut grpc).await], [!has_permissions; 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_client_has_as_long_for_its_first_request_as_in_kafka_even_if_it_must_log_in() {
+    for (silent_ms, is_served) in [(HTTP1_CONNECTION_MS_MAX / 10 * 9, true), (HTTP1_CONNECTION_MS_MAX, false)] {
+        let it = listening(Off, Off).await;
+        it.node.administer([AccessChange::SwitchRest(true), AccessChange::SwitchKeys(true)]).await;
+        let mut silent = it.connect(Clients, PLAIN).await.unwrap();
+        it.kafka(Clients, PLAIN).await.expect("the silent one is accepted before this one");
+        skip_ms(silent_ms).await;
+        assert_eq!(answers(&mut silent).await, is_served);
     }
 }

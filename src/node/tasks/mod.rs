@@ -74,6 +74,7 @@ impl BackgroundTasks {
             )),
             tokio::spawn(service.consumer_groups().coordinate(log)),
             tokio::spawn(service.keys().set_default_keys_quota()),
+            tokio::spawn(service.clients().log_shortages()),
             tokio::spawn(service.monitoring().record_events()),
             tokio::spawn(service.backups().persist_last_backup(disk, journal_dir)),
             tokio::spawn(archiver.run()),

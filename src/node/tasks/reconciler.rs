@@ -22,7 +22,7 @@ use balsa_server::service::{command_for, defaults_text};
 use balsa_state::catalog::rehearsal;
 use balsa_state::catalog::{
     Bootstrap, Catalog, CatalogCommand, CatalogGroup, CatalogPartition, GroupStanding, NodeRegistration, SetZone,
-    TopicDefaults, LEVEL_OF_SECTIONS,
+    TopicDefaults, TopicKind, LEVEL_OF_SECTIONS,
 };
 use balsa_state::Machine;
 use balsa_storage::journal::base::Base;
@@ -192,6 +192,9 @@ impl Reconciler {
         let me = self.router.node();
         let peers = peers_in(catalog);
         self.router.peers().set_given_up(catalog.given_up().collect());
+        let internal =
+            [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas].map(|kind| catalog.internal_group(kind));
+        self.router.peers().set_coordination_groups(internal.into_iter().flatten().chain([GroupId::CATALOG]).collect());
         if !peers.is_empty() {
             self.router.peers().set_peers(peers, catalog.revision());
         }

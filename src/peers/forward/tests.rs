@@ -23,7 +23,7 @@ fn answers(answers: Vec<(u64, Option<Outcome>)>) -> wire::ForwardReply {
 async fn commands_are_numbered_in_their_order_a_frame_ends_at_a_megabyte_and_one_that_was_given_up_is_left_out() {
     let ((node, mut lane), (frames, mut sent), (_replier, replies)) = (lane(NO_URL), mpsc::channel(9), stream());
     let half = (512 << 10) - 64;
-    let call = |(group, bytes)| node.other.call(GroupId(group), vec![0; bytes].into()).unwrap();
+    let call = |(group, bytes)| node.other.call(GroupId(group), vec![0; bytes].into(), false).unwrap();
     let mut calls = Vec::from([(9, half), (8, 1), (7, half), (6, half), (5, half - 1), (4, 0), (3, 0)].map(call));
     calls.remove(1);
     assert!(poll(&mut pin!(lane.carry(frames, replies, &mut Asked::new()))).is_none());
@@ -38,7 +38,8 @@ async fn commands_are_numbered_in_their_order_a_frame_ends_at_a_megabyte_and_one
 #[tokio::test]
 async fn each_answer_reaches_its_asker_and_gives_the_room_of_its_command_back() {
     let ((node, mut lane), (frames, _sent), (replier, replies)) = (lane(NO_URL), mpsc::channel(9), stream());
-    let (mut asked, mut calls) = (Asked::new(), [(); 4].map(|()| node.other.call(GroupId(1), "ab".into()).unwrap()));
+    let (mut asked, mut calls) =
+        (Asked::new(), [(); 4].map(|()| node.other.call(GroupId(1), "ab".into(), false).unwrap()));
     let mut carrying = pin!(lane.carry(frames, replies, &mut asked));
     assert!(poll(&mut carrying).is_none());
     let applied = wire::Applied { index: 5, ..wire::Applied::default() };
@@ -58,7 +59,7 @@ async fn each_answer_reaches_its_asker_and_gives_the_room_of_its_command_back() 
 #[tokio::test]
 async fn commands_for_which_no_lane_opens_did_not_happen() {
     let (node, lane) = lane(NO_URL);
-    let mut calls = [(); 3].map(|()| node.other.call(GroupId(1), Bytes::new()).unwrap());
+    let mut calls = [(); 3].map(|()| node.other.call(GroupId(1), Bytes::new(), false).unwrap());
     let mut running = pin!(lane.run());
     assert!(poll(&mut running).is_none());
     let unsent = Err(NotSent::NotConnected { node: TWO }.into());

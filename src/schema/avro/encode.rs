@@ -9,9 +9,9 @@ use std::str::FromStr;
 
 const TEXT_BYTES_PER_STEP: usize = 64;
 
-pub fn encode(schema: &AvroSchema, json: &str) -> Result<Vec<u8>, Violation> {
+pub fn encode(schema: &AvroSchema, json: &str, interrupt: &crate::Interrupt) -> Result<Vec<u8>, Violation> {
     let value = Json::parse(json)?;
-    let budget = Budget::for_record(json.len());
+    let budget = Budget { interrupt: interrupt.clone(), ..Budget::for_record(json.len()) };
     let mut encoder = Encoder { types: &schema.types, bytes: Vec::new(), budget, in_default: false, roundings: None };
     match &schema.types[schema.root] {
         // Confluent's deserializers expect top-level bytes without a length.

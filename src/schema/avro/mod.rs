@@ -84,9 +84,9 @@ impl AvroSchema {
         decode::decode(self, payload)
     }
 
-    pub(super) fn encode(&self, json: &str) -> Result<Vec<u8>, Violation> {
+    pub(super) fn encode_until(&self, json: &str, interrupt: &Interrupt) -> Result<Vec<u8>, Violation> {
         self.require_unambiguous()?;
-        encode::encode(self, json)
+        encode::encode(self, json, interrupt)
     }
 }
 

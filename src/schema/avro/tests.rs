@@ -387,3 +387,9 @@ fn a_union_of_records_prefers_the_branch_that_rounds_nothing() {
         assert_eq!(parsed.encode(&format!("{{\"x\":{number}}}")).unwrap()[0], branch, "{number}");
     }
 }
+
+impl AvroSchema {
+    pub(super) fn encode(&self, json: &str) -> Result<Vec<u8>, Violation> {
+        self.encode_until(json, &Interrupt::default())
+    }
+}

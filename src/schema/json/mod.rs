@@ -52,10 +52,10 @@ impl JsonSchema {
         text::compact(std::str::from_utf8(payload).map_err(text::invalid)?)
     }
 
-    pub(super) fn encode(&self, json: &str) -> Result<Vec<u8>, Violation> {
+    pub(super) fn encode_until(&self, json: &str, interrupt: &Interrupt) -> Result<Vec<u8>, Violation> {
         let (compact, record) = text::parse(json)?;
         check_unique_keys(json)?;
-        validate::validate(&self.graph, &self.patterns, &record, compact.len())?;
+        validate::validate(&self.graph, &self.patterns, &record, compact.len(), interrupt)?;
         Ok(compact.into_bytes())
     }
 }

@@ -13,8 +13,14 @@ const STEPS_PER_BYTE: usize = 8;
 /// Fits a stack of 2 MiB in an unoptimised build.
 const DEPTH_MAX: usize = 200;
 
-pub fn validate(graph: &Graph, patterns: &Patterns, record: &Value, record_bytes: usize) -> Result<(), Violation> {
-    let budget = Budget::new(STEPS_PER_RECORD + STEPS_PER_BYTE * record_bytes, DEPTH_MAX, Interrupt::default());
+pub fn validate(
+    graph: &Graph,
+    patterns: &Patterns,
+    record: &Value,
+    record_bytes: usize,
+    interrupt: &Interrupt,
+) -> Result<(), Violation> {
+    let budget = Budget::new(STEPS_PER_RECORD + STEPS_PER_BYTE * record_bytes, DEPTH_MAX, interrupt.clone());
     match (Validator { graph, patterns, budget }).check(graph.root, record, None) {
         Ok(()) => Ok(()),
         Err(Failure::Invalid { violation, .. } | Failure::Undecided(violation)) => Err(violation),

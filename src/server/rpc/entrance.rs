@@ -7,6 +7,7 @@ use super::deadline::Expiry;
 use super::errors::CallError;
 use super::transport::{self, Answer, Failure, NamedService, Request};
 use crate::arrival::Port;
+use crate::budget::OpenConnections;
 use crate::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::service::{table, Service, ServiceError};
 use std::future::{ready, Future};
@@ -71,6 +72,7 @@ pub struct Entrance(Arc<Shared>);
 struct Shared {
     service: OnceLock<Service>,
     opened: Notify,
+    connections: OpenConnections,
     /// Each request at the nodes' port reads it until it has its answer. True once no more are taken.
     is_drained: RwLock<bool>,
 }
@@ -78,9 +80,15 @@ struct Shared {
 impl Entrance {
     /// Lets requests in, from now on.
     pub fn open(&self, service: Service) {
+        service.clients().attach(self.0.connections.clone());
         let opened = self.0.service.set(service);
         assert!(opened.is_ok(), "a node starts serving only once");
         self.0.opened.notify_waiters();
+    }
+
+    #[must_use]
+    pub fn connections(&self) -> &OpenConnections {
+        &self.0.connections
     }
 
     /// Drains forwarded requests and accepts no more. The peer port stays open for the links.

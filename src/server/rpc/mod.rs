@@ -7,7 +7,10 @@ pub mod errors;
 #[cfg(not(madsim))]
 mod login_end;
 #[cfg(not(madsim))]
+pub mod metering;
+#[cfg(not(madsim))]
 pub mod request_size;
+pub mod streaming;
 #[cfg_attr(madsim, path = "simulated.rs")]
 pub mod transport;
 

@@ -4,7 +4,7 @@ use super::deadline::{self, Deadline, Expiry};
 use super::{request_size, Handler};
 use crate::arrival::{Arrival, Port, Proof};
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{StreamExt, TryFutureExt};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::{BodyStream, StreamBody};
 use std::future::Future;
@@ -135,8 +135,8 @@ pub(super) fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
 }
 
 /// Hands a request over, held against the bound on its size.
-pub fn call(mut handler: impl Handler, request: Request) -> BoxFuture<Answer, Failure> {
-    handler.call(request.map(request_size::bounded))
+pub fn call(mut handler: impl Handler, request: Request) -> impl Future<Output = Result<Answer, Failure>> {
+    handler.call(request.map(request_size::bounded)).map_ok(super::streaming::take_over)
 }
 
 /// Within TLS a browser speaks HTTP/2, and lets any page post bytes as text. gRPC's own type takes a permission that no

@@ -2,8 +2,9 @@
 //!
 //! A large request reserves memory before it is received. Its batch then waits for its turn to be replicated, because
 //! a few at once would fill the journals. Large responses have a budget of their own too. Long decompressions run on
-//! the background threads, whose number limits their memory.
+//! the request threads, whose number limits their memory.
 
+use super::memory::ReadSize;
 use super::{Cause, Target};
 use balsa_batch::{self as batch, ContentLimits};
 use balsa_common::background;
@@ -14,7 +15,7 @@ use bytes::Bytes;
 
 pub(super) const LEVEL_OF_LARGE_BATCHES: Level = Level(4);
 
-/// Runs `work` on a background thread, unless the caller is gone by then.
+/// Runs the node's own `work` on a background thread. That of a request uses `Service::compute`.
 pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Cause> {
     background::result_of(async move { work() }).await.ok_or(Cause::ShuttingDown)
 }
@@ -28,6 +29,10 @@ impl Target {
     /// Other topics can have large batches too: from an earlier setting, or after decompression.
     pub(super) fn expects_large(&self) -> bool {
         self.topic.batch_bytes_max as usize > SMALL_BYTES_MAX
+    }
+
+    pub(super) fn read_size(&self) -> ReadSize {
+        ReadSize { is_large: self.expects_large(), bytes: None }
     }
 
     /// The full check of an uncompressed batch.

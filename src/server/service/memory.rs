@@ -1,239 +1,177 @@
-//! Memory budgets for requests and responses.
+//! Chooses the [budget](crate::budget) for the memory of each request and response.
 //!
 //! A task reserves memory before using it. A request releases it when its outcome is known, and a response when the
-//! transport has taken it. No number of fast senders or slow readers can therefore push a node over the limit. When the
-//! budget is exhausted, requests are refused, or queue for a limited time: the current holders may never release their
-//! memory, and another node may have capacity.
+//! socket has taken it. Records and coordination never share a budget.
 //!
-//! [`Memory`] owns the budgets that all protocols share, and touches no log. It calls no other capability.
+//! [`Memory`] touches no log, and calls no other capability.
 
-use super::{Cause, Service, ServiceError};
-use balsa_common::limits::{
-    APPENDS_HELD_BYTES_MAX, BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, FETCH_SESSIONS_BYTES_MAX,
-    LARGE_APPENDS_INFLIGHT_BYTES, LARGE_READS_HELD_BYTES_MAX, LARGE_REQUESTS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX,
-    SMALL_BYTES_MAX,
-};
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use super::{Budgets, Cause, Service, ServiceError, Target};
+use crate::budget::{Account, Budget, Claim, Reservation};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, SMALL_BYTES_MAX};
 
-/// Bytes that one permit stands for.
-const PERMIT_BYTES: usize = 1 << 10;
-/// How long somebody waits for room before he is refused: others are given that long to take an answer.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Room for so many bytes, for all who share it. Cheap to clone.
-#[derive(Clone)]
-pub(super) struct MemoryBudget {
-    permits: Arc<Semaphore>,
-    bytes_max: usize,
-    /// Of what, in errors.
-    what: &'static str,
-    timeout: Duration,
-}
-
-/// Room that somebody has taken, until it is dropped.
-#[derive(Debug)]
-pub struct Reservation(OwnedSemaphorePermit);
-
-/// A gigabyte of other requests may be ahead in the queue.
-const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
-
-/// Without it, connections only know less about their clients. Nobody waits for it.
-const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
-
-struct LargeBudgets {
-    requests: MemoryBudget,
-    appends: MemoryBudget,
-    reads: MemoryBudget,
-}
-
-impl Default for LargeBudgets {
-    fn default() -> LargeBudgets {
-        LargeBudgets {
-            requests: MemoryBudget::new(LARGE_REQUESTS_HELD_BYTES_MAX, "large requests").waiting(LARGE_REQUEST_TIMEOUT),
-            appends: MemoryBudget::new(LARGE_APPENDS_INFLIGHT_BYTES, "large batches in flight"),
-            reads: MemoryBudget::new(LARGE_READS_HELD_BYTES_MAX, "large responses that clients have not read"),
-        }
-    }
-}
+/// A response takes at most this fraction of the free memory, so responses shrink before anybody waits.
+const RESPONSES_PER_FREE: usize = 16;
+/// Smaller responses would cost throughput.
+const SHRUNK_BYTES_MIN: usize = 1 << 20;
 
 /// Reserves memory for requests and responses.
 #[derive(Clone, Copy)]
 pub struct Memory<'a> {
-    state: &'a MemoryState,
+    budgets: &'a Budgets,
+    account: &'a Account,
 }
 
-pub(super) struct MemoryState {
-    request_room: MemoryBudget,
-    read_room: MemoryBudget,
-    read_ahead: MemoryBudget,
-    fetch_sessions: MemoryBudget,
-    large: LargeBudgets,
+/// What a request or response carries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Traffic {
+    Records,
+    /// Keys, groups, schemas and metadata.
+    Coordination,
 }
 
-impl Default for MemoryState {
-    fn default() -> MemoryState {
-        MemoryState {
-            request_room: MemoryBudget::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
-            read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
-            read_ahead: MemoryBudget::new(READ_AHEAD_BYTES_MAX, "waiting requests"),
-            fetch_sessions: MemoryBudget::new(FETCH_SESSIONS_BYTES_MAX, "fetch sessions"),
-            large: LargeBudgets::default(),
-        }
-    }
+/// What is known about the size of a read before it is made.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReadSize {
+    /// It may return a large batch.
+    pub is_large: bool,
+    /// The result of an attempt that was too big for the reserve.
+    pub bytes: Option<usize>,
+}
+
+/// Memory for a read of `bytes_max`, and for one batch that exceeds that.
+pub(super) struct ReadRoom {
+    pub reservation: Reservation,
+    pub bytes_max: usize,
+    expected_bytes: usize,
 }
 
 impl Service {
     #[inline]
     #[must_use]
     pub fn memory(&self) -> Memory<'_> {
-        Memory { state: &self.shared.memory }
+        Memory { budgets: self.budgets(), account: self.account() }
     }
 }
 
-impl Memory<'_> {
-    /// Room for a request, once there is some.
+impl<'a> Memory<'a> {
+    fn of_request(self, traffic: Traffic, bytes: usize) -> &'a Budget {
+        match traffic {
+            Traffic::Coordination => &self.budgets.coordination,
+            Traffic::Records if bytes > SMALL_BYTES_MAX => &self.budgets.large_requests,
+            Traffic::Records => &self.budgets.appends,
+        }
+    }
+
+    /// Memory for a request that has yet to be received.
     ///
     /// # Errors
     /// If others hold all of it for too long.
-    pub async fn room_for(self, bytes: usize) -> Result<Reservation, ServiceError> {
-        Ok(self.state.request_room.take(bytes).await?)
+    pub async fn room_for(self, traffic: Traffic, bytes: usize) -> Result<Reservation, ServiceError> {
+        Ok(self.of_request(traffic, bytes).take(self.account, bytes).await?)
     }
 
-    /// Memory for a request, if it is available at once.
-    pub(super) fn room_now(self, bytes: usize) -> Result<Reservation, Cause> {
-        self.state.request_room.take_now(bytes)
+    /// The same for a request that is refused instead of waiting.
+    ///
+    /// # Errors
+    /// If others hold all of it.
+    pub fn room_now(self, traffic: Traffic, bytes: usize) -> Result<Reservation, ServiceError> {
+        Ok(self.of_request(traffic, bytes).take_now(self.account, bytes)?)
+    }
+
+    /// The same for a further part of a request.
+    #[must_use]
+    pub fn try_room_for(self, traffic: Traffic, bytes: usize) -> Option<Reservation> {
+        self.of_request(traffic, bytes).try_take(self.account, bytes)
     }
 
     /// Memory for bytes that a connection reads while it waits, if there is any now. It has its own budget, so that throttled
     /// clients take none from the others.
     #[must_use]
     pub fn room_to_read_ahead(self, bytes: usize) -> Option<Reservation> {
-        self.state.read_ahead.take_now(bytes).ok()
+        self.budgets.read_ahead.try_take(self.account, bytes)
     }
 
     /// Memory for a Kafka fetch session, if there is any now.
     #[must_use]
     pub fn room_for_fetch_session(self, bytes: usize) -> Option<Reservation> {
-        self.state.fetch_sessions.take_now(bytes).ok()
+        let budget = &self.budgets.fetch_sessions;
+        (bytes <= budget.resource().limit).then(|| budget.try_take(self.account, bytes))?
     }
 
-    /// Room for an answer that another node gives.
-    ///
-    /// # Errors
-    /// If readers that do not take theirs hold all of it for too long.
-    pub async fn room_for_answer(self, bytes: usize) -> Result<Reservation, ServiceError> {
-        Ok(self.state.read_room.take(bytes).await?)
-    }
-
-    /// Memory for a large request that has yet to be received.
-    ///
-    /// # Errors
-    /// If other large requests use all of it, now or, with `may_wait`, for too long.
-    pub async fn room_for_large_request(self, bytes: usize, may_wait: bool) -> Result<Reservation, ServiceError> {
-        let budget = &self.state.large.requests;
-        Ok(if may_wait { budget.take(bytes).await? } else { budget.take_now(bytes)? })
-    }
-
-    /// Memory for a batch until its outcome is known. Only a large one waits.
+    /// Memory for a batch that has been received, until its outcome is known.
     pub(super) async fn room_to_append(self, bytes: usize) -> Result<Reservation, Cause> {
-        match bytes > SMALL_BYTES_MAX {
-            true => Box::pin(self.state.large.appends.take(bytes.min(LARGE_APPENDS_INFLIGHT_BYTES))).await,
-            false => self.state.request_room.take_now(bytes),
+        if bytes > SMALL_BYTES_MAX {
+            return Ok(self.budgets.large_appends.take(self.account, bytes).await?);
         }
-    }
-
-    /// Memory for a read of about `bytes`. A batch is returned whole even if it exceeds that.
-    pub(super) async fn room_to_read(self, bytes: usize, is_large: bool) -> Result<Reservation, Cause> {
-        match is_large {
-            true => self.state.large.reads.take(bytes.max(BATCH_BYTES_MAX)).await,
-            false => self.state.read_room.take(bytes + BATCH_BYTES_DEFAULT).await,
+        if let Some(room) = self.budgets.appends.try_take(self.account, bytes) {
+            return Ok(room);
         }
+        let _waiting = self.budgets.waiting_appends.take_now(self.account, bytes)?;
+        Ok(self.budgets.appends.take(self.account, bytes).await?)
     }
 
-    /// Memory for a large response that another node has sent, if there is any now.
-    #[must_use]
-    pub fn room_for_large_answer(self, bytes: usize) -> Option<Reservation> {
-        self.state.large.reads.take_now(bytes).ok()
-    }
-}
-
-impl MemoryBudget {
-    pub fn new(bytes_max: usize, what: &'static str) -> MemoryBudget {
-        let permits = Arc::new(Semaphore::new(bytes_max / PERMIT_BYTES));
-        MemoryBudget { permits, bytes_max, what, timeout: TIMEOUT }
+    /// The size for the response to a Fetch, given the free memory.
+    pub(super) fn affordable(self, bytes: usize) -> usize {
+        bytes.min((self.budgets.reads.available() / RESPONSES_PER_FREE).max(SHRUNK_BYTES_MIN))
     }
 
-    /// The same budget with another timeout.
-    pub fn waiting(self, timeout: Duration) -> MemoryBudget {
-        MemoryBudget { timeout, ..self }
+    /// Memory for a read of up to `bytes`. The size of the result is unknown, so it is guessed from the last one;
+    /// [`Memory::settle_read`] then decides.
+    pub(super) async fn room_to_read(self, bytes: usize, size: ReadSize) -> Result<ReadRoom, Cause> {
+        let (budget, claim) = self.claim_to_read(bytes, size);
+        Ok(ReadRoom {
+            reservation: budget.take(self.account, claim).await?,
+            bytes_max: bytes,
+            expected_bytes: claim.size,
+        })
     }
 
-    /// Takes room for `bytes` if there is some now.
+    /// The same for a request that already has memory.
+    pub(super) fn try_room_to_read(self, bytes: usize, size: ReadSize) -> Option<ReadRoom> {
+        let (budget, claim) = self.claim_to_read(bytes, size);
+        Some(ReadRoom {
+            reservation: budget.try_take(self.account, claim)?,
+            bytes_max: bytes,
+            expected_bytes: claim.size,
+        })
+    }
+
+    /// Whether bulk reads of this partition have to wait.
+    pub(super) fn is_contended(self, target: &Target) -> bool {
+        let (budget, claim) = self.claim_to_read(BATCH_BYTES_DEFAULT, target.read_size());
+        budget.available() < claim.amount
+    }
+
+    fn claim_to_read(self, bytes: usize, size: ReadSize) -> (&'a Budget, Claim) {
+        let (budget, amount) = match size.is_large {
+            true => (&self.budgets.large_reads, bytes.max(BATCH_BYTES_MAX)),
+            false => (&self.budgets.reads, bytes + BATCH_BYTES_DEFAULT),
+        };
+        // Only the simulator's budgets are small enough for this to matter.
+        let amount = amount.min(budget.resource().reserve);
+        (budget, Claim { amount, size: size.bytes.unwrap_or_else(|| self.account.last_read_bytes()) })
+    }
+
+    /// Keeps the memory for a result of `bytes`. `None` if it was taken for small, and is not. The read must then be
+    /// repeated with that size.
+    pub(super) fn settle_read(self, mut room: ReadRoom, bytes: usize) -> Option<Reservation> {
+        self.account.note_read(bytes);
+        room.reservation.shrink_to(bytes);
+        (bytes <= 2 * room.expected_bytes || room.reservation.allows_size(bytes)).then_some(room.reservation)
+    }
+
+    /// Waits until there is memory for records from another node. It reserves none: the other node may be waiting for this
+    /// one, or for records.
     ///
     /// # Errors
-    /// `Overloaded` if others hold all of it.
-    pub(crate) fn take_now(&self, bytes: usize) -> Result<Reservation, Cause> {
-        self.permits.clone().try_acquire_many_owned(permits(bytes)).map(Reservation).map_err(|_| self.full())
+    /// If others hold all of it for too long.
+    pub async fn await_room_to_forward(self) -> Result<(), ServiceError> {
+        Ok(self.room_to_read(0, ReadSize::default()).await.map(drop)?)
     }
 
-    /// Takes room for `bytes`, once there is some.
-    ///
-    /// # Errors
-    /// `Overloaded` if others hold all of it for too long.
-    pub async fn take(&self, bytes: usize) -> Result<Reservation, Cause> {
-        let taken = self.permits.clone().acquire_many_owned(permits(bytes));
-        let taken = tokio::time::timeout(self.timeout, taken).await.ok().and_then(Result::ok);
-        taken.map(Reservation).ok_or_else(|| self.full())
-    }
-
-    fn full(&self) -> Cause {
-        Cause::Overloaded(format!("this node has reached its limit of {} bytes of {}", self.bytes_max, self.what))
-    }
-}
-
-impl Reservation {
-    /// Gives back what `bytes` do not need. An answer larger than was expected keeps what it has.
-    pub fn shrink_to(&mut self, bytes: usize) {
-        let excess = self.0.num_permits().saturating_sub(permits(bytes) as usize);
-        drop(self.0.split(excess));
-    }
-
-    /// For who keeps it below the service.
-    pub(super) fn into_permit(self) -> OwnedSemaphorePermit {
-        self.0
-    }
-}
-
-fn permits(bytes: usize) -> u32 {
-    bytes.div_ceil(PERMIT_BYTES) as u32
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn what_is_not_taken_is_bounded_and_comes_back() {
-        let room =
-            MemoryBudget { timeout: Duration::from_millis(20), ..MemoryBudget::new(10 * PERMIT_BYTES, "answers") };
-        let mut first = room.take(8 * PERMIT_BYTES).await.unwrap();
-        assert!(matches!(room.take(3 * PERMIT_BYTES).await, Err(Cause::Overloaded(_))));
-        assert!(matches!(room.take_now(3 * PERMIT_BYTES), Err(Cause::Overloaded(_))));
-        first.shrink_to(PERMIT_BYTES + 1);
-        assert_eq!(room.permits.available_permits(), 8);
-        first.shrink_to(100 * PERMIT_BYTES);
-        let second = room.take(8 * PERMIT_BYTES).await.unwrap();
-        drop((first, second));
-        assert_eq!(room.permits.available_permits(), 10);
-    }
-
-    #[tokio::test]
-    async fn a_reader_waits_for_room_that_others_give_back() {
-        let room = MemoryBudget::new(4 * PERMIT_BYTES, "answers");
-        let held = room.take(4 * PERMIT_BYTES).await.unwrap();
-        let (waited, ()) = tokio::join!(room.take(PERMIT_BYTES), async { drop(held) });
-        assert!(waited.is_ok());
+    /// Counts records that have been read or decompressed already.
+    pub fn charge_records(self, bytes: usize) -> Reservation {
+        self.account.note_read(bytes);
+        self.budgets.of_response(Traffic::Records, bytes).charge(self.account, bytes)
     }
 }

@@ -24,6 +24,7 @@ mod agreement;
 mod appends;
 pub mod archives;
 mod backups;
+mod clients;
 pub mod consumers;
 mod error;
 mod internal;
@@ -48,15 +49,19 @@ mod topics;
 pub mod transactions;
 mod verify;
 
+pub use crate::budget::Reservation;
 pub use access::{table, AccessChanged, AccessControl, Scram, Unproven};
 pub use appends::{
     Acknowledgement, AppendRequest, Appends, BatchRange, ClientGone, NumberedAppend, NumberedOutcome, OpenedSession,
     PlainRecord, PreparedBatch, SessionPosition,
 };
 pub use backups::Backups;
+#[cfg(not(madsim))]
+pub use clients::ClientUsage;
+pub use clients::{Budgets, Clients};
 pub use error::{Cause, ServiceError};
 pub use keys::{KeyStore, KeysAt, KeysSize, LocalKeys, Reserved, ResponseSize};
-pub use memory::{Memory, Reservation};
+pub use memory::{Memory, Traffic};
 pub use monitoring::{
     AffectedLog, ClusterFigures, ConsumerLag, EventKind, Figures, Monitoring, NamedFigures, Outage, PartitionFigures,
     PartitionPlacement, PeerTiming, Problem, ProblemKind, RecentEvent, Scope, Severity, StatusReport, StoredTopic,
@@ -108,9 +113,9 @@ struct Shared {
     appends: appends::AppendsState,
     archives: archives::ArchivesState,
     backups: backups::BackupsState,
+    clients: clients::ClientsState,
     consumer_groups: consumers::ConsumerGroupsState,
     keys: keys::KeyStoreState,
-    memory: memory::MemoryState,
     mirrors: mirrors::MirrorsState,
     monitoring: monitoring::MonitoringState,
     queues: queues::WorkQueuesState,
@@ -138,9 +143,9 @@ impl Service {
             appends: Default::default(),
             archives: Default::default(),
             backups: Default::default(),
+            clients: Default::default(),
             consumer_groups: consumers::ConsumerGroupsState::new(router.clone()),
             keys: Default::default(),
-            memory: Default::default(),
             mirrors: Default::default(),
             monitoring: Default::default(),
             queues: Default::default(),

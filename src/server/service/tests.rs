@@ -7,6 +7,7 @@ mod partitions;
 mod readers;
 mod topics;
 mod transactions;
+mod workers;
 
 use super::*;
 use crate::stub::serving::{small, ServingNode};

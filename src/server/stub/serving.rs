@@ -1,6 +1,7 @@
 //! A stub node with its service, for the tests of protocols: topics with records, and other nodes.
 
 use super::{settle, StubNode, ME};
+use crate::budget::{Account, Budget, Claim, Reservation};
 use crate::router::catalog_of;
 use crate::service::Service;
 use balsa_batch::{self as batch, BatchBuilder, RecordRef, HEADER_LEN};
@@ -257,4 +258,17 @@ pub fn gzipped(plain: &Bytes) -> Bytes {
 /// The offset that a stored batch begins with.
 pub fn first_offset(batch: &Bytes) -> u64 {
     batch::peek(batch).expect("it is a batch").base_offset.0
+}
+
+/// Takes all of a budget, with its reserve.
+#[must_use]
+pub fn exhaust(budget: &Budget) -> [Reservation; 2] {
+    let take = |amount| budget.try_take(&Account::default(), Claim { amount, size: 0 }).expect("none is in use");
+    [budget.resource().limit, budget.resource().reserve].map(take)
+}
+
+/// How much of a budget is in use, once all tasks wait.
+pub async fn used(budget: &Budget) -> usize {
+    super::settle().await;
+    budget.usage().used()
 }

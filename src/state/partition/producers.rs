@@ -171,8 +171,13 @@ impl Producers {
     }
 
     fn has_room(&self, now: TimestampMs) -> bool {
-        let goes = |(used, _): (TimestampMs, _)| now.0.saturating_sub(used.0) >= PRODUCER_KEPT_MS;
-        self.all.len() < PRODUCERS_MAX || self.oldest().is_some_and(goes)
+        self.full_until().is_none_or(|until| now >= until)
+    }
+
+    /// If the table is full, the time from which a producer may be evicted.
+    pub(crate) fn full_until(&self) -> Option<TimestampMs> {
+        let (used, _) = (self.all.len() >= PRODUCERS_MAX).then(|| self.oldest())??;
+        Some(TimestampMs(used.0.saturating_add(PRODUCER_KEPT_MS)))
     }
 
     /// Who was unused longest.

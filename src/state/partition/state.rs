@@ -117,6 +117,8 @@ pub struct PartitionView {
     /// The number of producer sessions, including expired ones that have not been removed yet.
     pub sessions: u32,
     pub fences: u32,
+    /// New idempotent producers are refused before this log time.
+    pub producers_full_until: Option<TimestampMs>,
     /// Clock jumps, which do not count towards a record's age.
     pub jumps: Jumps,
     /// `None`: the topic's setting applies to all records.
@@ -657,6 +659,7 @@ impl StateMachine for PartitionMachine {
             timestamp: self.timestamp,
             sessions: self.sessions.len() as u32,
             fences: self.fences.len() as u32,
+            producers_full_until: self.producers.full_until(),
             jumps: self.jumps,
             timestamp_types: self.timestamp_types.clone(),
             compaction: self.compaction.clone(),

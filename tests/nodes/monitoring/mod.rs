@@ -6,14 +6,13 @@ mod topics;
 
 use crate::support::http::{ask, get, try_to_ask};
 use crate::support::metrics::scrape;
-use crate::support::{balsa_with, expect, printed, raw, wait_for, Cluster, TIMEOUT};
+use crate::support::{balsa_with, expect, printed, raw, wait_for, Cluster};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, NewTopic};
-use balsa::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_REQUEST_BYTES_MAX};
+use balsa::common::limits::HTTP1_REQUEST_BYTES_MAX;
 use balsa::ids::{Offset, TimestampMs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use tonic::Code;
 
@@ -197,20 +196,15 @@ async fn the_port_says_what_it_speaks() {
     assert_eq!(try_to_ask(address, "GET", "/", &endless), None);
 }
 
-/// More connections than may be silent: the oldest goes, and clients of gRPC are served all the same.
 #[tokio::test]
 async fn silent_connections_hold_up_nobody() {
     let cluster = Cluster::start("monitoring-silent", 1).await;
     let address = cluster.nodes[0].client;
-    let silent: Vec<TcpStream> =
-        (0..HTTP1_CONNECTIONS_MAX + 1).map(|_| TcpStream::connect(address).expect("the node listens")).collect();
-    let mut first = &silent[0];
-    first.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-    assert!(matches!(first.read(&mut [0; 8]), Ok(0)), "it was closed");
+    let _silent: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(address).expect("the node listens")).collect();
     assert_eq!(get(address, "/healthz").0, 200);
     expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
     expect(&cluster.balsa(&["append", "t", "hello"]), 0, &[]);
-    assert!(scrape(address)["balsa_client_connections"] >= 200.0);
+    assert!(scrape(address)["balsa_client_connections"] >= 300.0);
 }
 
 #[tokio::test]

@@ -3,11 +3,9 @@
 use crate::support::run;
 use crate::support::stream::{Stream, EVENTS};
 use crate::support::{json_lines, wait_for, Cluster};
-use balsa::common::limits::{EVENT_PARTITIONS_MAX, HTTP1_CONNECTIONS_MAX, HTTP_STREAMS_MAX};
+use balsa::common::limits::{EVENT_PARTITIONS_MAX, HTTP_STREAMS_MAX};
 use serde_json::{json, Value};
 use std::collections::BTreeSet;
-use std::io::Read;
-use std::net::TcpStream;
 
 const PATH: &str = "/topics/t/records";
 
@@ -212,7 +210,7 @@ async fn a_stream_that_a_trim_overtakes_says_so_unless_it_skips() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_have_a_bound_of_their_own_and_outlast_other_connections() {
+async fn streams_have_a_bound_of_their_own() {
     let cluster = Cluster::start("page-bound", 1).await;
     let address = cluster.nodes[0].client;
     run(&cluster, "topic create t", "");
@@ -224,9 +222,6 @@ async fn streams_have_a_bound_of_their_own_and_outlast_other_connections() {
     let mut browser = Stream::open(address, PATH, EVENTS);
     assert_eq!((browser.status, &browser.expect("failure")["status"]), (200, &429.into()));
 
-    let connect = |_| TcpStream::connect(address).expect("the node listens");
-    let mut silent: Vec<TcpStream> = (0..=HTTP1_CONNECTIONS_MAX).map(connect).collect();
-    assert!(matches!(silent[0].read(&mut [0]), Ok(0) | Err(_)), "the oldest of those gives way");
     run(&cluster, "append t hello", "");
     assert!(streams.iter_mut().all(|stream| stream.line().is_some_and(|line| line.contains("hello"))));
 

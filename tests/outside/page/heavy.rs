@@ -5,7 +5,6 @@ use super::in_browser::kill_the_leader;
 use crate::support::run;
 use crate::support::stream::{Stream, EVENTS};
 use crate::support::{http, wait_for, Cluster, BALSA};
-use balsa::common::limits::HTTP1_CONNECTION_MS_MAX;
 use serde_json::json;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -93,7 +92,7 @@ async fn two_thousand_partitions_and_ten_thousand_records_a_second_do_not_slow_t
     }
     drop(load);
 
-    assert!(opened.elapsed() > Duration::from_millis(2 * HTTP1_CONNECTION_MS_MAX));
+    assert!(opened.elapsed() > Duration::from_secs(60));
     run(&cluster, "append quiet still-there", "");
     assert_eq!(old.values(1), ["still-there"]);
     browser.go("about:blank");

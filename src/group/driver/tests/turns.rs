@@ -146,7 +146,8 @@ async fn appends_stay_in_their_queue_while_the_journal_is_over_its_cap_and_all_e
     driver.on_report(cap(true));
     let (reply, mut answer) = oneshot::channel();
     let waiter = Waiter::Once(reply);
-    node.driver.append_all(&mut vec![Append { waiter, ..unawaited(GroupId(9)) }]).await.unwrap();
+    let bulk = Append { commands: Bytes::from(vec![0; 1 << 20]).into(), ..unawaited(GroupId(9)) };
+    node.driver.append_all(&mut vec![bulk, Append { waiter, ..unawaited(GroupId(9)) }]).await.unwrap();
     let refused = loops.run(node.driver.propose(EVEN, None, append(0))).await;
     assert_eq!(refused, Err(CommandError::NotHosted(EVEN)), "in another loop");
     let running = Box::pin(driver.run(Sources { reports, ..sources }));
@@ -154,7 +155,9 @@ async fn appends_stay_in_their_queue_while_the_journal_is_over_its_cap_and_all_e
         for _ in 0..3 {
             node.driver.stored_bytes(GROUP).await.unwrap();
         }
-        assert!(answer.try_recv().is_err());
+        let other = node.driver.propose(GroupId(11), None, append(0)).await;
+        assert_eq!(other, Err(CommandError::NotHosted(GroupId(11))), "another partition passes");
+        assert!(answer.try_recv().is_err(), "a small append stays behind the large one");
         reporter.send(cap(false)).unwrap();
         assert_eq!(answer.await, Ok(Err(CommandError::NotHosted(GroupId(9)))));
     });
@@ -261,7 +264,7 @@ async fn a_group_goes_on_with_the_segments_that_it_is_given() {
 async fn the_room_of_a_command_is_free_again_with_its_answer() {
     let ((mut loops, [node]), room) = (Loops::led(|_| ()).await, Arc::new(Semaphore::new(1)));
     let (reply, answer) = oneshot::channel();
-    let waiter = Waiter::Roomed(reply, room.clone().try_acquire_owned().unwrap());
+    let waiter = Waiter::Roomed(reply, Box::new(room.clone().try_acquire_owned().unwrap()));
     loops.of(1, GROUP).on_append(Append { waiter, ..unawaited(GROUP) });
     assert_eq!(room.available_permits(), 0);
     let committed = loops.run(answer).await.unwrap().unwrap();
@@ -318,4 +321,17 @@ async fn a_commit_alone_is_not_written() {
     loops.settle().await;
     let view = node.view(GROUP);
     assert_eq!((view.applied.0, view.durable_commit.0), (4, 3));
+}
+
+#[tokio::test]
+async fn a_flood_is_refused_beyond_its_limit_and_only_coordination_lets_a_small_command_pass_it() {
+    for is_coordination in [false, true] {
+        let (mut loops, [_node]) = Loops::led(|options| options.replica.uncommitted_bytes_max = 4 << 20).await;
+        let (driver, (reply, answer)) = (loops.of(1, GROUP), oneshot::channel());
+        driver.host.set_coordination_groups(is_coordination.then_some(GROUP).as_slice());
+        driver.on_report(cap(true));
+        driver.on_append(Append { commands: Bytes::from(vec![0; 4 << 20]).into(), ..unawaited(GROUP) });
+        driver.on_append(Append { waiter: Waiter::Once(reply), ..unawaited(GROUP) });
+        assert_eq!(loops.run(answer).await.unwrap().is_ok(), is_coordination);
+    }
 }

@@ -7,8 +7,14 @@ use balsa_common::ids::{GroupId, NodeId};
 
 const CATALOG: GroupId = GroupId::CATALOG;
 
+fn must_wait(node: &Node) -> bool {
+    node.host.must_wait(GROUP, &commands(&record()))
+}
+
+/// The partition has used up its share.
 fn report_cap(node: &mut Node, is_passed: bool) {
     node.host.want_bases(Vec::new(), is_passed, &mut node.wanted);
+    while is_passed && node.host.node.cap.take_share(GROUP, 0) {}
 }
 
 fn tail(cluster: &Cluster, node: u32, group: GroupId) -> u64 {
@@ -36,25 +42,37 @@ fn beyond_its_cap_the_journal_takes_only_what_makes_room() {
 }
 
 #[test]
-fn appends_wait_for_an_election_timeout_behind_the_cap_and_are_refused_then() {
+fn appends_wait_for_five_election_timeouts_behind_the_cap_and_are_refused_then() {
     let mut cluster = Cluster::of(1);
     cluster.ticks(20);
-    assert!(!cluster[1].host.appends_wait());
+    assert!(!must_wait(&cluster[1]));
     for _ in ["the first time", "and the next"] {
-        let waited = (0..20).take_while(|_| {
+        let waited = (0..99).take_while(|_| {
             report_cap(&mut cluster[1], true);
-            let waits = cluster[1].host.appends_wait();
+            let waits = must_wait(&cluster[1]);
             cluster.ticks(1);
             waits
         });
-        assert_eq!(waited.count(), 10, "however often the WAL says it");
+        assert_eq!(waited.count(), 50, "however often the WAL says it");
         report_cap(&mut cluster[1], false);
-        assert!(!cluster[1].host.appends_wait());
+        assert!(!must_wait(&cluster[1]));
         cluster.ticks(3);
     }
     report_cap(&mut cluster[1], true);
     report_cap(&mut cluster[1], false);
-    assert!(!cluster[1].host.appends_wait());
+    assert!(!must_wait(&cluster[1]));
+}
+
+#[test]
+fn coordination_neither_waits_for_records_nor_is_refused_for_them() {
+    let mut cluster = Cluster::tuned(1, |options| options.unsynced_bytes_max = 1_000);
+    cluster[1].is_slow = true;
+    cluster.propose(1, &record()).unwrap();
+    report_cap(&mut cluster[1], true);
+    assert!(must_wait(&cluster[1]));
+    cluster[1].host.set_coordination_groups(&[GROUP]);
+    assert!(!must_wait(&cluster[1]));
+    cluster.propose(1, &record()).unwrap();
 }
 
 #[test]
@@ -63,10 +81,10 @@ fn appends_wait_while_their_leaders_disk_is_behind() {
     (cluster[1].is_slow, cluster[2].is_slow) = (true, true);
     for waits in [false, false, true] {
         cluster.propose(1, &record()).unwrap();
-        assert_eq!((cluster[1].host.appends_wait(), cluster[2].host.appends_wait()), (waits, false));
+        assert_eq!((must_wait(&cluster[1]), must_wait(&cluster[2])), (waits, false));
     }
     cluster.release(1);
-    assert!(!cluster[1].host.appends_wait());
+    assert!(!must_wait(&cluster[1]));
 }
 
 #[test]

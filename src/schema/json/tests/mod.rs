@@ -212,3 +212,9 @@ fn matching_a_pattern_counts_as_the_work_that_it_is_and_can_be_interrupted() {
     let slow = schema(&json!({"pattern": "(a*){5000}b"}));
     assert!(slow.encode(&json!("a".repeat(10_000)).to_string()).unwrap_err().rule.contains("steps"));
 }
+
+impl JsonSchema {
+    fn encode(&self, json: &str) -> Result<Vec<u8>, Violation> {
+        self.encode_until(json, &Interrupt::default())
+    }
+}

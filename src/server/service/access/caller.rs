@@ -1,6 +1,7 @@
 //! The identity of a request's caller, and its encoding in forwarded requests.
 
 use super::external::Login;
+use crate::budget::Account;
 use balsa_common::dial::Channels;
 use balsa_common::ids::Revision;
 use balsa_state::access::Access;
@@ -16,6 +17,7 @@ pub(in crate::service) struct Caller {
     pub(super) is_by_tls: bool,
     /// Of its connection, if it has one to this node.
     pub channels: Option<Channels>,
+    pub account: Account,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,6 +84,7 @@ impl Caller {
             host: Arc::default(),
             is_by_tls: false,
             channels: None,
+            account: Account::default(),
         }
     }
 
@@ -149,7 +152,7 @@ impl Caller {
             }
             _ => Identity::Nobody(*Unproven::ALL.get(number as usize)?),
         };
-        Some((Caller { identity, host, is_by_tls, login: None, channels: None }, known))
+        Some((Caller { identity, host, is_by_tls, ..Caller::nobody() }, known))
     }
 }
 

@@ -27,6 +27,15 @@ impl AccessControl<'_> {
         self.permit_keys(operation, &[0], &[0])
     }
 
+    /// A lease counts against the quota of all keys, and is of use only to a caller that may write some key.
+    pub(in crate::service) fn permit_new_lease(self) -> Result<(), ServiceError> {
+        let (access, caller) = (self.applied_access(), &self.service.caller);
+        match caller.user(&access) {
+            Ok(user) if access.permits_some(user, caller.groups(), Operation::Write, Kind::Keys) => Ok(()),
+            _ => self.permit_all_keys(Operation::Write),
+        }
+    }
+
     /// Lets the caller do something to each key of a lease.
     ///
     /// # Errors

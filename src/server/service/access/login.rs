@@ -8,6 +8,7 @@ use super::external::Login;
 use super::token::{sign, Token};
 use super::AccessControl;
 use crate::arrival::Arrival;
+use crate::budget::{Account, Reservation};
 use crate::service::{Cause, Service, ServiceError};
 use balsa_common::access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
 use balsa_common::background;
@@ -18,35 +19,19 @@ use balsa_state::access::Access;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-use tokio::sync::{oneshot, OwnedMutexGuard};
-
-/// How long a password waits for its turn.
-const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Passwords {
     /// A keyed hash of each user's password, once it was found right: it is computed once, not for each request.
     checked: Mutex<BTreeMap<Arc<str>, (Revision, blake3::Hash)>>,
-    /// One is computed at a time: guesses get one thread, which gives way to those that serve.
-    turn: Arc<tokio::sync::Mutex<()>>,
-}
-
-impl Passwords {
-    async fn turn(&self) -> Result<OwnedMutexGuard<()>, Cause> {
-        let turn = tokio::time::timeout(TURN_TIMEOUT, self.turn.clone().lock_owned()).await;
-        turn.map_err(|_| Cause::Overloaded("too many password checks are pending".into()))
-    }
 }
 
 /// The turn lasts as long as the work, also if the caller hangs up.
 async fn compute<T: Send + 'static>(
-    turn: OwnedMutexGuard<()>,
+    turn: Reservation,
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<(T, OwnedMutexGuard<()>), Cause> {
-    let (reply, result) = oneshot::channel();
-    background::spawn(async move { drop(reply.send((work(), turn))) });
-    result.await.map_err(|_| Cause::ShuttingDown)
+) -> Result<(T, Reservation), Cause> {
+    background::result_of_blocking(move || (work(), turn)).await.ok_or(Cause::ShuttingDown)
 }
 
 /// A user's verifier for a mechanism, or else its newest, with its revision. An unknown user gets one without a revision, the
@@ -76,7 +61,7 @@ impl AccessControl<'_> {
         authorization: Option<&str>,
     ) -> Result<Service, ServiceError> {
         if let Some(header) = on_behalf_of.filter(|_| arrival.is_from_node()) {
-            return Box::pin(self.enter_passed_on(header)).await;
+            return Box::pin(self.enter_passed_on(header, arrival.account().clone())).await;
         }
         let identity = match arrival.certificate_name().map(check_name) {
             _ if arrival.is_from_node() => Identity::Node,
@@ -85,7 +70,14 @@ impl AccessControl<'_> {
             _ => Identity::Nobody(Unproven::Anonymous),
         };
         let (host, is_by_tls, channels) = (arrival.host().clone(), arrival.is_by_tls(), Some(arrival.channels()));
-        let mut service = self.service.of(Caller { identity, login: None, host, is_by_tls, channels });
+        let mut service = self.service.of(Caller {
+            identity,
+            login: None,
+            host,
+            is_by_tls,
+            channels,
+            account: arrival.account().clone(),
+        });
         if let Some(header) = authorization.filter(|header| !header.is_empty() && self.applied_access().is_in_use()) {
             service = Box::pin(service.access().identify(header)).await?;
         }
@@ -96,11 +88,14 @@ impl AccessControl<'_> {
     }
 
     /// This node must not judge by older rights than those of the node where the request entered.
-    async fn enter_passed_on(self, header: &str) -> Result<Service, ServiceError> {
+    async fn enter_passed_on(self, header: &str, account: Account) -> Result<Service, ServiceError> {
         let (caller, known) = Caller::from_header(header).unwrap_or((Caller::nobody(), Revision::ZERO));
         let caught_up = self.router.catalog_at(known.0).await;
         caught_up.map_err(|_| self.service.no_leader("the cluster metadata".into(), GroupId::CATALOG))?;
-        Ok(self.service.of(caller))
+        if caller.identity != Identity::Node {
+            account.set_forwarded_from(caller.host.clone());
+        }
+        Ok(self.service.of(Caller { account, ..caller }))
     }
 
     /// What another node is told of the caller.
@@ -165,6 +160,11 @@ impl AccessControl<'_> {
         Identity::User(token.user, Credential::Token(token.password_revision))
     }
 
+    /// One password is computed at a time, so guesses get one thread, which gives way to those that serve.
+    async fn password_turn(self) -> Result<Reservation, Cause> {
+        Ok(self.service.budgets().password_checks.take(self.service.account(), 1).await?)
+    }
+
     async fn check_password(self, name: &str, password: &[u8]) -> Result<Identity, Cause> {
         let (access, passwords) = (self.applied_access(), &self.guard.passwords);
         let Some(secret) = access.secret().filter(|_| password.len() <= PASSWORD_BYTES_MAX) else {
@@ -177,7 +177,7 @@ impl AccessControl<'_> {
         if let Some(user) = known() {
             return Ok(user);
         }
-        let turn = passwords.turn().await?;
+        let turn = self.password_turn().await?;
         if let Some(user) = known() {
             return Ok(user); // many requests of one client came at once
         }
@@ -235,7 +235,7 @@ impl AccessControl<'_> {
         if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
             return Err(Cause::Invalid(format!("a password must be 1 to {PASSWORD_BYTES_MAX} bytes")).into());
         }
-        let (turn, salt) = (self.guard.passwords.turn().await?, self.service.new_secret());
+        let (turn, salt) = (self.password_turn().await?, self.service.new_secret());
         Ok(compute(turn, move || AccessChange::set_password(&user, password.as_bytes(), salt)).await?.0)
     }
 
@@ -268,7 +268,7 @@ impl AccessControl<'_> {
 #[cfg(any(test, feature = "test-util"))]
 impl AccessControl<'_> {
     /// No password is checked while this is held.
-    pub async fn hold_passwords(self) -> OwnedMutexGuard<()> {
-        self.guard.passwords.turn.clone().lock_owned().await
+    pub async fn hold_passwords(self) -> Reservation {
+        self.password_turn().await.expect("no check takes long")
     }
 }

@@ -75,6 +75,9 @@ impl Service {
 
     /// The same service as a caller may use it.
     fn of(&self, caller: Caller) -> Service {
+        if let caller::Identity::User(name, _) = &caller.identity {
+            caller.account.set_user(name.clone());
+        }
         Service { shared: self.shared.clone(), caller: Arc::new(caller), meter: None }
     }
 

@@ -153,6 +153,7 @@ pub const TABLE: &[Row] = &[
             "/balsa.internal.Archives/VerifyObject",
             "/balsa.v1.Cluster/MeasureReplicas",
             "/balsa.v1.Cluster/Ping",
+            "/balsa.internal.Clients/ListClients",
             "/balsa.v1.Nodes/ListNodes",
             "/balsa.v1.Access/ListRefusals",
             "/balsa.v1.Access/AwaitAccess",
@@ -192,7 +193,6 @@ pub const TABLE: &[Row] = &[
         KEYS,
         "a user",
         &[
-            "/etcdserverpb.Lease/LeaseGrant",
             "/etcdserverpb.Cluster/MemberList",
             "/etcdserverpb.Maintenance/Status",
             "/etcdserverpb.Maintenance/Alarm",
@@ -246,6 +246,7 @@ pub const TABLE: &[Row] = &[
         "a user; read each key of the lease to see its keys",
         &["/etcdserverpb.Lease/LeaseTimeToLive"],
     ),
+    row(KEYS, "write some key", &["/etcdserverpb.Lease/LeaseGrant"]),
     row(KEYS, "read each key that has a lease", &["/etcdserverpb.Lease/LeaseLeases"]),
     row(
         KEYS,

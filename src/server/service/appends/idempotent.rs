@@ -2,7 +2,6 @@
 
 use super::records::batch_of;
 use super::{Appends, PlainRecord};
-use crate::service::large::aside;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
 use balsa_common::access::Operation;
 use balsa_state::partition::{
@@ -47,7 +46,7 @@ impl Appends<'_> {
             let batch = batch_of(records.into_iter(), None, now)?;
             target.check_batch(&batch).map(|()| PreparedBatch { target, batch })
         };
-        Ok(if is_small { build() } else { aside(build).await? }?)
+        Ok(if is_small { build() } else { self.service.compute_large(build).await? }?)
     }
 
     /// Appends a batch, unless its partition remembers `key`. The receipt is then that of the first batch.

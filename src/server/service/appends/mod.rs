@@ -5,7 +5,7 @@
 //! - `idempotent`: batches that a key deduplicates.
 //!
 //! [`Appends`] owns the unused producer ids and each partition's bytes in flight, and proposes to partitions and the
-//! catalog. It calls these capabilities: `access`, `memory`, `topics`.
+//! catalog. It calls these capabilities: `access`, `clients`, `memory`, `topics`.
 
 mod append;
 mod idempotent;

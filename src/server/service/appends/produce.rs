@@ -6,15 +6,15 @@
 //! would never learn the leader.
 
 use super::Appends;
+use crate::budget::{resource, Budget};
 use crate::router::RouteError;
-use crate::service::large::{aside, LEVEL_OF_LARGE_BATCHES};
-use crate::service::memory::{MemoryBudget, Reservation};
+use crate::service::large::LEVEL_OF_LARGE_BATCHES;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
 use balsa_batch as batch;
 use balsa_batch::{ContentLimits, PackedError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset, ProducerId};
-use balsa_common::limits::{RAFT_UNCOMMITTED_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_common::limits::SMALL_BYTES_MAX;
 use balsa_group::driver::{Append, CommandError, Waiter};
 use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
 use balsa_state::catalog::{CatalogCommand, DECOMPRESSED_BYTES_MAX};
@@ -31,18 +31,14 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(super) struct ProducerIds(Mutex<Range<u64>>);
 
-/// The limit on one partition's in-flight bytes on this node. Raft refuses proposals beyond twice this amount.
-const IN_FLIGHT_BYTES: usize = RAFT_UNCOMMITTED_BYTES_MAX as usize / 2;
-
 /// Each partition's memory budget for in-flight batches.
 #[derive(Default)]
-pub(super) struct InFlight(Mutex<BTreeMap<GroupId, MemoryBudget>>);
+pub(super) struct InFlight(Mutex<BTreeMap<GroupId, Budget>>);
 
 impl InFlight {
-    async fn room(&self, group: GroupId, bytes: usize) -> Result<Reservation, Cause> {
-        let new = || MemoryBudget::new(IN_FLIGHT_BYTES, "pending batches for this partition");
-        let room = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone();
-        room.take(bytes).await
+    pub fn of(&self, group: GroupId) -> Budget {
+        let new = || Budget::new(resource::PARTITION_APPENDS);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone()
     }
 }
 
@@ -85,6 +81,7 @@ impl Appends<'_> {
         self.service.access().permit_at(Operation::Write, target)?;
         let began = Instant::now();
         self.count_append(&batch);
+        let is_first = batch::peek(&batch).is_some_and(|it| it.producer_id >= 0 && it.base_sequence == 0);
         let handed_over = self.submit_produced(target, batch).await;
         let outcome = handed_over.map_err(|cause| self.service.error_at(target, cause));
         let outcome = outcome.inspect_err(|error| self.service.metrics().appends.failed(error.failure(), 1))?;
@@ -94,6 +91,9 @@ impl Appends<'_> {
             let committed = outcome.await.unwrap_or_else(|_| shut_down()).map_err(RouteError::from);
             let outcome =
                 service.appends().receipt(&target, committed).map(|receipt| Acknowledgement { receipt, leader: None });
+            if is_first {
+                service.clients().note_producer(target.group(), outcome.as_ref().err());
+            }
             service.appends().count_outcome(&outcome, 1);
             outcome.inspect(|_| service.metrics().appends.durations.add(began.elapsed(), 1))
         })
@@ -126,10 +126,10 @@ impl Appends<'_> {
         self.router.require_level(&command).await.map_err(failed)?;
         let room = match turn {
             Some(turn) => turn,
-            None => self.state.produced.room(target.group(), command.len()).await?,
+            None => self.state.produced.of(target.group()).take(self.service.account(), command.len()).await?,
         };
         let (reply, outcome) = oneshot::channel();
-        let waiter = Waiter::Roomed(reply, room.into_permit());
+        let waiter = Waiter::Roomed(reply, Box::new(room));
         let append = Append { group: target.group(), term: None, commands: command.into(), waiter };
         let handed = self.router.driver().append_all(&mut vec![append]).await;
         handed.map_err(|_| Cause::ShuttingDown)?;
@@ -170,6 +170,6 @@ impl Appends<'_> {
         if let Some(Ok(bytes)) = settings.get(DECOMPRESSED_BYTES_MAX).map(|value| value.parse::<usize>()) {
             limits.record_bytes = limits.record_bytes.min(bytes);
         }
-        aside(move || target.admit_packed(batch, limits)).await?
+        self.service.compute_large(move || target.admit_packed(batch, limits)).await?
     }
 }

@@ -27,7 +27,9 @@ impl Appends<'_> {
     /// If the name is too long, the partition has too many sessions, or as for an append.
     pub async fn open_session(self, target: &Target, name: String) -> Result<OpenedSession, ServiceError> {
         self.service.access().permit_at(Operation::Write, target)?;
-        self.open(target, name).await.map_err(|cause| self.service.error_at(target, cause))
+        let opened = self.open(target, name).await.map_err(|cause| self.service.error_at(target, cause));
+        self.service.clients().note_session(target.group(), opened.as_ref().err());
+        opened
     }
 
     async fn open(self, target: &Target, name: String) -> Result<OpenedSession, Cause> {

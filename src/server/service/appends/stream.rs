@@ -13,6 +13,7 @@
 
 use super::append::commands;
 use super::Appends;
+use crate::budget::Budget;
 use crate::router::{Leader, RouteError};
 use crate::service::{Acknowledgement, AppendRequest, Cause, Reservation, Service, ServiceError, Target};
 use balsa_batch as batch;
@@ -74,7 +75,7 @@ struct InFlight {
     /// Batches without an outcome.
     left: u32,
     /// Given back with the last outcome.
-    _held: Reservation,
+    _held: (Reservation, Option<Reservation>),
 }
 
 /// What goes back to the client, in order. Giving it an answer never waits; sending what queued up does.
@@ -119,6 +120,8 @@ struct AppendStream {
     /// The number of the last request, if it is large. The next is taken only after its outcome: it could otherwise wait
     /// for a reservation that only this task can release.
     large: Option<u64>,
+    /// The last request found the budget exhausted. The next is taken once the stream holds nothing, and may wait.
+    is_draining: bool,
     /// Checked and on their way to the leader here, in order.
     ready: Vec<Append>,
     outcomes: mpsc::UnboundedSender<Settled>,
@@ -146,6 +149,7 @@ impl Appends<'_> {
             under_way: BTreeMap::new(),
             batches_under_way: 0,
             large: None,
+            is_draining: false,
             ready: Vec::new(),
             outcomes,
             passed_on: FuturesUnordered::new(),
@@ -202,6 +206,31 @@ impl AppendStream {
     fn has_room(&self) -> bool {
         self.batches_under_way + self.answers.queued.len() < STREAM_APPENDS_INFLIGHT_MAX
             && self.large.is_none_or(|number| !self.under_way.contains_key(&number))
+            && (!self.is_draining || self.under_way.is_empty())
+    }
+
+    /// After a refusal, the client would resend all its later batches too. So a stream slows down instead.
+    async fn reserve(&mut self, group: GroupId, bytes: usize) -> Result<(Reservation, Option<Reservation>), Cause> {
+        self.is_draining = false;
+        if bytes > SMALL_BYTES_MAX {
+            return Ok((unless_gone(&self.answers.to, self.service.memory().room_to_append(bytes)).await?, None));
+        }
+        let of_node = self.reserve_from(self.service.budgets().appends.clone(), bytes).await?;
+        Ok((of_node, Some(self.reserve_from(self.service.appends().state.produced.of(group), bytes).await?)))
+    }
+
+    async fn reserve_from(&mut self, budget: Budget, bytes: usize) -> Result<Reservation, Cause> {
+        let account = self.service.account();
+        let room = budget.try_take(account, bytes);
+        self.is_draining |= room.is_none();
+        match room {
+            Some(room) => Ok(room),
+            None if !self.under_way.is_empty() => Ok(budget.charge(account, bytes)),
+            None => {
+                (self.standing, self.last_target) = (None, None); // they may change during the wait
+                unless_gone(&self.answers.to, async { Ok(budget.take(account, bytes).await?) }).await
+            }
+        }
     }
 
     /// Takes one request; one for a leader here waits in `ready`.
@@ -254,8 +283,8 @@ impl AppendStream {
             self.hand_over_ready().await;
             self.standing = None; // the leader may change during the wait
         }
-        let held = unless_gone(&self.answers.to, self.service.memory().room_to_append(batch.len())).await?;
         let target = self.target(&topic, partition).await?;
+        let held = self.reserve(target.group(), batch.len()).await?;
         let mut entries = Vec::new();
         let checked = commands(&target, batch, conditions, batches as usize, &mut entries);
         let left = entries.iter().map(Commands::count).sum();

@@ -4,8 +4,8 @@
 //! has applied it too, so a client reads its own writes here. The local replica serves reads and watches; a node
 //! without one forwards them.
 //!
-//! [`KeyStore`] owns the memory budgets for reads of keys and the count of writes before the first quota, and proposes
-//! to `:keys`. It calls these capabilities: `access`, `memory`.
+//! [`KeyStore`] owns the count of writes before the first quota, and proposes to `:keys`. It calls these
+//! capabilities: `access`, `clients`, `memory`.
 
 mod key_figures;
 mod quota;
@@ -14,15 +14,13 @@ mod scans;
 pub use key_figures::KeysSize;
 pub use scans::{Reserved, ResponseSize};
 
-use super::memory::MemoryBudget;
-use super::{Agreed, Cause, Service, ServiceError};
+use super::{Agreed, Cause, Service, ServiceError, Traffic};
 use crate::hop::Hop;
 use crate::router::{CommitMark, RouteError, Router, View};
 use balsa_common::access::Operation;
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use balsa_common::limits::COMMAND_BYTES_MAX;
-use balsa_common::limits::KEYS_HELD_BYTES_MAX;
 use balsa_common::metrics::KeyOperation;
 use balsa_common::results::{KeysRejection, Rejection};
 use balsa_common::watch;
@@ -77,22 +75,10 @@ pub struct KeyStore<'a> {
     state: &'a KeyStoreState,
 }
 
+#[derive(Default)]
 pub(super) struct KeyStoreState {
     keys_caught_up: CaughtUp,
     early_key_writes: EarlyWrites,
-    key_scan_room: MemoryBudget,
-    key_response_room: MemoryBudget,
-}
-
-impl Default for KeyStoreState {
-    fn default() -> KeyStoreState {
-        KeyStoreState {
-            keys_caught_up: CaughtUp::default(),
-            early_key_writes: EarlyWrites::default(),
-            key_scan_room: MemoryBudget::new(KEYS_HELD_BYTES_MAX, "long reads of keys"),
-            key_response_room: MemoryBudget::new(KEYS_HELD_BYTES_MAX, "keys that clients have not read"),
-        }
-    }
 }
 
 impl Service {
@@ -355,7 +341,12 @@ impl LocalKeys {
     /// # Errors
     /// If there is one of that id, or as for a transaction.
     pub async fn grant(&self, id: i64, seconds: i64) -> Result<i64, ServiceError> {
-        let work = self.change(KeysCommand::GrantLease { id, seconds }.change());
+        let work = async {
+            self.service.access().permit_new_lease()?;
+            let revision = self.change(KeysCommand::GrantLease { id, seconds }.change()).await?;
+            self.service.clients().note_lease(id);
+            Ok(revision)
+        };
         self.service.keys().count_key_request(KeyOperation::Lease, work).await
     }
 
@@ -412,7 +403,7 @@ impl LocalKeys {
 
     async fn replicate<R>(&self, proposal: Proposal<R>) -> Result<Agreed<R>, ServiceError> {
         let (actual, limit) = (proposal.command.len() as u64, COMMAND_BYTES_MAX as u64);
-        let _held = self.service.memory().room_now(proposal.command.len())?;
+        let _held = self.service.memory().room_now(Traffic::Coordination, proposal.command.len())?;
         if actual > limit && self.service.router().require_level(&proposal.command).await.is_err() {
             return Err(Cause::TooLarge { what: "the transaction size in bytes", actual, limit }.into());
         }

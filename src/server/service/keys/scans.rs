@@ -3,15 +3,13 @@
 //! A response shares its keys and values with the state until it is encoded, so its size is known before it is copied.
 
 use super::LocalKeys;
-use crate::service::{Cause, Reservation, ServiceError};
-use balsa_common::background;
-use balsa_common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX, READ_RESPONSE_BYTES_MAX};
+use crate::budget::SMALL_CLAIM_BYTES;
+use crate::service::{Reservation, ServiceError};
+use balsa_common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX};
 use balsa_state::keys::{Keys, RangeRequest, TxnOperation, TxnRequest};
 
 /// What a response takes for each key before it is encoded.
 const VISIT_BYTES: usize = 160;
-/// Smaller responses are encoded on the network threads, and reserve no memory.
-const LARGE_RESPONSE_BYTES: usize = 4 * READ_RESPONSE_BYTES_MAX;
 
 /// Implemented by the protocol, which knows the encoding.
 pub trait ResponseSize {
@@ -31,7 +29,7 @@ impl LocalKeys {
     /// # Errors
     /// `Overloaded` if other reads keep the memory for too long.
     pub async fn reserve_scan(&self, bytes: usize) -> Result<Reservation, ServiceError> {
-        Ok(self.service.keys().state.key_scan_room.take(bytes.min(KEYS_HELD_BYTES_MAX / 4)).await?)
+        Ok(self.service.budgets().key_scans.take(self.service.account(), bytes.min(KEYS_HELD_BYTES_MAX / 4)).await?)
     }
 
     /// Runs a read that visits about so many keys.
@@ -49,14 +47,15 @@ impl LocalKeys {
             let bytes = response.encoded_bytes();
             (response, bytes, None)
         } else {
-            let working = self.reserve_scan(visits.saturating_mul(VISIT_BYTES)).await?;
-            let measured = async move { (read().map(|response| (response.encoded_bytes(), response)), working) };
-            let (read, working) = background::result_of(measured).await.ok_or(Cause::ShuttingDown)?;
+            let working_bytes = visits.saturating_mul(VISIT_BYTES);
+            let working = self.reserve_scan(working_bytes).await?;
+            let measured = move || (read().map(|response| (response.encoded_bytes(), response)), working);
+            let (read, working) = self.service.compute(working_bytes, measured).await?;
             let (bytes, response) = read?;
             (response, bytes, Some(working))
         };
-        let memory = match bytes > LARGE_RESPONSE_BYTES {
-            true => Some(self.service.keys().state.key_response_room.take(bytes.min(KEYS_HELD_BYTES_MAX)).await?),
+        let memory = match bytes > SMALL_CLAIM_BYTES {
+            true => Some(self.service.budgets().key_responses.take(self.service.account(), bytes).await?),
             false => None,
         };
         Ok(Reserved { response, memory })

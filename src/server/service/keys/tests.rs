@@ -1,6 +1,7 @@
 //! What a node answers while its replica of the keys lags, and how their topic is made.
 
 use super::*;
+use crate::stub::serving::exhaust;
 use crate::stub::serving::ServingNode;
 use crate::stub::{at_once, genesis, replica, settle, StubNode};
 use balsa_common::clock::Clock;
@@ -179,11 +180,12 @@ async fn a_change_of_the_catalog_may_have_happened_if_this_node_does_not_catch_u
 }
 
 #[tokio::test]
-async fn a_change_is_refused_while_other_requests_hold_all_room() {
+async fn a_change_is_refused_only_while_coordination_holds_all_its_own_memory() {
     let stub = ServingNode::with_keys(1).await;
-    let (keys, all_room) = (stub.keys().await, stub.service.memory().room_for(256 << 20).await.unwrap());
+    let (keys, all_room) = (stub.keys().await, exhaust(&stub.service.budgets().coordination));
     assert!(matches!(at_once(keys.transact(put("1"))).await.unwrap_err().cause, Cause::Overloaded(_)));
     drop(all_room);
+    let _of_records = exhaust(&stub.service.budgets().appends);
     assert_eq!(keys.transact(put("1")).await.unwrap().header.unwrap().revision, 2);
 }
 

@@ -6,7 +6,6 @@
 use super::{refused, topic_with, Mirrors};
 use crate::router::{CommitMark, RouteError};
 use crate::service::error::at_most;
-use crate::service::large::aside;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_batch::{self as batch, PackedError};
 use balsa_common::access::{Kind, Operation};
@@ -96,7 +95,7 @@ impl Mirrors<'_> {
         let (expected_end, view) = (report.end, self.view(target)?);
         report.end = batches.last().map_or(expected_end, |last| last.end);
         let appends = match batches.iter().any(|it| batch::is_packed(&it.batch)) {
-            true => aside(move || to_commands(expected_end, batches)).await??,
+            true => self.service.compute_large(move || to_commands(expected_end, batches)).await??,
             false => to_commands(expected_end, batches)?,
         };
         // The trim comes first too, because it may be the way out of a full disk.

@@ -5,6 +5,7 @@
 
 use super::status::zones;
 use super::Monitoring;
+use crate::budget::ResourceUsage;
 use crate::service::archives::ArchiveFigures;
 use crate::service::mirrors::MirrorFigures;
 use crate::service::{KeysSize, NamedFigures, PeerTiming};
@@ -39,6 +40,7 @@ pub struct Figures {
     /// What groups of consumers take of the room for them; nothing if this node has no replica of their log.
     pub consumers_bytes: u64,
     pub keys: KeysSize,
+    pub resources: Vec<ResourceUsage>,
     /// In seconds, and infinite without a backup. `None` until the node has loaded it.
     pub backup_age: Option<f64>,
     pub timings: Vec<PeerTiming>,
@@ -129,6 +131,7 @@ impl Monitoring<'_> {
             partitions: self.partition_figures(&catalog, &reachable, &with_room).await,
             named,
             timings,
+            resources: self.service.clients().usage(),
             keys: self.service.keys().keys_size().unwrap_or_default(),
             backup_age: self.service.backups().backup_age(),
             consumers_bytes: self

@@ -5,7 +5,7 @@
 //! - `placement` and `recent_events`: for the web page.
 //!
 //! [`Monitoring`] owns the totals of past scrapes and the recent events, and proposes nothing. It calls these
-//! capabilities: `access`, `archives`, `backups`, `consumer_groups`, `keys`, `nodes`, `queues`, `topics`.
+//! capabilities: `access`, `archives`, `backups`, `clients`, `consumer_groups`, `keys`, `nodes`, `queues`, `topics`.
 
 mod cluster_figures;
 mod figures;

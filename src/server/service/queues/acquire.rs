@@ -5,7 +5,7 @@
 
 use super::selection::{Budget, Selection};
 use super::{QueueSettings, Submitted, WorkQueues};
-use crate::service::large::{aside, begins_large};
+use crate::service::large::begins_large;
 use crate::service::{Cause, Found, Position, Reservation, ServiceError, Target};
 use balsa_common::access::Operation;
 use balsa_common::ids::Offset;
@@ -183,8 +183,15 @@ impl<'a> WorkQueues<'a> {
         let mut budget = Budget::new(request.records_max, request.bytes_max.min(READ_RESPONSE_BYTES_MAX));
         let (first, mut submitted) = (self.service.any_below(count as u32) as usize, Vec::new());
         for index in (first..count).chain(0..first) {
+            // The next partition's turn may belong to a worker that waits for the memory which this one holds.
+            if !submitted.is_empty() && self.service.memory().is_contended(&request.targets[index]) {
+                break;
+            }
             if outcomes[index].is_ok() && !budget.is_spent() {
-                match self.propose_acquisition(request, &settings, &request.targets[index], &mut budget).await {
+                match self
+                    .propose_acquisition(request, &settings, &request.targets[index], &mut budget, submitted.is_empty())
+                    .await
+                {
                     Ok(proposed) => submitted.extend(proposed.map(|outcome| (index, outcome))),
                     Err(error) => outcomes[index] = Err(error),
                 }
@@ -204,6 +211,7 @@ impl<'a> WorkQueues<'a> {
         settings: &QueueSettings,
         target: &Target,
         budget: &mut Budget,
+        may_wait: bool,
     ) -> Result<Option<Submitted<Acquired>>, ServiceError> {
         let (leadership, view) = self.led_partition(request, target)?;
         if Outlook::of(&view, request, settings).and_then(|outlook| outlook.first_available()).is_none() {
@@ -228,7 +236,8 @@ impl<'a> WorkQueues<'a> {
             follower_term: None,
             reads_committed,
         };
-        let found = match self.service.reads().found_at(&position, bytes_max).await {
+        let found = match self.service.reads().try_found_at(&position, bytes_max, may_wait).await {
+            Ok(found) if found.is_left_out => return Ok(None),
             // The trim has also moved the queue.
             Err(Cause::Trimmed { .. }) => return Ok(None),
             found => found.map_err(|cause| self.service.error_at(target, cause))?,
@@ -270,9 +279,9 @@ impl<'a> WorkQueues<'a> {
         let Found { batches, aborts, mut room, .. } = found;
         let (was_large, is_slow) = (begins_large(&batches), Selection::is_slow(&batches));
         let select = move || selection.among(&batches, &aborts);
-        let selection = if is_slow { aside(select).await?? } else { select()? };
+        let selection = if is_slow { self.service.compute_large(select).await?? } else { select()? };
         if !was_large && begins_large(&selection.batches) {
-            room = Some(self.service.memory().room_to_read(0, true).await?);
+            room = Some(self.service.memory().charge_records(selection.batches.iter().map(|it| it.batch.len()).sum()));
         }
         Ok((selection, room))
     }

@@ -81,7 +81,7 @@ impl Reads<'_> {
     async fn hash_before(self, target: &Target, offset: Offset) -> Result<Option<u64>, Cause> {
         let Some(last) = offset.0.checked_sub(1).map(Offset) else { return Ok(None) };
         self.await_archive(target, last, false).await?;
-        let _room = self.service.memory().room_to_read(0, target.expects_large()).await?;
+        let _room = self.service.memory().room_to_read(0, target.read_size()).await?;
         for _ in 0..=MOVES_MAX {
             let outcome = self.router.read(target.group(), last, 1).await;
             match outcome.map_err(|source| Cause::Command { what: target.to_string(), source })? {

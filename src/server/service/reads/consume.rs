@@ -6,11 +6,14 @@
 //! A confirmation takes a round trip to other nodes, and a read takes a turn of the event loop. A fetch therefore runs those
 //! of its partitions concurrently.
 //!
+//! A fetch waits for memory only while it holds none. One that has records returns them, and leaves the rest out.
+//!
 //! A fetch starts the downloads for its archived positions, but waits for them only while it has nothing else to return.
 
 use super::Reads;
+use crate::budget::Reservation;
 use crate::service::large::begins_large;
-use crate::service::memory::Reservation;
+use crate::service::memory::{ReadRoom, ReadSize};
 use crate::service::target::hold_within;
 use crate::service::{Cause, ServiceError, Target};
 use crate::stable_reader::stable_of;
@@ -73,6 +76,8 @@ pub struct Found {
     pub term: Term,
     /// Of the node's memory, for as long as the batches are held.
     pub room: Option<Reservation>,
+    /// It has records, which only the node's limits have kept out of the response.
+    pub is_left_out: bool,
 }
 
 type FetchResult = Result<Found, ServiceError>;
@@ -84,8 +89,8 @@ struct Stored {
     room: Reservation,
 }
 
-/// `None`: the read met a large batch, and must be repeated with memory for one.
-type Attempt = Result<Option<Stored>, Cause>;
+/// The inner error means that the result was too big for its memory. The read must be repeated with that size.
+type Attempt = Result<Result<Stored, ReadSize>, Cause>;
 
 impl Reads<'_> {
     /// Reads at all these positions. If there are fewer than `bytes_min` bytes it waits for more, for so long at most; an
@@ -97,20 +102,24 @@ impl Reads<'_> {
         bytes_max: usize,
         wait: Duration,
     ) -> Vec<FetchResult> {
-        let until = Instant::now() + wait;
-        let most = bytes_max.clamp(1, ANSWER_BYTES_MAX);
-        let bytes_min = bytes_min.min(most);
+        let mut until = Instant::now() + wait;
+        let bytes_min = bytes_min.min(bytes_max.clamp(1, ANSWER_BYTES_MAX));
         let mut has_waited = wait.is_zero();
         let mut confirmed = Vec::from_iter(positions.iter().map(|position| position.is_known));
         loop {
             let mut outcomes = self.offsets_at_all(positions, &confirmed).await;
-            let is_full = self.fill_all(positions, &mut outcomes, most, has_waited).await;
+            let is_full = self.fill_all(positions, &mut outcomes, bytes_max, has_waited).await;
             let found: usize = outcomes.iter().flatten().map(Found::bytes).sum();
             let is_enough =
                 is_full || found >= bytes_min.max(1) || bytes_min == 0 || outcomes.iter().any(Result::is_err);
-            if is_enough || Instant::now() >= until || !self.more_at(positions, &outcomes, until).await {
+            let is_done = is_enough || Instant::now() >= until;
+            let has_more = !is_done && self.more_at(positions, &mut outcomes, until).await;
+            if is_done || !has_more && found == 0 {
                 self.count_found(&outcomes);
                 return outcomes;
+            }
+            if !has_more {
+                until = Instant::now();
             }
             has_waited = true;
             confirmed = outcomes.iter().map(|outcome| outcome.as_ref().ok().map(|found| found.term)).collect();
@@ -148,12 +157,12 @@ impl Reads<'_> {
         outcomes
     }
 
-    /// Adds about `most` bytes of batches, in the order of the positions. Returns whether more would not fit.
+    /// Adds up to about `bytes_max` bytes of batches, in the order of the positions. Returns whether more would not fit.
     async fn fill_all(
         self,
         positions: &[Position],
         outcomes: &mut [FetchResult],
-        most: usize,
+        bytes_max: usize,
         has_waited: bool,
     ) -> bool {
         let mut unread = VecDeque::new();
@@ -161,22 +170,38 @@ impl Reads<'_> {
             if outcome.as_ref().is_ok_and(|found| position.offset < found.end_for(position))
                 && self.is_ready(position, has_waited)
             {
-                unread.push_back((position, outcome));
+                unread.push_back((position, position.target.read_size(), outcome));
             }
         }
-        let (mut left, mut is_full) = (most, false);
-        while left > 0 && !unread.is_empty() {
-            let count = concurrent_reads(unread.iter().map(|(position, _)| *position), left);
+        if unread.is_empty() {
+            return false;
+        }
+        let memory = self.service.memory();
+        let most = memory.affordable(bytes_max.clamp(1, ANSWER_BYTES_MAX));
+        let (mut left, mut is_full, mut lacks_memory) = (most, false, false);
+        while left > 0 && !unread.is_empty() && !lacks_memory {
+            let count = concurrent_reads(unread.iter().map(|(position, ..)| *position), left);
             let mut reads = Vec::with_capacity(count);
-            for (position, _) in unread.iter().take(count) {
-                reads.push(self.attempt_read(position, left, position.target.expects_large()));
+            for (position, size, _) in unread.iter().take(count) {
+                let may_wait = left == most && reads.is_empty();
+                let Some(room) = self.room_at(position, left, *size, may_wait).await.transpose() else { break };
+                reads.push(self.attempt_read(position, *size, room));
             }
-            let attempts = join_all(reads).await;
-            for attempt in attempts {
-                let Some((position, outcome)) = unread.pop_front().filter(|_| left > 0) else { break };
+            lacks_memory = reads.is_empty();
+            for attempt in join_all(reads).await {
+                let Some((position, size, outcome)) = unread.pop_front_if(|_| left > 0) else { break };
                 let Ok(found) = &mut *outcome else { continue };
-                let filled = self.fill_from(attempt, position, left, found).await;
+                let filled = match attempt {
+                    Ok(Ok(stored)) => self.fill_from(stored, position, found),
+                    // The other attempts are dropped, because the repeated one may have to wait.
+                    Ok(Err(size)) => {
+                        unread.push_front((position, size, outcome));
+                        break;
+                    }
+                    Err(cause) => Err(cause),
+                };
                 if let Err(cause) = filled {
+                    lacks_memory |= matches!(cause, Cause::Overloaded(_)) && memory.is_contended(&position.target);
                     *outcome = Err(self.service.error_at(&position.target, cause));
                     continue;
                 }
@@ -185,14 +210,40 @@ impl Reads<'_> {
                 if left < most && found.bytes() > left {
                     (found.batches, found.room, is_full) = (Vec::new(), None, true);
                     found.aborts.clear();
+                    // Further partitions would probably be read only to be dropped too.
+                    if most < bytes_max {
+                        left = 0;
+                        unread.push_front((position, size, outcome));
+                        break;
+                    }
                 }
-                // Further large batches would be read only to be dropped, and would wait for memory that this one uses.
                 left = if is_large { 0 } else { left.saturating_sub(found.bytes()) };
-                is_full |= is_large;
-                is_full |= found.batches.last().is_some_and(|last| last.end() < found.end_for(position));
+                if most < bytes_max && left < most / 8 {
+                    left = 0; // not worth another read
+                }
+                is_full |= is_large || found.batches.last().is_some_and(|last| last.end() < found.end_for(position));
             }
         }
-        is_full
+        for found in unread.iter_mut().flat_map(|(.., outcome)| outcome.as_mut()) {
+            found.is_left_out = lacks_memory || most < bytes_max;
+        }
+        is_full || !unread.is_empty()
+    }
+
+    /// Memory for a read of at most `left` bytes. `None` if it would have to wait, and may not.
+    async fn room_at(
+        self,
+        position: &Position,
+        left: usize,
+        size: ReadSize,
+        may_wait: bool,
+    ) -> Result<Option<ReadRoom>, Cause> {
+        self.await_archive(&position.target, position.offset, position.reads_committed).await?;
+        let (memory, bytes) = (self.service.memory(), position.bytes_max.clamp(1, left));
+        match may_wait {
+            true => memory.room_to_read(bytes, size).await.map(Some),
+            false => Ok(memory.try_room_to_read(bytes, size)),
+        }
     }
 
     /// Whether a read would not wait for the archive. A failure counts only after a pause, or consumers would spin.
@@ -213,14 +264,30 @@ impl Reads<'_> {
     }
 
     pub(in crate::service) async fn found_at(self, position: &Position, left: usize) -> Result<Found, Cause> {
+        self.try_found_at(position, left, true).await
+    }
+
+    /// The same for a request that may already hold memory. Unless it `may_wait`, the records may be left out.
+    pub(in crate::service) async fn try_found_at(
+        self,
+        position: &Position,
+        left: usize,
+        may_wait: bool,
+    ) -> Result<Found, Cause> {
         let mut found = self.local_offsets(position)?;
         if found.needs_confirmation(position, position.is_known) {
             self.confirm_offsets(&position.target, &mut found).await?;
         }
         hold_within(&position.target, position.offset, found.start, found.tail)?;
         if position.offset < found.end_for(position) && left > 0 {
-            let attempt = self.attempt_read(position, left, position.target.expects_large()).await;
-            self.fill_from(attempt, position, left, &mut found).await?;
+            let mut size = position.target.read_size();
+            while let Some(room) = self.room_at(position, left, size, may_wait).await.transpose() {
+                match self.attempt_read(position, size, room).await? {
+                    Ok(stored) => return self.fill_from(stored, position, &mut found).map(|()| found),
+                    Err(needed) => size = needed,
+                }
+            }
+            found.is_left_out = true;
         }
         Ok(found)
     }
@@ -234,7 +301,7 @@ impl Reads<'_> {
         let Some((start, stable, tail, term)) = here.flatten() else {
             return Err(self.service.no_leader(target.to_string(), target.group()));
         };
-        Ok(Found { batches: Vec::new(), aborts: Vec::new(), start, stable, tail, term, room: None })
+        Ok(Found { batches: Vec::new(), aborts: Vec::new(), start, stable, tail, term, room: None, is_left_out: false })
     }
 
     async fn confirm_offsets(self, target: &Target, found: &mut Found) -> Result<(), Cause> {
@@ -244,36 +311,29 @@ impl Reads<'_> {
     }
 
     /// Keeps only the memory that its batches need, because concurrent reads may be waiting for the rest.
-    async fn attempt_read(self, position: &Position, left: usize, is_large: bool) -> Attempt {
-        let (group, bytes_max) = (position.target.group(), position.bytes_max.clamp(1, left));
-        self.await_archive(&position.target, position.offset, position.reads_committed).await?;
-        let mut room = self.service.memory().room_to_read(bytes_max, is_large).await?;
+    async fn attempt_read(self, position: &Position, size: ReadSize, room: Result<ReadRoom, Cause>) -> Attempt {
+        let room = room?;
+        let (group, bytes_max) = (position.target.group(), room.bytes_max);
         let outcome = match position.reads_committed {
             true => self.router.read_stable(group, position.offset, bytes_max).await,
             false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
         };
         let (outcome, aborts) =
             outcome.map_err(|source| Cause::Command { what: position.target.to_string(), source })?;
-        match &outcome {
-            ReadOutcome::Batches(batches) if !is_large && begins_large(batches) => return Ok(None),
-            ReadOutcome::Batches(batches) => room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum()),
-            _ => room.shrink_to(0),
-        }
-        Ok(Some(Stored { outcome, aborts, room }))
+        let bytes = match &outcome {
+            ReadOutcome::Batches(batches) if !size.is_large && begins_large(batches) => {
+                return Ok(Err(ReadSize { is_large: true, ..size }))
+            }
+            ReadOutcome::Batches(batches) => batches.iter().map(|batch| batch.batch.len()).sum(),
+            _ => 0,
+        };
+        let room = self.service.memory().settle_read(room, bytes).ok_or(ReadSize { bytes: Some(bytes), ..size });
+        Ok(room.map(|room| Stored { outcome, aborts, room }))
     }
 
-    /// Completes a read, and puts its batches into `found`.
-    async fn fill_from(
-        self,
-        attempt: Attempt,
-        position: &Position,
-        left: usize,
-        found: &mut Found,
-    ) -> Result<(), Cause> {
-        let Stored { outcome, aborts, mut room } = match attempt? {
-            Some(stored) => stored,
-            None => self.attempt_read(position, left, true).await?.expect("it had memory for a large batch"),
-        };
+    /// Puts the batches of a read into `found`.
+    fn fill_from(self, stored: Stored, position: &Position, found: &mut Found) -> Result<(), Cause> {
+        let Stored { outcome, aborts, mut room } = stored;
         let target = &position.target;
         let what = || target.to_string();
         match outcome {
@@ -308,11 +368,14 @@ impl Reads<'_> {
     }
 
     /// Waits until there is more at one of the positions than was found; false once the time is over, or the replica or its
-    /// node ends.
-    async fn more_at(self, positions: &[Position], outcomes: &[FetchResult], until: Instant) -> bool {
+    /// node ends. It drops the batches, so that a long poll holds no memory.
+    async fn more_at(self, positions: &[Position], outcomes: &mut [FetchResult], until: Instant) -> bool {
         let driver = self.router.driver();
         let seen = positions.iter().zip(outcomes).map(|(position, outcome)| match outcome {
-            Ok(found) if !found.batches.is_empty() => (position, found.end_for(position)),
+            Ok(found) if !found.batches.is_empty() => {
+                (found.batches, found.room) = (Vec::new(), None);
+                (position, found.end_for(position))
+            }
             _ => (position, position.offset),
         });
         let views = seen.filter_map(|(position, seen)| Some((driver.view(position.target.group())?, seen, position)));

@@ -5,9 +5,9 @@
 
 use super::unpacking::{beyond_older_readers, Unpacking};
 use super::Reads;
+use crate::budget::Reservation;
 use crate::router::RouteError;
-use crate::service::large::{aside, begins_large};
-use crate::service::memory::Reservation;
+use crate::service::large::begins_large;
 use crate::service::target::hold_within;
 use crate::service::{Cause, CompactionMarks, Service, ServiceError, Target};
 use crate::stable_reader::{is_committed, stable_of};
@@ -15,7 +15,7 @@ use balsa_batch as batch;
 use balsa_client::{Bookmark, Leader, ReadFrom};
 use balsa_common::access::Operation;
 use balsa_common::ids::{Offset, TimestampMs};
-use balsa_common::limits::{PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX, SMALL_BYTES_MAX};
+use balsa_common::limits::{PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX};
 use balsa_group::driver::{CommandError, ReadOutcome, TailPoint};
 use balsa_state::catalog::QuotaKind;
 use balsa_storage::segments::{ReadBatch, SegmentsError};
@@ -24,8 +24,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{timeout, Instant};
 
-/// Answers that wait for the transport before the reader waits.
-const ANSWERS_QUEUED_MAX: usize = 2;
+/// A stream reads this many responses ahead of the transport.
+const ANSWERS_QUEUED_MAX: usize = 1;
 
 /// Longest that [`Reads::fetch`] waits.
 const FETCH_WAIT_MAX: Duration = Duration::from_millis(PLAIN_READ_WAIT_MS_MAX as u64);
@@ -34,7 +34,7 @@ const FETCH_WAIT_MAX: Duration = Duration::from_millis(PLAIN_READ_WAIT_MS_MAX as
 /// replaces all files: either is over by the next try.
 pub(in crate::service) const MOVES_MAX: u32 = 3;
 
-/// How long a stream stays silent for the archive.
+/// How long a stream stays silent for the archive or for memory.
 pub(super) const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
 
 /// What to read.
@@ -433,11 +433,11 @@ impl Cursor {
     async fn found(&mut self) -> Result<Option<(Vec<ReadBatch>, Reservation)>, Cause> {
         let what = || self.target.to_string();
         let mut tries = 0..MOVES_MAX;
-        let mut is_large = self.target.expects_large();
+        let (memory, mut size) = (self.service.memory(), self.target.read_size());
         loop {
             self.service.reads().await_archive(&self.target, self.next, true).await?;
-            let room = self.service.memory().room_to_read(self.bytes_max, is_large).await?;
-            let bytes_max = self.service.quotas().limit_to_quota(self.bytes_max);
+            let room = memory.room_to_read(self.bytes_max, size).await?;
+            let bytes_max = self.service.quotas().limit_to_quota(room.bytes_max);
             let outcome = self.service.router().read_stable(self.target.group(), self.next, bytes_max).await;
             let (mut outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
             if let ReadOutcome::Batches(batches) = &mut outcome {
@@ -448,14 +448,19 @@ impl Cursor {
                 }
             }
             match outcome {
-                ReadOutcome::Batches(batches) => match self.plain(batches, is_large).await? {
-                    Some(batches) => return Ok(Some((self.before_large(self.before_gap(batches)?)?, room))),
-                    None => is_large = true,
+                ReadOutcome::Batches(batches) => match self.plain(batches, size.is_large).await? {
+                    Some(batches) => {
+                        let bytes = *size.bytes.insert(batches.iter().map(|it| it.batch.len()).sum());
+                        if let Some(room) = memory.settle_read(room, bytes) {
+                            return Ok(Some((self.before_large(self.before_gap(batches)?)?, room)));
+                        }
+                    }
+                    None => size.is_large = true,
                 },
                 ReadOutcome::Gap { .. } if !self.accepts_gaps => return Err(self.gap_refused()),
                 ReadOutcome::Gap { end } => {
                     self.next = end;
-                    return Ok(Some((Vec::new(), room)));
+                    return Ok(Some((Vec::new(), room.reservation)));
                 }
                 ReadOutcome::NotYet => return Ok(None),
                 ReadOutcome::Moved(_) if tries.next().is_some() => {} // the file went meanwhile: locate the batch again
@@ -496,7 +501,7 @@ impl Cursor {
         let unpacking = Unpacking { from, bytes_max, splits_at_gaps, fills_large };
         let first = batches.first().filter(|_| is_large).cloned();
         match (unpacking.quick(batches), first) {
-            (None, Some(first)) => aside(move || Some(unpacking.large(&first))).await,
+            (None, Some(first)) => self.service.compute_large(move || Some(unpacking.large(&first))).await,
             (plain, _) => Ok(plain),
         }
     }
@@ -548,12 +553,13 @@ impl Cursor {
 
 impl Reader {
     async fn run(mut self) {
-        let service = self.cursor.service.clone();
+        let (service, answers) = (self.cursor.service.clone(), self.answers.clone());
         loop {
             let proceeded = tokio::select! {
                 biased;
                 () = service.stopped() => Err(service.error_at(&self.cursor.target, Cause::ShuttingDown)),
                 proceeded = self.step() => proceeded,
+                () = answers.closed() => return,
             };
             match proceeded {
                 Ok(true) => {}
@@ -584,16 +590,17 @@ impl Reader {
             // A client would take a silent node for stalled.
             return Ok(self.send(from, Vec::new(), None).await);
         }
-        let Some((mut batches, mut room)) = self.cursor.batches().await? else {
+        let found = match self.cursor.service.memory().is_contended(&self.cursor.target) {
+            true if self.first => return Ok(self.send(from, Vec::new(), None).await),
+            true => Box::pin(self.batches_with_signs_of_life()).await,
+            false => self.cursor.batches().await,
+        };
+        let Some((mut batches, mut room)) = found? else {
             // A reader that follows shall know that it is connected before the first record comes.
             if self.first && !self.send(from, Vec::new(), None).await {
                 return Ok(false);
             }
-            return tokio::select! {
-                biased;
-                _ = self.answers.closed() => Ok(false),
-                more = self.cursor.more() => more.map(|()| true),
-            };
+            return self.cursor.more().await.map(|()| true);
         };
         let from = self.cursor.next;
         // A pass that overtakes the read removes values in favor of later records. Without those, keys would be missing.
@@ -616,8 +623,23 @@ impl Reader {
         room.shrink_to(bytes);
         self.cursor.service.quotas().charge_consumed(std::iter::once(bytes));
         let is_sent = self.send(from, batches, Some(room)).await;
-        // Nothing is read ahead of a large response, or a few stalled readers would use up the budget.
-        Ok(is_sent && (bytes <= SMALL_BYTES_MAX || self.answers.reserve_many(ANSWERS_QUEUED_MAX).await.is_ok()))
+        // The next read waits for its place in the queue first, so that a stalled reader holds little.
+        Ok(is_sent && self.answers.reserve().await.is_ok())
+    }
+
+    /// Sends empty responses while the read waits for memory. The client would otherwise reconnect, and lose its turn.
+    async fn batches_with_signs_of_life(&mut self) -> Result<Option<(Vec<ReadBatch>, Reservation)>, ServiceError> {
+        let Cursor { tail, next, compaction, .. } = self.cursor;
+        let gap_hash = self.cursor.gap_hash(next);
+        let mut reading = std::pin::pin!(self.cursor.batches());
+        loop {
+            if let Ok(found) = timeout(DOWNLOAD_WAIT, &mut reading).await {
+                return found;
+            }
+            let (batches, leader, bookmark, _room) = Default::default();
+            let empty = ReadAnswer { from: next, batches, tail, leader, bookmark, next, gap_hash, compaction, _room };
+            let _ = self.answers.try_send(Ok(empty));
+        }
     }
 
     /// Waits briefly for the archive. Returns whether it is still busy.

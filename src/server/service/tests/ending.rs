@@ -1,6 +1,7 @@
 //! What callers are told by a node whose driver has ended: whether their requests may have happened.
 
 use super::*;
+use crate::stub::serving::used;
 use balsa_common::metrics::Failure;
 use tokio::runtime::{Builder, Runtime};
 
@@ -45,7 +46,7 @@ fn each_batch_of_a_stream_that_was_not_handed_over_is_refused_and_gives_its_room
         let refused = Some(Failure::ShuttingDown);
         assert_eq!(Vec::from_iter(told), [(7, 0, 3, refused), (8, 0, 1, refused)]);
         assert!(at_once(answers.recv()).await.is_none());
-        assert!(at_once(stub.service.memory().room_for(256 << 20)).await.is_ok());
+        assert_eq!(used(&stub.service.budgets().appends).await, 0);
     });
 }
 

@@ -42,7 +42,7 @@ async fn a_producer_waits_while_16_mebibytes_are_under_way_in_its_partition_and_
     let batch = large(1, (1 << 20) - 1_000);
     let produce = |target, batch| Box::pin(tokio::task::unconstrained(stub.service.appends().produce(target, batch)));
     assert!((0..16).all(|_| produce(&first, batch.clone()).now_or_never().is_some()));
-    let mut waiting = produce(&first, small(1));
+    let mut waiting = produce(&first, batch);
     assert!(waiting.as_mut().now_or_never().is_none() && produce(&second, small(1)).now_or_never().is_some());
     settle().await;
     assert_eq!(waiting.await.unwrap().await.unwrap().receipt.offset.0, 16);

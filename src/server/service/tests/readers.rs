@@ -1,6 +1,7 @@
 //! What a reader costs while it waits, and the tail that it is told.
 
 use super::*;
+use crate::stub::serving::{exhaust, used};
 use balsa_client::ReadFrom;
 use balsa_common::ids::{Offset, Term};
 use balsa_group::driver::ReadOutcome;
@@ -31,19 +32,20 @@ async fn reader_at(offset: u64) -> (ServingNode, GroupId, [Position; 1]) {
 async fn a_consumer_at_the_tail_needs_neither_a_majority_nor_room() {
     let (stub, group, positions) = reader_at(2).await;
     stub.set_majority(group, false);
-    let _all_room = stub.service.memory().room_for_answer(256 << 20).await.unwrap();
+    let _all_room = exhaust(&stub.service.budgets().reads);
     let found = at_once(stub.service.reads().read_all(&positions, 0, 1 << 20, HOUR)).await.remove(0).unwrap();
     assert_eq!((found.batches.len(), found.start, found.tail, found.term), (0, Offset(0), Offset(2), Term(1)));
 }
 
 #[tokio::test]
-async fn a_consumer_that_wants_more_holds_the_room_of_its_batches_and_reads_nothing_until_the_node_stops() {
+async fn a_consumer_that_wants_more_holds_no_memory_and_reads_nothing_until_the_node_stops() {
     let (stub, group, positions) = reader_at(0).await;
     let mut waiting = Box::pin(stub.service.reads().read_all(&positions, 1 << 20, 1 << 20, HOUR));
     assert!(waits(&mut waiting).await);
-    drop(at_once(stub.service.memory().room_for_answer((256 << 20) - 1_024)).await.unwrap());
+    assert_eq!(used(&stub.service.budgets().reads).await, 0);
     stub.driver().group(group).records.faults.push_back(ReadOutcome::Trimmed { start: Offset(1) });
     assert!(waits(&mut waiting).await, "a read would have failed");
+    stub.driver().group(group).records.faults.clear();
     stub.stop();
     assert_eq!(at_once(waiting).await.remove(0).unwrap().batches.len(), 1);
 }
@@ -75,15 +77,12 @@ async fn readers_and_writers_each_have_their_own_256_mebibytes() {
         let conditions = Default::default();
         stub.service.appends().append(AppendRequest { topic: "t".into(), partition: 0, batch: small(1), conditions })
     };
-    let of_writers = at_once(stub.service.memory().room_for(256 << 20)).await.unwrap();
-    assert_eq!(
-        refusal(append()).await,
-        "this node has reached its limit of 268435456 bytes of pending requests; try again shortly"
-    );
+    let of_writers = exhaust(&stub.service.budgets().appends);
+    assert!(waits(&mut Box::pin(append())).await);
     assert!(at_once(stub.service.reads().read_all(&positions, 1, 1, HOUR)).await[0].is_ok());
     drop(of_writers);
 
-    let _of_readers = at_once(stub.service.memory().room_for_answer(256 << 20)).await.unwrap();
+    let _of_readers = exhaust(&stub.service.budgets().reads);
     assert!(at_once(append()).await.is_ok());
     assert!(waits(&mut Box::pin(stub.service.reads().read_all(&positions, 1, 1, HOUR))).await);
     let target = positions[0].target.clone();

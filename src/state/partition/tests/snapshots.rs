@@ -129,10 +129,12 @@ fn a_producer_comes_back_whose_sequences_started_over() {
 fn the_most_producers_come_back() {
     let mut story = Story::new();
     story.append(None, 1);
+    assert_eq!(story.partition.view().producers_full_until, None);
     let (used, recent) = (story.now, Default::default());
     let resting =
         producers::Producer { epoch: 0, is_over: false, records: 1, began: 0, is_awaited: false, used, recent };
     (0..PRODUCERS_MAX as u64).for_each(|id| story.partition.producers.restore(ProducerId(id), resting.clone(), false));
     story.restart();
     assert_eq!(story.partition.producers.len(), PRODUCERS_MAX);
+    assert_eq!(story.partition.view().producers_full_until.map(|until| until.0 - used.0), Some(3_600_000));
 }

@@ -153,6 +153,7 @@ fn cluster() -> Vec<Case> {
             .needs(ALTER_CLUSTER)
             .or_fails("node 9"),
         grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
+        grpc("/balsa.internal.Clients/ListClients", json!({})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.internal.Archives/GetArchive", json!({})).needs(&[]),
         grpc("/balsa.internal.Archives/ChangeArchive", json!({"disable": true})).needs(ALTER_CLUSTER),
         grpc("/balsa.internal.Archives/ChangeArchive", json!({"enable": "nowhere"}))

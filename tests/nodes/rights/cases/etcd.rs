@@ -75,7 +75,7 @@ fn leases() -> Vec<Vec<Case>> {
         both("/etcdserverpb.KV/Put", "kv/put", other, |it| {
             it.needs(&["write keys /other", "write keys /app/key"]).after(&delete_other)
         }),
-        both("/etcdserverpb.Lease/LeaseGrant", "lease/grant", json!({"TTL": 5}), |it| it.needs(&[])),
+        both("/etcdserverpb.Lease/LeaseGrant", "lease/grant", json!({"TTL": 5}), |it| it.needs(&["write keys *"])),
         both("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", lease.clone(), |it| {
             it.needs(WRITE).after(&grant_lease()).after(&put_key())
         }),

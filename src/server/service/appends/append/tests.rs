@@ -2,6 +2,7 @@
 
 use crate::service::{AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, Service, ServiceError};
 use crate::stub::callers::right;
+use crate::stub::serving::{exhaust, used};
 use crate::stub::serving::{large, small, ServingNode};
 use crate::stub::{at_once, settle};
 use balsa_client::AppendConditions;
@@ -81,7 +82,7 @@ async fn batches_keep_their_places_over_several_entries_and_all_behind_a_refused
     let (failures, timed): (u64, u64) =
         (counted.failures.iter().map(|it| it.get()).sum(), counted.durations.get().1.iter().sum());
     assert_eq!((counted.requests.get(), counted.records.get(), failures, timed), (4, 8, 2, 7));
-    assert!(at_once(node.service.memory().room_for(256 << 20)).await.is_ok(), "all room has come back");
+    assert_eq!(used(&node.service.budgets().appends).await, 0, "all room has come back");
 }
 
 #[tokio::test]
@@ -119,9 +120,12 @@ async fn a_refused_request_leaves_the_stream_and_its_number_in_use() {
 
     stream.send(1, to(0, &vec![small(1); 1_024]));
     assert_eq!((stream.outcomes().await.len(), node.offsets(groups[0])), (1_024, (0, 1_025)));
-    let _all_room = node.service.memory().room_for(256 << 20).await.unwrap();
+    let all_room = exhaust(&node.service.budgets().appends);
     stream.send(1, to(0, &[small(1)]));
-    assert!(stream.outcomes().await[0].contains("try again shortly"));
+    stream.send(2, to(0, &[small(1)]));
+    assert!(stream.outcomes().await.is_empty(), "without memory, a stream waits");
+    drop(all_room);
+    assert_eq!(stream.outcomes().await, ["1 0+1: 0@1025", "2 0+1: 0@1026"]);
 }
 
 #[tokio::test]

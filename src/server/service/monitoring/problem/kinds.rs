@@ -43,6 +43,7 @@ impl Definition {
 const MOVING: &str = "Do not stop a node until the new replicas have caught up.";
 const MOVE_BLOCKED: &str =
     "Start or replace that node, free disk space on it, or choose other nodes with `balsa partition move`.";
+const OVERLOAD: &str = "Run `balsa clients`. See docs/troubleshooting.md#overload.";
 const LOST: &str =
     "No running node has a copy to repair from. Start the nodes that are down; `balsa verify` compares replicas.";
 
@@ -275,6 +276,26 @@ kinds! {
     }
     ArchiveAbsent = "archive_absent", NOTE => {
         text: "this restored cluster has no archive, so local retention does not apply; see `balsa archive enable --help`",
+    }
+    ResourceExhausted = "resource_exhausted", WARNING.local() => {
+        text: "node {node} has run out of {detail}",
+        advice: OVERLOAD,
+    }
+    ResourceScarce = "resource_scarce", NOTE.local() => {
+        text: "node {node} is short of {detail}",
+        advice: OVERLOAD,
+    }
+    JournalBusy = "journal_busy", NOTE.local() => {
+        text: "{detail} of appends wait on node {node} for its journal or its followers, above all for {log}",
+        advice: OVERLOAD,
+    }
+    TooManyProducers = "too_many_producers", CRITICAL.local() => {
+        text: "{log} has {count} recent producers, and refuses new ones; their owners, as seen by node {node}: {detail}",
+        advice: "Make that application reuse its producer. An idle one is kept for an hour, to recognize its retries.",
+    }
+    TooManyLeases = "too_many_leases", WARNING.local() => {
+        text: "{count} leases take over half of the keys' quota; their owners, as seen by node {node}: {detail}",
+        advice: "Make that application reuse or revoke its leases, or raise the quota with `balsa kv quota`.",
     }
     // A kind that only a newer node knows.
     Other = "other", WARNING.local() => {

@@ -62,6 +62,7 @@ impl Monitoring<'_> {
             driver.lost.iter().map(|lost| loss(catalog, self.service.node(), lost)).collect();
         let unavailable = |detail| Problem { detail, ..Problem::of_node(Kind::IssuerUnavailable, self.service.node()) };
         problems.extend(self.service.access().issuer_failures().into_iter().map(unavailable));
+        problems.extend(self.service.clients().problems(driver));
         problems.extend(rolled_back(catalog, &self.router.peers().rolled_back()));
         if self.service.consumer_groups().applied_consumers().is_some_and(|consumers| consumers.is_nearly_full()) {
             problems.push(Problem::new(Kind::ConsumerGroupsNearlyFull));
@@ -115,6 +116,7 @@ impl Monitoring<'_> {
         for (group, bytes) in self.service.queues().large_bookkeeping().into_iter().take(NAMED_MAX) {
             problems.push(Problem { bytes: Some(bytes), ..of(Kind::QueueBookkeepingLarge, group) });
         }
+        problems.extend(self.service.clients().producer_problems(catalog.partitions().map(|it| it.group)));
         problems.extend(self.service.mirrors().problems(catalog));
         problems.extend(self.service.archives().problems(catalog));
         problems.extend(self.transaction_problems(catalog, NAMED_MAX));

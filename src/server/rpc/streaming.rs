@@ -1,0 +1,134 @@
+//! Encodes the streams whose messages may be large.
+//!
+//! tonic keeps a buffer of the size of a stream's largest message until the stream ends, so 3,000 idle watchers of a large
+//! value would keep gigabytes. Simulated messages are values, and are not encoded.
+
+use crate::budget::{Account, Budget};
+use futures::stream::BoxStream;
+use tonic::{Response, Status};
+
+type Messages<M> = BoxStream<'static, Result<M, Status>>;
+
+#[cfg(madsim)]
+pub fn respond<M>(messages: Messages<M>, _: Option<(Budget, Account)>) -> Response<Messages<M>> {
+    Response::new(messages)
+}
+
+#[cfg(not(madsim))]
+pub use encoded::{respond, take_over};
+
+#[cfg(not(madsim))]
+mod encoded {
+    use super::super::request_size::PREFIX_LEN;
+    use super::super::transport::{trailers, Answer};
+    use super::*;
+    use crate::budget::SMALL_CLAIM_BYTES;
+    use bytes::{BufMut, Bytes};
+    use futures::{stream, FutureExt, StreamExt};
+    use http_body::Frame;
+    use http_body_util::StreamBody;
+    use prost::Message;
+    use std::sync::{Arc, Mutex};
+    use tonic::body::Body;
+
+    /// Messages that are ready share a frame up to this size.
+    const BATCH_BYTES: usize = 32 << 10;
+
+    /// Carries the messages past the generated code, among the response's extensions.
+    #[derive(Clone)]
+    struct Diverted(Arc<dyn Fn() -> Body + Send + Sync>);
+
+    /// A large message waits for `memory` before it is encoded. Messages that have reserved their own need none.
+    pub fn respond<M: Message + 'static>(
+        messages: Messages<M>,
+        memory: Option<(Budget, Account)>,
+    ) -> Response<Messages<M>> {
+        let shared = Arc::new(Mutex::new(Some(messages)));
+        let take = move || shared.lock().ok().and_then(|mut it| it.take()).unwrap_or_else(|| stream::empty().boxed());
+        let mut response = Response::new(stream::iter(std::iter::once_with(take.clone())).flatten().boxed());
+        response.extensions_mut().insert(Diverted(Arc::new(move || {
+            let encoder = Encoder { messages: take(), peeked: None, memory: memory.clone() };
+            Body::new(StreamBody::new(
+                stream::unfold(Some(encoder), |it| async { Some(it?.next_frame().await) }).fuse(),
+            ))
+        })));
+        response
+    }
+
+    /// Replaces the body of a response from [`respond`].
+    pub fn take_over(mut answer: Answer) -> Answer {
+        match answer.extensions_mut().remove::<Diverted>() {
+            Some(Diverted(body)) => answer.map(|_| body()),
+            None => answer,
+        }
+    }
+
+    struct Encoder<M> {
+        messages: Messages<M>,
+        peeked: Option<Option<Result<M, Status>>>,
+        memory: Option<(Budget, Account)>,
+    }
+
+    impl<M: Message> Encoder<M> {
+        async fn next_frame(mut self) -> (Result<Frame<Bytes>, Status>, Option<Self>) {
+            let next = match self.peeked.take() {
+                Some(next) => next,
+                None => self.messages.next().await,
+            };
+            let first = match next.unwrap_or_else(|| Err(Status::ok(""))) {
+                Ok(message) => message,
+                Err(status) => return (trailers(&status), None),
+            };
+            // `metering` counts the frame from its return on.
+            let mut reserved = None;
+            if let Some((budget, account)) = self.memory.as_ref().filter(|_| first.encoded_len() > SMALL_CLAIM_BYTES) {
+                while reserved.is_none() {
+                    reserved = budget.take(account, first.encoded_len()).await.ok();
+                }
+            }
+            let mut frame = Vec::new();
+            append(&first, &mut frame);
+            while frame.len() < BATCH_BYTES && self.peeked.is_none() {
+                match self.messages.next().now_or_never() {
+                    Some(Some(Ok(message))) if message.encoded_len() <= BATCH_BYTES => append(&message, &mut frame),
+                    Some(other) => self.peeked = Some(other),
+                    None => break,
+                }
+            }
+            (Ok(Frame::data(frame.into())), Some(self))
+        }
+    }
+
+    fn append(message: &impl Message, frame: &mut Vec<u8>) {
+        let len = message.encoded_len();
+        frame.reserve(PREFIX_LEN + len);
+        frame.put_u8(0); // not compressed
+        frame.put_u32(len as u32);
+        message.encode(frame).expect("a vector grows");
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+        use http_body_util::BodyExt;
+
+        #[tokio::test]
+        async fn small_messages_share_a_frame_a_large_one_waits_for_memory_and_the_status_comes_last() {
+            let (budget, account) = (Budget::new(crate::budget::resource::KEY_RESPONSES), Account::default());
+            let all = crate::stub::serving::exhaust(&budget);
+            let messages = [Ok("a".to_owned()), Ok("b".into()), Ok("c".repeat(100_000)), Err(Status::aborted(""))];
+            let mut answer = Answer::default();
+            *answer.extensions_mut() = respond(stream::iter(messages).boxed(), Some((budget, account))).into_parts().2;
+            let mut body = take_over(answer).into_body();
+            assert_eq!(
+                body.frame().await.unwrap().unwrap().into_data().unwrap(),
+                "\0\0\0\0\x03\n\x01a\0\0\0\0\x03\n\x01b"
+            );
+            assert!(body.frame().now_or_never().is_none());
+            drop(all);
+            let rest = body.collect().await.unwrap();
+            assert_eq!(Status::from_header_map(rest.trailers().unwrap()).unwrap().code(), tonic::Code::Aborted);
+            assert_eq!(rest.to_bytes().len(), 100_009);
+        }
+    }
+}
