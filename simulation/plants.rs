@@ -1579,6 +1579,27 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::READER_GOES_ON,
     },
     Plant {
+        name: "fetch-waits-while-holding-memory",
+        what: "a Fetch keeps the memory of some partitions while it waits for that of the next",
+        incident: "Balsa 0.5.0: a hundred consumers that caught up together deadlocked",
+        worlds: WHOLE,
+        found_by: rule::NOBODY_STARVES,
+    },
+    Plant {
+        name: "stalled-reader-keeps-its-memory",
+        what: "a consumer that has stopped reading is never closed",
+        incident: "Balsa 0.5.0: forty frozen consumers stopped all reads of a node",
+        worlds: WHOLE,
+        found_by: rule::NOBODY_STARVES,
+    },
+    Plant {
+        name: "fetch-always-begins-at-the-front",
+        what: "a Fetch that is short of memory leaves out the same partitions each time",
+        incident: "a hazard that Kafka's KIP-74 names for responses of limited size",
+        worlds: WHOLE,
+        found_by: rule::NOBODY_STARVES,
+    },
+    Plant {
         name: "leaderless-follower-serves",
         what: "a follower keeps its consumers after it has lost its leader",
         incident: "a hazard in the design of zones: they wait forever, and see no lag",

@@ -278,6 +278,9 @@ rules! {
              cut off from the others; whole world only",
         QUOTA_HOLDS = "quota-holds" =>
             "a client that ignores throttle times gets about its quota; whole world only",
+        NOBODY_STARVES = "nobody-starves" =>
+            "consumers that need more memory than there is all get their records soon, even beside some that have \
+             stopped reading; whole world only",
         TABLE_KEPT = "table-kept" =>
             "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
              table of the raw history, on every replica and after every restore; whole world only",

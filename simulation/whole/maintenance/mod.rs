@@ -10,6 +10,7 @@
 //! | `archived` | a topic moves to an object store that fails |
 //! | `broken_off` | a request is interrupted |
 //! | `copies` | machines start from an image of one that is joining |
+//! | `crowded` | consumers need more memory than a node has, and some stop reading |
 //! | `deleted` | topics are created and deleted |
 //! | `mirrored` | two mirrors copy a topic, which is then promoted |
 //! | `snapshots`, `key_replicas` | the keys' snapshot files are written, sent and damaged |
@@ -20,6 +21,7 @@ mod archived;
 mod broken_off;
 mod cluster;
 mod copies;
+mod crowded;
 mod deleted;
 mod key_replicas;
 mod mirrored;
@@ -47,8 +49,9 @@ enum Task {
     Snapshots,
     Zones,
     Mirrored,
-    /// The last one, because it also uses the machines after its own.
+    /// It also uses the machines of the next three numbers.
     Archived,
+    Crowded = 11,
 }
 
 /// Each with the share of runs that have it.
@@ -68,6 +71,7 @@ pub async fn run(options: &Options, stage: &Stage, seed: u64) {
         (Task::Zones, seed % 16 == 2, rng.gen()),
         (Task::Mirrored, seed % 4 == 3, rng.gen()),
         (Task::Archived, seed % 4 == 0, rng.gen()),
+        (Task::Crowded, seed % 8 == 1, rng.gen()),
     ];
     for (task, is_drawn, seed) in drawn.into_iter().chain(fixed) {
         if !is_drawn || stage.is_broken() {
@@ -77,7 +81,8 @@ pub async fn run(options: &Options, stage: &Stage, seed: u64) {
         stage.event(0, "maintenance", &[task as u64], || format!("{task:?}"));
         let operator = Handle::current().create_node().name("operator").ip([10, 0, 3, 1 + task as u8].into()).build();
         let segment_bytes = if matches!(task, Task::Snapshots) { 2 << 10 } else { 8 << 10 };
-        let options = if matches!(task, Task::Zones) { zones::options(options) } else { options.clone() };
+        let options =
+            if matches!(task, Task::Zones | Task::Crowded) { zones::options(options) } else { options.clone() };
         let cluster = Cluster::new(&Options { segment_bytes, ..options }, stage, task as u32, seed);
         let played = operator.spawn(async move {
             let playing = spawn_local(play(task, cluster));
@@ -94,6 +99,7 @@ async fn play(task: Task, mut cluster: Cluster) -> Judged {
     let played = match task {
         Task::BrokenOff => broken_off::play(&mut cluster).await,
         Task::Copies => copies::play(&mut cluster).await,
+        Task::Crowded => crowded::play(&mut cluster).await,
         Task::Deleted => deleted::play(&mut cluster).await,
         Task::Verified => verified::play(&mut cluster).await,
         Task::Snapshots => snapshots::play(&mut cluster).await,

@@ -23,6 +23,7 @@ pub struct Connection {
     /// `None` once an answer did not come: the next one would be taken for it.
     stream: Option<TcpStream>,
     pub wait_max: Duration,
+    pub client_id: &'static str,
     /// Draws versions. Without it all requests have the newest.
     rng: Option<StdRng>,
     /// The versions of the requests that have no answer yet.
@@ -33,7 +34,7 @@ impl Connection {
     /// One that speaks the newest versions.
     pub async fn to(address: SocketAddr, wait_max: Duration) -> Option<Connection> {
         let stream = timeout(wait_max, TcpStream::connect(address)).await.ok()?.ok()?;
-        Some(Connection { stream: Some(stream), wait_max, rng: None, sent: VecDeque::new() })
+        Some(Connection { stream: Some(stream), wait_max, client_id: "simulated", rng: None, sent: VecDeque::new() })
     }
 
     /// One that speaks all versions.
@@ -60,7 +61,7 @@ impl Connection {
         let version = self.rng.as_mut().map_or(newest, |rng| rng.gen_range(oldest..=newest + 2).min(newest));
         fields::count(super::fields::call(R::KEY));
         request.count(version);
-        let bytes = asked::<R>(version).request(request).concat();
+        let bytes = asked::<R>(version, self.client_id).request(request).concat();
         let mut stream = self.stream.take()?;
         stream.write_all(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat()).await.ok()?;
         stream.flush().await.ok()?;
@@ -83,7 +84,7 @@ impl Connection {
             apis::API_VERSIONS => {
                 Field::read(&mut Reader::new(answer.slice(4..), version, api::<R>().is_flexible(version)))
             }
-            _ => asked::<R>(version).answer(answer),
+            _ => asked::<R>(version, self.client_id).answer(answer),
         };
         Some(answer.expect("a node's answers make sense"))
     }
@@ -93,6 +94,6 @@ fn api<R: Request>() -> &'static Api {
     Api::of(R::KEY).expect("it is served")
 }
 
-fn asked<R: Request>(version: i16) -> Asked<'static> {
-    Asked { api: api::<R>(), version, correlation: 1, client: "simulated" }
+fn asked<R: Request>(version: i16, client: &str) -> Asked<'_> {
+    Asked { api: api::<R>(), version, correlation: 1, client }
 }
