@@ -1,0 +1,3 @@
+module bench-overload
+
+go 1.24
