@@ -104,8 +104,9 @@ impl Retention {
         };
         let (stored, by_segments) = self.router.driver().look_at_segments(group, leaving).await.ok()?;
         let partition = self.router.partition(group)?;
-        // The files may begin after the log does.
-        if partition.compaction.is_none() && by_segments <= stored {
+        // The files may begin after the log does. Their size also includes the entries that list the archive.
+        let is_all_archived = partition.archive.as_ref().is_some_and(|list| list.end().offset >= partition.tail);
+        if partition.compaction.is_none() && (by_segments <= stored || is_all_archived) {
             return Some(self.archived_offset_leaving(group, &partition, bytes).await.unwrap_or(partition.start));
         }
         // Segments that contain pieces say nothing about the size of a range of offsets.
@@ -129,6 +130,7 @@ impl Retention {
         let end = list.end();
         let pending = match partition.queues {
             Some(_) => 0, // they may be locks and acknowledgements
+            None if end.offset >= partition.tail => 0,
             None => {
                 self.router.driver().look_at_segments(group, move |it| it.bytes_after_entry(end.index)).await.ok()?
             }
