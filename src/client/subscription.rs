@@ -5,7 +5,6 @@
 //! gap is a server bug and is reported as an error. A reader resumes with a [`Bookmark`], so it fails instead of
 //! continuing in a different log history. Read-ahead is limited to [`ANSWERS_AHEAD`] responses.
 
-use super::retry::Deadline;
 use super::{check_partition, log_client, Bookmark, Client, ClientError, Outcome, Reason};
 use balsa_batch::{self as batch, Record};
 use balsa_common::backoff::Backoff;
@@ -307,23 +306,26 @@ impl Reader {
         self.start().await?;
         let mut handed_on = self.next;
         let mut backoff = Backoff::default();
-        let mut deadline = Deadline::after(self.client.options().timeout);
+        let mut time_left = self.client.options().timeout;
         let mut hint = None;
         loop {
             let connections = &self.client.shared.connections;
             let address = hint.take().unwrap_or_else(|| connections.any_server(None));
             let began = tokio::time::Instant::now();
             let Err(error) = self.read_from(&address).await else { return Ok(()) };
+            // An attempt outlasts its timeouts only if this process was paused, as by a full pipe. That time does not count.
+            let attempt_max = self.options.silence.saturating_add(self.client.options().attempt_timeout * 3);
+            time_left = time_left.saturating_sub(began.elapsed().min(attempt_max));
             if self.next > handed_on {
                 handed_on = self.next;
                 backoff.reset();
-                deadline = Deadline::after(self.client.options().timeout);
+                time_left = self.client.options().timeout;
             }
             let trimmed = error.reason() == Some(Reason::OffsetTrimmed);
             if trimmed && self.may_start_later && backoff.tries() < 8 {
                 self.start().await?;
                 handed_on = self.next;
-            } else if !error.is_passing() || (!self.options.follow && deadline.passed()) {
+            } else if !error.is_passing() || (!self.options.follow && time_left.is_zero()) {
                 return Err(error);
             }
             self.client.shared.connections.turn_from(&address, &error);
@@ -331,7 +333,9 @@ impl Reader {
             if self.pinned.is_some() && began.elapsed() >= self.options.silence && !self.out.is_closed() {
                 continue; // a machine's callers wait for this stream, and it has waited already
             }
-            tokio::time::sleep(backoff.next(self.client.shared.jitter.next())).await;
+            let pause = backoff.next(self.client.shared.jitter.next());
+            time_left = time_left.saturating_sub(pause);
+            tokio::time::sleep(pause).await;
             if self.out.is_closed() {
                 return Ok(());
             }
