@@ -32,6 +32,24 @@ groups:
             The last log line before each restart shows why the node exited. See
             docs/troubleshooting.md#a-node-does-not-start
 
+      - alert: BalsaNodeSlow
+        expr: balsa_demoted{cause!="operator"} == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is slow because of its {{ $labels.cause }}"
+          description: >-
+            Its leaders have moved to other nodes. See docs/troubleshooting.md#a-slow-node-or-a-bad-link
+
+      - alert: BalsaLinkBad
+        expr: balsa_peer_link_bad == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The link from {{ $labels.instance }} to node {{ $labels.peer }} is cut, or loses packets"
+          description: >-
+            Leaders have moved to nodes that reach both. See docs/troubleshooting.md#a-slow-node-or-a-bad-link
+
       - alert: BalsaPartitionsWithoutLeader
         expr: max by (job) (balsa_partitions_without_leader) > 0
         for: 1m

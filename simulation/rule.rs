@@ -281,6 +281,9 @@ rules! {
         NOBODY_STARVES = "nobody-starves" =>
             "consumers that need more memory than there is all get their records soon, even beside some that have \
              stopped reading; whole world only",
+        KEEPS_SERVING = "keeps-serving" =>
+            "while a disk is slow or a link is bad, all clients are served, leaders settle, and the status names \
+             the cause; whole world only",
         TABLE_KEPT = "table-kept" =>
             "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
              table of the raw history, on every replica and after every restore; whole world only",

@@ -32,6 +32,9 @@ pub struct Hello {
     /// the last runs of the speaker's journal, its own last; programs before 0.4.0 don't say them
     #[prost(message, repeated, tag = "10")]
     pub runs: ::prost::alloc::vec::Vec<Run>,
+    /// fills a packet, so that a path that drops large ones fails the handshake
+    #[prost(bytes = "bytes", tag = "11")]
+    pub padding: ::prost::bytes::Bytes,
 }
 /// A process that had a journal open, and a sequence of that journal: where the run began, or what it reported.
 #[allow(clippy::all)]
@@ -96,6 +99,9 @@ pub struct EntryPart {
     /// with the last part: one append, whose first entry lacks this data
     #[prost(message, optional, tag = "3")]
     pub batch: ::core::option::Option<Batch>,
+    /// as in a batch
+    #[prost(bool, tag = "4")]
+    pub acknowledge: bool,
 }
 /// Everything one node had for another at one turn of its loop.
 #[allow(clippy::all)]
@@ -115,6 +121,116 @@ pub struct Batch {
     /// the sender's journal has synced all group commits below this one; 0: it does not say
     #[prost(uint64, tag = "5")]
     pub sequence: u64,
+    /// the sender times this batch, and wants the reply at once; from 0.6.0 on
+    #[prost(bool, tag = "6")]
+    pub acknowledge: bool,
+    /// the sender's own, and those that it passes on; from 0.6.0 on
+    #[prost(message, repeated, tag = "7")]
+    pub reports: ::prost::alloc::vec::Vec<HealthReport>,
+}
+/// What a node has measured. It is advice: no commit, vote or deletion depends on it.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HealthReport {
+    #[prost(uint32, tag = "1")]
+    pub node_id: u32,
+    #[prost(uint32, tag = "2")]
+    pub age_ms: u32,
+    /// a typical recent sync of its journal
+    #[prost(uint32, tag = "3")]
+    pub sync_ms: u32,
+    /// the longest that a recent write has waited to become durable
+    #[prost(uint32, tag = "4")]
+    pub write_ms: u32,
+    /// it does enough work to explain some delay
+    #[prost(bool, tag = "5")]
+    pub is_busy: bool,
+    /// it may not lead, because a sync hangs
+    #[prost(bool, tag = "6")]
+    pub is_retired: bool,
+    /// its free space is below its reserve
+    #[prost(bool, tag = "7")]
+    pub is_full: bool,
+    /// set while it asks to be demoted
+    #[prost(message, optional, tag = "8")]
+    pub slowness: ::core::option::Option<Slowness>,
+    /// without those that broke only a moment ago
+    #[prost(message, repeated, tag = "9")]
+    pub links: ::prost::alloc::vec::Vec<LinkReport>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Slowness {
+    #[prost(enumeration = "slowness::Cause", tag = "1")]
+    pub cause: i32,
+    #[prost(uint32, tag = "2")]
+    pub ms: u32,
+    /// the same figure of a majority
+    #[prost(uint32, tag = "3")]
+    pub usual_ms: u32,
+    /// it has recovered, and waits to see whether that lasts
+    #[prost(bool, tag = "4")]
+    pub is_over: bool,
+}
+/// Nested message and enum types in `Slowness`.
+pub mod slowness {
+    #[allow(clippy::all)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        Network = 0,
+        Disk = 1,
+        Cpu = 2,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Network => "NETWORK",
+                Self::Disk => "DISK",
+                Self::Cpu => "CPU",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NETWORK" => Some(Self::Network),
+                "DISK" => Some(Self::Disk),
+                "CPU" => Some(Self::Cpu),
+                _ => None,
+            }
+        }
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkReport {
+    #[prost(uint32, tag = "1")]
+    pub node_id: u32,
+    #[prost(bool, tag = "2")]
+    pub is_up: bool,
+    /// a quarter of the recent round trips exceeded the fastest by this much
+    #[prost(uint32, tag = "3")]
+    pub delay_ms: u32,
+    /// the peer is down, or has just returned
+    #[prost(bool, tag = "4")]
+    pub is_lag_unknown: bool,
+    /// the Raft groups of this leader in which the peer lags, ascending
+    #[prost(uint64, repeated, tag = "5")]
+    pub lagging: ::prost::alloc::vec::Vec<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -223,6 +223,16 @@ impl ReplicaModel {
             MessageType::MsgAppendResponse if !message.reject && message.index > durable.last() => {
                 breach(format!("append through {} is acknowledged; {} is durable", message.index, durable.last()))
             }
+            // Its leader settles membership changes by this commit index.
+            MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => {
+                let commit = durable.hard_state.commit.max(durable.base.0);
+                match self.changes.range(commit + 1..).next().filter(|change| **change <= message.commit) {
+                    Some(change) => {
+                        breach(format!("the change at {change} is reported as committed; {commit} is durable"))
+                    }
+                    None => Ok(()),
+                }
+            }
             MessageType::MsgRequestVoteResponse if !message.reject => {
                 let (term, vote) = (durable.hard_state.term, durable.hard_state.vote);
                 if term > message.term || (term, vote) == (message.term, message.to) {
@@ -353,7 +363,7 @@ impl GroupModel {
         let configurations = self.agreed.configurations_for(model.applied + 1);
         model.campaigns.check(model.id, effects, configurations, model.applied, is_durable)?;
         if effects.send_now.iter().any(asks_to_quiesce) {
-            self.check_sleep(model)?;
+            self.check_sleep(model, effects)?;
         }
         model.write(effects)?;
         if leads {
@@ -587,18 +597,23 @@ impl GroupModel {
         Err((rule::CHANGE_BEFORE_COMMIT, what))
     }
 
-    /// A group quiesces only when all of its members have all there is: nobody would bring the others the rest. `model`
+    /// A group quiesces only when a majority is told so, and all who are told have the whole log. `model`
     /// is the leader as it was before this turn's writes, which may come of what woke it again.
-    fn check_sleep(&self, model: &ReplicaModel) -> Result<(), Breach> {
+    fn check_sleep(&self, model: &ReplicaModel, effects: &Effects) -> Result<(), Breach> {
         let (last, term) = (model.live.last(), model.live.last_term());
-        let conf = self.agreed.configuration();
+        let told = effects.send_now.iter().filter(|message| asks_to_quiesce(message)).map(|message| message.to);
+        let told = Vec::from_iter(told.chain([model.id.0]));
+        let is_majority = |voters: &[u64]| voters.iter().filter(|id| told.contains(id)).count() > voters.len() / 2;
+        if !self.agreed.configurations_for(last + 1).iter().any(|(_, conf)| is_majority(&conf.voters)) {
+            return Err((rule::SLEEP_UNMATCHED, format!("only {told:x?} are sent to sleep")));
+        }
         let lacks = |id: &&u64| {
             let replica = self.replicas.get(&ReplicaId(**id));
             #[allow(clippy::borrowed_box)] // what the map holds
             let counts = |replica: &&Box<ReplicaModel>| !replica.is_lost && !replica.is_damaged;
             replica.filter(counts).is_some_and(|replica| !replica.durable.holds(last, term))
         };
-        let Some(lacking) = conf.voters.iter().chain(&conf.learners).find(lacks) else { return Ok(()) };
+        let Some(lacking) = told.iter().find(lacks) else { return Ok(()) };
         let what = format!("the group is sent to sleep behind {last}/{term}, which {} lacks", ReplicaId(*lacking));
         Err((rule::SLEEP_UNMATCHED, what))
     }

@@ -1,4 +1,4 @@
-//! `balsa node`: lists, adds, drains, removes and replaces nodes.
+//! `balsa node`: lists, adds, demotes, drains, removes and replaces nodes.
 
 use super::exit::Failure;
 use super::moves::{self, Standing};
@@ -86,6 +86,31 @@ Examples:
         #[arg(long)]
         undo: bool,
     },
+    /// Move all leaders off a node, which keeps its replicas and votes
+    #[command(after_help = "\
+The node stays demoted across restarts, and leads only where no other node can.
+
+Examples:
+  balsa node demote 2
+  balsa node demote 2 --undo")]
+    Demote {
+        /// The node id
+        node: u32,
+        /// Let its leaders return
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Check that everything keeps a majority without a node
+    #[command(after_help = "\
+The exit code is 8 if it is not safe. Unlike `balsa status --check`, this permits
+stopping the node that has the problem.
+
+Example:
+  balsa node can-stop 2 && systemctl restart balsa@node2")]
+    CanStop {
+        /// The node id
+        node: u32,
+    },
     /// Move all replicas off a node, but keep it in the cluster
     #[command(after_help = "Examples:\n  balsa node drain 2\n  balsa node drain 2 --undo")]
     Drain {
@@ -134,6 +159,8 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
                 (false, false) => eprintln!("{}", after_replace(&client, NodeId(node), force).await),
             }
         }
+        Verb::Demote { node, undo } => demote(&client, node, undo).await?,
+        Verb::CanStop { node } => can_stop(common, &client, node).await?,
         Verb::Drain { node, dry_run, undo } => {
             let mark = if undo { NodeMark::None } else { NodeMark::Draining };
             empty(common, &client, NodeId(node), mark, dry_run).await?;
@@ -143,6 +170,39 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
         }
     }
     Ok(())
+}
+
+async fn demote(client: &Client, node: u32, undo: bool) -> Result<(), Failure> {
+    client.demote_node(node, undo).await?;
+    if undo {
+        eprintln!("node {node} may lead again; its leaders begin to return in about 10 s");
+        return Ok(());
+    }
+    let left = || async { Ok(Standing::Left(client.check_node(node).await?.movable_leaders as usize)) };
+    if moves::wait(client, &format!("`balsa node demote {node} --undo` cancels it"), left).await? {
+        match client.check_node(node).await?.fixed_leaders {
+            0 => eprintln!("node {node} leads nothing"),
+            count => eprintln!(
+                "node {node} still leads {}, for lack of a better replica",
+                counted(count.into(), "partition")
+            ),
+        }
+    }
+    Ok(())
+}
+
+async fn can_stop(common: &Common, client: &Client, node: u32) -> Result<(), Failure> {
+    let (objections, mut out) = (client.check_node(node).await?.objections, common.out());
+    if out.is_json() {
+        out.json(&json!({"node": node, "can_stop": objections.is_empty(), "reasons": objections}))?;
+    } else if objections.is_empty() {
+        out.line(&format!("it is safe to stop node {node}"))?;
+    }
+    out.flush()?;
+    match objections.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::not_well(format!("it is not safe to stop node {node}: {}", objections.join("; ")))),
+    }
 }
 
 /// What the operator does next with a node that is now declared lost.

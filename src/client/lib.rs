@@ -35,6 +35,7 @@ mod archives;
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub mod machine;
+mod maintenance;
 mod mirrors;
 mod nodes;
 mod older;

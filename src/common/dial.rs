@@ -1,9 +1,10 @@
-//! Opens outgoing connections: for peer links, forwarded requests and the Rust client.
+//! Opens all outgoing connections: to peers, object stores, identity providers and mirror sources, and for the Rust client.
+//! Each has a TCP keep-alive, because a firewall may forget a connection without a word.
 //!
 //! The simulation has its own channels, which carry values instead of bytes and connect automatically.
 
 #[cfg(not(madsim))]
-pub use real::{dial, tcp_connector, Dialer, Stream};
+pub use real::{dial, tcp_connector, Dialer, Stream, TcpConnector};
 #[cfg(madsim)]
 pub use tokio::net::TcpStream as Stream;
 
@@ -62,7 +63,8 @@ pub fn channel(endpoint: &Endpoint, tls: Option<&Connector>) -> Channel {
     }
 }
 
-/// A connection to `host:port` for a protocol that is no gRPC.
+/// A connection to `host:port` for a protocol that is no gRPC. It breaks if the other host acknowledges nothing for three
+/// times `limit`.
 ///
 /// # Errors
 /// If nobody takes it in time.
@@ -70,7 +72,7 @@ pub async fn stream(address: &str, limit: Duration, tls: Option<&Connector>) -> 
     #[cfg(not(madsim))]
     let connecting = async {
         let server = format!("http://{address}").parse().map_err(|_| io::ErrorKind::InvalidInput)?;
-        dial(server, Some(limit), tls, None).await.map_err(io::Error::other)
+        real::dial_with(real::connector(3 * limit), server, Some(limit), tls, None).await.map_err(io::Error::other)
     };
     #[cfg(madsim)]
     let connecting = match tls {
@@ -83,6 +85,7 @@ pub async fn stream(address: &str, limit: Duration, tls: Option<&Connector>) -> 
 #[cfg(not(madsim))]
 mod real {
     use crate::isolation::Socket;
+    use crate::resolver::Resolver;
     use crate::tls::{Connector, Plain};
     use futures::future::BoxFuture;
     use hyper_util::client::legacy::connect::HttpConnector;
@@ -99,6 +102,10 @@ mod real {
     /// A connection, without TLS or with it.
     pub type Stream = Either<Plain, Box<TlsStream<Socket>>>;
 
+    pub type TcpConnector = HttpConnector<Resolver>;
+
+    /// A connection breaks if the other host acknowledges nothing for this long.
+    const SILENCE_MAX: Duration = Duration::from_secs(30);
     /// What gRPC calls itself to TLS.
     const GRPC: &[u8] = b"h2";
 
@@ -113,7 +120,20 @@ mod real {
         tls: Option<&Connector>,
         protocol: Option<&[u8]>,
     ) -> Result<Stream, StdError> {
-        let stream = open(server.clone(), limit).await?;
+        dial_with(tcp_connector(), server, limit, tls, protocol).await
+    }
+
+    /// `limit` is divided among the addresses that the name has.
+    pub(super) async fn dial_with(
+        mut tcp: TcpConnector,
+        server: Uri,
+        limit: Option<Duration>,
+        tls: Option<&Connector>,
+        protocol: Option<&[u8]>,
+    ) -> Result<Stream, StdError> {
+        tcp.enforce_http(true); // only `tls` encrypts here, so an https URL must not pass
+        tcp.set_connect_timeout(limit);
+        let stream = open(&mut tcp, server.clone()).await?;
         let Some(tls) = tls else { return Ok(Either::Left(Plain::new(stream, None))) };
         let secured = tls.connect(server.host().unwrap_or_default(), stream, protocol);
         let secured = match limit {
@@ -123,7 +143,7 @@ mod real {
         match (secured, tls.optional_until()) {
             (Ok(stream), _) => Ok(Either::Right(Box::new(stream))),
             (Err(error), until @ Some(_)) if error.kind() == ErrorKind::Unsupported => {
-                Ok(Either::Left(Plain::new(open(server, limit).await?, until)))
+                Ok(Either::Left(Plain::new(open(&mut tcp, server).await?, until)))
             }
             (Err(error), _) => Err(error.into()),
         }
@@ -131,16 +151,24 @@ mod real {
 
     /// Its sockets send small writes at once.
     #[must_use]
-    pub fn tcp_connector() -> HttpConnector {
-        let mut tcp = HttpConnector::new();
+    pub fn tcp_connector() -> TcpConnector {
+        connector(SILENCE_MAX)
+    }
+
+    pub(super) fn connector(silence_max: Duration) -> TcpConnector {
+        let (mut tcp, interval) =
+            (HttpConnector::new_with_resolver(Resolver), Duration::from_secs(1).max(silence_max / 3));
+        tcp.enforce_http(false);
         tcp.set_nodelay(true);
+        tcp.set_keepalive(Some(interval));
+        tcp.set_keepalive_interval(Some(interval));
+        tcp.set_keepalive_retries(Some(2));
+        #[cfg(target_os = "linux")]
+        tcp.set_tcp_user_timeout(Some(silence_max));
         tcp
     }
 
-    /// `limit` is divided among the addresses that the name has.
-    async fn open(server: Uri, limit: Option<Duration>) -> Result<Socket, StdError> {
-        let mut tcp = tcp_connector();
-        tcp.set_connect_timeout(limit);
+    async fn open(tcp: &mut TcpConnector, server: Uri) -> Result<Socket, StdError> {
         Ok(Socket::new(tcp.call(server).await?.into_inner(), true))
     }
 

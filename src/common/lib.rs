@@ -23,6 +23,8 @@ pub mod moment;
 pub mod probe;
 pub mod quotas;
 pub mod random;
+#[cfg(not(madsim))]
+mod resolver;
 pub mod results;
 pub mod shared_map;
 pub mod telemetry;

@@ -4,6 +4,8 @@
 //! branch* is a rare but important branch whose executions the simulator counts. Both are defined in
 //! `simulation/probes/`, and that build patches them into the code. `simulation/plants.rs` describes the bugs.
 
+#[path = "../../simulation/probes/links.rs"]
+pub mod links;
 #[path = "../../simulation/probes/sleep.rs"]
 pub mod sleep;
 #[path = "../../simulation/probes/visits.rs"]

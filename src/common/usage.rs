@@ -37,6 +37,19 @@ impl Usage {
     }
 }
 
+/// The processor time that this process has used; none passes in a simulation.
+#[doc(hidden)]
+#[must_use]
+pub fn processor_time() -> std::time::Duration {
+    #[cfg(all(unix, not(madsim)))]
+    {
+        let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        std::time::Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
+    }
+    #[cfg(any(not(unix), madsim))]
+    std::time::Duration::ZERO
+}
+
 #[cfg(all(test, target_os = "linux", not(madsim)))]
 mod tests {
     use super::*;

@@ -3,14 +3,34 @@
 //! Every message and tick reads this, and on a node with thousands of groups most reads miss the CPU cache. So all data
 //! about a member is kept together, and Raft's own tables are not consulted.
 
+use balsa_peers::health::Rank;
+
+/// The link to a member's node.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Link {
+    #[default]
+    Open,
+    /// More entries would only wait in its queue.
+    Congested,
+    Down,
+}
+
 /// Another member, as this replica deals with it. Times are ticks of this replica.
+#[derive(Default)]
 pub(super) struct Contact {
     /// Its replica.
     pub(super) id: u64,
+    pub(super) link: Link,
+    /// Its node's, as of the time when this replica had to stop leading.
+    pub(super) rank: Rank,
     /// When it was last heard; followers listen to their leader alone.
     pub(super) heard: Option<u64>,
     /// When the last append or heartbeat left for it; only while leading, as all below.
     pub(super) told: u64,
+    /// When the last append left for it.
+    pub(super) appended: u64,
+    /// For how long it has been catching up.
+    pub(super) lag_ms: u64,
     /// It gets a heartbeat with the next tick, whatever it was told lately.
     pub(super) waits: bool,
     /// How large appends were lately, in bytes: the largest, of which each smaller one since took a part away.
@@ -66,14 +86,14 @@ impl Round {
 
 impl Contact {
     fn new(id: u64, heard: Option<u64>) -> Contact {
-        let (told, waits, append_bytes, inflight_messages) = (0, false, 0, 0);
-        Contact { id, heard, told, waits, append_bytes, inflight_messages, snapshot_sent: None, round: None }
+        Contact { id, heard, ..Contact::default() }
     }
 
     /// Whether a heartbeat would say something new. It does not to a member that was told something lately and was
     /// heard since. One that is silent may not get its appends: it is full, or they are dropped on the way.
     pub(super) fn is_due(&self, now: u64, heartbeat_ticks: u64) -> bool {
-        self.waits || now >= self.told + heartbeat_ticks || self.heard.is_none_or(|heard| heard < self.told)
+        let is_silent = self.link != Link::Down && self.heard.is_none_or(|heard| heard < self.told);
+        self.waits || now >= self.told + heartbeat_ticks || is_silent
     }
 }
 

@@ -9,6 +9,7 @@ use super::replica::Replica;
 use balsa_common::ids::{LogIndex, NodeId, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, SnapshotStatus, StateRole, INVALID_ID};
+use std::cmp::Reverse;
 
 impl<S: StateMachine> Replica<S> {
     /// Hands leadership to the voter on node `to`. Commands are refused until it is done, or an election timeout has
@@ -134,7 +135,7 @@ impl<S: StateMachine> Replica<S> {
         }
         match self.best_successor() {
             Some(successor) => {
-                self.step_down_at = Some(self.ticks + self.options.election_ticks as u64);
+                self.step_down_at = Some(self.ticks + self.slow_election_ticks());
                 self.raw_node.transfer_leader(successor.0);
             }
             None => self.step_down(),
@@ -152,13 +153,14 @@ impl<S: StateMachine> Replica<S> {
         self.best_successor_but(|_| false)
     }
 
-    /// The voter that is furthest, of those heard lately if there are any, without the ones that leave.
+    /// The healthiest voter that keeps up, then the furthest, of those heard lately if there are any, without the ones that leave.
     pub(super) fn best_successor_but(&self, leaves: impl Fn(&ReplicaId) -> bool) -> Option<ReplicaId> {
         let prs = self.raw_node.raft.prs();
+        let rank = |id: ReplicaId| (!self.is_level(id), self.contacts.get(id.0).map(|contact| contact.rank));
         let others = self.voters().into_iter().filter(|id| *id != self.options.id && !leaves(id));
         others
             .filter_map(|id| Some((id, prs.get(id.0)?)))
-            .max_by_key(|(id, progress)| (self.is_heard(*id), progress.matched, std::cmp::Reverse(*id)))
+            .max_by_key(|(id, progress)| (self.is_heard(*id), Reverse(rank(*id)), progress.matched, Reverse(*id)))
             .map(|(id, _)| id)
     }
 
@@ -195,7 +197,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Reports snapshots that were never acknowledged as failed: Raft waits for ever otherwise.
     fn tick_snapshots(&mut self) {
-        let (now, timeout) = (self.ticks, 2 * self.options.election_ticks as u64);
+        let (now, timeout) = (self.ticks, 2 * self.slow_election_ticks());
         for contact in self.contacts.iter_mut() {
             if contact.snapshot_sent.take_if(|sent| now >= *sent + timeout).is_none() {
                 continue;

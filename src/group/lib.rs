@@ -12,6 +12,7 @@
 //! | `leading` | leadership transfer, stepping down, a leader's periodic work |
 //! | `contacts` | the last contact with each member, and which members need a heartbeat |
 //! | `elections` | when to campaign, from a seed |
+//! | `pacing` | slow disks and full links cause no election |
 //! | [`quiescence`] | a group that nobody uses costs nothing |
 //! | `leftover` | reads the segments that a replica left, for a recovery |
 //! | [`previous_log`] | a replica keeps its old log until it has caught up from a snapshot |
@@ -53,6 +54,7 @@ pub mod moving;
 pub mod observe;
 pub mod options;
 pub mod order;
+mod pacing;
 pub mod previous_log;
 mod proposals;
 pub mod quarantine;

@@ -5,9 +5,12 @@
 //! conditions are true for it. Otherwise it stays awake, times out and requests votes, which wakes the group. Every
 //! message wakes a quiescent replica, except late responses to that heartbeat.
 //!
-//! Failure detection is the driver's job: it lets a replica quiesce only while the links between the group's nodes are
-//! up, and wakes it when one breaks or reconnects.
+//! A member whose node is down is left out, if the other voters are a majority and no membership change is unsettled. It is
+//! never told to quiesce.
+//!
+//! Failure detection is the driver's job: it wakes a replica when a link to one of its members breaks or reconnects.
 
+use super::contacts::Link;
 use super::machine::StateMachine;
 use super::replica::Replica;
 use raft::eraftpb::{Message, MessageType};
@@ -37,7 +40,7 @@ impl<S: StateMachine> Replica<S> {
         self.quiescence.idle_ticks >= ticks && !self.quiescence.quiescent && self.is_idle()
     }
 
-    /// Whether this leader's group could quiesce: every member has and knows all there is, and nobody waits.
+    /// Whether this leader's group could quiesce: every connected member has and knows all there is, and nobody waits.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let raft = &self.raw_node.raft;
@@ -47,7 +50,21 @@ impl<S: StateMachine> Replica<S> {
             && self.may_lead
             && raft.lead_transferee.is_none()
             && self.is_at_rest()
-            && raft.prs().iter().all(|(id, progress)| *id == raft.id || knows_all(progress))
+            && raft.prs().iter().all(|(id, progress)| *id == raft.id || self.is_absent(*id) || knows_all(progress))
+            && (!self.has_absent() || self.can_spare_absent())
+    }
+
+    fn is_absent(&self, id: u64) -> bool {
+        self.contacts.get(id).is_some_and(|contact| contact.link == Link::Down)
+    }
+
+    pub(super) fn has_absent(&self) -> bool {
+        self.contacts.iter().any(|contact| contact.link == Link::Down)
+    }
+
+    fn can_spare_absent(&self) -> bool {
+        let voters = &self.applied.conf_state.voters;
+        voters.iter().filter(|id| !self.is_absent(**id)).count() > voters.len() / 2 && self.is_settled()
     }
 
     /// Quiesces an idle leader's group.
@@ -58,10 +75,12 @@ impl<S: StateMachine> Replica<S> {
         assert!(self.is_idle(), "a group with pending work must not be quiescent");
         let raft = &mut self.raw_node.raft;
         let (me, term, commit) = (raft.id, raft.term, raft.raft_log.committed);
-        let followers = raft.prs().iter().filter(|(id, _)| **id != me);
-        let mut followers: Vec<(u64, u64)> = followers.map(|(id, progress)| (*id, progress.matched)).collect();
-        followers.sort_unstable();
-        for (to, matched) in followers {
+        for contact in self.contacts.iter_mut() {
+            if contact.link == Link::Down {
+                contact.heard = None; // or it would count as heard for as long as the group is quiescent
+                continue;
+            }
+            let (to, matched) = (contact.id, raft.prs().get(contact.id).map_or(0, |progress| progress.matched));
             let commit = commit.min(matched); // as in every heartbeat
             let mut last = Message { from: me, to, term, commit, context: QUIESCE.into(), ..Message::default() };
             last.set_msg_type(MessageType::MsgHeartbeat);
@@ -72,7 +91,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn lie_down(&mut self) {
         self.quiescence.quiescent = true;
-        self.raw_node.mut_store().forget_applied(); // every member has them
+        self.raw_node.mut_store().forget_applied(); // an absent member gets them from the segments
     }
 
     /// Something happened that concerns this replica: it ticks again. Does nothing to one that is awake.
@@ -83,6 +102,10 @@ impl<S: StateMachine> Replica<S> {
             for contact in self.contacts.iter_mut() {
                 contact.heard = contact.heard.and(Some(self.ticks));
                 contact.waits = true;
+                // Raft missed the last response, and would expect the next in less than an election timeout.
+                if let Some(progress) = self.raw_node.raft.mut_prs().get_mut(contact.id) {
+                    progress.recent_active |= contact.heard.is_some();
+                }
             }
         }
     }

@@ -65,6 +65,10 @@ pub struct Replica<S: StateMachine> {
     pub(super) elections: Elections,
     /// Ticks while it was awake.
     pub(super) ticks: u64,
+    /// How many times as long the timers run that wait for syncs.
+    pub(super) slowdown: u64,
+    /// The tick since which no pending write has become durable.
+    pub(super) writing_since: u64,
     pub(super) quiescence: Quiescence,
     pub(super) term_and_vote: TermAndVote,
     /// The last `Ready` with entries or a snapshot, until it is persisted.
@@ -184,6 +188,8 @@ impl<S: StateMachine> Replica<S> {
             proposals: Proposals::default(),
             full: None,
             ticks: 0,
+            slowdown: 1,
+            writing_since: 0,
             quiescence: Quiescence::default(),
             term_and_vote,
             unsynced_log: None,
@@ -219,6 +225,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         self.ticks += 1;
+        self.slow_down_timer();
         let timer = self.elections.before_tick(self.standing());
         let raft = &mut self.raw_node.raft;
         raft.set_randomized_election_timeout(timer.timeout);
@@ -286,7 +293,7 @@ impl<S: StateMachine> Replica<S> {
             }
             _ => {
                 let Some(message) = inbound::repair(&self.raw_node.raft, message) else { return Ok(()) };
-                self.step_raft(message)?;
+                self.step_paced(message, Self::step_raft)?;
                 if kind == MessageType::MsgAppendResponse {
                     self.note_fed(leader);
                 }
@@ -341,6 +348,7 @@ impl<S: StateMachine> Replica<S> {
         let _ = self.unsynced_log.take_if(is_synced);
         while self.commits_written.front().is_some_and(|(written, _)| *written <= number) {
             self.durable_commit = self.commits_written.pop_front().map_or(self.durable_commit, |(_, commit)| commit);
+            self.writing_since = self.ticks;
             self.view_changed |= self.machine.must_not_go_back();
         }
         if let Some((_, index)) = self.installing.take_if(|(ready, _)| *ready <= number) {
@@ -632,14 +640,14 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn tick_waiting(&mut self) {
-        let election_ticks = self.options.election_ticks as u64;
+        let (election_ticks, timeout) = (self.options.election_ticks as u64, 2 * self.slow_election_ticks());
         let leader = self.leader_id();
-        self.proposals.expire(self.ticks, 2 * election_ticks, self.led, leader, &mut self.answers);
+        self.proposals.expire(self.ticks, timeout, self.led, leader, &mut self.answers);
         if self.reads.count() > 0 {
             let is_silent = |id: &u64| self.silent_ticks(*id).is_some_and(|ticks| ticks >= election_ticks);
             let silent = self.contacts.iter().map(|contact| contact.id).filter(is_silent).map(ReplicaId).collect();
             let error = ProposeError::NoQuorum { leader, silent };
-            self.reads.expire(self.ticks, 2 * election_ticks, &error, &mut self.answers);
+            self.reads.expire(self.ticks, timeout, &error, &mut self.answers);
         }
     }
 }

@@ -202,13 +202,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn is_settled(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         let raft = &self.raw_node.raft;
         let knows = |id: &&u64| {
             let commit = if **id == self.options.id.0 {
                 self.durable_commit()
             } else {
-                // A follower's responses leave after what they tell is on its disk.
+                // A follower reports a commit past a membership change only once that is on its disk.
                 raft.prs().get(**id).map_or(0, |progress| progress.committed_index)
             };
             commit >= self.last_change.0

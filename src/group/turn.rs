@@ -5,6 +5,7 @@
 //! for applying only when they are committed *and* locally durable, so a base never covers entries that are not on this
 //! disk.
 
+use super::contacts::Link;
 use super::effects::{Answer, Effects, ProposeError, Token, UnknownCommand};
 use super::entry;
 use super::machine::{Command, EntryStamp, StateMachine};
@@ -27,6 +28,8 @@ use slog::{info, warn};
 const INFLIGHT_MESSAGES_MIN: usize = 4;
 /// The same for large ones, of which four would overflow the peer's send queue.
 const INFLIGHT_LARGE_MESSAGES_MIN: usize = 2;
+/// Bytes in flight to a follower on a congested link. A Raft group that needs no more is not slowed down.
+pub(super) const CONGESTED_INFLIGHT_BYTES: u64 = 32 << 10;
 /// Ticks after which an unanswered ReadIndex request is retried.
 const READ_RETRY_TICKS: u64 = 4;
 
@@ -246,6 +249,9 @@ impl<S: StateMachine> Replica<S> {
 
     fn write_hard_state(&mut self, effects: &mut Effects) {
         let hard_state = self.raw_node.raft.hard_state();
+        if self.commits_written.is_empty() {
+            self.writing_since = self.ticks;
+        }
         self.commits_written.push_back((effects.number, hard_state.commit));
         effects.write.hard_state = Some(hard_state);
     }
@@ -281,6 +287,7 @@ impl<S: StateMachine> Replica<S> {
         // sync.
         promises.retain_mut(|message| self.fix_merged_append(message));
         messages.retain_mut(|message| self.fix_merged_append(message));
+        messages.extend(self.take_early(&mut promises));
         effects.send_after_sync = sendable(promises, bytes_max);
         messages.iter().for_each(|message| self.note_sent(message));
         let messages = sendable(messages, bytes_max);
@@ -314,11 +321,16 @@ impl<S: StateMachine> Replica<S> {
             _ => return,
         }
         let bytes = message.entries.iter().map(|entry| entry.data.len() as u64).sum();
-        contact.told = self.ticks;
+        (contact.told, contact.appended) = (self.ticks, self.ticks);
         contact.append_bytes = (contact.append_bytes - contact.append_bytes / 8).max(bytes);
-        let messages = (self.options.inflight_bytes / contact.append_bytes.max(1)) as usize;
-        let is_large = contact.append_bytes > SMALL_BYTES_MAX as u64;
-        let least = if is_large { INFLIGHT_LARGE_MESSAGES_MIN } else { INFLIGHT_MESSAGES_MIN };
+        let (bytes_max, least) = match contact.link {
+            Link::Congested => (CONGESTED_INFLIGHT_BYTES, 1),
+            _ if contact.append_bytes > SMALL_BYTES_MAX as u64 => {
+                (self.options.inflight_bytes, INFLIGHT_LARGE_MESSAGES_MIN)
+            }
+            _ => (self.options.inflight_bytes, INFLIGHT_MESSAGES_MIN),
+        };
+        let messages = (bytes_max.min(self.options.inflight_bytes) / contact.append_bytes.max(1)) as usize;
         let messages = messages.clamp(least, self.options.inflight_messages_max);
         if std::mem::replace(&mut contact.inflight_messages, messages) != messages {
             self.raw_node.raft.adjust_max_inflight_msgs(message.to, messages);

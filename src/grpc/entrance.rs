@@ -3,6 +3,7 @@
 use super::GrpcService;
 use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
+use balsa_common::wire::internal::maintenance_server::MaintenanceServer;
 #[cfg(not(madsim))]
 use balsa_common::wire::internal::{
     clients_server::ClientsServer, dead_letters_server::DeadLettersServer, schemas_server::SchemasServer,
@@ -66,6 +67,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(QuotasServer))
         .add_service(guarded!(MirrorsServer))
         .add_service(guarded!(ArchivesServer))
+        .add_service(guarded!(MaintenanceServer))
         .add_service(guarded!(AccessServer));
     #[cfg(not(madsim))]
     let routes = routes

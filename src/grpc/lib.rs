@@ -15,6 +15,7 @@ mod dead_letters;
 mod encode;
 mod entrance;
 mod log;
+mod maintenance;
 mod mirrors;
 mod nodes;
 mod producers;

@@ -398,6 +398,12 @@ impl Table {
         let each = || figures.peers.iter();
         let connected = each().map(|peer| (peer.node, peer.connected.into()));
         self.peer_gauge("balsa_peer_connected", "Whether this node is connected to the peer", connected);
+        let (health, me) = (&figures.health, figures.node);
+        let bad = each()
+            .map(|peer| (peer.node, health.bad_links.contains_key(&(me.min(peer.node), me.max(peer.node))).into()));
+        self.peer_gauge("balsa_peer_link_bad", "Whether leaders avoid the link to this running peer", bad);
+        let demoted = health.demotions(me).map(|(cause, is_it)| (vec![("cause", cause.to_owned())], u64::from(is_it)));
+        self.gauges("balsa_demoted", "Whether leaders avoid this node", demoted.into_iter());
         let queued = each().map(|peer| (peer.node, peer.queued_bytes as u64));
         self.peer_gauge("balsa_peer_queued_bytes", "Bytes of messages queued for the peer", queued);
         let dropped = each().map(|peer| (of_peer(peer.node), peer.dropped_messages));

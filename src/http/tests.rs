@@ -200,6 +200,7 @@ fn figures() -> Figures {
         unaccepted,
     };
     Figures {
+        health: Default::default(),
         resources: Vec::new(),
         node: NodeId(1),
         cluster: None,

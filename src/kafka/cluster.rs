@@ -152,7 +152,7 @@ impl Handlers {
     }
 
     fn to_metadata(&self, topic: Topic) -> MetadataTopic {
-        let up = self.service.up();
+        let (up, health) = (self.service.up(), self.service.health());
         let partition = |partition: Partition| {
             let mut leader = partition.leader;
             let mut replicas = self.service.nodes().replicas_in_order(partition.group, partition.replicas);
@@ -160,7 +160,9 @@ impl Handlers {
                 replicas = vec![self.service.node()];
                 leader.iter_mut().for_each(|leader| leader.node = self.service.node());
             }
-            let (here, away): (Vec<NodeId>, Vec<NodeId>) = replicas.iter().partition(|node| up.contains(node));
+            let is_running = |node: &&NodeId| up.contains(node) || health.is_cut(self.service.node(), **node);
+            let (mut here, away): (Vec<NodeId>, Vec<NodeId>) = replicas.iter().partition(is_running);
+            here.retain(|node| leader.as_ref().is_none_or(|leader| !health.lags(partition.group, leader.node, *node)));
             let ids = |nodes: &[NodeId]| nodes.iter().map(|node| number(*node)).collect::<Vec<_>>();
             MetadataPartition {
                 error_code: if leader.is_some() { NONE } else { LEADER_NOT_AVAILABLE },

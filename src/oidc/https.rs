@@ -1,5 +1,6 @@
 //! Requests JSON from a provider, over HTTPS or on loopback. It follows no redirects.
 
+use balsa_common::dial;
 use balsa_common::telemetry::chain;
 use balsa_common::tls;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
@@ -94,7 +95,11 @@ pub(crate) async fn request(
         request = request.header(AUTHORIZATION, authorization);
     }
     let request = request.body(form.unwrap_or_default()).map_err(|error| FetchError::of_transport(url, &error))?;
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(tls)
+        .https_or_http()
+        .enable_http1()
+        .wrap_connector(dial::tcp_connector());
     let client = Client::builder(TokioExecutor::new()).build(connector);
     let exchange = async {
         let (head, body) =

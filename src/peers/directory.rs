@@ -4,7 +4,9 @@
 
 use super::forward::Call;
 use super::handshake::{HandshakeError, Known};
-use super::outbox::weight_of;
+use super::health::LinkMeter;
+use super::outbox::{weight, weight_of};
+use super::parts::append_of;
 use super::wire::GroupMessage;
 use super::{PeerAddress, PeerStatus};
 use balsa_common::ids::{GroupId, Incarnation, NodeId, Revision};
@@ -16,10 +18,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{mpsc, Notify, Semaphore};
 
+/// Smaller messages may use the whole queue.
+const SHED_BYTES_MIN: usize = 4 << 10;
+
 /// All peers ever known.
 #[derive(Default)]
 pub(super) struct Directory {
-    pub coordination: Mutex<Vec<GroupId>>,
+    coordination: Mutex<Vec<GroupId>>,
     peers: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
     /// The catalog's revision that was told last.
     revision: AtomicU64,
@@ -51,7 +56,9 @@ pub(super) struct Peer {
     room: Semaphore,
     dropped_messages: AtomicU64,
     dropped_bytes: AtomicU64,
+    pub meter: LinkMeter,
     pub calls: mpsc::UnboundedSender<Call>,
+    pub coordination_calls: mpsc::UnboundedSender<Call>,
     /// The remaining budget, in bytes, for commands forwarded to this peer.
     pub calls_room: Arc<Semaphore>,
     /// The same for coordination, which records cannot use up.
@@ -104,9 +111,14 @@ impl Whereabouts {
 pub(super) struct FarEnds {
     pub mailbox: mpsc::UnboundedReceiver<Vec<GroupMessage>>,
     pub calls: mpsc::UnboundedReceiver<Call>,
+    pub coordination_calls: mpsc::UnboundedReceiver<Call>,
 }
 
 impl Directory {
+    pub fn coordination(&self) -> MutexGuard<'_, Vec<GroupId>> {
+        self.coordination.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The peer of that number, if one was ever known.
     pub fn find(&self, node: NodeId) -> Option<Arc<Peer>> {
         self.peers().get(&node).cloned()
@@ -115,6 +127,10 @@ impl Directory {
     /// All peers ever known, in order of node.
     pub fn all(&self) -> Vec<Arc<Peer>> {
         self.peers().values().cloned().collect()
+    }
+
+    pub fn congested(&self) -> Vec<NodeId> {
+        self.peers().values().filter(|peer| peer.is_congested()).map(|peer| peer.node).collect()
     }
 
     /// Adds a peer that is not there yet.
@@ -159,6 +175,7 @@ impl Peer {
     pub fn new(node: NodeId, configured: Option<String>) -> (Peer, FarEnds) {
         let (mailbox, mailbox_end) = mpsc::unbounded_channel();
         let (calls, calls_end) = mpsc::unbounded_channel();
+        let (coordination_calls, coordination_end) = mpsc::unbounded_channel();
         let peer = Peer {
             node,
             known: watch::Sender::new(Whereabouts { configured, ..Whereabouts::default() }),
@@ -173,11 +190,13 @@ impl Peer {
             room: Semaphore::new(limits::PEER_OUTBOX_BYTES_MAX),
             dropped_messages: AtomicU64::new(0),
             dropped_bytes: AtomicU64::new(0),
+            meter: LinkMeter::default(),
             calls,
+            coordination_calls,
             coordination_room: Arc::new(Semaphore::new(limits::FORWARD_HELD_BYTES_MAX / 2)),
             calls_room: Arc::new(Semaphore::new(limits::FORWARD_HELD_BYTES_MAX)),
         };
-        (peer, FarEnds { mailbox: mailbox_end, calls: calls_end })
+        (peer, FarEnds { mailbox: mailbox_end, calls: calls_end, coordination_calls: coordination_end })
     }
 
     /// The catalog's word on where it is, as of a revision.
@@ -216,7 +235,7 @@ impl Peer {
     fn shed_large(&self, messages: &mut Vec<GroupMessage>) {
         let mut left = self.room.available_permits().saturating_sub(limits::PEER_OUTBOX_BYTES_MAX / 4);
         messages.retain(|message| {
-            let bytes = if super::parts::is_large(message) { weight_of(std::slice::from_ref(message)) } else { 0 };
+            let bytes = append_of(message).map(|_| weight(message)).filter(|it| *it > SHED_BYTES_MIN).unwrap_or(0);
             let fits = bytes <= left;
             match fits {
                 true => left -= bytes,
@@ -224,6 +243,11 @@ impl Peer {
             }
             fits
         });
+    }
+
+    /// Whether so much waits that leaders should hold their entries back.
+    fn is_congested(&self) -> bool {
+        self.room.available_permits() < limits::PEER_OUTBOX_BYTES_MAX / 8 * 7
     }
 
     /// Gives back the room of messages that leave the queue.

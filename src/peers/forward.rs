@@ -1,8 +1,9 @@
 //! Forwards commands to the node that leads their group: the sending side.
 //!
-//! Each peer has one forwarding stream (a *lane*) on a separate connection, so that large commands never delay Raft
-//! messages. It opens with the first command and closes when the link breaks. A command is sent once, over one hop. If
-//! the lane breaks before the response, the command *may have happened*, and this module does not retry it.
+//! Each peer has two forwarding streams (*lanes*) on separate connections, so that records delay neither Raft messages
+//! nor coordination. A lane opens with its first command, and closes when the link breaks or a ping gets no response. A
+//! command is sent once, over one hop. If the lane breaks before the response, the command *may have happened*, and this
+//! module does not retry it.
 //!
 //! Pending commands are limited to `limits::FORWARD_HELD_BYTES_MAX` per peer; further ones are rejected immediately.
 //! Coordination has half as much again.
@@ -18,8 +19,11 @@ use balsa_common::watch;
 use bytes::Bytes;
 use slog::{debug, Logger};
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -27,6 +31,13 @@ use tonic::Streaming;
 pub(super) const COMMAND_OVERHEAD_BYTES: usize = 64;
 /// Calls taken up at a time.
 const CALLS_AT_A_TIME: usize = 1024;
+/// A lane that has pending commands and no response for this long sends a ping.
+const PING_AFTER: Duration = Duration::from_millis(500);
+/// The ping may take this long, and the time that the commands before it need on a slow link.
+const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
+const SLOW_LINK_BYTES_PER_MS: u64 = 1_000;
+/// Every release refuses a command for a Raft group that does not exist, without waiting for its disk.
+const PING: wire::ForwardRequest = wire::ForwardRequest { number: 0, group: u64::MAX, command: Bytes::new() };
 
 /// Why a forwarded command has no result.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
@@ -89,7 +100,8 @@ impl Peer {
         })?;
         let (answer, answered) = oneshot::channel();
         let call = Call { group, command, answer, room };
-        self.calls.send(call).map_err(|_| NotSent::NotConnected { node })?;
+        let lane = if is_coordination { &self.coordination_calls } else { &self.calls };
+        lane.send(call).map_err(|_| NotSent::NotConnected { node })?;
         Ok(answered)
     }
 }
@@ -126,6 +138,13 @@ async fn down(up: &mut watch::Receiver<Option<Arc<str>>>) {
 
 /// What became of a call that was sent.
 type Asked = BTreeMap<u64, (oneshot::Sender<Result<wire::Applied, ForwardError>>, OwnedSemaphorePermit)>;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Ping {
+    None,
+    Due,
+    Sent,
+}
 
 impl Lane {
     async fn run(mut self) {
@@ -176,21 +195,42 @@ impl Lane {
         asked: &mut Asked,
     ) -> String {
         let (mut number, mut calls, mut up) = (0, Vec::new(), self.up.clone());
+        let (mut timer, mut heard_at, mut ping) = (pin!(sleep(PING_AFTER)), Instant::now(), Ping::None);
         loop {
             tokio::select! {
                 biased;
                 () = down(&mut up) => return "the peer connection broke".to_owned(),
                 reply = replies.message() => match reply {
                     Ok(Some(wire::ForwardReply { reply: Some(Reply::Answers(answers)) })) => {
+                        heard_at = Instant::now();
+                        if std::mem::replace(&mut ping, Ping::None) != Ping::None {
+                            timer.as_mut().reset(heard_at + PING_AFTER);
+                        }
                         answers.answers.into_iter().for_each(|answer| self.settle(answer, asked));
                     }
                     Ok(Some(_)) => return "received an unexpected reply".to_owned(),
                     Ok(None) => return "closed by the peer".to_owned(),
                     Err(status) => return status.message().to_owned(),
                 },
-                permit = frames.reserve(), if !self.waiting.is_empty() => {
+                () = &mut timer, if !asked.is_empty() => match ping {
+                    Ping::None if heard_at.elapsed() < PING_AFTER => timer.as_mut().reset(heard_at + PING_AFTER),
+                    Ping::None => {
+                        ping = Ping::Due;
+                        timer.as_mut().reset(Instant::now() + self.ping_timeout(asked));
+                    }
+                    Ping::Due | Ping::Sent => return "a ping got no response".to_owned(),
+                },
+                permit = frames.reserve(), if !self.waiting.is_empty() || ping == Ping::Due => {
                     let Ok(permit) = permit else { return "the stream was closed".to_owned() };
-                    let requests = self.next_requests(&mut number, asked);
+                    if asked.is_empty() {
+                        heard_at = Instant::now();
+                    }
+                    let requests = if ping == Ping::Due {
+                        ping = Ping::Sent;
+                        wire::ForwardRequests { requests: vec![PING] }
+                    } else {
+                        self.next_requests(&mut number, asked)
+                    };
                     permit.send(wire::ForwardFrame { frame: Some(Frame::Requests(requests)) });
                 }
                 count = self.calls.recv_many(&mut calls, CALLS_AT_A_TIME) => {
@@ -201,6 +241,11 @@ impl Lane {
                 }
             }
         }
+    }
+
+    fn ping_timeout(&self, asked: &Asked) -> Duration {
+        let bytes: usize = asked.values().map(|(_, room)| room.num_permits()).sum();
+        PING_TIMEOUT * self.shared.timeout_factor + Duration::from_millis(bytes as u64 / SLOW_LINK_BYTES_PER_MS)
     }
 
     /// Numbers what waits, up to the size of a frame. From here on it may happen.

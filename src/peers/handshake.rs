@@ -37,6 +37,7 @@ impl PeerIdentity {
     #[must_use]
     pub(super) fn hello(&self, to: NodeId) -> wire::Hello {
         wire::Hello {
+            padding: Default::default(),
             cluster_id: self.cluster_id.0.to_vec().into(),
             node_id: self.node_id.0,
             incarnation: self.incarnation.0.to_vec().into(),

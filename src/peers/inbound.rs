@@ -1,7 +1,7 @@
 //! The receiving side of a link: checks the handshake, delivers batches in order, and acknowledges them.
 //!
 //! A batch counts as delivered once every loop's queue has its part, so a slow driver applies backpressure to its
-//! peers. An acknowledgement is sent every [`ACK_BATCHES`] batches or [`ACK_BYTES`], and for the remainder when the
+//! peers. An acknowledgement is sent on request, every [`ACK_BATCHES`] batches or [`ACK_BYTES`], and for the remainder when the
 //! stream goes quiet, so that an idle link costs nothing.
 //!
 //! A message is rejected unless its sender is a replica on the node that made the handshake, because Raft trusts its
@@ -117,7 +117,7 @@ pub(super) async fn accept(
     let (peer, speaker, accepted) = caller(&shared, hello)?;
     drop(greeting);
     let (replies, outgoing) = mpsc::channel(4);
-    let hello = wire::LinkReply { reply: Some(Reply::Hello(shared.hello(peer.node))) };
+    let hello = wire::LinkReply { reply: Some(Reply::Hello(shared.padded_hello(peer.node))) };
     replies.try_send(Ok(hello)).expect("the channel is new");
     let (taken, unacknowledged, unacknowledged_bytes) = (0, 0, 0);
     let inbound = Inbound {
@@ -209,10 +209,10 @@ impl Inbound {
     }
 
     async fn join(&mut self, assembly: &mut Assembly, part: wire::EntryPart) -> Result<(), String> {
-        let bytes = part.data.len();
+        let (bytes, acknowledge) = (part.data.len(), part.acknowledge);
         match assembly.add(part)? {
-            Some(batch) => self.deliver(batch).await?,
-            None => self.count_taken(bytes),
+            Some(batch) => self.deliver(wire::Batch { acknowledge, ..batch }).await?,
+            None => self.count_taken(bytes, acknowledge),
         }
         Ok(())
     }
@@ -227,6 +227,7 @@ impl Inbound {
         let heard =
             self.shared.sequences.hear((self.peer.node, self.speaker.incarnation), self.accepted, batch.sequence);
         heard.map_err(|error| error.to_string())?; // its next greeting is refused
+        self.shared.health.receive(self.peer.node, batch.reports);
         let bytes = weight_of(&batch.messages);
         part_small(&mut batch.messages);
         let event = PeerEvent::Messages {
@@ -238,15 +239,17 @@ impl Inbound {
         };
         let sent = self.shared.events.send_after(&mut self.last_report, event).await;
         sent.map_err(|_| "this node no longer processes peer messages".to_owned())?;
-        self.count_taken(bytes);
+        self.shared.health.count_traffic(bytes);
+        self.count_taken(bytes, batch.acknowledge);
         Ok(())
     }
 
-    fn count_taken(&mut self, bytes: usize) {
+    fn count_taken(&mut self, bytes: usize, is_asked: bool) {
+        self.peer.meter.note_heard();
         self.taken += 1;
         self.unacknowledged += 1;
         self.unacknowledged_bytes += bytes;
-        if self.unacknowledged >= ACK_BATCHES || self.unacknowledged_bytes >= ACK_BYTES {
+        if is_asked || self.unacknowledged >= ACK_BATCHES || self.unacknowledged_bytes >= ACK_BYTES {
             self.acknowledge();
         }
     }

@@ -1,4 +1,4 @@
-//! The transport between nodes. One link per peer carries the Raft messages of all groups in order. The crate also
+//! The transport between nodes. One link per peer carries the Raft messages of all groups. The crate also
 //! forwards commands to leaders and carries the bootstrap handshake.
 //!
 //! It knows nothing about groups. Incoming data leaves through a channel of [`PeerEvent`]s that the node connects to
@@ -11,8 +11,8 @@
 //!         ── fetch ──────────────────────────────────────── Fetch ─────────> fetch ─────> PeerEvent ──> driver
 //! ```
 //!
-//! Invariants: one node's messages reach another node's driver in the order of the calls to [`Peers::send`] (some may
-//! be lost, none is duplicated, and large appends are overtaken as `parts` describes);
+//! Invariants: one Raft group's appends reach another node's driver in the order of the calls to [`Peers::send`] (some
+//! may be lost, none is duplicated, and other messages overtake them as `outbox` describes);
 //! two streams from the same node never deliver at the same time; queued data is limited
 //! in bytes, and so is data in flight, because the simulated network has no backpressure.
 //!
@@ -45,6 +45,7 @@ mod fetch;
 mod forward;
 mod forwarded;
 mod handshake;
+pub mod health;
 mod inbound;
 mod introduce;
 mod link;
@@ -54,6 +55,7 @@ mod sequences;
 mod server;
 #[cfg(any(test, feature = "test-util"))]
 pub mod stub;
+mod window;
 
 pub use dismissal::Dismissal;
 pub use events::{Events, PeerEvent};
@@ -154,6 +156,7 @@ struct Shared {
     directory: Directory,
     events: Events,
     report: LocalReport,
+    health: health::Exchange,
     stage: watch::Receiver<Stage>,
     /// The most recently logged rejections, so that a caller that keeps retrying does not flood the log.
     rejections: Mutex<VecDeque<String>>,
@@ -200,6 +203,7 @@ impl Peers {
             directory,
             events,
             report,
+            health: Default::default(),
             stage,
             rejections,
             links,
@@ -233,9 +237,15 @@ impl Peers {
     /// Lets every peer hear from this node: with what waits for it or, if nothing does, with an empty batch. So each
     /// end of a link notices in time that the other is gone, even while no group has anything to say.
     pub fn beat(&self) {
-        for peer in self.shared.directory.all() {
+        for peer in self.shared.directory.all().iter().filter(|peer| !peer.meter.has_just_reported()) {
             peer.queue(Vec::new());
         }
+    }
+
+    /// The nodes for which so much is queued that leaders should hold their entries back.
+    #[must_use]
+    pub fn congested(&self) -> Vec<NodeId> {
+        self.shared.directory.congested()
     }
 
     /// What to tell the peers with each batch from now on.
@@ -285,10 +295,10 @@ impl Peers {
     }
 
     pub fn coordination_groups(&self) -> std::sync::MutexGuard<'_, Vec<GroupId>> {
-        self.shared.directory.coordination.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.shared.directory.coordination()
     }
 
-    /// Passes a command on to `to`, once. Commands to the same node are proposed there in the order of these calls.
+    /// Passes a command on to `to`, once. A Raft group's commands are proposed there in the order of these calls.
     ///
     /// # Errors
     /// [`ForwardError`]; it tells *did not happen* from *may have happened*.
@@ -390,6 +400,7 @@ impl Shared {
             let peer = Arc::new(peer);
             links.push(link::spawn(self.clone(), peer.clone(), ends.mailbox));
             forward::spawn(self.clone(), peer.clone(), ends.calls);
+            forward::spawn(self.clone(), peer.clone(), ends.coordination_calls);
             self.directory.add(peer.clone());
             peer
         });
@@ -400,6 +411,11 @@ impl Shared {
     /// The first frame of a stream to or from `to`.
     fn hello(&self, to: NodeId) -> wire::Hello {
         wire::Hello { address: self.address.clone(), runs: self.sequences.runs(), ..self.me.hello(to) }
+    }
+
+    /// The same, longer than a jumbo frame. Heartbeats alone would pass a path with a wrong MTU.
+    fn padded_hello(&self, to: NodeId) -> wire::Hello {
+        wire::Hello { padding: Bytes::from_static(&[0; 9_000]), ..self.hello(to) }
     }
 
     /// Logs why somebody was refused; a reason that was among the last only for those who debug.

@@ -9,26 +9,27 @@
 //! A killed process resets its sockets and refuses connections, so its loss is detected within milliseconds. A dead
 //! connection that stays open is detected by timeout: if batches are unacknowledged for [`SILENCE_LOST`] the peer is
 //! reported as lost, and after [`SILENCE_BROKEN`] the stream is closed. An idle connection costs nothing and reveals
-//! nothing; Raft's heartbeats give it something to acknowledge.
+//! nothing; Raft's heartbeats give it something to acknowledge. A peer also counts as lost while it sends nothing on
+//! its own stream, because a link is useless in one direction.
 //!
 //! The link never retries messages. Those in flight when a stream breaks are lost, and Raft resends them.
 
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_answerer, HandshakeError};
-use super::outbox::Outbox;
+use super::health::LEVEL_OF_REPORTS;
+use super::outbox::{weight_of, Outbox, Outgoing};
 use super::parts::Part;
 use super::sequences::RolledBack;
+use super::window::Window;
 use super::wire::{self, link_frame::Frame, link_reply::Reply, GroupMessage};
 use super::{closed, connect, PeerEvent, Shared, Stage, GREETING_TIMEOUT};
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::Incarnation;
 use balsa_common::level::Level;
-use balsa_common::limits;
 use balsa_common::random::Random;
 use balsa_common::telemetry::chain;
 use balsa_common::watch;
 use slog::{debug, info, warn};
-use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
@@ -75,6 +76,7 @@ struct Link {
     good: Option<Arc<str>>,
     stage: watch::Receiver<Stage>,
     outbox: Outbox,
+    window: Window,
     backoff: Backoff,
     random: Random,
     reported: Reported,
@@ -142,6 +144,7 @@ impl Link {
             good: None,
             stage: shared.stage.clone(),
             outbox: Outbox::default(),
+            window: Window::new(None),
             backoff: Backoff::BACKGROUND,
             random: Random::new(shared.seed ^ u64::from(peer.node.0) << 32),
             reported: Reported::Nothing,
@@ -195,8 +198,7 @@ impl Link {
                 }
             }
             self.peer.set_up(None);
-            // The next connection cannot continue an entry of which parts were sent.
-            self.peer.drop_queued(&self.outbox.drain_large());
+            self.outbox.restart_parts();
         }
     }
 
@@ -225,10 +227,13 @@ impl Link {
         for address in addresses {
             let was_up = matches!(self.reported, Reported::Up { .. });
             let limit = if was_up { RECONNECT_TIMEOUT } else { GREETING_TIMEOUT } * self.shared.timeout_factor;
+            let began = Instant::now();
             let greeted = tokio::time::timeout(limit, self.greet(address, incarnation, limit)).await;
             match greeted.unwrap_or(Err(ConnectError::TimedOut { address: address.to_owned(), limit })) {
                 Ok(connection) => {
                     self.peer.level.store(connection.level.unwrap_or(Level::FIRST).0, Ordering::Relaxed);
+                    let is_timed = connection.level >= Some(LEVEL_OF_REPORTS);
+                    self.window = Window::new(is_timed.then(|| began.elapsed()));
                     self.good = Some(connection.address.clone());
                     return Ok(connection);
                 }
@@ -264,7 +269,7 @@ impl Link {
         let connected = connect(at, self.shared.tls.as_ref(), limit).await;
         let mut client = connected.map_err(|source| ConnectError::Unreachable { address: address(), source })?;
         let (frames, outgoing) = mpsc::channel(1);
-        let hello = self.shared.hello(self.peer.node);
+        let hello = self.shared.padded_hello(self.peer.node);
         frames.try_send(wire::LinkFrame { frame: Some(Frame::Hello(hello)) }).expect("the channel is new");
         let mut replies = client.link(ReceiverStream::new(outgoing)).await.map_err(refused)?.into_inner();
         let hello = match replies.message().await.map_err(refused)?.and_then(|reply| reply.reply) {
@@ -286,21 +291,24 @@ impl Link {
         let Connection { frames, mut replies, boot, address, incarnation, level } = connection;
         let since = Instant::now();
         self.proven = false;
+        self.peer.meter.note_heard();
         self.connected(boot, &address).await;
-        let mut window = Window::default();
         let [lost_after, broken_after] = [SILENCE_LOST, SILENCE_BROKEN].map(|limit| limit * self.shared.timeout_factor);
         let mut timeout = pin!(tokio::time::sleep(lost_after));
         loop {
-            let may_send = self.may_send(&window);
+            let may_send = self.may_send();
             tokio::select! {
                 biased;
                 reply = replies.message() => {
-                    let taken = take_reply(reply, &mut window);
+                    let taken = take_reply(reply, &mut self.window);
                     self.proven |= taken.is_ok() || since.elapsed() >= PROVEN_AFTER;
                     if let Err(reason) = taken {
                         return End::Broken(reason);
                     }
-                    if self.reported == Reported::Lost {
+                    self.window.take_delay().into_iter().for_each(|delay| self.peer.meter.record_delay(delay));
+                    if self.peer.meter.is_unheard(self.shared.timeout_factor) {
+                        self.lost("it sends nothing, so it probably cannot connect to this node's peer port").await;
+                    } else if self.reported == Reported::Lost {
                         self.connected(boot, &address).await;
                     }
                 }
@@ -319,23 +327,22 @@ impl Link {
                 }
                 permit = frames.reserve(), if may_send => {
                     let Ok(permit) = permit else { return End::Broken("the stream was closed".to_owned()) };
-                    if self.outbox.has_parts() {
-                        self.take_mail(); // this branch may win until the last part
-                    }
-                    self.send_next(permit, &mut window);
+                    self.take_mail(); // this branch may win for as long as entries wait
+                    permit.send(self.next_frame());
                 }
                 turn = self.mailbox.recv() => {
                     let Some(messages) = turn else { return End::Stopping };
-                    self.peer.release(self.outbox.push(messages));
+                    self.peer.release(self.outbox.push(messages, self.window.allowance()));
                     self.take_mail();
                     // At once, if it can go: another round of this loop would ask first whatever else it listens to.
-                    if let (true, Ok(permit)) = (self.may_send(&window), frames.try_reserve()) {
-                        self.send_next(permit, &mut window);
+                    if let (true, Ok(permit)) = (self.may_send(), frames.try_reserve()) {
+                        permit.send(self.next_frame());
                     }
                 }
-                () = &mut timeout, if !window.is_empty() => {
-                    let silence = window.silence(Instant::now());
+                () = &mut timeout, if !self.window.is_empty() => {
+                    let silence = self.window.silence(Instant::now());
                     if silence >= broken_after {
+                        self.peer.meter.record_delay(silence);
                         return End::Broken(format!("the peer accepted no messages for {} ms", silence.as_millis()));
                     }
                     if silence >= lost_after {
@@ -353,10 +360,12 @@ impl Link {
     /// Sends the waiting batches, then ends the stream and waits until the other side took it. The caller bounds the time.
     async fn flush(&mut self, frames: mpsc::Sender<wire::LinkFrame>, mut replies: Streaming<wire::LinkReply>) {
         self.take_mail();
-        while !self.outbox.is_empty() {
-            if frames.send(self.next_batch().0).await.is_err() {
+        self.window = Window::new(None);
+        while self.may_send() {
+            if frames.send(self.next_frame()).await.is_err() {
                 return;
             }
+            self.window = Window::new(None); // no reply is read until the end
         }
         drop(frames);
         while let Ok(Some(_)) = replies.message().await {}
@@ -365,40 +374,35 @@ impl Link {
     /// Takes in all turns that wait. Their bytes are bounded where they were queued.
     fn take_mail(&mut self) {
         while let Ok(messages) = self.mailbox.try_recv() {
-            self.peer.release(self.outbox.push(messages));
+            self.peer.release(self.outbox.push(messages, self.window.allowance()));
         }
     }
 
-    fn may_send(&self, window: &Window) -> bool {
-        (window.is_open() && !self.outbox.is_empty()) || (window.takes_parts() && self.outbox.has_parts())
+    fn may_send(&self) -> bool {
+        self.window.takes_frames() && self.outbox.can_send(self.window.allowance())
     }
 
-    /// Batches go before parts, but a part follows each 256 KiB of them.
-    fn send_next(&mut self, permit: mpsc::Permit<'_, wire::LinkFrame>, window: &mut Window) {
-        let is_due = self.outbox.is_empty() || window.bytes_since_part >= limits::PEER_BATCH_BYTES_MAX / 4;
-        let part = if is_due { self.next_part() } else { None };
-        let is_part = part.is_some();
-        let (batch, bytes) = part.unwrap_or_else(|| self.next_batch());
-        window.bytes_since_part = if is_part { 0 } else { window.bytes_since_part.saturating_add(bytes) };
-        window.sent(bytes, Instant::now());
-        permit.send(batch);
-    }
-
-    /// Takes the next batch from what waits, and says how many bytes it counts for.
-    fn next_batch(&mut self) -> (wire::LinkFrame, usize) {
-        let (messages, bytes) = self.outbox.take(limits::PEER_BATCH_BYTES_MAX);
-        self.peer.release(bytes);
-        (wire::LinkFrame { frame: Some(Frame::Batch(self.batch_of(messages))) }, bytes)
-    }
-
-    fn next_part(&mut self) -> Option<(wire::LinkFrame, usize)> {
-        let Part { entry_bytes, data, last } = self.outbox.take_part()?;
-        let bytes = data.len();
-        let batch = last.map(|(append, weight)| {
-            self.peer.release(weight);
-            self.batch_of(vec![append])
-        });
-        Some((wire::LinkFrame { frame: Some(Frame::Part(wire::EntryPart { entry_bytes, data, batch })) }, bytes))
+    fn next_frame(&mut self) -> wire::LinkFrame {
+        let (reports, mut allowance) = (self.peer.meter.take_reports(), self.window.allowance());
+        if !reports.is_empty() {
+            allowance.frame_bytes = 0; // a part could not carry them
+            self.outbox.coordination.clone_from(&self.shared.directory.coordination());
+        }
+        let (outgoing, freed_bytes) = self.outbox.take(allowance);
+        self.peer.release(freed_bytes);
+        self.shared.health.count_traffic(freed_bytes);
+        let frame = match outgoing {
+            Outgoing::Batch(messages) => {
+                let acknowledge = self.window.sent(freed_bytes, !reports.is_empty(), Instant::now());
+                Frame::Batch(wire::Batch { acknowledge, reports, ..self.batch_of(messages) })
+            }
+            Outgoing::Part(Part { entry_bytes, data, last }) => {
+                let acknowledge = self.window.sent(data.len() + weight_of(last.as_slice()), false, Instant::now());
+                let batch = last.map(|append| self.batch_of(vec![append]));
+                Frame::Part(wire::EntryPart { entry_bytes, data, batch, acknowledge })
+            }
+        };
+        wire::LinkFrame { frame: Some(frame) }
     }
 
     fn batch_of(&self, messages: Vec<GroupMessage>) -> wire::Batch {
@@ -410,6 +414,7 @@ impl Link {
             free_bytes: free_bytes.load(Ordering::Relaxed).saturating_add(spare_bytes.load(Ordering::Relaxed)),
             reserve_reached: report.reserve_reached.load(Ordering::Relaxed),
             sequence: self.shared.sequences.report(),
+            ..wire::Batch::default()
         }
     }
 
@@ -444,7 +449,7 @@ impl Link {
         let texts: Vec<String> = errors.iter().map(|error| chain(error)).collect();
         let text = texts.join("; ");
         self.take_mail();
-        self.peer.drop_queued(&self.outbox.take(usize::MAX).0);
+        self.peer.drop_queued(&self.outbox.drain());
         // That nobody listens where a node was lost is no news.
         let is_told = self.reported == Reported::Lost && errors.iter().all(|error| nobody_listens(error));
         if !is_told && self.problem.as_ref() != Some(&text) {
@@ -484,57 +489,6 @@ fn take_reply(reply: Result<Option<wire::LinkReply>, tonic::Status>, window: &mu
         Some(Reply::Received(through)) if window.taken(through, Instant::now()) => Ok(()),
         Some(Reply::Received(through)) => Err(format!("{through} batches acknowledged, fewer were sent")),
         Some(Reply::Hello(_)) | None => Err("received an unexpected reply".to_owned()),
-    }
-}
-
-/// Batches on their way: sent, and not yet said to be taken.
-#[derive(Default)]
-struct Window {
-    batches: VecDeque<usize>,
-    bytes: usize,
-    taken: u64,
-    /// Bytes of batches that were sent since the last part of a large entry.
-    bytes_since_part: usize,
-    /// When the other side last took something, or was first given something to take.
-    progress: Option<Instant>,
-}
-
-impl Window {
-    fn is_open(&self) -> bool {
-        self.batches.len() < limits::LINK_WINDOW_BATCHES && self.bytes < limits::LINK_WINDOW_BYTES
-    }
-
-    /// Parts alone fill only half of the window, so that a heartbeat need not wait for it to open.
-    fn takes_parts(&self) -> bool {
-        self.is_open() && self.bytes < limits::LINK_WINDOW_BYTES / 2
-    }
-
-    fn is_empty(&self) -> bool {
-        self.batches.is_empty()
-    }
-
-    fn sent(&mut self, bytes: usize, now: Instant) {
-        if self.batches.is_empty() {
-            self.progress = Some(now);
-        }
-        self.batches.push_back(bytes);
-        self.bytes += bytes;
-    }
-
-    /// The other side took all batches up to the `through`th of this stream; false if there were fewer.
-    fn taken(&mut self, through: u64, now: Instant) -> bool {
-        while self.taken < through {
-            let Some(bytes) = self.batches.pop_front() else { return false };
-            self.bytes -= bytes;
-            self.taken += 1;
-            self.progress = Some(now);
-        }
-        true
-    }
-
-    /// For how long nothing was taken of what is on its way.
-    fn silence(&self, now: Instant) -> Duration {
-        self.progress.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 }
 

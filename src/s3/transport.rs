@@ -7,7 +7,7 @@ use balsa_common::telemetry::chain;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{connect, Client};
+use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
@@ -39,7 +39,7 @@ pub(super) struct RequestError {
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
-    client: Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>,
+    client: Client<HttpsConnector<balsa_common::dial::TcpConnector>, HttpRequestBody>,
     has_seen_delete_marker: Arc<AtomicBool>,
 }
 
@@ -58,8 +58,7 @@ impl Transport {
         let tls = rustls::ClientConfig::builder_with_provider(balsa_common::tls::provider());
         let tls = tls.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let tls = tls.with_root_certificates(roots).with_no_client_auth();
-        let mut tcp = balsa_common::dial::tcp_connector();
-        tcp.enforce_http(false);
+        let tcp = balsa_common::dial::tcp_connector();
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
         let client = Client::builder(TokioExecutor::new()).build(connector);

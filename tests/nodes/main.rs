@@ -11,6 +11,7 @@ mod cli;
 mod compaction;
 mod consumers;
 mod coordination;
+mod demotion;
 mod documents;
 mod etcd;
 mod failover;

@@ -508,6 +508,31 @@ pub struct HeldResource {
     #[prost(bool, tag = "3")]
     pub is_bytes: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DemoteNodeRequest {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(bool, tag = "2")]
+    pub undo: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DemoteNodeResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckNodeRequest {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckNodeResponse {
+    /// The Raft groups that it leads, with and without a better voter to take over.
+    #[prost(uint32, tag = "1")]
+    pub movable_leaders: u32,
+    #[prost(uint32, tag = "2")]
+    pub fixed_leaders: u32,
+    /// Empty if it is safe to stop.
+    #[prost(string, repeated, tag = "3")]
+    pub objections: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Generated client implementations.
 pub mod schemas_client {
     #![allow(unused_variables, dead_code, missing_docs)]
@@ -1100,6 +1125,104 @@ pub mod clients_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.Clients/ListClients",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod maintenance_client {
+    #![allow(unused_variables, dead_code, missing_docs)]
+    use tonic::codegen::*;
+    #[derive(Debug, Clone)]
+    pub struct MaintenanceClient<T, F = IdentityInterceptor> {
+        inner: tonic::client::Grpc<T, F>,
+    }
+    impl MaintenanceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: std::convert::TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl MaintenanceClient<tonic::transport::Channel> {
+        pub fn new(inner: tonic::transport::Channel) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+    }
+    impl<
+        F: tonic::service::Interceptor,
+    > MaintenanceClient<tonic::transport::Channel, F> {
+        pub fn with_interceptor(
+            inner: tonic::transport::Channel,
+            interceptor: F,
+        ) -> MaintenanceClient<tonic::transport::Channel, F> {
+            let inner = tonic::client::Grpc::with_interceptor(inner, interceptor);
+            Self { inner }
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(self, encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            self
+        }
+        pub async fn demote_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DemoteNodeRequest>,
+        ) -> Result<tonic::Response<super::DemoteNodeResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Maintenance/DemoteNode",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn check_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckNodeRequest>,
+        ) -> Result<tonic::Response<super::CheckNodeResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Maintenance/CheckNode",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -2106,5 +2229,169 @@ pub mod clients_server {
         F: tonic::service::Interceptor,
     {
         const NAME: &'static str = "balsa.internal.Clients";
+    }
+}
+/// Generated server implementations.
+pub mod maintenance_server {
+    #![allow(unused_imports, unused_variables, dead_code, missing_docs, unused_mut)]
+    use tonic::codegen::{
+        http::uri::PathAndQuery,
+        futures::{
+            stream::{self, Stream, StreamExt},
+            future::FutureExt,
+        },
+        *,
+    };
+    pub trait Maintenance: Send + Sync + 'static {
+        fn demote_node(
+            &self,
+            request: tonic::Request<super::DemoteNodeRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::DemoteNodeResponse>, tonic::Status>> + std::marker::Send;
+        fn check_node(
+            &self,
+            request: tonic::Request<super::CheckNodeRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::CheckNodeResponse>, tonic::Status>> + std::marker::Send;
+    }
+    #[derive(Debug)]
+    pub struct MaintenanceServer<T: Maintenance, F> {
+        inner: Arc<T>,
+        interceptor: F,
+    }
+    impl<T: Maintenance> MaintenanceServer<T, IdentityInterceptor> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self { inner, interceptor: Ok }
+        }
+    }
+    impl<T: Maintenance, F> MaintenanceServer<T, F>
+    where
+        F: tonic::service::Interceptor,
+    {
+        pub fn with_interceptor(inner: T, interceptor: F) -> Self {
+            Self {
+                inner: Arc::new(inner),
+                interceptor,
+            }
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(self, _encoding: CompressionEncoding) -> Self {
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        #[must_use]
+        pub fn max_decoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        #[must_use]
+        pub fn max_encoding_message_size(self, _limit: usize) -> Self {
+            self
+        }
+    }
+    impl<T, F> tonic::codegen::Service<(PathAndQuery, tonic::Request<BoxMessageStream>)>
+    for MaintenanceServer<T, F>
+    where
+        T: Maintenance,
+        F: tonic::service::Interceptor,
+    {
+        type Response = tonic::Response<BoxMessageStream>;
+        type Error = tonic::Status;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(
+            &mut self,
+            (path, request): (PathAndQuery, tonic::Request<BoxMessageStream>),
+        ) -> Self::Future {
+            let inner = self.inner.clone();
+            let mut request = match request.intercept(&mut self.interceptor) {
+                Ok(r) => r,
+                Err(e) => return Box::pin(async move { Err(e) }),
+            };
+            match path.path() {
+                "/balsa.internal.Maintenance/DemoteNode" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::DemoteNodeRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .demote_node(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Maintenance/CheckNode" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::CheckNodeRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .check_node(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                _ => {
+                    Box::pin(async move {
+                        Err(tonic::Status::invalid_argument(format!("no path: {path}")))
+                    })
+                }
+            }
+        }
+    }
+    impl<T, F> Clone for MaintenanceServer<T, F>
+    where
+        T: Maintenance,
+        F: Clone,
+    {
+        fn clone(&self) -> Self {
+            Self {
+                inner: self.inner.clone(),
+                interceptor: self.interceptor.clone(),
+            }
+        }
+    }
+    impl<T, F> tonic::transport::NamedService for MaintenanceServer<T, F>
+    where
+        T: Maintenance,
+        F: tonic::service::Interceptor,
+    {
+        const NAME: &'static str = "balsa.internal.Maintenance";
     }
 }

@@ -111,9 +111,15 @@ impl Watch for Onlooker {
 impl Cluster {
     /// Machines that nothing runs on yet. Clusters of different numbers share none.
     pub fn new(options: &Options, stage: &Stage, number: u32, seed: u64) -> Cluster {
-        let mut options = Options { rights: false, over_budget: false, ..options.clone() };
+        let mut options = options.clone();
         let journal = &mut options.sizes.journal;
         (journal.first_file_bytes, journal.file_bytes, journal.base_move_bytes) = (64 << 10, 128 << 10, 1 << 10);
+        Cluster::with_sizes(options, stage, number, seed)
+    }
+
+    /// The same with the file sizes of the options.
+    pub fn with_sizes(options: Options, stage: &Stage, number: u32, seed: u64) -> Cluster {
+        let options = Options { rights: false, over_budget: false, ..options };
         let (options, mut rng) = (Arc::new(options), StdRng::seed_from_u64(seed));
         let machine = |at| {
             let (id, (unheard, _)) = (FIRST_MACHINE + 10 * number + at, mpsc::unbounded_channel());
@@ -128,6 +134,10 @@ impl Cluster {
     /// Further machines, for the cluster whose number is so much higher.
     pub fn sibling(&mut self, after: u32) -> Cluster {
         Cluster::new(&self.options, &self.stage, (self.machine(1).id - FIRST_MACHINE) / 10 + after, self.rng.gen())
+    }
+
+    pub fn reserve_bytes(&self) -> u64 {
+        self.options.reserve_bytes()
     }
 
     pub fn sizes(&self) -> balsa::node::Sizes {

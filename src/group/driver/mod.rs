@@ -74,6 +74,8 @@ const EVENTS_PER_TURN: usize = 1_024;
 const GROUPS_PER_BATCH: usize = if cfg!(madsim) { 2 } else { 128 };
 /// The time limit, in ticks, for transferring leadership during a graceful shutdown.
 const LEADER_TRANSFER_TICKS: u64 = 30;
+/// The ticks between two updates of a loop's part in the node's health report.
+const REPORT_TICKS: u64 = 4;
 
 /// Everything that a driver is connected to.
 pub struct Connections {
@@ -319,6 +321,7 @@ impl<S: StateMachine> Driver<S> {
     /// Collects the effects of all groups that had events, and sends them in bulk. Many groups are split into several
     /// batches, so that other tasks can start before the last group is done. After a failure nothing is sent.
     async fn finish_turn(&mut self) -> Option<DriverError> {
+        self.host.set_congested(self.peers.congested());
         loop {
             if let Some(failure) = self.failure() {
                 return Some(failure);
@@ -435,6 +438,7 @@ impl<S: StateMachine> Driver<S> {
     fn on_tick(&mut self) {
         self.stalls.ticked(&self.log);
         self.health.tick();
+        self.host.set_health(self.peers.health());
         let state = self.host.tick();
         if state == SyncState::Hung {
             let waited_ms = self.options.sync_hung_ticks * self.options.replica.tick_ms;
@@ -470,6 +474,9 @@ impl<S: StateMachine> Driver<S> {
         self.host.tick_groups(present, full);
         if self.siblings.is_first() {
             self.peers.beat();
+        }
+        if self.host.ticks().is_multiple_of(REPORT_TICKS) {
+            self.peers.set_loop_report(self.siblings.place, self.host.health_report(REPORT_TICKS));
         }
         if self.host.wants_space() {
             self.shell.check_space(&*self.disk, &self.options.groups_dir);

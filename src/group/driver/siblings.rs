@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 /// One loop's place among all.
 pub(super) struct Siblings {
-    place: usize,
+    pub place: usize,
     /// Whether a sync that each loop waits for is slow.
     slow: Arc<[AtomicBool]>,
     /// Whether one of them has what is left of a trimmed segment copied: one copy at a time, for all share the disk's

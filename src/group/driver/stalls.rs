@@ -6,6 +6,7 @@
 
 use balsa_common::ids::GroupId;
 use balsa_common::metrics::{Cause, Metrics};
+use balsa_common::usage::processor_time;
 use slog::{warn, Logger};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl StallDetector {
 
     /// The loop has its next turn for a tick.
     pub fn ticked(&mut self, log: &Logger) {
-        self.ticked_at(Instant::now(), used_processor(), log);
+        self.ticked_at(Instant::now(), processor_time(), log);
     }
 
     /// `used` is the processor time of the process by then.
@@ -78,17 +79,6 @@ impl StallDetector {
     }
 }
 
-/// The processor time that this process has used; none passes in a simulation.
-fn used_processor() -> Duration {
-    #[cfg(all(unix, not(madsim)))]
-    {
-        let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-        Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
-    }
-    #[cfg(any(not(unix), madsim))]
-    Duration::ZERO
-}
-
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
@@ -113,9 +103,9 @@ mod tests {
 
     #[test]
     fn what_was_computed_before_a_tick_does_not_count_behind_it() {
-        let (mut stalls, before) = (StallDetector::new(Duration::ZERO, Arc::default()), used_processor());
+        let (mut stalls, before) = (StallDetector::new(Duration::ZERO, Arc::default()), processor_time());
         stalls.ticked(&silent_logger());
-        assert!((before..=used_processor()).contains(&stalls.used));
+        assert!((before..=processor_time()).contains(&stalls.used));
     }
 
     #[derive(Clone, Default)]

@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 pub struct DriverStatus {
     /// The bytes of appends that wait for the journal.
     pub backlog: Vec<(GroupId, usize)>,
-    /// By how many entries each member is behind, for the groups that are led here and awake. Of one that is quiescent
-    /// nobody is.
+    /// By how many entries each member is behind, for the groups led here in which one can be.
     pub lags: BTreeMap<GroupId, Vec<(NodeId, u64)>>,
     /// For each node, the number of groups led here in which it is still catching up.
     pub fed: BTreeMap<NodeId, u32>,

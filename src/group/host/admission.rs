@@ -1,9 +1,10 @@
 //! Decides whether an append is proposed, waits for the journal, or is refused.
 
 use super::throttle::is_for_clients;
-use super::{CommandError, Host};
+use super::{CommandError, Host, Hosted};
 use crate::entry::Commands;
 use crate::machine::{Command, StateMachine};
+use crate::turn::CONGESTED_INFLIGHT_BYTES;
 use balsa_common::ids::GroupId;
 
 /// How long a leader's appends wait for a journal that stays over its cap, in election timeouts.
@@ -38,15 +39,18 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// Whether these commands should wait before they are admitted: their pipeline is full, the journal's disk is behind,
-    /// or the journal is over its cap and has not been for long. Nothing can hold them back afterwards.
+    /// Whether these commands should wait before they are admitted: their pipeline or links are full, the journal's disk is
+    /// behind, or the journal is over its cap and has not been for long. Nothing can hold them back afterwards.
     pub(crate) fn must_wait(&self, group: GroupId, commands: &Commands) -> bool {
         let (node, leader) = (&self.node, self.serving(group).filter(|hosted| hosted.replica.is_leader()));
-        let is_busy = |pending| {
+        let is_busy = |hosted: &Hosted<S>| {
+            let pending = hosted.replica.pending_bytes();
+            let wanted = pending + commands.entry_len() as u64;
             pending >= node.options.replica.pipeline_bytes
-                || node.cap.delays(group, pending + commands.entry_len() as u64)
+                || node.cap.delays(group, wanted)
+                || wanted > CONGESTED_INFLIGHT_BYTES && hosted.is_congested(node) && !self.is_coordination(group)
         };
-        if leader.is_some_and(|hosted| is_busy(hosted.replica.pending_bytes())) {
+        if leader.is_some_and(is_busy) {
             return true;
         }
         if !node.cap.is_passed() || !node.reserve_reached && node.cap.has_share(group, commands.entry_len()) {

@@ -29,6 +29,10 @@ pub(super) struct GroupCommits {
     removing: BTreeMap<u64, Vec<Removal>>,
     /// Those under way, each with the tick at which it was handed over.
     unsynced_since: VecDeque<(u64, u64)>,
+    /// The tick of the last report that one is durable.
+    synced_at: u64,
+    /// The longest waits in the current period and in the previous one, in ticks.
+    longest_waits: [u64; 2],
 }
 
 /// A replica that is removed for good.
@@ -80,19 +84,30 @@ impl GroupCommits {
     }
 
     /// All through `through` are durable.
-    pub fn synced(&mut self, through: u64) -> Synced {
+    pub fn synced(&mut self, through: u64, tick: u64) -> Synced {
+        self.synced_at = tick;
         while self.unsynced_since.pop_front_if(|(number, _)| *number <= through).is_some() {}
         Synced { groups: take(&mut self.waiting, through), removed: take(&mut self.removing, through) }
     }
 
     /// How the journal's disk does at this tick: how long the oldest one under way has not been synced, held against
-    /// two bounds.
+    /// two bounds. The wait for the previous sync does not count towards the first.
     pub(crate) fn sync_state(&self, tick: u64, slow_ticks: u64, hung_ticks: u64) -> SyncState {
         match self.unsynced_since.front() {
             Some((_, since)) if tick - since >= hung_ticks => SyncState::Hung,
-            Some((_, since)) if tick - since >= slow_ticks => SyncState::Slow,
+            Some((_, since)) if tick - self.synced_at.max(*since) >= slow_ticks => SyncState::Slow,
             _ => SyncState::Well,
         }
+    }
+
+    /// The longest that one has waited lately. Call it at each tick.
+    pub fn write_ticks(&mut self, tick: u64, period_ticks: u64) -> u64 {
+        let [current, previous] = &mut self.longest_waits;
+        if tick.is_multiple_of(period_ticks) {
+            *previous = std::mem::take(current);
+        }
+        *current = self.unsynced_since.front().map_or(0, |(_, since)| tick - since).max(*current);
+        (*current).max(*previous)
     }
 
     /// Whether the tombstone of a replica is not durable yet.
@@ -127,10 +142,10 @@ mod tests {
         let removing =
             [(8, 1), (8, 2), (7, 1)].map(|(group, generation)| commits.is_removing(GroupId(group), generation));
         assert_eq!(removing, [true, false, false]);
-        let Synced { groups, removed } = commits.synced(0);
+        let Synced { groups, removed } = commits.synced(0, 0);
         assert_eq!((groups, removed.len(), removed[0].group), (vec![GroupId(7)], 1, GroupId(8)));
         assert!(!commits.is_removing(GroupId(8), 1));
-        assert_eq!(commits.synced(1).groups, [GroupId(9)]);
+        assert_eq!(commits.synced(1, 0).groups, [GroupId(9)]);
     }
 
     #[test]
@@ -142,7 +157,7 @@ mod tests {
         }
         let states = [10, 11, 12, 13, 14].map(|tick| commits.sync_state(tick, 2, 4));
         assert_eq!(states, [SyncState::Well, SyncState::Well, SyncState::Slow, SyncState::Slow, SyncState::Hung]);
-        commits.synced(1);
+        commits.synced(1, 0);
         assert_eq!(commits.sync_state(14, 2, 4), SyncState::Well);
     }
 }

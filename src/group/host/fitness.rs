@@ -3,7 +3,7 @@
 
 use super::{CommandError, Common, Host, Shell};
 use crate::machine::StateMachine;
-use balsa_common::ids::{GroupId, NodeId};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use slog::{info, warn};
 
 /// Ticks between two looks at free space, and at whether a leader should hand over because of it.
@@ -76,6 +76,9 @@ impl<S: StateMachine> Host<S> {
 
     fn set_may_lead(&mut self, may_lead: bool) {
         for hosted in self.groups.values_mut() {
+            for contact in hosted.replica.contacts.iter_mut() {
+                contact.rank = self.node.conditions.health.rank(ReplicaId(contact.id).node());
+            }
             hosted.replica.set_may_lead(may_lead);
             self.node.dirty.push(hosted.group);
         }
@@ -167,9 +170,12 @@ impl<S: StateMachine> Host<S> {
             return;
         }
         for hosted in self.groups.values_mut() {
-            let room = hosted.replica.voters().into_iter().find(|voter| !self.node.full.contains(&voter.node()));
+            let room = hosted.replica.voters().into_iter().filter(|voter| !self.node.full.contains(&voter.node()));
+            let room = room
+                .map(ReplicaId::node)
+                .min_by_key(|to| (!self.node.connected.contains(to), self.node.conditions.health.rank(*to)));
             if let (true, Some(to)) = (hosted.replica.is_leader() && hosted.majority_outside(&self.node.full), room) {
-                let _ = hosted.replica.transfer_leader(to.node());
+                let _ = hosted.replica.transfer_leader(to);
                 self.node.dirty.push(hosted.group);
             }
         }

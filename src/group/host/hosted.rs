@@ -18,7 +18,7 @@ use balsa_storage::journal::{GroupWrite, StateFile};
 use balsa_storage::segments::{Frame, Needed, ResetDone, Segments};
 use raft::eraftpb::{Entry, Message, MessageType};
 use slog::{info, warn};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// A group that was idle for so many election timeouts is quiescent.
 const QUIESCENT_AFTER_ELECTIONS: u64 = 3;
@@ -190,11 +190,6 @@ impl<S: StateMachine> Hosted<S> {
         ids.into_iter().flatten().map(|id| ReplicaId(*id))
     }
 
-    /// Whether all other members of this group live on these nodes.
-    fn members_within(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        self.members().all(|member| member == self.id || nodes.contains(&member.node()))
-    }
-
     /// The answers for all who still wait: it is removed.
     pub(super) fn abandon(mut self) -> Vec<(Token, Answer)> {
         let mut answers = self.held.take().map(|effects| effects.answers).unwrap_or_default();
@@ -216,6 +211,7 @@ impl<S: StateMachine> Hosted<S> {
             self.catch_up(node);
             self.quiescent_since = None;
             node.awake.insert(self.group);
+            node.quiesced_without_member.remove(&self.group);
         }
         let mut changed = false;
         while self.held.is_none() {
@@ -262,6 +258,9 @@ impl<S: StateMachine> Hosted<S> {
     pub(super) fn step(&mut self, from: NodeId, message: Message, node: &Common) {
         if message.msg_type() == MessageType::MsgSnapshot && self.unapplied.is_none() && self.is_worth_keeping(node) {
             self.unapplied = Some(self.replica.remains().rest);
+        }
+        if self.replica.is_leader() {
+            self.replica.set_links(|peer| node.link_to(peer));
         }
         let is_of_other_leader = brings_entries(&message) && self.forked_from != Some(from);
         match self.replica.step(message) {
@@ -324,10 +323,12 @@ impl<S: StateMachine> Hosted<S> {
 
     /// A tick of one that is awake. Whether it still is.
     pub(super) fn tick(&mut self, node: &mut Common) -> bool {
+        self.adapt(node);
         self.replica.tick(node.present.time, node.present.trust);
         let quiescent_after = QUIESCENT_AFTER_ELECTIONS * node.options.replica.election_ticks as u64;
-        if self.replica.may_quiesce(quiescent_after) && self.members_within(&node.connected) {
+        if self.replica.may_quiesce(quiescent_after) {
             self.replica.quiesce();
+            node.quiesced_without_member.extend(self.replica.has_absent().then_some(self.group));
         }
         if self.replica.has_effects() {
             node.dirty.push(self.group);

@@ -10,6 +10,7 @@
 //! | `hosted` | one group: its replica's effects, when it is quiescent |
 //! | `bases` | when a group's base moves, what is trimmed, how an installed snapshot replaces the segments |
 //! | `fitness` | who leads when nodes come and go, disks are slow or full, or the node stops |
+//! | `conditions` | how slow disks and congested links affect the replicas |
 //! | `restoring` | where large snapshots are read |
 //! | `snapshots` | when snapshot files are written and fetched |
 //! | `roles` | how leader changes are logged |
@@ -27,6 +28,7 @@ mod admission;
 mod bases;
 mod commits;
 mod comparing;
+mod conditions;
 mod damaged;
 mod dir_names;
 mod error;
@@ -180,6 +182,9 @@ struct Common {
     dirty: Vec<GroupId>,
     /// Groups that have ticks.
     awake: BTreeSet<GroupId>,
+    /// Groups led here that are quiescent although a member may lag.
+    quiesced_without_member: BTreeSet<GroupId>,
+    conditions: conditions::Conditions,
     commits: GroupCommits,
     /// The last generation of each group's replicas that was removed from this node; a catalog that has not caught up
     /// after a restart may still name them.
@@ -245,6 +250,8 @@ impl<S: StateMachine> Host<S> {
             failure: None,
             dirty: Vec::new(),
             awake: BTreeSet::new(),
+            quiesced_without_member: BTreeSet::new(),
+            conditions: Default::default(),
             commits: GroupCommits::default(),
             tombstones,
             damaged: BTreeMap::new(),
@@ -447,6 +454,7 @@ impl<S: StateMachine> Host<S> {
         let hosted = self.groups.remove(&group);
         self.node.tombstones.insert(group, generation);
         self.node.refused_room.remove(&group);
+        self.node.quiesced_without_member.remove(&group);
         for (token, answer) in hosted.into_iter().flat_map(|hosted| hosted.abandon()) {
             shell.answer(token, answer, None);
         }
@@ -494,7 +502,7 @@ impl<S: StateMachine> Host<S> {
     /// The journal has synced all group commits through `through`.
     pub fn synced(&mut self, through: u64, shell: &mut impl Shell<Machine = S>) {
         self.node.cap.synced(through);
-        let synced = self.node.commits.synced(through);
+        let synced = self.node.commits.synced(through, self.node.tick);
         for group in synced.groups {
             if let Some(hosted) = self.groups.get_mut(&group) {
                 hosted.synced(through, &mut self.node, shell);
@@ -586,8 +594,12 @@ impl<S: StateMachine> Host<S> {
     pub fn tick(&mut self) -> SyncState {
         self.node.tick += 1;
         self.node.roles.tell(&self.node.log);
+        self.node.measure_writes();
         let options = &self.node.options;
-        self.node.commits.sync_state(self.node.tick, options.sync_slow_ticks, options.sync_hung_ticks)
+        match self.node.commits.sync_state(self.node.tick, options.sync_slow_ticks, options.sync_hung_ticks) {
+            SyncState::Slow if self.node.is_nobody_better() => SyncState::Well,
+            state => state,
+        }
     }
 
     /// Ticks so far.
@@ -606,11 +618,11 @@ impl<S: StateMachine> Host<S> {
         self.leave_full_leadership();
     }
 
-    /// By how many entries each member is behind, for the groups that are led here and awake.
+    /// By how many entries each member is behind, for the groups led here in which one can be.
     #[must_use]
     pub fn lags(&self) -> BTreeMap<GroupId, Vec<(NodeId, u64)>> {
         let lags = |group: &GroupId| Some((*group, self.groups.get(group)?.replica.lags()?));
-        self.node.awake.iter().filter_map(lags).collect()
+        self.node.awake.union(&self.node.quiesced_without_member).filter_map(lags).collect()
     }
 
     /// For each node, the number of active groups led here in which it is still catching up.

@@ -4,6 +4,7 @@ mod admission;
 mod bases;
 mod cluster;
 mod comparing;
+mod conditions;
 mod fitness;
 mod healing;
 mod hosting;

@@ -58,6 +58,7 @@ impl BackgroundTasks {
         let previous_logs = PreviousLogs { router: router.clone(), disk: disk.clone(), groups_dir, log: log.clone() };
         BackgroundTasks(vec![
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
+            tokio::spawn(router.peers().monitor_health(service.metrics().clone())),
             tokio::spawn(reconciler.run(elected)),
             tokio::spawn(service.access().follow_access()),
             tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),

@@ -195,6 +195,7 @@ impl Reconciler {
         let internal =
             [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas].map(|kind| catalog.internal_group(kind));
         self.router.peers().set_coordination_groups(internal.into_iter().flatten().chain([GroupId::CATALOG]).collect());
+        self.router.peers().set_demoted(catalog.demoted());
         if !peers.is_empty() {
             self.router.peers().set_peers(peers, catalog.revision());
         }

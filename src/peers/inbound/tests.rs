@@ -36,7 +36,7 @@ fn inbound(node: &Node) -> (Inbound, Far) {
 }
 
 fn batch(messages: Vec<wire::GroupMessage>) -> wire::Batch {
-    wire::Batch { messages, clock_ms: 77, free_bytes: 900, reserve_reached: true, sequence: 0 }
+    wire::Batch { messages, clock_ms: 77, free_bytes: 900, reserve_reached: true, ..Default::default() }
 }
 
 impl Far {

@@ -74,32 +74,16 @@ async fn run_until(link: &mut Link, look: impl Future) {
 }
 
 #[test]
-fn a_window_closes_at_either_bound_and_opens_as_batches_are_taken() {
-    let now = Instant::now();
-    for (batches, bytes) in [(limits::LINK_WINDOW_BATCHES, 0), (2, limits::LINK_WINDOW_BYTES / 2)] {
-        let mut window = Window::default();
-        for _ in 0..batches {
-            assert!(window.is_open());
-            window.sent(bytes, now);
-        }
-        assert!(!window.is_open());
-        assert!(window.taken(1, now) && window.is_open() && !window.is_empty());
-        assert!(window.taken(batches as u64, now) && window.is_empty());
-        assert!(!window.taken(batches as u64 + 1, now), "no more were sent");
-    }
-}
-
-#[test]
 fn silence_counts_from_the_last_batch_that_was_taken_or_the_first_that_waits() {
-    let (mut window, began) = (Window::default(), Instant::now());
+    let (mut window, began) = (Window::new(None), Instant::now());
     let at = |second| began + Duration::from_secs(second);
-    window.sent(1, at(1));
-    window.sent(1, at(2));
+    window.sent(1, false, at(1));
+    window.sent(1, false, at(2));
     assert_eq!(window.silence(at(9)).as_secs(), 8);
     assert!(window.taken(1, at(3)) && window.taken(1, at(4)));
     assert_eq!(window.silence(at(9)).as_secs(), 6, "the same word twice is no progress");
     assert!(window.taken(2, at(5)));
-    window.sent(1, at(8));
+    window.sent(1, false, at(8));
     assert_eq!(window.silence(at(9)).as_secs(), 1);
 }
 
@@ -111,7 +95,13 @@ async fn a_batch_tells_of_its_sender_and_holds_a_megabyte_and_a_beat_is_an_empty
     node.peers.set_local_report(TimestampMs(77), 900, true);
     node.peers.set_spare_bytes(50);
     node.peers.beat();
-    let beat = wire::Batch { messages: Vec::new(), clock_ms: 77, free_bytes: 950, reserve_reached: true, sequence: 0 };
+    let beat = wire::Batch {
+        messages: Vec::new(),
+        clock_ms: 77,
+        free_bytes: 950,
+        reserve_reached: true,
+        ..Default::default()
+    };
     assert_eq!(far.batches(&mut carrying), [beat]);
 
     let half = (512 << 10) - weight_of(&[message(0, 0)]);

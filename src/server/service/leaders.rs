@@ -7,7 +7,9 @@ use balsa_client::Leader;
 use balsa_common::ids::{GroupId, NodeId};
 use balsa_group::driver::{forwarded, CommandError};
 use balsa_group::effects::ProposeError;
+use balsa_peers::health::HealthTable;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl Service {
     /// This node.
@@ -115,6 +117,12 @@ impl Service {
     #[must_use]
     pub fn up(&self) -> BTreeSet<NodeId> {
         self.router().up()
+    }
+
+    /// Which nodes are slow, which links are bad, and which replicas lag.
+    #[must_use]
+    pub fn health(&self) -> Arc<HealthTable> {
+        self.router().peers().health()
     }
 
     /// Whether this node may be on the minority side of a network partition. Nodes that refuse connections count as stopped.

@@ -210,7 +210,7 @@ impl Service {
 
     /// What this node counts of its work.
     #[must_use]
-    pub fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &Arc<Metrics> {
         &self.shared.metrics
     }
 

@@ -22,6 +22,7 @@
 //! - `group_settings`: settings of consumer groups.
 //! - `archive`, `tiering`: the bucket for old records, and each topic's settings for it.
 //! - `zones`: availability zones.
+//! - `demoted`: the nodes that should not lead.
 //! - `quotas`: client quotas.
 //! - `access`: users and permissions.
 //! - `recreated_keys`: how often the key-value store was recreated.
@@ -41,6 +42,7 @@ pub mod command;
 mod counters;
 mod default_retention;
 mod defaults;
+mod demoted;
 mod disk_space;
 mod group_settings;
 mod joining;
@@ -82,6 +84,7 @@ pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
 pub use counters::{Restart, LEAP, SMALL_LEAP};
 pub use default_retention::{SetDefaultRetention, LEVEL_OF_DEFAULT_RETENTION};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};
+pub use demoted::SetDemoted;
 pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;

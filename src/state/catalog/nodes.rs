@@ -198,6 +198,7 @@ impl Catalog {
         self.next_node = self.next_node_number(); // its number is not given again
         self.nodes.remove(&id);
         Arc::make_mut(&mut self.loads).remove(&id);
+        self.demoted.remove(&id);
         self.forget_defaults_of(id);
         self.forget_lost(id);
         self.sections_mut().zones.by_node.remove(&id);

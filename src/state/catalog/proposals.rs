@@ -95,3 +95,11 @@ impl super::ChangeArchive {
         change(self.encode())
     }
 }
+
+impl super::SetDemoted {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}

@@ -69,6 +69,7 @@ impl Catalog {
             orders: SharedMap::default(),
             loads: Arc::default(),
             events: SharedMap::default(),
+            demoted: Default::default(),
             coming: Arc::default(),
             tls: Arc::default(),
             #[cfg(planted)]

@@ -97,6 +97,7 @@ const LEN_MAX: usize = 1
     + 1 // the mark of level 5
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
+    + super::demoted::LEN_MAX
     + super::order::LEN_MAX
     + super::default_retention::LEN
     + super::archive::LEN_MAX
@@ -124,6 +125,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_demoted(into);
         self.encode_archive(into);
         self.encode_default_retention(into);
         self.encode_orders(into);
@@ -363,6 +365,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        catalog.decode_demoted(&mut reader)?;
         catalog.decode_archive(&mut reader)?;
         catalog.decode_default_retention(&mut reader)?;
         catalog.decode_orders(&mut reader)?;
@@ -406,6 +409,7 @@ impl Catalog {
         ensure(version == right, || format!("the content is of version {right}, but the header says {version}"))?;
         reader.finish()?;
         catalog.check_defaults()?;
+        catalog.check_demoted()?;
         catalog.check_kept()?;
         catalog.check_joining()?;
         catalog.check_tls()?;

@@ -133,6 +133,7 @@ impl StateMachine for CatalogMachine {
                 Some(super::unreachable::KIND) => catalog.apply_avoiding(command),
                 Some(super::archive::KIND) => catalog.change_archive(command),
                 Some(super::order::KIND) => catalog.set_order(command),
+                Some(super::demoted::KIND) => catalog.set_demoted(command),
                 Some(super::default_retention::KIND) => catalog.set_default_retention(command),
                 _ => Err(Rejection::Malformed),
             },
@@ -151,6 +152,7 @@ impl StateMachine for CatalogMachine {
         }
         match _snapshot.first() {
             Some(&super::archive::KIND) => crate::partition::LEVEL_OF_ARCHIVES,
+            Some(&super::demoted::KIND) => super::demoted::LEVEL,
             Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
             Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
             Some(&access::LEVEL_5_MARK) => access::LEVEL_OF_BACKUPS,

@@ -294,6 +294,7 @@ pub struct Catalog {
     pub(super) defaults: Arc<Defaults>,
     /// See `default_retention`. Zero if there is none.
     pub(super) default_retention_ms: u64,
+    pub(super) demoted: std::collections::BTreeSet<NodeId>,
     pub(super) archive: Option<Arc<super::ClusterArchive>>,
     pub(super) access: Arc<Access>,
     /// See `kept`. Invariant: of topics that are there, and none is empty.

@@ -68,7 +68,8 @@ impl Zones {
         &self.leaders
     }
 
-    pub(super) fn is_in_leader_zone(&self, node: NodeId) -> bool {
+    #[must_use]
+    pub fn is_in_leader_zone(&self, node: NodeId) -> bool {
         self.of(node).is_some_and(|zone| self.leaders.contains(zone))
     }
 

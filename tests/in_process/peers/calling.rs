@@ -127,7 +127,15 @@ async fn a_link_begins_with_who_calls_from_where_and_a_beat_is_an_empty_batch() 
     let one = two.caller().await;
     let mut link = two.links.recv().await.unwrap();
     let (incarnation, address, level) = (vec![1; 16].into(), one.address.to_string(), Level::NEWEST.0);
-    let expected = wire::Hello { node_id: 1, to_node_id: 2, incarnation, address, level, ..greeting() };
+    let expected = wire::Hello {
+        node_id: 1,
+        to_node_id: 2,
+        incarnation,
+        address,
+        level,
+        padding: vec![0; 9_000].into(),
+        ..greeting()
+    };
     assert_eq!(link.next().await.unwrap().frame, Some(link_frame::Frame::Hello(expected)));
     one.peers.beat();
     assert_eq!(link.next().await, Some(batch(Vec::new())));

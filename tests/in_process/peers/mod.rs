@@ -331,6 +331,7 @@ async fn raw_link(
 
 fn hello(change: impl FnOnce(&mut wire::Hello)) -> wire::LinkFrame {
     let mut hello = wire::Hello {
+        padding: Default::default(),
         cluster_id: vec![9; 16].into(),
         node_id: 2,
         incarnation: vec![2; 16].into(),

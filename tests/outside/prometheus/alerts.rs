@@ -21,6 +21,8 @@ const STORIES: &[Story] = &[
     ("BalsaNodeDown", &[("up{job='balsa'}", DOWN_AND_UP)], [10, 12, 31]),
     ("BalsaNodeNotReady", &[("balsa_ready", DOWN_AND_UP)], [10, 12, 31]),
     ("BalsaNodeRestarts", &[("process_start_time_seconds{job='balsa'}", "1+0x9 2 3 4+0x90")], [11, 13, 80]),
+    ("BalsaNodeSlow", &[("balsa_demoted{cause='disk'}", UP_AND_DOWN)], [11, 13, 31]),
+    ("BalsaLinkBad", &[("balsa_peer_link_bad{peer='2'}", UP_AND_DOWN)], [11, 13, 31]),
     ("BalsaPartitionsWithoutLeader", &[("balsa_partitions_without_leader", UP_AND_DOWN)], [10, 12, 31]),
     ("BalsaPartitionsUnderReplicated", &[("balsa_partitions_under_replicated", UP_AND_DOWN)], [15, 21, 31]),
     ("BalsaFollowerBehind", &[("balsa_follower_lag_entries{peer='2'}", "9+0x9 20000+0x19 9+0x9")], [15, 21, 31]),

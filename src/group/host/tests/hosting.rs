@@ -231,10 +231,6 @@ fn a_follower_that_rested_and_then_leads_knows_how_late_it_is() {
 #[test]
 fn a_replica_rests_only_if_a_broken_link_would_wake_it() {
     let mut cluster = Cluster::of(3);
-    cluster[1].host.peer_lost(NodeId(3));
-    cluster.ticks(2 * QUIET_TICKS);
-    assert!(!is_quiescent(&cluster, 1));
-    cluster[1].host.peer_up(NodeId(3));
     cluster[2].host.node.connected.remove(&NodeId(1));
     cluster.until(|cluster| is_quiescent(cluster, 1));
     assert!(!is_quiescent(&cluster, 2) && is_quiescent(&cluster, 3));

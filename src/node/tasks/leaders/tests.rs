@@ -15,6 +15,7 @@ struct Story {
     node: StubNode,
     leaders: Leaders,
     began: Instant,
+    health: HealthTable,
     transfers: mpsc::Receiver<(u64, u32)>,
 }
 
@@ -31,7 +32,7 @@ impl Story {
             None
         }));
         let leaders = Leaders::new(node.router.clone(), node.log.clone());
-        let story = Story { node, leaders, began: Instant::now(), transfers };
+        let story = Story { node, leaders, began: Instant::now(), health: HealthTable::default(), transfers };
         for name in ["a", "b", "c"] {
             let group = story.node.create_topic(name, 3);
             assert_eq!(story.node.catalog().partition(group).unwrap().preferred(), Some(NodeId(group.0 as u32)));
@@ -44,16 +45,17 @@ impl Story {
     fn set_lags(&self, group: u64, lags: [u64; 3]) {
         let (lags, (conf, level, current)) =
             ((1..).map(|node| replica(node, 1)).zip(lags).collect(), Default::default());
-        let members = Membership { conf, index: LogIndex(1), term: Term(1), settled: true, lags, level, current };
+        let mut members = Membership { conf, index: LogIndex(1), term: Term(1), settled: true, lags, level, current };
+        members.conf.voters = members.lags.iter().map(|(id, _)| id.0).collect();
         self.node.driver().group(GroupId(group)).memberships = [members].into();
     }
 
     /// The groups that are handed over at this second, each with its new leader.
     async fn handed(&mut self, second: u64, up: &[u32]) -> Vec<(u64, u32)> {
         let (tick, now) = (Tick::now(&self.node.router), self.began + Duration::from_secs(second));
-        let next = at_once(self.leaders.look(&tick, now, up.iter().copied().map(NodeId).collect())).await;
+        let next = at_once(self.leaders.look(&tick, now, &self.health, up.iter().copied().map(NodeId).collect())).await;
         let handed: Vec<_> = self.transfers.try_iter().collect();
-        assert!(matches!(next, Next::After(pause) if pause.as_secs() == if handed.is_empty() { 2 } else { 5 }));
+        assert_eq!(next.as_secs(), if handed.is_empty() { 2 } else { 5 });
         handed
     }
 }
@@ -127,4 +129,27 @@ async fn a_group_that_does_not_tell_of_its_members_is_passed_over() {
     story.node.driver().group(GroupId(2)).memberships.clear();
     story.handed(0, ALL).await;
     assert_eq!(story.handed(10, ALL).await, [(3, 3)]);
+}
+
+#[tokio::test]
+async fn a_demoted_node_gets_no_leaders_until_ten_seconds_after_that_ends() {
+    let mut story = Story::at(Level::NEWEST).await;
+    for (second, is_demoted, count) in
+        [(0, false, 0), (10, false, 1), (20, true, 0), (40, true, 0), (41, false, 0), (51, false, 1)]
+    {
+        story.health.demoted = BTreeSet::from_iter(is_demoted.then_some(NodeId(2)));
+        assert_eq!(story.handed(second, &[1, 2]).await.len(), count, "at {second}");
+    }
+}
+
+#[tokio::test]
+async fn leaders_leave_together_for_a_voter_that_stays_better_and_keeps_up() {
+    let mut story = Story::at(Level::NEWEST).await;
+    story.set_lags(1, [0, 0, 999]);
+    story.health.demoted = [NodeId(1), NodeId(2)].into();
+    let (tick, up) = (Tick::now(&story.node.router), ALL.iter().copied().map(NodeId).collect());
+    for (second, expected) in [(0, vec![]), (2, vec![(2, 3), (3, 3)]), (3, vec![])] {
+        at_once(story.leaders.evacuate(&tick, story.began + Duration::from_secs(second), &story.health, &up)).await;
+        assert_eq!(Vec::from_iter(story.transfers.try_iter()), expected);
+    }
 }

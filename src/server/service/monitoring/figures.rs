@@ -13,11 +13,13 @@ use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
 use balsa_common::level::Level;
 use balsa_group::driver::{DiskSpace, DriverStatus};
 use balsa_group::replica::Role;
+use balsa_peers::health::HealthTable;
 use balsa_peers::PeerStatus;
 use balsa_state::catalog::{Catalog, CatalogPartition};
 use balsa_state::stepped::SteppedSnapshot;
 use balsa_state::MachineView;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -46,6 +48,7 @@ pub struct Figures {
     pub timings: Vec<PeerTiming>,
     /// The links to the other nodes.
     pub peers: Vec<PeerStatus>,
+    pub health: Arc<HealthTable>,
     /// By how many entries each other node is behind where it is furthest behind, in the groups that are led here.
     pub behind: BTreeMap<NodeId, u64>,
     /// Disk, damage and comparisons; `None` if the node's loops did not say.
@@ -131,6 +134,7 @@ impl Monitoring<'_> {
             partitions: self.partition_figures(&catalog, &reachable, &with_room).await,
             named,
             timings,
+            health: self.service.health(),
             resources: self.service.clients().usage(),
             keys: self.service.keys().keys_size().unwrap_or_default(),
             backup_age: self.service.backups().backup_age(),

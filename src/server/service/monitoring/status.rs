@@ -1,5 +1,6 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
+mod health;
 mod problems;
 mod transactions;
 pub(in crate::service) mod zones;

@@ -46,9 +46,14 @@ struct Nodes<'a> {
 }
 
 impl Monitoring<'_> {
-    /// By this node's catalog, if only the nodes in `up` are running.
+    /// By this node's catalog, if only the nodes in `up` are running. One end of each cut link counts as down.
     pub async fn tolerance(self, up: &BTreeSet<NodeId>) -> Tolerance {
-        let catalog = &*self.router.catalog();
+        let (catalog, health, up) = (&*self.router.catalog(), self.service.health(), &mut up.clone());
+        for &(one, other) in health.bad_links.keys().filter(|(one, other)| health.is_cut(*one, *other)) {
+            if up.contains(&one) && up.contains(&other) {
+                up.remove(&std::cmp::max_by_key(one, other, |node| health.rank(*node)));
+            }
+        }
         let (nodes, own) = (Nodes { catalog, up, open: open_nodes(catalog).collect() }, catalog.catalog_group());
         let mut node_failures = nodes.spare_voters(&own.members, &own.plan);
         // The cluster metadata has as many voters as the keys.

@@ -64,6 +64,10 @@ impl Nodes<'_> {
         if !self.service.up().contains(&to) || !target.partition.members.voters.iter().any(|voter| voter.node() == to) {
             return Ok(Election::Failed(format!("node {to} is unreachable, or is still copying the partition")));
         }
+        let health = self.service.health();
+        if health.rank(to) > health.rank(leader) {
+            return Ok(Election::Failed(format!("node {to} is demoted or unhealthy; see `balsa status`")));
+        }
         if leader == self.service.node() {
             self.transfer_leader(target, to).await?;
         } else if let Err(why) =

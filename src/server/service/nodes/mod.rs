@@ -6,6 +6,7 @@
 //! [`Nodes`] owns no state, and proposes only to the catalog. It calls these capabilities: `access`, `topics`.
 
 mod elections;
+mod maintenance;
 mod reassignments;
 mod space;
 
@@ -505,6 +506,11 @@ impl Nodes<'_> {
             return Err(Cause::Invalid(format!("node {to} hosts no replica of {target}")).into());
         }
         let catalog = self.router.catalog();
+        if catalog.demoted().contains(&to) {
+            return Err(
+                Cause::Invalid(format!("node {to} is demoted; first run: balsa node demote {to} --undo")).into()
+            );
+        }
         let group = target.group();
         let partition = catalog.partition(group).unwrap_or(&target.partition);
         let mut voters = partition.nodes();

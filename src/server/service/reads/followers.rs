@@ -95,7 +95,8 @@ impl Reads<'_> {
         // Clients accept only the leader's word that an offset is out of range, so such a fetch stays here.
         let found = Box::pin(self.found_at(position, 0)).await.ok()?;
         let (in_sync, up) = (self.router.driver().followers(group).await.in_sync, self.service.up());
-        nodes.retain(|node| in_sync.contains(node) && up.contains(node));
+        let health = self.service.health();
+        nodes.retain(|node| in_sync.contains(node) && up.contains(node) && !health.slow.contains_key(node));
         let node = nodes[(group.0 as usize).checked_rem(nodes.len())?];
         routes.lock().insert(group, Route::RedirectedAt(position.offset));
         Some((node, found))

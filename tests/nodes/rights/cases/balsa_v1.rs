@@ -153,6 +153,8 @@ fn cluster() -> Vec<Case> {
             .needs(ALTER_CLUSTER)
             .or_fails("node 9"),
         grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
+        grpc("/balsa.internal.Maintenance/CheckNode", json!({"node": 1})).needs(DESCRIBE_CLUSTER),
+        grpc("/balsa.internal.Maintenance/DemoteNode", json!({"node": 1, "undo": true})).needs(ALTER_CLUSTER),
         grpc("/balsa.internal.Clients/ListClients", json!({})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.internal.Archives/GetArchive", json!({})).needs(&[]),
         grpc("/balsa.internal.Archives/ChangeArchive", json!({"disable": true})).needs(ALTER_CLUSTER),

@@ -44,6 +44,8 @@ const MOVING: &str = "Do not stop a node until the new replicas have caught up."
 const MOVE_BLOCKED: &str =
     "Start or replace that node, free disk space on it, or choose other nodes with `balsa partition move`.";
 const OVERLOAD: &str = "Run `balsa clients`. See docs/troubleshooting.md#overload.";
+const DEGRADED: &str =
+    "Before a restart, run `balsa node can-stop`. See docs/troubleshooting.md#a-slow-node-or-a-bad-link.";
 const LOST: &str =
     "No running node has a copy to repair from. Start the nodes that are down; `balsa verify` compares replicas.";
 
@@ -76,6 +78,37 @@ kinds! {
     DiskFull = "disk_full", CRITICAL.public() => {
         text: "the disk of node {node} is full (free space is below the reserve); free some space or delete topics",
         advice: "`balsa topic trim` and `balsa topic delete` work on a full disk. Appends resume automatically.",
+    }
+    DiskHangs = "disk_hangs", WARNING.public() => {
+        text: "a disk sync hangs on node {node}, which has stopped leading",
+        advice: DEGRADED,
+    }
+    DiskSlow = "disk_slow", NOTE.public() => {
+        text: "disk syncs take {count} ms on node {node}; its leaders move only if a majority stays much faster",
+    }
+    NodeSlow = "node_slow", WARNING.public() => {
+        text: "node {node} is slow: {detail}; it is demoted, so other nodes lead where they can",
+        advice: DEGRADED,
+    }
+    NodeRecovering = "node_recovering", NOTE.public() => {
+        text: "node {node} was slow; its leaders return if it stays healthy",
+    }
+    NodeDemoted = "node_demoted", NOTE.public() => {
+        text: "node {node} is demoted, and leads only where no other node can; end that with `balsa node demote \
+               {node} --undo`",
+    }
+    LinkCut = "link_cut", WARNING.public() => {
+        text: "the link between nodes {node} and {peer} is cut; nodes that reach both lead where they have a replica",
+        advice: DEGRADED,
+    }
+    NodesSeparated = "nodes_separated", CRITICAL.public() => {
+        text: "the link between nodes {node} and {peer} is cut, and no node reaches both; requests through one fail \
+               where the other leads",
+        advice: DEGRADED,
+    }
+    LinkSlow = "link_slow", WARNING.public() => {
+        text: "the link between nodes {node} and {peer} loses or delays packets; other nodes lead where they can",
+        advice: DEGRADED,
     }
     NotBootstrapped = "not_bootstrapped", CRITICAL.public() => {
         text: "the cluster is not bootstrapped yet: a majority of its nodes is unreachable",

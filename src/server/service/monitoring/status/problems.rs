@@ -28,6 +28,7 @@ impl Monitoring<'_> {
             |node| Problem { peer: Some(self.service.node()), ..Problem::of_node(Kind::NodeUnreachable, node) };
         let mut problems: Vec<Problem> = down.iter().copied().map(unreachable).collect();
         problems.extend(full.iter().map(|node| Problem::of_node(Kind::DiskFull, *node)));
+        problems.extend(super::health::problems(&self.service.health()));
         if self.router.leader(GroupId::CATALOG) == Leader::Nobody {
             problems.push(Problem::new(Kind::MetadataLeaderless));
         }

@@ -1,0 +1,141 @@
+//! Decides from the reports of each period whether this node is slow, and which links are bad.
+//!
+//! Each node assesses only itself, and reports the result, so all nodes agree on it. It must be slow both absolutely and
+//! beside a majority: 3 ms beside 1 ms harms nobody, and if all disks are slow there is no better leader.
+
+use super::{Cause, HealthReport, HealthTable, LinkFault, Slowness};
+use balsa_common::ids::NodeId;
+use std::collections::BTreeMap;
+
+/// A slow node or link takes at least this many times as long as the others, and at least these milliseconds.
+const FACTOR: u32 = 5;
+const SYNC_MS_MIN: u32 = 50;
+const DELAY_MS_MIN: u32 = 40;
+const LINK_DELAY_MS_MIN: u32 = 150;
+/// Multiplies those milliseconds for a busy node. Its load would only follow its leaders.
+const BUSY_FACTOR: u32 = 8;
+
+/// The periods for which a fault must last. A stopped node's report expires sooner, so its links never count as cut.
+const CONFIRMING_PERIODS: u32 = 7;
+/// A node without leaders looks healthier than it is. It returns after 30 s, and twice as late each time, up to 16 min.
+const FIRST_HOLD_PERIODS: u32 = 60;
+const DOUBLINGS_MAX: u32 = 5;
+/// An hour of health resets that.
+const FORGETTING_PERIODS: u32 = 7_200;
+
+/// Turns a noisy symptom into a steady result.
+#[derive(Default)]
+struct Alarm {
+    score: u32,
+    times_raised: u32,
+    /// Periods since the symptom was last confirmed.
+    quiet_periods: u32,
+}
+
+impl Alarm {
+    fn update(&mut self, has_symptom: bool) {
+        self.score = if has_symptom { CONFIRMING_PERIODS.min(self.score + 1) } else { self.score.saturating_sub(1) };
+        if self.score == CONFIRMING_PERIODS {
+            self.times_raised += u32::from(!self.is_raised());
+            self.quiet_periods = 0;
+        } else if self.quiet_periods < FORGETTING_PERIODS {
+            self.quiet_periods += 1;
+        } else {
+            self.times_raised = 0;
+        }
+    }
+
+    fn is_raised(&self) -> bool {
+        self.times_raised > 0 && self.quiet_periods < FIRST_HOLD_PERIODS << DOUBLINGS_MAX.min(self.times_raised - 1)
+    }
+}
+
+#[derive(Default)]
+struct LinkHistory {
+    cut_periods: u32,
+    slowness: Alarm,
+}
+
+pub(super) struct Assessment {
+    me: NodeId,
+    timeout_factor: u32,
+    alarm: Alarm,
+    last_symptom: Slowness,
+    links: BTreeMap<(NodeId, NodeId), LinkHistory>,
+}
+
+impl Assessment {
+    pub fn new(me: NodeId, timeout_factor: u32) -> Assessment {
+        let (alarm, last_symptom, links) = Default::default();
+        Assessment { me, timeout_factor, alarm, last_symptom, links }
+    }
+
+    /// Takes one period's reports, this node's among them. `stall_ms` is how late its timers fire.
+    pub fn update(&mut self, reports: BTreeMap<NodeId, HealthReport>, nodes: usize, stall_ms: u32) -> HealthTable {
+        let mut table = HealthTable { reports, ..HealthTable::default() };
+        let delays = BTreeMap::from_iter(table.running().into_iter().map(|node| (node, least_delay_ms(&table, node))));
+        let symptom = self.symptom(&table, &delays, nodes, stall_ms);
+        self.alarm.update(symptom.is_some());
+        self.last_symptom = Slowness { is_over: self.alarm.score == 0, ..symptom.unwrap_or(self.last_symptom) };
+        table.reports.entry(self.me).or_default().slowness = self.alarm.is_raised().then_some(self.last_symptom);
+
+        let mut slow = Vec::from_iter(table.reports.iter().filter_map(|(node, it)| Some((*node, it.slowness?))));
+        slow.sort_by_key(|(_, slowness)| slowness.is_over);
+        table.slow = slow.into_iter().take((nodes - 1) / 2).collect();
+        table.bad_links = self.bad_links(&table, &delays);
+        table
+    }
+
+    fn symptom(
+        &self,
+        table: &HealthTable,
+        delays: &BTreeMap<NodeId, u32>,
+        nodes: usize,
+        stall_ms: u32,
+    ) -> Option<Slowness> {
+        let own = table.reports.get(&self.me)?;
+        let compare = |cause: Cause, ms_min: u32, figure: &dyn Fn(&HealthReport) -> u32| {
+            let mut others = Vec::from_iter(table.reports.values().filter(|it| it.node_id != own.node_id).map(figure));
+            others.sort_unstable();
+            let (ms, usual_ms) = (figure(own), *others.get(nodes / 2)?);
+            let slowness = Slowness { cause: cause.into(), ms, usual_ms, is_over: false };
+            stands_out(ms, usual_ms, ms_min, own.is_busy).then_some(slowness)
+        };
+        let cause = if stall_ms >= DELAY_MS_MIN / 2 { Cause::Cpu } else { Cause::Network };
+        compare(cause, DELAY_MS_MIN, &|it| delays[&NodeId(it.node_id)])
+            .or_else(|| compare(Cause::Disk, SYNC_MS_MIN, &|it| it.sync_ms))
+    }
+
+    fn bad_links(
+        &mut self,
+        table: &HealthTable,
+        delays: &BTreeMap<NodeId, u32>,
+    ) -> BTreeMap<(NodeId, NodeId), LinkFault> {
+        self.links.retain(|(one, other), _| delays.contains_key(one) && delays.contains_key(other));
+        let mut bad = BTreeMap::new();
+        for (&one, &other) in delays.keys().flat_map(|one| delays.range(one..).skip(1).map(move |it| (one, it.0))) {
+            let ms = table.both_ways(one, other).map(|link| link.delay_ms).min().unwrap_or(0);
+            let is_busy = [one, other].iter().filter_map(|node| table.reports.get(node)).any(|it| it.is_busy);
+            let is_explained = table.slow.contains_key(&one) || table.slow.contains_key(&other);
+            let history = self.links.entry((one, other)).or_default();
+            let usual_ms = delays[&one].max(delays[&other]);
+            history.slowness.update(!is_explained && stands_out(ms, usual_ms, LINK_DELAY_MS_MIN, is_busy));
+            history.cut_periods = if table.is_down(one, other) { history.cut_periods.saturating_add(1) } else { 0 };
+            if history.cut_periods >= CONFIRMING_PERIODS * self.timeout_factor {
+                bad.insert((one, other), LinkFault::Cut);
+            } else if history.slowness.is_raised() && !is_explained {
+                bad.insert((one, other), LinkFault::Slow { is_over: history.slowness.score == 0 });
+            }
+        }
+        bad
+    }
+}
+
+fn stands_out(ms: u32, usual_ms: u32, ms_min: u32, is_busy: bool) -> bool {
+    ms >= ms_min * if is_busy { BUSY_FACTOR } else { 1 } && ms / FACTOR >= usual_ms
+}
+
+/// A delay that all peers see is the node's own.
+fn least_delay_ms(table: &HealthTable, node: NodeId) -> u32 {
+    table.reports.keys().filter_map(|peer| table.link(*peer, node)).map(|link| link.delay_ms).min().unwrap_or(0)
+}

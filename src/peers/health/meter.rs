@@ -1,0 +1,77 @@
+//! The measurements of one link, which its two tasks record and the monitor reads.
+
+use super::{lock, HealthReport};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A peer that sends nothing for this many periods is lost. Periods, unlike a clock, stop while this node is paused.
+const UNHEARD_PERIODS_MAX: u32 = 6;
+const SAMPLE_AGE_MAX: Duration = Duration::from_secs(20);
+
+/// The last `N` measurements.
+#[derive(Default)]
+pub(super) struct Samples<const N: usize>(VecDeque<(Instant, Duration)>);
+
+impl<const N: usize> Samples<N> {
+    pub fn add(&mut self, sample: Duration) {
+        self.0.truncate(N - 1);
+        self.0.push_front((Instant::now(), sample));
+    }
+
+    /// The milliseconds that `count` recent samples have reached. A single pause does not change it.
+    pub fn reached_by(&self, count: usize) -> u32 {
+        let recent = self.0.iter().filter(|(at, _)| at.elapsed() < SAMPLE_AGE_MAX);
+        let mut sorted = Vec::from_iter(recent.map(|(_, sample)| sample.as_millis() as u32));
+        sorted.sort_unstable();
+        sorted.into_iter().nth_back(count - 1).unwrap_or(0)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct LinkMeter {
+    delays: Mutex<Samples<16>>,
+    unheard_periods: AtomicU32,
+    /// For the next batch.
+    reports: Mutex<Vec<HealthReport>>,
+    has_just_reported: AtomicBool,
+}
+
+impl LinkMeter {
+    pub fn record_delay(&self, delay: Duration) {
+        lock(&self.delays).add(delay);
+    }
+
+    /// The upper quartile, because packet loss delays only some round trips.
+    pub(super) fn delay_ms(&self) -> u32 {
+        lock(&self.delays).reached_by(4)
+    }
+
+    pub fn note_heard(&self) {
+        self.unheard_periods.store(0, Relaxed);
+    }
+
+    pub(super) fn count_period(&self) {
+        self.unheard_periods.fetch_add(1, Relaxed);
+    }
+
+    pub fn is_unheard(&self, timeout_factor: u32) -> bool {
+        self.unheard_periods.load(Relaxed) > UNHEARD_PERIODS_MAX * timeout_factor
+    }
+
+    pub(super) fn set_reports(&self, reports: Vec<HealthReport>) {
+        *lock(&self.reports) = reports;
+        self.has_just_reported.store(true, Relaxed);
+    }
+
+    pub fn take_reports(&self) -> Vec<HealthReport> {
+        std::mem::take(&mut lock(&self.reports))
+    }
+
+    /// True once after each report, which replaces a heartbeat.
+    pub fn has_just_reported(&self) -> bool {
+        self.has_just_reported.swap(false, Relaxed)
+    }
+}

@@ -1,0 +1,109 @@
+//! Nodes measure their own health, exchange reports, and derive which nodes are slow and which links are bad.
+//!
+//! - `meter`: the measurements of one link.
+//! - `monitor`: the task that writes this node's report twice a second.
+//! - `assessment`: compares the reports over time. Pure.
+//! - `table`: the result, with the ranking of leaders.
+//!
+//! The table is advice. It moves leaders, steers clients and feeds the status, but never decides a commit, a vote or a
+//! deletion. An old or missing report means unknown.
+
+mod assessment;
+mod meter;
+mod monitor;
+mod table;
+
+pub use crate::wire::{slowness::Cause, HealthReport, LinkReport, Slowness};
+pub(crate) use meter::LinkMeter;
+pub use table::{HealthTable, LinkFault, Rank};
+
+use crate::Peers;
+use balsa_common::ids::{GroupId, NodeId};
+use balsa_common::level::Level;
+use balsa_common::limits::NODES_MAX;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Programs that know this level send reports, and acknowledge frames on request.
+pub(crate) const LEVEL_OF_REPORTS: Level = Level(6);
+/// The mean time between two reports of a node.
+const PERIOD: Duration = Duration::from_millis(500);
+/// An older report is dropped.
+const AGE_MAX: Duration = Duration::from_secs(3);
+
+/// What one event loop adds to this node's report.
+#[derive(Default)]
+pub struct LoopReport {
+    pub write_ms: u32,
+    pub is_retired: bool,
+    pub lagging: Vec<(NodeId, GroupId)>,
+}
+
+struct Received {
+    report: HealthReport,
+    at: Instant,
+    /// Only a report from its own node is passed on, so none can circle for ever.
+    is_direct: bool,
+}
+
+impl Received {
+    fn age(&self) -> Duration {
+        self.at.elapsed() + Duration::from_millis(self.report.age_ms.into())
+    }
+}
+
+/// Where the links, the event loops and the monitor meet.
+#[derive(Default)]
+pub(crate) struct Exchange {
+    traffic_bytes: AtomicU64,
+    received: Mutex<BTreeMap<NodeId, Received>>,
+    loops: Mutex<BTreeMap<usize, LoopReport>>,
+    table: Mutex<Arc<HealthTable>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Exchange {
+    pub fn count_traffic(&self, bytes: usize) {
+        self.traffic_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub fn receive(&self, from: NodeId, reports: Vec<HealthReport>) {
+        for report in reports.into_iter().take(NODES_MAX).filter(|report| report.links.len() <= NODES_MAX) {
+            let (node, mut received) = (NodeId(report.node_id), lock(&self.received));
+            let new = Received { report, at: Instant::now(), is_direct: node == from };
+            let is_newer = |old: &Received| new.age() + PERIOD * u32::from(old.is_direct) < old.age();
+            if new.is_direct || received.get(&node).is_none_or(is_newer) {
+                received.insert(node, new);
+            }
+        }
+    }
+}
+
+impl Peers {
+    /// The cluster's health, as of this node's last report.
+    #[must_use]
+    pub fn health(&self) -> Arc<HealthTable> {
+        lock(&self.shared.health.table).clone()
+    }
+
+    pub fn set_loop_report(&self, event_loop: usize, report: LoopReport) {
+        lock(&self.shared.health.loops).insert(event_loop, report);
+    }
+
+    /// Names the nodes that an operator has demoted.
+    pub fn set_demoted(&self, nodes: &BTreeSet<NodeId>) {
+        let mut table = lock(&self.shared.health.table);
+        if table.demoted != *nodes {
+            Arc::make_mut(&mut table).demoted.clone_from(nodes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

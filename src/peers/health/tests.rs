@@ -1,0 +1,102 @@
+//! When a node counts as slow and a link as bad, and for how long.
+
+use super::assessment::Assessment;
+use super::*;
+
+const ME: NodeId = NodeId(1);
+
+struct Cluster {
+    assessment: Assessment,
+    reports: BTreeMap<NodeId, HealthReport>,
+    nodes: usize,
+}
+
+impl Cluster {
+    fn with_syncs(sync_ms: &[u32]) -> Cluster {
+        let report = |(node_id, &sync_ms): (u32, &u32)| {
+            let link = |node_id| LinkReport { node_id, is_up: true, ..Default::default() };
+            let links = (1..=3).filter(|peer| *peer != node_id).map(link).collect();
+            (NodeId(node_id), HealthReport { node_id, sync_ms, links, ..Default::default() })
+        };
+        Cluster {
+            assessment: Assessment::new(ME, 1),
+            reports: (1..).zip(sync_ms).map(report).collect(),
+            nodes: sync_ms.len(),
+        }
+    }
+
+    fn node(&mut self, node: u32) -> &mut HealthReport {
+        self.reports.get_mut(&NodeId(node)).unwrap()
+    }
+
+    fn link(&mut self, from: u32, to: u32) -> &mut LinkReport {
+        self.node(from).links.iter_mut().find(|link| link.node_id == to).unwrap()
+    }
+
+    fn after(&mut self, seconds: u32) -> HealthTable {
+        (0..2 * seconds)
+            .fold(HealthTable::default(), |_, _| self.assessment.update(self.reports.clone(), self.nodes, 0))
+    }
+}
+
+#[test]
+fn a_disk_is_slow_only_absolutely_and_beside_a_majority() {
+    for (syncs, is_busy, is_slow) in [
+        (&[600, 2, 3][..], false, true),
+        (&[600, 2, 3], true, true),
+        (&[100, 2, 3], true, false),
+        (&[20, 1, 1], false, false),
+        (&[600, 500, 3], false, false),
+        (&[600, 500, 3, 3, 3], false, true),
+        (&[600, 1], false, false),
+    ] {
+        let mut cluster = Cluster::with_syncs(syncs);
+        cluster.node(1).is_busy = is_busy;
+        assert!(cluster.after(3).slow.is_empty(), "a few seconds prove nothing");
+        assert_eq!(cluster.after(1).rank(ME) > Rank::default(), is_slow, "{syncs:?}, busy: {is_busy}");
+    }
+}
+
+#[test]
+fn a_node_returns_later_each_time_until_it_has_been_healthy_for_an_hour() {
+    let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+    for (healthy_before, hold) in [(0, 30), (10, 60), (10, 120), (3_600, 30)] {
+        cluster.after(healthy_before);
+        cluster.node(1).sync_ms = 600;
+        assert!(!cluster.after(100).slow[&ME].is_over);
+        cluster.node(1).sync_ms = 1;
+        assert!(cluster.after(hold - 1).slow[&ME].is_over);
+        assert!(cluster.after(1).slow.is_empty());
+    }
+}
+
+#[test]
+fn only_a_minority_is_demoted_and_one_that_is_still_slow_comes_first() {
+    let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+    cluster.node(2).slowness = Some(Slowness { is_over: true, ..Default::default() });
+    cluster.node(3).slowness = Some(Slowness::default());
+    assert_eq!(Vec::from_iter(cluster.after(1).slow.into_keys()), [NodeId(3)]);
+}
+
+#[test]
+fn a_delay_belongs_to_a_node_if_all_peers_see_it_and_otherwise_to_the_link() {
+    let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+    (cluster.link(1, 2).delay_ms, cluster.link(2, 1).delay_ms) = (200, 200);
+    let table = cluster.after(4);
+    assert!(table.slow.is_empty() && table.bad_links.keys().eq([&(ME, NodeId(2))]));
+    (cluster.link(1, 3).delay_ms, cluster.link(3, 1).delay_ms) = (200, 200);
+    let table = cluster.after(4);
+    assert!(table.slow[&ME].cause() == Cause::Network && table.bad_links.is_empty());
+}
+
+#[test]
+fn a_link_is_cut_only_while_both_nodes_run_and_then_even_a_demoted_node_leads() {
+    let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+    cluster.link(2, 3).is_up = false;
+    cluster.reports.remove(&NodeId(3)); // an older release
+    let table = HealthTable { demoted: [ME].into(), ..cluster.after(4) };
+    assert_eq!(table.bad_links, [((NodeId(2), NodeId(3)), LinkFault::Cut)].into());
+    assert!(table.rank(ME) < table.rank(NodeId(2)) && table.rank(NodeId(2)) == table.rank(NodeId(3)));
+    cluster.link(1, 3).is_up = false;
+    assert!(cluster.after(1).bad_links.is_empty());
+}

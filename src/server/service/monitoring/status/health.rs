@@ -1,0 +1,34 @@
+//! Turns the health table into problems. Every node has the same table, so none of them is local.
+
+use crate::service::{Problem, ProblemKind as Kind};
+use balsa_common::ids::NodeId;
+use balsa_peers::health::{HealthTable, LinkFault};
+
+/// A disk that is no worse than the others is named from this sync time on.
+const SLOW_SYNC_MS: u32 = 400;
+
+pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(health.demoted.iter().map(|node| Problem::of_node(Kind::NodeDemoted, *node)));
+    for (node, slowness) in &health.slow {
+        let kind = if slowness.is_over { Kind::NodeRecovering } else { Kind::NodeSlow };
+        problems.push(Problem { detail: HealthTable::describe(slowness), ..Problem::of_node(kind, *node) });
+    }
+    for (node, report) in &health.reports {
+        if report.is_retired {
+            problems.push(Problem::of_node(Kind::DiskHangs, *node));
+        } else if report.sync_ms >= SLOW_SYNC_MS && !health.slow.contains_key(node) {
+            problems.push(Problem { count: Some(report.sync_ms.into()), ..Problem::of_node(Kind::DiskSlow, *node) });
+        }
+    }
+    for (&(one, other), fault) in &health.bad_links {
+        let reaches_both = |node: &NodeId| [one, other].iter().all(|end| end != node && !health.is_down(*node, *end));
+        let kind = match fault {
+            LinkFault::Cut if health.running().iter().any(reaches_both) => Kind::LinkCut,
+            LinkFault::Cut => Kind::NodesSeparated,
+            LinkFault::Slow { is_over: false } => Kind::LinkSlow,
+            LinkFault::Slow { is_over: true } => continue,
+        };
+        problems.push(Problem { peer: Some(other), ..Problem::of_node(kind, one) });
+    }
+    problems
+}

@@ -1,0 +1,149 @@
+//! Takes the leaders off a node, and says whether it is safe to stop.
+
+use super::{named, unknown_node, Nodes};
+use crate::service::{Cause, Problem, ProblemKind, ServiceError};
+use balsa_common::access::Operation;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_peers::health::HealthTable;
+use balsa_state::catalog::{Catalog, SetDemoted};
+use std::collections::BTreeMap;
+
+/// How much the cluster depends on one node.
+#[derive(Default)]
+pub struct Dependence {
+    /// The Raft groups that it leads, and that have a voter with a better rank.
+    pub movable_leaders: u32,
+    /// The others that it leads.
+    pub fixed_leaders: u32,
+    /// Why stopping it would stop writes. Empty if it is safe.
+    pub objections: Vec<String>,
+}
+
+impl Nodes<'_> {
+    /// # Errors
+    /// Without the permission to alter the cluster, below feature level 6, or if the node is unknown or the last to lead.
+    pub async fn set_demoted(self, node: NodeId, is_demoted: bool) -> Result<(), ServiceError> {
+        self.service.access().permit_cluster(Operation::Alter)?;
+        let catalog = self.service.newest_catalog().await?;
+        catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
+        if is_demoted && catalog.nodes().all(|other| other.id == node || catalog.demoted().contains(&other.id)) {
+            return Err(
+                Cause::Invalid(format!("node {node} is the only one that is not demoted, so it has to lead")).into()
+            );
+        }
+        let action = if is_demoted { format!("demote node {node}") } else { format!("let node {node} lead again") };
+        let change = self.service.change_catalog("the demoted nodes", SetDemoted { node, is_demoted }.change());
+        self.service.access().audited(action, change).await
+    }
+
+    /// `problems` are those of the whole cluster's status.
+    ///
+    /// # Errors
+    /// Without the permission to describe the cluster, without a majority, or if the node is unknown.
+    pub async fn dependence_on(self, node: NodeId, problems: &[Problem]) -> Result<Dependence, ServiceError> {
+        self.service.access().permit_cluster(Operation::Describe)?;
+        let catalog = self.service.newest_catalog().await?;
+        catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
+        let health = HealthTable { demoted: catalog.demoted().clone(), ..(*self.service.health()).clone() };
+        let defects = self.defects(&catalog, &health, problems);
+        let (own, mut dependence, mut blocked) = (catalog.catalog_group(), Dependence::default(), BTreeMap::new());
+        let partitions = catalog.partitions().map(|it| (it.group, &*it.members, &it.plan));
+        for (group, members, plan) in partitions.chain([(GroupId::CATALOG, &own.members, &own.plan)]) {
+            let leader = self.router.leader_node(group);
+            let defect = |voter: ReplicaId| match defects.get(&voter.node()) {
+                None if plan.is_lost(voter) => Some("has lost its replica"),
+                None if leader.is_some_and(|leader| health.lags(group, leader, voter.node())) => Some("is catching up"),
+                defect => defect.copied(),
+            };
+            if leader == Some(node) {
+                let is_better =
+                    |it: &ReplicaId| defect(*it) != Some(DOWN) && health.rank(it.node()) < health.rank(node);
+                match members.voters.iter().any(is_better) {
+                    true => dependence.movable_leaders += 1,
+                    false => dependence.fixed_leaders += 1,
+                }
+            }
+            // The cluster metadata may not know yet that a move has finished.
+            let mut sets =
+                [&members.voters, &members.outgoing].into_iter().chain(plan.wanted.as_ref().map(|it| &it.voters));
+            if let Some(reason) = sets.find_map(|voters| objection(voters, node, &health, defect)) {
+                blocked.entry(reason).or_insert_with(Vec::new).push(group);
+            }
+        }
+        let describe = |(reason, groups): (String, Vec<_>)| {
+            format!("{} would have no majority: {reason}", named(&catalog, &groups))
+        };
+        Ok(Dependence { objections: blocked.into_iter().map(describe).collect(), ..dependence })
+    }
+
+    /// Why nodes cannot be counted on for a majority. A status names only some of a node's bad replicas, so one taints all.
+    fn defects(self, catalog: &Catalog, health: &HealthTable, problems: &[Problem]) -> BTreeMap<NodeId, &'static str> {
+        use ProblemKind::*;
+        let reported = problems.iter().filter_map(|problem| {
+            problem.node.zip(match problem.kind {
+                DiskFull => Some("has a full disk"),
+                DiskHangs => Some("has a disk that hangs"),
+                // Newer leaders report the lag of each replica.
+                CatchingUp if problem.peer.is_none_or(|it| !health.reports.contains_key(&it)) => Some("is catching up"),
+                ReplicaDamaged | ReplicaNeedsRecovery | ReplicaDiverged | NodeRolledBack => {
+                    Some("has a damaged replica")
+                }
+                _ => None,
+            })
+        });
+        // The report of a node that has just stopped is still fresh, so only a confirmed cut explains its absence.
+        let (up, me) = (self.service.up(), self.service.node());
+        let is_down = |node: &NodeId| !up.contains(node) && !health.is_cut(me, *node);
+        reported.chain(catalog.nodes().map(|node| node.id).filter(is_down).map(|node| (node, DOWN))).collect()
+    }
+}
+
+const DOWN: &str = "is down";
+
+/// Why these voters need `stopping`, if they do. Without it, some voter must still reach a majority.
+fn objection(
+    voters: &[ReplicaId],
+    stopping: NodeId,
+    health: &HealthTable,
+    defect: impl Fn(ReplicaId) -> Option<&'static str>,
+) -> Option<String> {
+    let others = || voters.iter().filter(|voter| voter.node() != stopping);
+    let fit = || others().filter(|voter| defect(**voter).is_none()).map(|voter| voter.node());
+    let can_lead = |one| fit().filter(|other| !health.is_down(one, *other)).count() > voters.len() / 2;
+    if others().count() == voters.len() || fit().any(can_lead) {
+        return None;
+    }
+    if others().count() <= voters.len() / 2 {
+        return Some(format!("the replication factor is {}", voters.len()));
+    }
+    let defects = others().filter_map(|voter| Some(format!("node {} {}", voter.node(), defect(*voter)?)));
+    let pairs = fit().flat_map(|one| fit().filter(move |other| one < *other).map(move |other| (one, other)));
+    let cuts = pairs.filter(|(one, other)| health.is_down(*one, *other));
+    let cuts = cuts.map(|(one, other)| format!("nodes {one} and {other} do not reach each other"));
+    Some(Vec::from_iter(defects.chain(cuts)).join(", and "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use balsa_peers::health::{HealthReport, LinkReport};
+
+    #[test]
+    fn a_node_may_stop_if_another_voter_reaches_a_healthy_majority() {
+        for (count, cut_from_1, defective, stoppable) in [
+            (2, 0, 0, &[3, 4, 5][..]),
+            (3, 0, 0, &[1, 2, 3, 4, 5]),
+            (3, 0, 2, &[2, 4, 5]),
+            (3, 2, 0, &[1, 2, 4, 5]),
+            (5, 2, 5, &[1, 2, 3, 4, 5]),
+        ] {
+            let links = vec![LinkReport { node_id: cut_from_1, ..Default::default() }];
+            let reports = [(NodeId(1), HealthReport { links, ..Default::default() })].into();
+            let health = HealthTable { reports, ..Default::default() };
+            let voters = Vec::from_iter((1..=count).map(|node| ReplicaId::founding(NodeId(node))));
+            let defect = |voter: ReplicaId| (voter.node().0 == defective).then_some(DOWN);
+            let is_safe = |node: &u32| objection(&voters, NodeId(*node), &health, defect).is_none();
+            assert_eq!(Vec::from_iter((1..=5).filter(is_safe)), stoppable, "{count}, {cut_from_1}, {defective}");
+        }
+    }
+}
