@@ -98,7 +98,7 @@ impl<S: StateMachine> Replica<S> {
         for contact in self.contacts.iter_mut() {
             let node = ReplicaId(contact.id).node();
             let lacks = || raft.prs().get(contact.id).is_some_and(|it| it.matched < raft.raft_log.committed);
-            contact.lag_ms = match behind.contains(&node) && lacks() {
+            contact.lag_ms = match (contact.link == Link::Down || behind.contains(&node)) && lacks() {
                 true if contact.link == Link::Down => LAG_MS_MAX,
                 true => contact.lag_ms + ticks * self.options.tick_ms,
                 false => 0,

@@ -77,7 +77,8 @@ impl<S: StateMachine> Replica<S> {
         let (me, term, commit) = (raft.id, raft.term, raft.raft_log.committed);
         for contact in self.contacts.iter_mut() {
             if contact.link == Link::Down {
-                contact.heard = None; // or it would count as heard for as long as the group is quiescent
+                // Ticks stop, so it would count as heard and nearly level for ever.
+                (contact.heard, contact.round) = (None, None);
                 continue;
             }
             let (to, matched) = (contact.id, raft.prs().get(contact.id).map_or(0, |progress| progress.matched));

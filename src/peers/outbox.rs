@@ -95,7 +95,8 @@ impl Outbox {
             self.bytes -= bytes;
             batch.extend(self.first.pop_front());
         }
-        let part = self.take_turns(&mut batch, allowance);
+        let frame_bytes = allowance.frame_bytes.min(PEER_BATCH_BYTES_MAX.saturating_sub(bytes_before - self.bytes));
+        let part = self.take_turns(&mut batch, Allowance { frame_bytes, ..allowance });
         (part.map_or(Outgoing::Batch(batch), Outgoing::Part), bytes_before - self.bytes)
     }
 

@@ -90,7 +90,7 @@ async fn a_caller_is_greeted_gives_its_turn_back_and_has_its_batches_handed_on_w
     }
     let turn = turns.clone().try_acquire_owned().unwrap();
     let mut replies = accept(node.shared.clone(), turn, incoming).await.unwrap();
-    let greeting = Reply::Hello(PeerIdentity::founder(1).hello(TWO));
+    let greeting = Reply::Hello(wire::Hello { padding: vec![0; 9_000].into(), ..PeerIdentity::founder(1).hello(TWO) });
     assert_eq!((replies.next().await.unwrap().unwrap().reply, turns.available_permits()), (Some(greeting), 1));
     drop(frames);
     while replies.next().await.is_some() {}

@@ -62,6 +62,8 @@ fn a_leader_keeps_no_appends_in_flight_to_a_node_that_it_lost() {
     let with_entries = |to| cluster.sent.iter().filter(|sent| sent.to == id(to).0 && !sent.entries.is_empty()).count();
     assert_eq!([2, 3].map(with_entries), [5, 1]);
     cluster.ticks(50);
+    cluster[1].host.peer_up(NodeId(3));
+    cluster.settle();
     assert_eq!(cluster[1].host.fed(), [(NodeId(3), 1)].into());
     cluster.link(3);
     cluster.until(|cluster| cluster[1].host.fed().is_empty());
