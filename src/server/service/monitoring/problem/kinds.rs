@@ -86,7 +86,7 @@ kinds! {
     DiskSlow = "disk_slow", NOTE.public() => {
         text: "disk syncs take {count} ms on node {node}; its leaders move only if a majority stays much faster",
     }
-    NodeSlow = "node_slow", WARNING.public() => {
+    NodeSlow = "node_slow", WARNING => {
         text: "node {node} is slow: {detail}; it is demoted, so other nodes lead where they can",
         advice: DEGRADED,
     }
