@@ -135,7 +135,7 @@ impl<S: StateMachine> Replica<S> {
         }
         match self.best_successor() {
             Some(successor) => {
-                self.step_down_at = Some(self.ticks + self.slow_election_ticks());
+                self.step_down_at = Some(self.ticks + self.options.election_ticks as u64);
                 self.raw_node.transfer_leader(successor.0);
             }
             None => self.step_down(),

@@ -60,13 +60,16 @@ pub const FAULTS: [Fault; 12] = [
     Nothing,
 ];
 
+/// When it began, and how long it took or why it failed.
+type Round = (Instant, Result<Duration, String>);
+
 struct Scene<'a> {
     cluster: &'a Cluster,
     fault: Fault,
     /// It leads the keys at first.
     victim: u32,
-    /// Of each client and node: when a round began, and how long it took or why it failed.
-    rounds: RefCell<BTreeMap<(Kind, u32), Vec<(Instant, Result<Duration, String>)>>>,
+    /// By client and node.
+    rounds: RefCell<BTreeMap<(Kind, u32), Vec<Round>>>,
 }
 
 /// With tiny files, a slow disk would spend its time on starting new ones.
