@@ -597,7 +597,8 @@ impl<S: StateMachine> Host<S> {
         self.node.measure_writes();
         let options = &self.node.options;
         match self.node.commits.sync_state(self.node.tick, options.sync_slow_ticks, options.sync_hung_ticks) {
-            SyncState::Slow if self.node.is_nobody_better() => SyncState::Well,
+            // Once it has stepped down, only a finished sync lets it lead again.
+            SyncState::Slow if !self.node.retired && self.node.is_nobody_better() => SyncState::Well,
             state => state,
         }
     }
