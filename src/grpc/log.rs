@@ -12,7 +12,7 @@ use balsa_server::rpc::streaming;
 use balsa_server::rpc::Reply;
 use balsa_server::service::{
     Acknowledgement, AppendRequest, BatchRange, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer,
-    ReadRequest, Service, ServiceError,
+    ReadRequest, Reservation, Service, ServiceError, Target,
 };
 use balsa_state::catalog::QuotaKind;
 use balsa_storage::segments::ReadBatch;
@@ -60,7 +60,7 @@ impl wire::log_server::Log for GrpcService {
             let asked = request.into_inner();
             let asked = wire::ReadRequest { bytes_max: self.bytes_within_quota(asked.bytes_max), ..asked };
             let answers = hop.call(asked, call).await??.into_inner();
-            let forwarded = ForwardedRead { service: service.clone(), hop, answers, idle: None };
+            let forwarded = ForwardedRead { service: service.clone(), target, hop, answers, idle: None, room: None };
             let answers = stream::try_unfold(forwarded, ForwardedRead::next_response);
             // The host may be cut off from the catalog, and not hear that the right is gone.
             let answers = answers.map(move |answer| {
@@ -173,10 +173,13 @@ impl GrpcService {
 /// A read that another node serves. It fails when that node is lost.
 struct ForwardedRead {
     service: Service,
+    target: Target,
     hop: Hop,
     answers: Streaming<wire::ReadResponse>,
     /// The last response without its batches. A throttled reader gets it, so that it does not take this node for stalled.
     idle: Option<wire::ReadResponse>,
+    /// Held until the transport asks for the next response.
+    room: Option<Reservation>,
 }
 
 impl ForwardedRead {
@@ -184,7 +187,11 @@ impl ForwardedRead {
         if self.idle.is_some() && self.service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await.is_err() {
             return Ok(self.idle.clone().map(|idle| (idle, self)));
         }
+        self.room = None;
         let Some(answer) = self.hop.next(self.answers.message()).await?? else { return Ok(None) };
+        // A refusal names the leader, where the client can continue.
+        let room = self.service.memory().room_to_relay(answer.batches.iter().map(|read| read.batch.len()).sum());
+        self.room = Some(room.map_err(|cause| self.service.error_at(&self.target, cause))?);
         self.service.quotas().charge_consumed(answer.batches.iter().map(|read| read.batch.len()));
         self.idle = Some(wire::ReadResponse { batches: Vec::new(), leader: None, bookmark: None, ..answer });
         Ok(Some((answer, self)))

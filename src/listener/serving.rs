@@ -13,6 +13,7 @@ use balsa_peers::{self as peers, LinksService};
 use balsa_server::arrival::Port;
 use balsa_server::rpc::metering::Metering;
 use balsa_server::rpc::transport::Receiving;
+use balsa_server::rpc::STREAM_WINDOW_BYTES;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -26,9 +27,7 @@ use tonic::transport::Server;
 /// behind.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// HTTP/2 windows: a few batches of a stream, more for a connection.
-const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 
 /// Connections that the kernel keeps until they are accepted. All clients reconnect at once after a restart.
 const LISTEN_QUEUE_LEN: i32 = 4_096;

@@ -148,3 +148,19 @@ async fn a_senseless_change_of_a_group_is_refused_though_its_coordinator_is_away
     assert_eq!(refusal(calls.set_positions(positions("g", "t", 0..2))).await.0, Reason::UnknownPartition);
     assert_eq!(refusal(calls.delete_group(Request::new(Default::default()))).await.0, Reason::InvalidArgument);
 }
+
+#[tokio::test]
+async fn a_forwarded_read_counts_its_buffer_and_is_sent_to_the_leader_if_there_is_no_room() {
+    let (node, other, group, _ports) = two_nodes("t", 1).await;
+    other.append_at(group, 200, large(1, 100_000));
+    let (calls, budget) = (calls(&node), &node.service.budgets().forwarded_reads);
+    let from = Some(wire::read_request::From::Offset(0));
+    let read = || calls.read(Request::new(wire::ReadRequest { topic: "t".into(), from, ..Default::default() }));
+    let mut responses = read().await.unwrap().into_inner();
+    assert!(responses.next().await.unwrap().is_ok() && budget.usage().used() > 600_000);
+    assert!(responses.next().await.is_none());
+
+    let _all = exhaust(budget);
+    let refused = detail(&read().await.unwrap().into_inner().next().await.unwrap().unwrap_err());
+    assert!(refused.reason() == Reason::Overloaded && refused.leader.is_some(), "{refused:?}");
+}

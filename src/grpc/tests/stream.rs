@@ -125,3 +125,20 @@ async fn plain_records_are_counted_and_measured_at_the_entrance() {
     }
     assert_eq!(client.append_records(of(vec![wire::Record::default(); 2])).await.unwrap().get_ref().count, 2);
 }
+
+#[tokio::test]
+async fn a_stream_waits_for_memory_only_if_there_is_room_for_its_buffer() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 1, 1);
+    let (budgets, one) = (node.service.budgets(), || append(&node, vec![request(0, "t", &[small(1)])]));
+    let [appends, buffers] = [&budgets.appends, &budgets.paused_streams].map(exhaust);
+    assert_eq!(reason(&one().await.0[0]), Some(Reason::Overloaded));
+    drop(buffers);
+    let release = async {
+        while budgets.paused_streams.usage().used() == 0 {
+            settle().await;
+        }
+        drop(appends);
+    };
+    assert_eq!(reason(&tokio::join!(one(), release).0 .0[0]), None);
+}

@@ -65,6 +65,8 @@ pub const APPENDS: Resource =
     bytes("append_memory", APPENDS_HELD_BYTES_MAX, REQUEST).with_reserve().waiting(LONG_TIMEOUT);
 /// gRPC and HTTP batches that have arrived, and wait for `APPENDS`.
 pub const WAITING_APPENDS: Resource = bytes("waiting_append_memory", APPENDS_HELD_BYTES_MAX / 2, None).with_reserve();
+/// What the transport buffers for gRPC streams that have paused for `APPENDS` or `PARTITION_APPENDS`.
+pub const PAUSED_STREAMS: Resource = bytes("paused_stream_memory", 4 * APPENDS_HELD_BYTES_MAX, None).with_reserve();
 pub const COORDINATION: Resource = bytes("coordination_memory", COORDINATION_HELD_BYTES_MAX, REQUEST).with_reserve();
 pub const LARGE_REQUESTS: Resource =
     bytes("large_request_memory", LARGE_REQUESTS_HELD_BYTES_MAX, REQUEST).waiting(LONG_TIMEOUT);
@@ -74,6 +76,8 @@ pub const PARTITION_APPENDS: Resource =
     bytes("partition_memory", RAFT_UNCOMMITTED_BYTES_MAX as usize / 2, None).with_reserve().waiting(LONG_TIMEOUT);
 pub const READS: Resource = bytes("read_memory", READS_HELD_BYTES_MAX, RESPONSE).with_reserve();
 pub const LARGE_READS: Resource = bytes("large_read_memory", LARGE_READS_HELD_BYTES_MAX, RESPONSE).with_reserve();
+/// What the transport buffers from another node while a client has yet to take a response.
+pub const FORWARDED_READS: Resource = bytes("forwarded_read_memory", READS_HELD_BYTES_MAX, RESPONSE).with_reserve();
 pub const KEY_SCANS: Resource =
     bytes("key_scan_memory", KEYS_HELD_BYTES_MAX, None).with_reserve().waiting(LONG_TIMEOUT);
 pub const KEY_RESPONSES: Resource =

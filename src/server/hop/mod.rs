@@ -63,7 +63,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// and before this node has links.
 const SILENCE_MAX: Duration = Duration::from_millis(900);
 /// What this node holds of an answer that its client does not read.
-const STREAM_WINDOW_BYTES: u32 = 512 << 10;
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 /// The ways to all other nodes. Cheap to clone.
 #[derive(Clone)]

@@ -16,6 +16,9 @@ pub mod transport;
 
 pub use entrance::{Entrance, Handler, Protocol};
 
+/// The HTTP/2 window of a client's stream: a few batches.
+pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+
 /// What the handler of a call returns.
 pub type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
 

@@ -7,12 +7,16 @@
 
 use super::{Budgets, Cause, Service, ServiceError, Target};
 use crate::budget::{Account, Budget, Claim, Reservation};
+use crate::{hop, rpc};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, SMALL_BYTES_MAX};
 
 /// A response takes at most this fraction of the free memory, so responses shrink before anybody waits.
 const RESPONSES_PER_FREE: usize = 16;
 /// Smaller responses would cost throughput.
 const SHRUNK_BYTES_MIN: usize = 1 << 20;
+/// The transport does not say how much it buffers for a stream. A sender with a backlog sends large messages, so this many
+/// like the last one are assumed, up to the stream's window.
+const BUFFERED_MESSAGES: usize = 16;
 
 /// Reserves memory for requests and responses.
 #[derive(Clone, Copy)]
@@ -51,6 +55,10 @@ impl Service {
     pub fn memory(&self) -> Memory<'_> {
         Memory { budgets: self.budgets(), account: self.account() }
     }
+}
+
+fn with_buffer(message_bytes: usize, window_bytes: u32) -> usize {
+    message_bytes + (BUFFERED_MESSAGES * message_bytes).min(window_bytes as usize)
 }
 
 impl<'a> Memory<'a> {
@@ -108,6 +116,19 @@ impl<'a> Memory<'a> {
         }
         let _waiting = self.budgets.waiting_appends.take_now(self.account, bytes)?;
         Ok(self.budgets.appends.take(self.account, bytes).await?)
+    }
+
+    /// Memory for an append stream that stops reading after a request of `bytes`. Waiting for it would fill the buffer too.
+    pub(super) fn room_to_pause(self, bytes: usize) -> Result<Reservation, Cause> {
+        Ok(self.budgets.paused_streams.take_now(self.account, with_buffer(bytes, rpc::STREAM_WINDOW_BYTES))?)
+    }
+
+    /// The same for a forwarded read, until its client has taken a response of `bytes`.
+    ///
+    /// # Errors
+    /// If others hold all of it.
+    pub fn room_to_relay(self, bytes: usize) -> Result<Reservation, Cause> {
+        Ok(self.budgets.forwarded_reads.take_now(self.account, with_buffer(bytes, hop::STREAM_WINDOW_BYTES))?)
     }
 
     /// The size for the response to a Fetch, given the free memory.

@@ -120,8 +120,8 @@ struct AppendStream {
     /// The number of the last request, if it is large. The next is taken only after its outcome: it could otherwise wait
     /// for a reservation that only this task can release.
     large: Option<u64>,
-    /// The last request found the budget exhausted. The next is taken once the stream holds nothing, and may wait.
-    is_draining: bool,
+    /// Set if the last request found the budget exhausted. The next is taken once the stream holds nothing, and may wait.
+    paused: Option<Reservation>,
     /// Checked and on their way to the leader here, in order.
     ready: Vec<Append>,
     outcomes: mpsc::UnboundedSender<Settled>,
@@ -149,7 +149,7 @@ impl Appends<'_> {
             under_way: BTreeMap::new(),
             batches_under_way: 0,
             large: None,
-            is_draining: false,
+            paused: None,
             ready: Vec::new(),
             outcomes,
             passed_on: FuturesUnordered::new(),
@@ -172,6 +172,7 @@ impl AppendStream {
         while open || !self.under_way.is_empty() || !self.answers.queued.is_empty() {
             (self.standing, self.now) = (None, None);
             self.last_target = None;
+            self.paused.take_if(|_| self.under_way.is_empty());
             let room = open && self.has_room();
             tokio::select! {
                 biased;
@@ -206,12 +207,11 @@ impl AppendStream {
     fn has_room(&self) -> bool {
         self.batches_under_way + self.answers.queued.len() < STREAM_APPENDS_INFLIGHT_MAX
             && self.large.is_none_or(|number| !self.under_way.contains_key(&number))
-            && (!self.is_draining || self.under_way.is_empty())
+            && self.paused.is_none()
     }
 
     /// After a refusal, the client would resend all its later batches too. So a stream slows down instead.
     async fn reserve(&mut self, group: GroupId, bytes: usize) -> Result<(Reservation, Option<Reservation>), Cause> {
-        self.is_draining = false;
         if bytes > SMALL_BYTES_MAX {
             return Ok((unless_gone(&self.answers.to, self.service.memory().room_to_append(bytes)).await?, None));
         }
@@ -222,7 +222,9 @@ impl AppendStream {
     async fn reserve_from(&mut self, budget: Budget, bytes: usize) -> Result<Reservation, Cause> {
         let account = self.service.account();
         let room = budget.try_take(account, bytes);
-        self.is_draining |= room.is_none();
+        if room.is_none() && self.paused.is_none() {
+            self.paused = Some(self.service.memory().room_to_pause(bytes)?);
+        }
         match room {
             Some(room) => Ok(room),
             None if !self.under_way.is_empty() => Ok(budget.charge(account, bytes)),

@@ -27,11 +27,13 @@ macro_rules! budgets {
 budgets! {
     appends: APPENDS,
     waiting_appends: WAITING_APPENDS,
+    paused_streams: PAUSED_STREAMS,
     coordination: COORDINATION,
     large_requests: LARGE_REQUESTS,
     large_appends: LARGE_APPENDS,
     reads: READS,
     large_reads: LARGE_READS,
+    forwarded_reads: FORWARDED_READS,
     key_scans: KEY_SCANS,
     key_responses: KEY_RESPONSES,
     read_ahead: READ_AHEAD,
