@@ -24,7 +24,7 @@ type fault struct {
 	remedy time.Duration
 	// A regular expression for the kinds of problems and the notes in each node's status.
 	named string
-	// The victim must lose its leaders; it need not serve; no majority is left without the other node.
+	// The victim must lose its leaders; it need not serve; no healthy majority is left without the other node.
 	moves, isVictimOut, needsOther bool
 	// How soon it shows is a matter of chance, so leaders may still be moving.
 	isRandom bool
@@ -33,7 +33,7 @@ type fault struct {
 var faults = []fault{
 	{name: "all-disks-slow", apply: slowDisks, named: "syncs take"},
 	{name: "slow-and-killed", apply: slowDisksAndKill, remedy: 2 * remedy, named: "node_unreachable", moves: true, isVictimOut: true, needsOther: true},
-	{name: "one-disk-slow", apply: slowDisk, remedy: remedy, named: "node_slow", moves: true},
+	{name: "one-disk-slow", apply: slowDisk, remedy: remedy, named: "node_slow", moves: true, needsOther: true},
 	{name: "starved", apply: starve, remedy: remedy, named: "node_slow", moves: true},
 	{name: "full-links", apply: fillLinks},
 	{name: "dead-connection", apply: dropConnection, remedy: 5 * time.Second, named: `^\[\]`},

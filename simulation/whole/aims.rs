@@ -68,6 +68,8 @@ pub struct Ambush {
 /// How long a node whose disk answers no more may go on leading, from its first write that is not answered: the first
 /// bound of the node, and time to notice.
 const HUNG_LEADER: Duration = Duration::from_millis(3_500);
+/// How long a slow write stays in the health reports.
+const REPORTED_US: u64 = 7_000_000;
 
 #[derive(Default)]
 struct Seen {
@@ -79,6 +81,8 @@ struct Seen {
     leaders: BTreeMap<GroupId, (u64, u32)>,
     /// Nodes whose disk hangs, and since when a write of theirs waits.
     hung: BTreeMap<u32, Option<u64>>,
+    /// Until when each node may report slow writes. Beside such a node, one that hangs may find nobody better.
+    slow_until_us: BTreeMap<u32, u64>,
 }
 
 /// See the module's text.
@@ -159,7 +163,13 @@ impl Aims {
     }
 
     pub fn disk_answers(&self, node: u32) {
-        self.seen().hung.remove(&node);
+        if self.seen().hung.remove(&node).is_some() {
+            self.disk_is_slow(node, 0);
+        }
+    }
+
+    pub fn disk_is_slow(&self, node: u32, for_ms: u64) {
+        self.seen().slow_until_us.insert(node, now_us() + 1_000 * for_ms + REPORTED_US);
     }
 
     /// A node stood still, and notices nothing of what it waited for meanwhile.
@@ -219,8 +229,10 @@ impl Aims {
             *waits = Some(now_us());
         }
         let too_long = waits.is_some_and(|since| now_us() - since > HUNG_LEADER.as_micros() as u64);
+        let is_another_slow = seen.hung.len() > 1
+            || seen.slow_until_us.iter().any(|(node, until)| *node != machine.id && now_us() < *until);
         drop(seen);
-        if leads && too_long {
+        if leads && too_long && !is_another_slow {
             let what =
                 format!("node {} leads group {group}, though its disk has answered no write for long", machine.id);
             self.stage.broke(rule::HUNG_DISK_LEADS, what, &[machine.id]);

@@ -29,6 +29,12 @@ impl<S: StateMachine> Replica<S> {
         self.slowdown = 1 + (2 * ticks / self.options.election_ticks as u64).min(2 * WRITE_TIMEOUTS_MAX);
     }
 
+    /// The node that is about to lead, if this replica campaigns or transfers its leadership.
+    pub(super) fn next_leader(&self) -> Option<NodeId> {
+        let raft = &self.raw_node.raft;
+        raft.lead_transferee.or((raft.state == StateRole::Candidate).then_some(raft.id)).map(|id| ReplicaId(id).node())
+    }
+
     /// An election timeout, for steps that wait for syncs.
     pub(super) fn slow_election_ticks(&self) -> u64 {
         self.options.election_ticks as u64 * self.slowdown
@@ -36,15 +42,25 @@ impl<S: StateMachine> Replica<S> {
 
     /// Voters wait as long as their candidate, or they would campaign against it. Detecting a lost leader is not delayed.
     pub(super) fn slow_down_timer(&mut self) {
+        let slowdown = if self.is_transfer_congested() { 2 * WRITE_TIMEOUTS_MAX } else { self.slowdown };
         let raft = &mut self.raw_node.raft;
         let waits_for_syncs = match raft.state {
             StateRole::Leader => raft.lead_transferee.is_some(),
             StateRole::Follower | StateRole::Candidate => raft.leader_id == INVALID_ID,
             StateRole::PreCandidate => false,
         };
-        if waits_for_syncs && !self.ticks.is_multiple_of(self.slowdown) {
+        if waits_for_syncs && !self.ticks.is_multiple_of(slowdown) {
             raft.election_elapsed = raft.election_elapsed.saturating_sub(1);
         }
+    }
+
+    /// Whether the next leader's entries wait for a link. Giving up would admit more appends, so no later attempt would fare better.
+    fn is_transfer_congested(&self) -> bool {
+        let raft = &self.raw_node.raft;
+        raft.lead_transferee.is_some_and(|to| {
+            self.contacts.get(to).is_some_and(|it| it.link == Link::Congested)
+                && raft.prs().get(to).is_some_and(|it| it.matched < raft.raft_log.last_index())
+        })
     }
 
     /// Takes the messages that promise nothing out of those that wait for a write.

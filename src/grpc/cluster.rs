@@ -131,7 +131,7 @@ impl wire::cluster_server::Cluster for GrpcService {
 }
 
 fn status(survey: Survey, local_only: bool) -> wire::StatusResponse {
-    let Survey { status, problems, notes, tls, work, keys, tolerance } = survey;
+    let Survey { status, problems, notes, tls, work, keys, tolerance, .. } = survey;
     // Peers ask with `local_only`, and those of 0.3.0 recognize only their own sentences.
     let text = if local_only { Problem::to_legacy } else { Problem::to_string };
     wire::StatusResponse {

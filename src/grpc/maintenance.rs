@@ -5,7 +5,7 @@ use balsa_common::ids::NodeId;
 use balsa_common::wire::internal::maintenance_server::Maintenance;
 use balsa_common::wire::internal::{CheckNodeRequest, CheckNodeResponse, DemoteNodeRequest, DemoteNodeResponse};
 use balsa_server::rpc::Reply;
-use balsa_server::survey::survey;
+use balsa_server::survey::{survey, Survey};
 use tonic::{Request, Response};
 
 impl Maintenance for GrpcService {
@@ -16,8 +16,9 @@ impl Maintenance for GrpcService {
     }
 
     async fn check_node(&self, request: Request<CheckNodeRequest>) -> Reply<CheckNodeResponse> {
-        let problems = survey(&self.service, Default::default(), false).await?.problems;
-        let found = self.service.nodes().dependence_on(NodeId(request.into_inner().node), &problems).await?;
+        let Survey { problems, unreached, .. } = survey(&self.service, Default::default(), false).await?;
+        let found =
+            self.service.nodes().dependence_on(NodeId(request.into_inner().node), &problems, &unreached).await?;
         let (movable_leaders, fixed_leaders, objections) =
             (found.movable_leaders, found.fixed_leaders, found.objections);
         Ok(Response::new(CheckNodeResponse { movable_leaders, fixed_leaders, objections }))

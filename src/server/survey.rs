@@ -9,6 +9,7 @@ use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, 
 use super::tls;
 use balsa_client::{ClusterStatus, NodeState};
 use balsa_common::access::Operation;
+use balsa_common::ids::NodeId;
 use balsa_common::metrics::Failure;
 use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
 use std::sync::Arc;
@@ -25,6 +26,8 @@ pub struct Survey {
     pub work: Vec<wire::NodeWork>,
     pub keys: Option<wire::KeysUsage>,
     pub tolerance: Option<wire::FailureTolerance>,
+    /// Each peer with the nodes that it does not reach. Older releases say this too, although they send no health reports.
+    pub unreached: Vec<(NodeId, NodeId)>,
 }
 
 /// What the nodes add to their statuses.
@@ -33,6 +36,7 @@ pub struct Reports {
     tls: Vec<wire::NodeTls>,
     work: Vec<wire::NodeWork>,
     keys: Option<wire::KeysUsage>,
+    unreached: Vec<(NodeId, NodeId)>,
 }
 
 impl From<KeysSize> for wire::KeysUsage {
@@ -53,7 +57,7 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     let tls = Vec::from_iter((!nodes_only).then(|| service.monitoring().tls().report(service.node())));
     let work = if with_work && !nodes_only { vec![work_here(service).await] } else { Vec::new() };
     let keys = service.keys().keys_size().filter(|_| !nodes_only).map(Into::into);
-    let reports = Mutex::new(Reports { tls, work, keys });
+    let reports = Mutex::new(Reports { tls, work, keys, unreached: Vec::new() });
     let scope = match (local_only, waits) {
         (true, _) => Scope::Here,
         (false, true) => Scope::Newest,
@@ -61,7 +65,7 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     };
     let StatusReport { status, mut problems } =
         service.monitoring().status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
-    let Reports { mut tls, work, keys } = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let Reports { mut tls, work, keys, unreached } = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
     tls.sort_by_key(|report| report.node);
     problems.extend(tls::problems(&tls));
     // A peer collects notes along with the problems, so they are separated only in a merged status.
@@ -86,6 +90,7 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
         work,
         keys,
         tolerance,
+        unreached,
     })
 }
 
@@ -103,7 +108,10 @@ pub async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<
     reports.tls.extend((!asked.nodes_only).then(|| status.tls.pop().unwrap_or(without)));
     reports.keys = reports.keys.or(status.keys);
     reports.work.append(&mut status.work);
-    Some(StatusReport { problems: problems::of_peer(&status), status: status.into() })
+    let report = StatusReport { problems: problems::of_peer(&status), status: status.into() };
+    let unreached = report.status.nodes.iter().filter(|node| node.state != NodeState::Up);
+    reports.unreached.extend(unreached.map(|node| (hop.node(), node.id)));
+    Some(report)
 }
 
 async fn work_here(service: &Service) -> wire::NodeWork {

@@ -82,6 +82,7 @@ impl Strikes {
             machine.disk().set_delays(kind, Duration::ZERO..=longest);
         }
         let ms = self.rng.gen_range(ms);
+        self.aims.disk_is_slow(node, ms);
         self.later(ms, Action::UsualDisk { node, life: machine.life() });
         Some((node, format!("up to {longest:?} for {ms} ms")))
     }

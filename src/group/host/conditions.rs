@@ -55,13 +55,14 @@ impl<S: StateMachine> Hosted<S> {
         self.replica.set_write_ticks(ticks);
     }
 
-    /// A node without a report is assumed to be as slow as this one.
+    /// Of a majority that includes the next leader. A node without a report is assumed to be as slow as this one.
     fn majority_write_ticks(&self, node: &Common) -> u64 {
         let (voters, own) = (self.replica.voters(), node.conditions.write_ticks);
         let others = voters.iter().map(|voter| voter.node()).filter(|peer| node.connected.contains(peer));
         let mut ticks = Vec::from_iter(others.map(|peer| node.write_ticks_of(peer).unwrap_or(own)).chain([own]));
         ticks.sort_unstable();
-        ticks.get(voters.len() / 2).copied().unwrap_or(0)
+        let of_next_leader = self.replica.next_leader().and_then(|next| node.write_ticks_of(next));
+        ticks.get(voters.len() / 2).copied().max(of_next_leader).unwrap_or(0)
     }
 
     /// Whether a commit has to wait for a congested link. One slow follower does not slow the producers.

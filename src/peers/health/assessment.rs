@@ -14,9 +14,16 @@ const DELAY_MS_MIN: u32 = 40;
 const LINK_DELAY_MS_MIN: u32 = 150;
 /// Multiplies those milliseconds for a busy node. Its load would only follow its leaders.
 const BUSY_FACTOR: u32 = 8;
+/// Followers write as much as leaders, so load explains less of a difference between disks.
+const BUSY_DISK_FACTOR: u32 = 3;
 
 /// The periods for which a fault must last. A stopped node's report expires sooner, so its links never count as cut.
 const CONFIRMING_PERIODS: u32 = 7;
+/// A bad period outweighs this many good ones, so that a fault which comes and goes adds up.
+const SYMPTOM_WEIGHT: u32 = 2;
+const SCORE_MAX: u32 = SYMPTOM_WEIGHT * CONFIRMING_PERIODS;
+/// A link that breaks again within this many periods is unreliable, also while it works.
+const FLAPPING_PERIODS: u32 = 120;
 /// A node without leaders looks healthier than it is. It returns after 30 s, and twice as late each time, up to 16 min.
 const FIRST_HOLD_PERIODS: u32 = 60;
 const DOUBLINGS_MAX: u32 = 5;
@@ -34,8 +41,9 @@ struct Alarm {
 
 impl Alarm {
     fn update(&mut self, has_symptom: bool) {
-        self.score = if has_symptom { CONFIRMING_PERIODS.min(self.score + 1) } else { self.score.saturating_sub(1) };
-        if self.score == CONFIRMING_PERIODS {
+        self.score =
+            if has_symptom { SCORE_MAX.min(self.score + SYMPTOM_WEIGHT) } else { self.score.saturating_sub(1) };
+        if self.score == SCORE_MAX {
             self.times_raised += u32::from(!self.is_raised());
             self.quiet_periods = 0;
         } else if self.quiet_periods < FORGETTING_PERIODS {
@@ -53,7 +61,29 @@ impl Alarm {
 #[derive(Default)]
 struct LinkHistory {
     cut_periods: u32,
+    /// For how long both ends have reported it as down. A restart of one does not cause that.
+    outage_periods: u32,
+    /// Counts down from the end of the last such outage.
+    probation_periods: u32,
     slowness: Alarm,
+}
+
+impl LinkHistory {
+    fn update(&mut self, is_slow: bool, ends_down: usize) {
+        self.cut_periods = if ends_down > 0 { self.cut_periods.saturating_add(1) } else { 0 };
+        if ends_down == 2 {
+            self.outage_periods = self.outage_periods.saturating_add(1);
+        } else if std::mem::take(&mut self.outage_periods) > 1 {
+            self.probation_periods = FLAPPING_PERIODS;
+        } else {
+            self.probation_periods = self.probation_periods.saturating_sub(1);
+        }
+        let is_flapping = self.outage_periods > 1 && self.probation_periods > 0;
+        if is_flapping {
+            self.slowness.score = SCORE_MAX;
+        }
+        self.slowness.update(is_slow || is_flapping);
+    }
 }
 
 pub(super) struct Assessment {
@@ -97,13 +127,15 @@ impl Assessment {
         let compare = |cause: Cause, ms_min: u32, figure: &dyn Fn(&HealthReport) -> u32| {
             let mut others = Vec::from_iter(table.reports.values().filter(|it| it.node_id != own.node_id).map(figure));
             others.sort_unstable();
-            let (ms, usual_ms) = (figure(own), *others.get(nodes / 2)?);
+            // If nodes are down or too old to report, it must stand out from all the rest.
+            let (ms, usual_ms) = (figure(own), *others.get(nodes / 2).or(others.last())?);
             let slowness = Slowness { cause: cause.into(), ms, usual_ms, is_over: false };
-            stands_out(ms, usual_ms, ms_min, own.is_busy).then_some(slowness)
+            stands_out(ms, usual_ms, ms_min).then_some(slowness)
         };
         let cause = if stall_ms >= DELAY_MS_MIN / 2 { Cause::Cpu } else { Cause::Network };
-        compare(cause, DELAY_MS_MIN, &|it| delays[&NodeId(it.node_id)])
-            .or_else(|| compare(Cause::Disk, SYNC_MS_MIN, &|it| it.sync_ms))
+        let (factor, disk_factor) = if own.is_busy { (BUSY_FACTOR, BUSY_DISK_FACTOR) } else { (1, 1) };
+        compare(cause, DELAY_MS_MIN * factor, &|it| delays[&NodeId(it.node_id)])
+            .or_else(|| compare(Cause::Disk, SYNC_MS_MIN * disk_factor, &|it| it.sync_ms))
     }
 
     fn bad_links(
@@ -119,8 +151,9 @@ impl Assessment {
             let is_explained = table.slow.contains_key(&one) || table.slow.contains_key(&other);
             let history = self.links.entry((one, other)).or_default();
             let usual_ms = delays[&one].max(delays[&other]);
-            history.slowness.update(!is_explained && stands_out(ms, usual_ms, LINK_DELAY_MS_MIN, is_busy));
-            history.cut_periods = if table.is_down(one, other) { history.cut_periods.saturating_add(1) } else { 0 };
+            let is_slow =
+                !is_explained && stands_out(ms, usual_ms, LINK_DELAY_MS_MIN * if is_busy { BUSY_FACTOR } else { 1 });
+            history.update(is_slow, table.both_ways(one, other).filter(|link| !link.is_up).count());
             if history.cut_periods >= CONFIRMING_PERIODS * self.timeout_factor {
                 bad.insert((one, other), LinkFault::Cut);
             } else if history.slowness.is_raised() && !is_explained {
@@ -131,8 +164,8 @@ impl Assessment {
     }
 }
 
-fn stands_out(ms: u32, usual_ms: u32, ms_min: u32, is_busy: bool) -> bool {
-    ms >= ms_min * if is_busy { BUSY_FACTOR } else { 1 } && ms / FACTOR >= usual_ms
+fn stands_out(ms: u32, usual_ms: u32, ms_min: u32) -> bool {
+    ms >= ms_min && ms / FACTOR >= usual_ms
 }
 
 /// A delay that all peers see is the node's own.

@@ -21,10 +21,18 @@ impl<const N: usize> Samples<N> {
         self.0.push_front((Instant::now(), sample));
     }
 
+    fn recent_ms(&self) -> impl Iterator<Item = u32> + '_ {
+        self.0.iter().filter(|(at, _)| at.elapsed() < SAMPLE_AGE_MAX).map(|(_, sample)| sample.as_millis() as u32)
+    }
+
+    /// Of at least three recent samples.
+    pub fn median_ms(&self) -> u32 {
+        self.reached_by(3.max(self.recent_ms().count() / 2 + 1))
+    }
+
     /// The milliseconds that `count` recent samples have reached. A single pause does not change it.
     pub fn reached_by(&self, count: usize) -> u32 {
-        let recent = self.0.iter().filter(|(at, _)| at.elapsed() < SAMPLE_AGE_MAX);
-        let mut sorted = Vec::from_iter(recent.map(|(_, sample)| sample.as_millis() as u32));
+        let mut sorted = Vec::from_iter(self.recent_ms());
         sorted.sort_unstable();
         sorted.into_iter().nth_back(count - 1).unwrap_or(0)
     }

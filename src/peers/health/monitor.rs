@@ -88,7 +88,11 @@ impl Monitor {
         let now = Totals { syncs: counts.iter().sum(), sync_seconds, bytes, processor: processor_time() };
         if now.syncs > self.totals.syncs {
             let mean = (now.sync_seconds - self.totals.sync_seconds) / (now.syncs - self.totals.syncs) as f64;
-            self.syncs.add(Duration::from_secs_f64(mean));
+            let mean = Duration::from_secs_f64(mean);
+            self.syncs.add(mean);
+            if mean > PERIOD * 3 / 2 {
+                self.syncs.add(mean); // it left the previous period without a sample
+            }
         }
         let is_busy =
             now.bytes - self.totals.bytes >= BUSY_BYTES || now.processor >= self.totals.processor + elapsed / 2;
@@ -107,7 +111,7 @@ impl Monitor {
         let loops = lock(&self.shared.health.loops);
         HealthReport {
             node_id: self.shared.me.node_id.0,
-            sync_ms: self.syncs.reached_by(5),
+            sync_ms: self.syncs.median_ms(),
             write_ms: loops.values().map(|it| it.write_ms).max().unwrap_or(0),
             is_busy: self.busy_periods > 0,
             is_retired: loops.values().any(|it| it.is_retired),

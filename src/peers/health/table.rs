@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum LinkFault {
     /// Both nodes run, but data does not move both ways.
     Cut,
-    /// It loses or delays packets, or did until recently.
+    /// It loses or delays packets or keeps breaking, or did until recently.
     Slow { is_over: bool },
 }
 
@@ -19,8 +19,8 @@ pub struct Rank {
     cannot_write: bool,
     /// Requests through the other end of such a link would fail, which is worse than a slow leader.
     cut_links: u8,
-    is_demoted: bool,
     is_slow: bool,
+    is_demoted: bool,
     slow_links: u8,
 }
 

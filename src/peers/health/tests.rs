@@ -43,7 +43,7 @@ impl Cluster {
 fn a_disk_is_slow_only_absolutely_and_beside_a_majority() {
     for (syncs, is_busy, is_slow) in [
         (&[600, 2, 3][..], false, true),
-        (&[600, 2, 3], true, true),
+        (&[300, 2, 3], true, true),
         (&[100, 2, 3], true, false),
         (&[20, 1, 1], false, false),
         (&[600, 500, 3], false, false),
@@ -99,4 +99,44 @@ fn a_link_is_cut_only_while_both_nodes_run_and_then_even_a_demoted_node_leads() 
     assert!(table.rank(ME) < table.rank(NodeId(2)) && table.rank(NodeId(2)) == table.rank(NodeId(3)));
     cluster.link(1, 3).is_up = false;
     assert!(cluster.after(1).bad_links.is_empty());
+}
+
+#[test]
+fn a_slow_node_is_found_without_every_report_and_ranks_below_a_demoted_one() {
+    let mut cluster = Cluster::with_syncs(&[600, 1, 1]);
+    cluster.reports.remove(&NodeId(3));
+    let table = HealthTable { demoted: [NodeId(2)].into(), ..cluster.after(4) };
+    assert!(table.rank(ME) > table.rank(NodeId(2)));
+}
+
+#[test]
+fn a_disk_that_is_slow_half_of_the_time_is_slow() {
+    let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+    for sync_ms in [600, 1].repeat(3) {
+        cluster.node(1).sync_ms = sync_ms;
+        cluster.after(2);
+    }
+    assert!(!cluster.after(1).slow[&ME].is_over);
+}
+
+#[test]
+fn a_link_that_breaks_twice_in_a_minute_stays_bad_but_restarts_do_not_count() {
+    for (pause, is_restart, is_bad) in [(20, false, true), (70, false, false), (20, true, false)] {
+        let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+        for (is_up, seconds) in [(false, 2), (true, pause), (false, 2), (true, 20)] {
+            (cluster.link(2, 3).is_up, cluster.link(3, 2).is_up) = (is_up, is_up || is_restart);
+            cluster.after(seconds);
+        }
+        assert_eq!(!cluster.after(1).bad_links.is_empty(), is_bad, "{pause} s, restart: {is_restart}");
+    }
+}
+
+#[test]
+fn three_rare_syncs_show_a_slow_disk() {
+    let mut syncs = meter::Samples::<9>::default();
+    let medians = [1, 600, 600, 600].map(|ms| {
+        syncs.add(Duration::from_millis(ms));
+        syncs.median_ms()
+    });
+    assert_eq!(medians, [0, 0, 1, 600]);
 }

@@ -82,3 +82,33 @@ fn a_woken_leader_gives_its_followers_a_whole_election_timeout() {
         assert!(cluster[1].is_leader(), "phase {phase}");
     }
 }
+
+#[test]
+fn a_node_that_stepped_down_for_a_hung_sync_does_not_lead_when_the_others_hang_too() {
+    let mut cluster = Cluster::of(3);
+    cluster[1].is_slow = true;
+    cluster.propose(1, &record()).unwrap();
+    cluster.ticks(SLOW_TICKS + 1);
+    let reports = [2, 3].map(|node| (NodeId(node), HealthReport { write_ms: 9_000, ..Default::default() }));
+    cluster[1].host.set_health(Arc::new(HealthTable { reports: reports.into(), ..Default::default() }));
+    cluster.ticks(2);
+    assert!(cluster[1].host.is_retired());
+}
+
+#[test]
+fn a_transfer_waits_longer_for_a_slow_disk_or_a_congested_link_but_not_for_ever() {
+    for (write_ms, congested, waits) in [(0, 3, false), (1_200, 3, true), (0, 2, true)] {
+        let mut cluster = Cluster::of(3);
+        let reports = [(NodeId(2), HealthReport { write_ms, ..Default::default() })].into();
+        cluster[1].host.set_health(Arc::new(HealthTable { reports, ..Default::default() }));
+        cluster[1].host.set_congested(vec![NodeId(congested)]);
+        cluster.silent.insert(2);
+        cluster.propose(1, &record()).unwrap();
+        cluster.ticks(1);
+        cluster[1].host.transfer(GROUP, NodeId(2)).unwrap();
+        cluster.ticks(15);
+        assert_eq!(cluster[1].hosted().replica.next_leader().is_some(), waits, "{write_ms}, {congested}");
+        cluster.ticks(150);
+        assert!(cluster[1].is_leader() && cluster[1].hosted().replica.next_leader().is_none());
+    }
+}

@@ -4,7 +4,7 @@ use super::{named, unknown_node, Nodes};
 use crate::service::{Cause, Problem, ProblemKind, ServiceError};
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
-use balsa_peers::health::HealthTable;
+use balsa_peers::health::{HealthTable, LinkFault};
 use balsa_state::catalog::{Catalog, SetDemoted};
 use std::collections::BTreeMap;
 
@@ -36,16 +36,26 @@ impl Nodes<'_> {
         self.service.access().audited(action, change).await
     }
 
-    /// `problems` are those of the whole cluster's status.
+    /// `problems` and the `unreached` pairs of nodes are from the whole cluster's status.
     ///
     /// # Errors
     /// Without the permission to describe the cluster, without a majority, or if the node is unknown.
-    pub async fn dependence_on(self, node: NodeId, problems: &[Problem]) -> Result<Dependence, ServiceError> {
+    pub async fn dependence_on(
+        self,
+        node: NodeId,
+        problems: &[Problem],
+        unreached: &[(NodeId, NodeId)],
+    ) -> Result<Dependence, ServiceError> {
         self.service.access().permit_cluster(Operation::Describe)?;
         let catalog = self.service.newest_catalog().await?;
         catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
         let health = HealthTable { demoted: catalog.demoted().clone(), ..(*self.service.health()).clone() };
         let defects = self.defects(&catalog, &health, problems);
+        let is_apart = |one: NodeId, other: NodeId| {
+            health.is_down(one, other)
+                || unreached.iter().any(|pair| [(one, other), (other, one)].contains(pair))
+                || health.bad_links.get(&(one.min(other), one.max(other))) == Some(&LinkFault::Slow { is_over: false })
+        };
         let (own, mut dependence, mut blocked) = (catalog.catalog_group(), Dependence::default(), BTreeMap::new());
         let partitions = catalog.partitions().map(|it| (it.group, &*it.members, &it.plan));
         for (group, members, plan) in partitions.chain([(GroupId::CATALOG, &own.members, &own.plan)]) {
@@ -66,12 +76,12 @@ impl Nodes<'_> {
             // The cluster metadata may not know yet that a move has finished.
             let mut sets =
                 [&members.voters, &members.outgoing].into_iter().chain(plan.wanted.as_ref().map(|it| &it.voters));
-            if let Some(reason) = sets.find_map(|voters| objection(voters, node, &health, defect)) {
+            if let Some(reason) = sets.find_map(|voters| objection(voters, node, is_apart, defect)) {
                 blocked.entry(reason).or_insert_with(Vec::new).push(group);
             }
         }
         let describe = |(reason, groups): (String, Vec<_>)| {
-            format!("{} would have no majority: {reason}", named(&catalog, &groups))
+            format!("{} would have no healthy majority: {reason}", named(&catalog, &groups))
         };
         Ok(Dependence { objections: blocked.into_iter().map(describe).collect(), ..dependence })
     }
@@ -82,6 +92,7 @@ impl Nodes<'_> {
         let reported = problems.iter().filter_map(|problem| {
             problem.node.zip(match problem.kind {
                 DiskFull => Some("has a full disk"),
+                NodeSlow => Some("is slow"),
                 DiskHangs => Some("has a disk that hangs"),
                 // Newer leaders report the lag of each replica.
                 CatchingUp if problem.peer.is_none_or(|it| !health.reports.contains_key(&it)) => Some("is catching up"),
@@ -104,12 +115,12 @@ const DOWN: &str = "is down";
 fn objection(
     voters: &[ReplicaId],
     stopping: NodeId,
-    health: &HealthTable,
+    is_apart: impl Fn(NodeId, NodeId) -> bool,
     defect: impl Fn(ReplicaId) -> Option<&'static str>,
 ) -> Option<String> {
     let others = || voters.iter().filter(|voter| voter.node() != stopping);
     let fit = || others().filter(|voter| defect(**voter).is_none()).map(|voter| voter.node());
-    let can_lead = |one| fit().filter(|other| !health.is_down(one, *other)).count() > voters.len() / 2;
+    let can_lead = |one| fit().filter(|other| !is_apart(one, *other)).count() > voters.len() / 2;
     if others().count() == voters.len() || fit().any(can_lead) {
         return None;
     }
@@ -118,15 +129,14 @@ fn objection(
     }
     let defects = others().filter_map(|voter| Some(format!("node {} {}", voter.node(), defect(*voter)?)));
     let pairs = fit().flat_map(|one| fit().filter(move |other| one < *other).map(move |other| (one, other)));
-    let cuts = pairs.filter(|(one, other)| health.is_down(*one, *other));
-    let cuts = cuts.map(|(one, other)| format!("nodes {one} and {other} do not reach each other"));
+    let cuts = pairs.filter(|(one, other)| is_apart(*one, *other));
+    let cuts = cuts.map(|(one, other)| format!("nodes {one} and {other} do not reach each other reliably"));
     Some(Vec::from_iter(defects.chain(cuts)).join(", and "))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use balsa_peers::health::{HealthReport, LinkReport};
 
     #[test]
     fn a_node_may_stop_if_another_voter_reaches_a_healthy_majority() {
@@ -137,12 +147,10 @@ mod tests {
             (3, 2, 0, &[1, 2, 4, 5]),
             (5, 2, 5, &[1, 2, 3, 4, 5]),
         ] {
-            let links = vec![LinkReport { node_id: cut_from_1, ..Default::default() }];
-            let reports = [(NodeId(1), HealthReport { links, ..Default::default() })].into();
-            let health = HealthTable { reports, ..Default::default() };
+            let is_apart = |one: NodeId, other: NodeId| (one.min(other).0, one.max(other).0) == (1, cut_from_1);
             let voters = Vec::from_iter((1..=count).map(|node| ReplicaId::founding(NodeId(node))));
             let defect = |voter: ReplicaId| (voter.node().0 == defective).then_some(DOWN);
-            let is_safe = |node: &u32| objection(&voters, NodeId(*node), &health, defect).is_none();
+            let is_safe = |node: &u32| objection(&voters, NodeId(*node), is_apart, defect).is_none();
             assert_eq!(Vec::from_iter((1..=5).filter(is_safe)), stoppable, "{count}, {cut_from_1}, {defective}");
         }
     }
