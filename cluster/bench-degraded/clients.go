@@ -22,6 +22,8 @@ const (
 	anyNode = 0
 )
 
+var requestTimeout = 20 * time.Second
+
 type client struct {
 	kind string
 	node int
@@ -43,7 +45,7 @@ type clients struct {
 }
 
 func within(do func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- do(ctx) }()

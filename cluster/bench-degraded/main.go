@@ -55,6 +55,7 @@ func until(what string, isDone func() bool) {
 
 // measure prints the row of one fault, and returns what breaks the guarantee.
 func measure(it fault) (broken []string) {
+	requestTimeout += it.extraTime
 	c := startCluster(it)
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
