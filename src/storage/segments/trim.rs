@@ -58,7 +58,10 @@ impl Segments {
         self.agreed_start = Needed { offset: self.agreed_start.offset.max(start.offset), ..start };
         let mut dropped = Vec::new();
         while let (Some(first), Some(second), false) = (self.segments.front(), self.segments.get(1), self.exchanging) {
-            if !self.agreed_start.is_after(second.summary.base_index, second.summary.base_tail)
+            // After a snapshot, the files begin before the trim that explains it is applied. Only the first one says so.
+            let explains_start = first.summary.starts_log && start.offset < first.summary.base_tail;
+            if explains_start
+                || !self.agreed_start.is_after(second.summary.base_index, second.summary.base_tail)
                 || self.is_needed(first, second)
             {
                 break;

@@ -317,3 +317,18 @@ fn a_segment_that_finds_no_room_to_be_created_is_created_later() {
     flush(&mut segments, true).expect("there is room");
     assert_eq!(disk.files(), [segment(2)]);
 }
+
+#[test]
+fn a_snapshots_segment_without_records_stays_until_the_log_is_trimmed_to_its_offset() {
+    let (_disk, mut segments) = sealed();
+    segments.reset(snapshot(30));
+    let done = now(segments.begin_reset().unwrap().run()).unwrap();
+    drop(segments.finish_reset(done));
+    segments.append(Frame { items: Vec::new(), data: Bytes::new(), ..one_record(31, 29) });
+    segments.roll(base_at(&segments));
+    segments.append(one_record(32, 29));
+    flush(&mut segments, true).unwrap();
+    segments.base_moved(LogIndex(32));
+    assert!(segments.drop_before(Offset(28)).is_none() && segments.starts_log());
+    assert!(segments.drop_before(Offset(29)).is_some());
+}
