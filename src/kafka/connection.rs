@@ -17,7 +17,7 @@ use super::messages::{read, ApiVersionsResponse, FetchRequest, ProduceRequest, P
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
 use super::renewal::Renewal;
-use super::retries::Retries;
+use super::retries::{FirstBatches, Retries};
 use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
 use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Term};
@@ -70,6 +70,7 @@ pub(super) struct Caller {
     /// The partitions in which it knows where the log ends, and who led them then.
     leader_terms: Mutex<BTreeMap<GroupId, Term>>,
     retries: Mutex<Retries>,
+    pub first_batches: Mutex<FirstBatches>,
     pub delays: DelayGuard,
     pub read_routes: ReadRoutes,
     pub fetch_session: Mutex<Option<FetchSession>>,

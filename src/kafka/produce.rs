@@ -14,6 +14,7 @@ use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
 use std::future::{ready, Future};
+use std::sync::PoisonError;
 use tokio::time::Instant;
 
 /// With `acks=0` the client expects no response.
@@ -66,10 +67,16 @@ impl Handlers {
                 "acks must be 0, 1 or all; Balsa replicates to a majority in each case",
             )),
         };
-        let mut elsewhere = Vec::new();
+        let first_batches = || header.caller.first_batches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut elsewhere = first_batches().hold_back(&mut request.topics);
         if refused.is_none() && self.forwards_requests(header) {
             request.timeout_ms = patience::timeout_ms_until(deadline);
-            elsewhere = self.forward_produce(header, &mut request).await;
+            for topic in self.forward_produce(header, &mut request).await {
+                for partition in &topic.partitions {
+                    first_batches().record(&topic.name, partition.index, partition.error_code);
+                }
+                elsewhere.push(topic);
+            }
             let is_late = deadline.is_some_and(|deadline| Instant::now() > deadline);
             refused = is_late.then_some((errors::NOT_ENOUGH_REPLICAS, TOO_LATE));
         }
@@ -95,6 +102,7 @@ impl Handlers {
                     }
                 };
                 of_topic.push(submitted.unwrap_or_else(|refusal| {
+                    first_batches().record(&name, index, refusal.error_code);
                     let text = refusal.error_message.as_deref().unwrap_or_default();
                     self.refuse(
                         header,
