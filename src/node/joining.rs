@@ -108,13 +108,17 @@ pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger)
 /// Asks once whether a directory may have the place of `former` under the incarnation `next`, or the one that an operator
 /// gave up. If so, the cluster knows the node under that from here on; the error is why not.
 pub(super) async fn ask_once(
-    dir: &DataDir,
+    dir: &mut DataDir,
     options: &JoinOptions,
     next: Incarnation,
     former: Option<Incarnation>,
 ) -> Result<(), String> {
     let client = options.client(options.servers.clone(), ASKED_FOR).map_err(|error| error.to_string())?;
     let answer = client.join(&options.request(dir, next, former)).await.map_err(|error| error.to_string())?;
+    // A node that was damaged during an upgrade cannot start, and so has no other way to reach the cluster's level.
+    if dir.level() < answer.level && answer.level <= options.level {
+        dir.raise_level(answer.level).await.map_err(|error| chain(&error))?;
+    }
     match answer.replica == ReplicaId::default() {
         true => Err(format!("the data directory is not at the cluster's feature level {}", answer.level)),
         false => Ok(()),

@@ -308,7 +308,7 @@ impl Strikes {
                 madsim::time::sleep(PAUSE).await;
             }
             madsim::time::sleep(LOOKED_THROUGH).await;
-            if holds_all(&client, node).await {
+            if reports_no_damage(&client, node).await && holds_all(&client, node).await {
                 let _ = tell.send(Happened::Healed { node, life });
             }
         });
@@ -347,4 +347,12 @@ async fn holds_all(client: &Client, node: u32) -> bool {
     let Ok(layout) = client.layout().await else { return false };
     let entry = layout.nodes.iter().find(|entry| entry.id == NodeId(node));
     entry.is_some_and(|entry| entry.state == NodeState::Up && entry.coming == 0 && entry.mark != NodeMark::Lost)
+}
+
+/// The layout does not show a damaged replica until a majority has agreed to replace it.
+async fn reports_no_damage(client: &Client, node: u32) -> bool {
+    let Ok(status) = client.status(false).await else { return false };
+    let has_answered = status.nodes.iter().any(|entry| entry.id == NodeId(node) && entry.usage.is_some());
+    let is_led = status.partitions.iter().all(|partition| partition.leader.is_some());
+    has_answered && is_led && !status.problems.iter().any(|problem| problem.contains("damaged"))
 }

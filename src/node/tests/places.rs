@@ -69,10 +69,11 @@ async fn a_journal_that_is_away_is_given_up_by_an_operator_alone_and_the_first_r
 }
 
 #[tokio::test]
-async fn a_directory_below_the_clusters_level_is_granted_no_new_place() {
-    let (cluster, dir) = (Served::among(3).await, dir_in(&world()).await);
-    let asked = joining::ask_once(&dir, &cluster.join_options(), NEXT, Some(OLD)).await;
+async fn a_directory_below_the_clusters_level_is_raised_to_it_before_it_is_granted_a_new_place() {
+    let (cluster, mut dir) = (Served::among(3).await, dir_in(&world()).await);
+    let asked = joining::ask_once(&mut dir, &cluster.join_options(), NEXT, Some(OLD)).await;
     assert_eq!((asked.is_ok(), known_as(&cluster, 2)), (false, OLD));
+    assert_eq!(dir.level(), Level::NEWEST);
 }
 
 #[tokio::test]
@@ -231,7 +232,8 @@ async fn a_node_that_is_to_join_founds_nothing_and_a_start_goes_on_in_the_new_pl
     assert_eq!(recover(&mut dir).await, (NodeId(4), "/4/journal".into(), true));
 
     dir.record_next(NEXT).await.unwrap();
-    while joining::ask_once(&dir, &cluster.join_options(), NEXT, Some(dir.incarnation())).await.is_err() {}
+    let former = Some(dir.incarnation());
+    while joining::ask_once(&mut dir, &cluster.join_options(), NEXT, former).await.is_err() {}
     // An answer that comes late counts as none.
     let mut placed = recover(&mut dir).await;
     while dir.incarnation() != NEXT {
