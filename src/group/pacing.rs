@@ -24,9 +24,9 @@ impl<S: StateMachine> Replica<S> {
         self.contacts.iter_mut().for_each(|contact| contact.link = link_to(ReplicaId(contact.id).node()));
     }
 
-    /// Allows for writes that take this long on a majority. An election needs two of them in a row.
+    /// Allows for writes that take this long on a majority. An election needs two of them in a row, and a margin.
     pub(super) fn set_write_ticks(&mut self, ticks: u64) {
-        self.slowdown = 1 + (2 * ticks / self.options.election_ticks as u64).min(2 * WRITE_TIMEOUTS_MAX);
+        self.slowdown = 1 + (3 * ticks / self.options.election_ticks as u64).min(2 * WRITE_TIMEOUTS_MAX);
     }
 
     /// The node that is about to lead, if this replica campaigns or transfers its leadership.
