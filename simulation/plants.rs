@@ -630,9 +630,9 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::ARCHIVE_COMPLETE,
     },
     Plant {
-        name: "deposed-leader-sweeps",
-        what: "a leader deletes unlisted objects without confirming its term",
-        incident: "no known incident: its successor's uploads are not in its list",
+        name: "leader-deletes-foreign-uploads",
+        what: "a leader deletes unlisted objects that another process has uploaded",
+        incident: "Balsa 0.5.0: a copy of a node's disk deleted the original's objects",
         worlds: WHOLE,
         found_by: rule::ARCHIVE_COMPLETE,
     },
@@ -674,7 +674,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "upload-listed-in-a-later-term",
         what: "a leader that is elected again lists an object of its earlier term",
-        incident: "no known incident: the leader in between deletes it",
+        incident: "no known incident: an operator may release it in between",
         worlds: WHOLE,
         found_by: rule::ARCHIVE_COMPLETE,
     },

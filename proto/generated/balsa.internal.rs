@@ -372,6 +372,31 @@ pub struct CopyOffsetsResponse {
     pub own: u64,
 }
 #[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseObjectsRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Deletes them, unless there are more than this.
+    #[prost(uint64, optional, tag = "3")]
+    pub confirmed: ::core::option::Option<u64>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleasedObjects {
+    #[prost(uint64, tag = "1")]
+    pub objects: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Those among them without untrimmed records.
+    #[prost(uint64, tag = "3")]
+    pub trimmed_objects: u64,
+    /// The folder has objects from another history.
+    #[prost(bool, tag = "4")]
+    pub is_forked: bool,
+}
+#[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetArchiveRequest {
     /// Answer without asking a majority.
@@ -389,6 +414,9 @@ pub struct ArchiveState {
     /// Those that have ever opted in, and that the caller may describe.
     #[prost(message, repeated, tag = "3")]
     pub topics: ::prost::alloc::vec::Vec<archive_state::Topic>,
+    /// Absent before 0.6.0.
+    #[prost(uint64, optional, tag = "4")]
+    pub deletion_delay_ms: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `ArchiveState`.
 pub mod archive_state {
@@ -410,7 +438,7 @@ pub mod archive_state {
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeArchiveRequest {
-    #[prost(oneof = "change_archive_request::Change", tags = "1, 2, 3")]
+    #[prost(oneof = "change_archive_request::Change", tags = "1, 2, 3, 4, 5")]
     pub change: ::core::option::Option<change_archive_request::Change>,
 }
 /// Nested message and enum types in `ChangeArchiveRequest`.
@@ -425,6 +453,10 @@ pub mod change_archive_request {
         Disable(bool),
         #[prost(bool, tag = "3")]
         Release(bool),
+        #[prost(string, tag = "4")]
+        ReleaseTopic(::prost::alloc::string::String),
+        #[prost(uint64, tag = "5")]
+        DeletionDelayMs(u64),
     }
 }
 #[allow(clippy::all)]
@@ -2190,6 +2222,30 @@ pub mod archives_client {
                 .insert(GrpcMethod::new("balsa.internal.Archives", "VerifyObject"));
             crate::shared::call(&mut self.inner, req, path).await
         }
+        /// Counts or deletes the unlisted objects of a partition that no node deletes by itself.
+        pub async fn release_objects(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseObjectsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleasedObjects>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Archives/ReleaseObjects",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Archives", "ReleaseObjects"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2231,6 +2287,11 @@ pub mod archives_server {
             &self,
             request: tonic::Request<super::VerifyObjectRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::VerifiedObject>, tonic::Status>> + std::marker::Send;
+        /// Counts or deletes the unlisted objects of a partition that no node deletes by itself.
+        fn release_objects(
+            &self,
+            request: tonic::Request<super::ReleaseObjectsRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::ReleasedObjects>, tonic::Status>> + std::marker::Send;
     }
     /// `balsa archive`. Every call can be repeated.
     #[derive(Debug)]
@@ -2519,6 +2580,51 @@ pub mod archives_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VerifyObjectSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Archives/ReleaseObjects" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReleaseObjectsSvc<T: Archives>(pub Arc<T>);
+                    impl<
+                        T: Archives,
+                    > tonic::server::UnaryService<super::ReleaseObjectsRequest>
+                    for ReleaseObjectsSvc<T> {
+                        type Response = super::ReleasedObjects;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReleaseObjectsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Archives>::release_objects(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReleaseObjectsSvc(inner);
                         let (method, codec) = crate::shared::serve(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -182,6 +182,11 @@ async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Durat
         full_path.display()
     );
     common.print(json, &text)?;
+    if !list.gaps.is_empty() {
+        let gaps = String::from_iter(list.gaps.iter().map(|gap| format!("\n{gap}")));
+        return Err(Failure::corruption(format!("the backup has everything else, but{gaps}"))
+            .advised("older backups were kept; see docs/archive.md#damage"));
+    }
     if let Some(keep) = keep {
         let thinned = thin_out((&client, &copier), (folder, &backup.cluster), keep, Some(&list)).await;
         thinned.map_err(|failure| failure.advised("the new backup is complete, but older backups were not removed"))?;
@@ -266,6 +271,7 @@ async fn list(common: &Common, copier: Copier, folder: &Path) -> Result<(), Fail
                 continue;
             }
         };
+        list.gaps.iter().for_each(|gap| eprintln!("in the backup of {}, {gap}", backup.taken()));
         lines.push(backup_json(backup, &list));
         let (size, from) = (bytes_text(list.bytes()), cell(oldest(&list).map(utc_text), "-"));
         let count = partitions(&list).count();
@@ -320,7 +326,7 @@ fn backup_json(backup: &Backup, list: &List) -> Value {
     json!({
         "time_ms": backup.time.0, "cluster": backup.cluster, "list": backup.path.display().to_string(),
         "partitions": partitions(list).count(), "records": records(list), "bytes": list.bytes(),
-        "records_from_ms": oldest(list).map(|time| time.0),
+        "records_from_ms": oldest(list).map(|time| time.0), "gaps": list.gaps,
     })
 }
 

@@ -85,7 +85,7 @@ fn script(shell: Shell) -> String {
 
 /// Whether an argument of the command of this name is an existing topic.
 fn is_topic(command: &str, argument: &Arg) -> bool {
-    argument.is_positional() && argument.get_id() == "topic" && command != "create"
+    argument.is_positional() && argument.get_id() == "topic" && !["create", "rebuild"].contains(&command)
 }
 
 /// The command with a placeholder as the only value of such arguments.
@@ -154,7 +154,7 @@ mod tests {
             .map(|verb| format!("topic; and __fish_seen_subcommand_from {verb}"));
         let of_partition =
             ["move", "transfer-leader"].map(|verb| format!("partition; and __fish_seen_subcommand_from {verb}"));
-        let of_archive = ["status", "pause", "resume", "repair"]
+        let of_archive = ["status", "pause", "resume", "repair", "release"]
             .map(|verb| format!("archive; and __fish_seen_subcommand_from {verb}"));
         let of_consumers = ["consumers group; and __fish_seen_subcommand_from reset".to_owned()];
         let others: [&[String]; 2] = [

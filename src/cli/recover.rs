@@ -1,6 +1,7 @@
 //! `balsa recover`: unsafe recovery of a cluster from its surviving nodes, and the data-loss reports. `partition
 //! recover` recovers single partitions.
 
+use super::backup_location::StoreArgs;
 use super::copying::{copier, copy_failed};
 use super::exit::Failure;
 use super::local::folder;
@@ -71,6 +72,11 @@ Example:
         /// Proceed even if these nodes form a majority and could simply be started
         #[arg(long)]
         force: bool,
+        /// Also keep the records that only the archive has; needs the AWS_* variables
+        #[arg(long)]
+        with_archive: bool,
+        #[command(flatten)]
+        store: StoreArgs,
     },
     /// Show the data-loss reports of past restores and recoveries, and mark them as read
     #[command(after_help = "Example:\n  balsa recover show")]
@@ -88,7 +94,9 @@ pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failur
             eprintln!("nothing was changed; {next}");
             Ok(())
         }
-        Verb::Apply { dirs, new, force } => apply(common, &dirs, &new, force).await,
+        Verb::Apply { dirs, new, force, with_archive, store } => {
+            apply(common, &dirs, &new, force, with_archive.then_some(&store)).await
+        }
         Verb::Show => show(common).await,
     }
 }
@@ -104,12 +112,21 @@ fn advised(failure: Failure) -> Failure {
     )
 }
 
-async fn apply(common: &Common, dirs: &[PathBuf], new: &NewClusterArgs, force: bool) -> Result<(), Failure> {
+async fn apply(
+    common: &Common,
+    dirs: &[PathBuf],
+    new: &NewClusterArgs,
+    force: bool,
+    store: Option<&StoreArgs>,
+) -> Result<(), Failure> {
     new.check_dir()?;
-    let copier = copier()?;
+    let mut copier = copier()?;
     let survivors = read(&copier, dirs).await?;
     if survivors.has_majority && !force {
         return Err(Failure::precondition(format!("{HAS_MAJORITY}; --force creates a new cluster anyway")));
+    }
+    if let Some((store, archive)) = store.zip(survivors.surviving_data.catalog.archive()) {
+        copier.archive = Some(store.archive(&archive.location)?.into());
     }
     let founded = new.found(&copier, &survivors.surviving_data).await.map_err(advised)?;
     for (dir, error) in survivors.give_up(&*copier.disk, founded.0.cluster).await {

@@ -2,7 +2,7 @@
 
 mod same_offsets;
 mod schemas;
-mod topic;
+pub(super) mod topic;
 
 use super::backup_location::{backup_folder, StoreArgs};
 use super::copying::{copy_failed, shown};

@@ -310,6 +310,7 @@ fn listed_json(topic: &Topic, retention: Retention, size: Option<&TopicSize>) ->
     let mut line = topic_json(topic);
     line["records"] = json!(size.map(|size| size.records));
     line["bytes"] = json!(size.map(|size| size.bytes));
+    line["archived_bytes"] = json!(size.map(|size| size.archived_bytes));
     line["disk_bytes"] = json!(size.map(|size| size.disk_bytes));
     line["retention_ms"] = json!(retention.age_ms);
     line["retention_bytes"] = json!(retention.bytes);

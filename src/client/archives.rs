@@ -40,6 +40,21 @@ impl Client {
         self.ask(Some((topic, partition)), wire::DescribeTiersRequest { topic: topic.into(), partition }, call).await
     }
 
+    pub async fn release_objects(
+        &self,
+        topic: &str,
+        partition: u32,
+        confirmed: Option<u64>,
+    ) -> Result<wire::ReleasedObjects, ClientError> {
+        let call = |channel, request| async move { archives(channel).release_objects(request).await };
+        self.ask(
+            Some((topic, partition)),
+            wire::ReleaseObjectsRequest { topic: topic.into(), partition, confirmed },
+            call,
+        )
+        .await
+    }
+
     /// Verifies the object that follows the entry with index `after`.
     pub async fn verify_object(
         &self,

@@ -18,6 +18,10 @@ pub enum LogPiece {
     State,
     /// What it begins with.
     Oldest,
+    /// A later beginning, because the archive cannot supply what follows this entry.
+    After {
+        entry: LogIndex,
+    },
     Frames {
         from: LogIndex,
         end: LogIndex,
@@ -45,6 +49,7 @@ impl LogPiece {
             LogPiece::Newest => {}
             LogPiece::State => request.accepts_large = true,
             LogPiece::Oldest => request.oldest = true,
+            LogPiece::After { entry } => (request.oldest, request.after) = (true, Some(entry.0)),
             LogPiece::Frames { from, end } => request.frames = Some(wire::IndexRange { from: from.0, end: end.0 }),
             LogPiece::Snapshot { index, position } => {
                 request.snapshot = Some(wire::SnapshotPosition { index: index.0, position });
@@ -72,7 +77,9 @@ impl From<&wire::CopyLogRequest> for LogPiece {
         }
         match request.frames {
             Some(wire::IndexRange { from, end }) => LogPiece::Frames { from: LogIndex(from), end: LogIndex(end) },
-            None if request.oldest => LogPiece::Oldest,
+            None if request.oldest => {
+                request.after.map_or(LogPiece::Oldest, |it| LogPiece::After { entry: LogIndex(it) })
+            }
             None if request.accepts_large => LogPiece::State,
             None => LogPiece::Newest,
         }

@@ -6,7 +6,7 @@ use balsa_common::ids::{LogIndex, NodeId};
 use balsa_common::wire::internal::{self as wire, archives_client::ArchivesClient, change_archive_request::Change};
 use balsa_server::hop::is_passed_on;
 use balsa_server::rpc::Reply;
-use balsa_server::service::archives::{Tiers, VerifiedObject, VisibleArchive};
+use balsa_server::service::archives::{Releasable, Tiers, VerifiedObject, VisibleArchive};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::ChangeArchive;
 use bytes::BytesMut;
@@ -33,6 +33,17 @@ impl wire::archives_server::Archives for GrpcService {
                     .change("release archived objects from before a recovery".into(), ChangeArchive::Release)
                     .await?;
             }
+            Some(Change::ReleaseTopic(name)) => {
+                let topic = self.service.target_in_cluster(Operation::Alter, &name, 0).await?.topic_id();
+                archives
+                    .change(format!("release the archived objects of {name}"), ChangeArchive::ReleaseTopic(topic))
+                    .await?;
+            }
+            Some(Change::DeletionDelayMs(ms)) => {
+                archives
+                    .change(format!("delay the archive's deletions by {ms} ms"), ChangeArchive::SetDelay { ms })
+                    .await?;
+            }
             _ => return Err(ServiceError::from(Cause::Invalid("the request has no change".into())).into()),
         }
         Ok(Response::new(archives.visible(true).await?.map(archive_to_wire).unwrap_or_default()))
@@ -52,6 +63,18 @@ impl wire::archives_server::Archives for GrpcService {
             return self.service.hop(leader).call(asked, call).await?;
         }
         Ok(Response::new(tiers_to_wire(self.service.archives().tiers(&target).await?)))
+    }
+
+    async fn release_objects(&self, request: Request<wire::ReleaseObjectsRequest>) -> Reply<wire::ReleasedObjects> {
+        let (is_forwarded, asked) = (is_passed_on(&request), request.into_inner());
+        let target = self.service.target_in_cluster(Operation::Alter, &asked.topic, asked.partition).await?;
+        if let Some(leader) = self.service.leads_elsewhere(&asked.topic, asked.partition).filter(|_| !is_forwarded) {
+            let call = |channel, asked| async move { ArchivesClient::new(channel).release_objects(asked).await };
+            return self.service.hop(leader).call(asked, call).await?;
+        }
+        let Releasable { objects, bytes, trimmed_objects, is_forked } =
+            self.service.archives().release(&target, asked.confirmed).await?;
+        Ok(Response::new(wire::ReleasedObjects { objects, bytes, trimmed_objects, is_forked }))
     }
 
     async fn verify_object(&self, request: Request<wire::VerifyObjectRequest>) -> Reply<wire::VerifiedObject> {
@@ -79,7 +102,7 @@ impl GrpcService {
     }
 }
 
-fn archive_to_wire(VisibleArchive { location, topics }: VisibleArchive) -> wire::ArchiveState {
+fn archive_to_wire(VisibleArchive { location, delay_ms, topics }: VisibleArchive) -> wire::ArchiveState {
     let topics = topics.into_iter().map(|(topic, tiering)| wire::archive_state::Topic {
         name: topic.name.to_string(),
         partitions: topic.groups.len() as u32,
@@ -89,6 +112,7 @@ fn archive_to_wire(VisibleArchive { location, topics }: VisibleArchive) -> wire:
     });
     wire::ArchiveState {
         is_enabled: true,
+        deletion_delay_ms: Some(delay_ms),
         location: location.unwrap_or_default().to_string(),
         topics: topics.collect(),
     }
@@ -104,7 +128,7 @@ fn tiers_to_wire(Tiers { start, local_start, tail, local_bytes, list, report }: 
         archived_bytes: list.as_ref().map_or(0, |list| list.bytes()),
         objects: list.map_or(0, |list| list.objects()),
         pending_bytes: report.pending_bytes,
-        problem: report.failure.unwrap_or_default(),
+        problem: report.problem().unwrap_or_default(),
     }
 }
 

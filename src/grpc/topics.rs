@@ -92,6 +92,7 @@ impl wire::topics_server::Topics for GrpcService {
             records: topic.records,
             bytes: topic.bytes,
             disk_bytes: topic.disk_bytes,
+            archived_bytes: topic.archived_bytes,
             silent_partitions: topic.silent_partitions,
         });
         Ok(Response::new(wire::MeasureTopicsResponse { topics: topics.collect() }))

@@ -201,6 +201,7 @@ impl Handlers {
             check_in_sync_min(value, replication).map_err(|why| (errors::INVALID_CONFIG, why))?;
         }
         let invalid = |error: ServiceError| (errors::INVALID_CONFIG, error.to_string());
+        self.service.archives().check_as_kafka(present, change).map_err(|why| (errors::INVALID_CONFIG, why))?;
         self.service.topics().check_batch_limit(change.batch_bytes_max).await.map_err(invalid)?;
         self.service.topics().check_cleanup(present, change).await.map_err(invalid)
     }

@@ -32,7 +32,7 @@ const TOPIC_DEFAULTS: [(&str, &str); 12] = [
     ("message.max.bytes", "max.message.bytes"),
 ];
 
-const CONSTANTS: [(&str, &str, i8); 16] = [
+const CONSTANTS: [(&str, &str, i8); 15] = [
     ("auto.leader.rebalance.enable", "true", BOOL),
     ("controlled.shutdown.enable", "true", BOOL),
     ("delete.topic.enable", "true", BOOL),
@@ -45,7 +45,6 @@ const CONSTANTS: [(&str, &str, i8); 16] = [
     ("log.retention.hours", "-1", INT),
     ("offsets.topic.num.partitions", "1", INT),
     ("process.roles", "broker,controller", LIST),
-    ("remote.log.storage.system.enable", "false", BOOL),
     ("transaction.partition.verification.enable", "true", BOOL),
     ("transaction.state.log.num.partitions", "1", INT),
     ("transaction.two.phase.commit.enable", "false", BOOL),
@@ -97,6 +96,7 @@ impl Handlers {
             fixed("offsets.retention.minutes", CONSUMERS_KEPT_MS / 60_000, INT),
             fixed("offsets.topic.replication.factor", internal, SHORT),
             fixed("producer.id.expiration.ms", PRODUCER_EXPIRY_MS, INT),
+            fixed("remote.log.storage.system.enable", self.service.archives().is_enabled(), BOOL),
             fixed("sasl.enabled.mechanisms", self.mechanisms().join(","), LIST),
             fixed("socket.request.max.bytes", KAFKA_PRODUCE_BYTES_MAX, INT),
             fixed("transaction.max.timeout.ms", TRANSACTION_TIMEOUT_MS_MAX, INT),

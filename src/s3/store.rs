@@ -36,6 +36,7 @@ pub fn open_store(location: &str, may_ask_cloud: bool) -> Result<Arc<dyn Store>,
 fn failed(error: object_store::Error) -> StoreError {
     match RequestError::from(error) {
         RequestError { is_missing: true, .. } => StoreError::Missing,
+        RequestError { is_frozen: true, .. } => StoreError::Frozen,
         RequestError { text, .. } => StoreError::Failed(text),
     }
 }
@@ -65,8 +66,9 @@ impl Store for S3Store {
         Box::pin(async move {
             let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
             let page = bucket.store.list_paginated(Some(&prefix), options).await.map_err(failed)?;
-            let keys = page.result.objects.iter().map(|it| it.location.as_ref()).filter(|key| key.starts_with(&prefix));
-            Ok(Listing { keys: keys.map(|key| key[root.len()..].to_owned()).collect(), token: page.page_token })
+            let objects = page.result.objects.iter().filter(|it| it.location.as_ref().starts_with(&prefix));
+            let objects = objects.map(|it| (it.location.as_ref()[root.len()..].to_owned(), it.size)).collect();
+            Ok(Listing { objects, token: page.page_token })
         })
     }
 

@@ -26,7 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, Default, thiserror::Error)]
 #[error("{text}")]
 pub(super) struct RequestError {
     pub text: String,
@@ -35,6 +35,8 @@ pub(super) struct RequestError {
     pub is_upload_gone: bool,
     /// The object does not exist, or ends before the range.
     pub is_missing: bool,
+    /// It is in Glacier, or a similar class.
+    pub is_frozen: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -140,8 +142,7 @@ impl From<object_store::Error> for RequestError {
             object_store::Error::InvalidPath { .. } => "the location contains an object with an unsupported name",
             _ => "the store or the source of credentials gave an invalid response",
         };
-        let unexplained =
-            || RequestError { text: text.to_owned(), is_transient: true, is_upload_gone: false, is_missing: false };
+        let unexplained = || RequestError { text: text.to_owned(), is_transient: true, ..RequestError::default() };
         cause(&error).cloned().unwrap_or_else(unexplained)
     }
 }
@@ -160,7 +161,7 @@ impl RequestError {
             Some(error) => (format!("TLS with {host} failed: {error}; check AWS_ENDPOINT_URL"), true),
             None => (format!("network error with {host}: {}", chain(error)), true),
         };
-        RequestError { text, is_transient, is_upload_gone: false, is_missing: false }
+        RequestError { text, is_transient, ..RequestError::default() }
     }
 
     fn of_response(host: &str, status: u16, body: &str, region: Option<&str>) -> RequestError {
@@ -202,6 +203,7 @@ impl RequestError {
             is_transient,
             is_upload_gone: code == "NoSuchUpload",
             is_missing: code == "NoSuchKey" || status == 416,
+            is_frozen: code == "InvalidObjectState",
         }
     }
 }

@@ -92,8 +92,12 @@ impl Ending {
     /// Of a partition of which nothing is left.
     #[must_use]
     pub fn of_nothing(partition: &CatalogPartition) -> Ending {
-        let (topic, lacking) = (partition.topic_name.clone(), Offset::ZERO..Offset::ZERO);
-        let (partition, tail, agreed) = (partition.number, Offset::ZERO, Offset::ZERO);
+        Ending::empty(partition.topic_name.clone(), partition.number)
+    }
+
+    #[must_use]
+    pub fn empty(topic: Arc<str>, partition: u32) -> Ending {
+        let (tail, agreed, lacking) = (Offset::ZERO, Offset::ZERO, Offset::ZERO..Offset::ZERO);
         Ending {
             topic,
             partition,

@@ -21,7 +21,8 @@ pub trait Store: Send + Sync + 'static {
 pub type OpenStore = Arc<dyn Fn(&str) -> Result<Arc<dyn Store>, String> + Send + Sync>;
 
 pub struct Listing {
-    pub keys: Vec<String>,
+    /// Each key with its size.
+    pub objects: Vec<(String, u64)>,
     /// `None` at the end.
     pub token: Option<String>,
 }
@@ -30,6 +31,8 @@ pub struct Listing {
 pub enum StoreError {
     #[error("the object is missing or truncated")]
     Missing,
+    #[error("the object is in a storage class that cannot be read (InvalidObjectState); restore it there first")]
+    Frozen,
     #[error("{0}")]
     Failed(String),
 }

@@ -4,6 +4,7 @@
 #![cfg(not(madsim))]
 
 mod append;
+mod archive;
 mod bad_input;
 mod bench;
 mod chaos;

@@ -346,6 +346,29 @@ pub struct CopyOffsetsResponse {
     #[prost(uint64, tag = "1")]
     pub own: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseObjectsRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Deletes them, unless there are more than this.
+    #[prost(uint64, optional, tag = "3")]
+    pub confirmed: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleasedObjects {
+    #[prost(uint64, tag = "1")]
+    pub objects: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Those among them without untrimmed records.
+    #[prost(uint64, tag = "3")]
+    pub trimmed_objects: u64,
+    /// The folder has objects from another history.
+    #[prost(bool, tag = "4")]
+    pub is_forked: bool,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetArchiveRequest {
     /// Answer without asking a majority.
@@ -362,6 +385,9 @@ pub struct ArchiveState {
     /// Those that have ever opted in, and that the caller may describe.
     #[prost(message, repeated, tag = "3")]
     pub topics: ::prost::alloc::vec::Vec<archive_state::Topic>,
+    /// Absent before 0.6.0.
+    #[prost(uint64, optional, tag = "4")]
+    pub deletion_delay_ms: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `ArchiveState`.
 pub mod archive_state {
@@ -381,7 +407,7 @@ pub mod archive_state {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeArchiveRequest {
-    #[prost(oneof = "change_archive_request::Change", tags = "1, 2, 3")]
+    #[prost(oneof = "change_archive_request::Change", tags = "1, 2, 3, 4, 5")]
     pub change: ::core::option::Option<change_archive_request::Change>,
 }
 /// Nested message and enum types in `ChangeArchiveRequest`.
@@ -395,6 +421,10 @@ pub mod change_archive_request {
         Disable(bool),
         #[prost(bool, tag = "3")]
         Release(bool),
+        #[prost(string, tag = "4")]
+        ReleaseTopic(::prost::alloc::string::String),
+        #[prost(uint64, tag = "5")]
+        DeletionDelayMs(u64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1048,6 +1078,25 @@ pub mod archives_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.Archives/VerifyObject",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn release_objects(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseObjectsRequest>,
+        ) -> Result<tonic::Response<super::ReleasedObjects>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Archives/ReleaseObjects",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -1881,6 +1930,10 @@ pub mod archives_server {
             &self,
             request: tonic::Request<super::VerifyObjectRequest>,
         ) -> impl std::future::Future<Output = Result<tonic::Response<super::VerifiedObject>, tonic::Status>> + std::marker::Send;
+        fn release_objects(
+            &self,
+            request: tonic::Request<super::ReleaseObjectsRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::ReleasedObjects>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct ArchivesServer<T: Archives, F> {
@@ -2056,6 +2109,29 @@ pub mod archives_server {
                             });
                         let response: tonic::Response<_> = (*inner)
                             .verify_object(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Archives/ReleaseObjects" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::ReleaseObjectsRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .release_objects(request)
                             .await?;
                         Ok(
                             response

@@ -148,6 +148,8 @@ pub struct HealthReport {
     /// without those that broke only a moment ago
     #[prost(message, repeated, tag = "9")]
     pub links: ::prost::alloc::vec::Vec<LinkReport>,
+    #[prost(enumeration = "ArchiveReach", tag = "10")]
+    pub archive: i32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Slowness {
@@ -417,6 +419,36 @@ pub struct Founder {
     pub client_address: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub peer_address: ::prost::alloc::string::String,
+}
+/// Whether a node has just read from the archive's store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ArchiveReach {
+    Unknown = 0,
+    Reached = 1,
+    Failing = 2,
+}
+impl ArchiveReach {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "ARCHIVE_REACH_UNKNOWN",
+            Self::Reached => "ARCHIVE_REACH_REACHED",
+            Self::Failing => "ARCHIVE_REACH_FAILING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ARCHIVE_REACH_UNKNOWN" => Some(Self::Unknown),
+            "ARCHIVE_REACH_REACHED" => Some(Self::Reached),
+            "ARCHIVE_REACH_FAILING" => Some(Self::Failing),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod peers_client {

@@ -149,6 +149,9 @@ pub struct TopicSize {
     /// no replica of these answered: the numbers leave them out
     #[prost(uint32, tag = "5")]
     pub silent_partitions: u32,
+    /// in the bucket. Since 0.6.0
+    #[prost(uint64, tag = "6")]
+    pub archived_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeTopicRequest {
@@ -2331,6 +2334,9 @@ pub struct CopyLogRequest {
     /// encoded SchemaChanges, for a node without a replica of :schemas
     #[prost(message, optional, tag = "9")]
     pub schemas: ::core::option::Option<SchemasQuery>,
+    /// with `oldest`: what follows this entry is unreadable in the archive, so begin later
+    #[prost(uint64, optional, tag = "10")]
+    pub after: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SchemasQuery {

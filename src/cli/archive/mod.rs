@@ -1,19 +1,22 @@
 //! `balsa archive`: enables the archive, and pauses topics. `tiers` shows where records are, and `verify` reads them.
 
+mod rebuild;
+mod release;
 pub(super) mod tiers;
 pub(super) mod verify;
 
 use super::backup_location::{backup_folder, StoreArgs};
 use super::exit::Failure;
-use super::values::{age, bytes, Limit};
+use super::values::{age, bytes, duration, Limit};
 use super::Common;
-use balsa_client::Client;
+use balsa_client::{Client, ClientOptions};
 use balsa_common::wire::internal::change_archive_request::Change;
 use balsa_common::wire::internal::ArchiveState;
 use balsa_common::wire::Setting;
 use balsa_state::catalog::{Tiering, LOCATION_BYTES_MAX};
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Keep old records in an S3 bucket
 #[derive(Debug, Args)]
@@ -40,6 +43,9 @@ Example:
     Enable {
         /// s3://bucket/path
         location: String,
+        /// Keep the objects of trimmed records and deleted topics this long [default: 1d, or unchanged]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        deletion_delay: Option<Duration>,
     },
     /// Show how much of each partition is local, archived and pending
     #[command(after_help = "Example:\n  balsa archive status events")]
@@ -74,17 +80,26 @@ Example:
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Allow the deletion of objects from before an unsafe recovery
+    /// Copy a topic from a bucket, without the cluster that wrote it
+    Rebuild(rebuild::RebuildArgs),
+    /// Delete the objects that no partition lists
     #[command(after_help = "\
-Those that the recovered partitions do not list are deleted at once, and the
-others by retention. Unlisted ones may contain records that the recovery lost,
-and the lost nodes' data directories are incomplete without them.
+They are from failed uploads, from before an unsafe recovery, or from a cluster
+on a copy of the disks. They may contain lost records, and the lost nodes or
+that cluster need them. Afterwards, retention also deletes listed objects from
+before a recovery.
 
-Example:
-  balsa archive release --force")]
+Examples:
+  balsa archive release --dry-run
+  balsa archive release events --force")]
     Release {
-        /// Confirm that the lost nodes will not be needed
-        #[arg(long, required = true)]
+        /// Only this topic
+        topic: Option<String>,
+        /// Show what would be deleted
+        #[arg(long)]
+        dry_run: bool,
+        /// Confirm that nothing else needs them
+        #[arg(long, required_unless_present = "dry_run")]
         force: bool,
     },
     /// Forget a bucket that no topic uses
@@ -94,7 +109,8 @@ Example:
 
 /// Printed with the report of an unsafe recovery.
 pub(super) const AFTER_RECOVERY: &str =
-    "archived records stay in the bucket. Run `balsa verify --archive` after the recovery: if the \
+    "archived records stay in the bucket; `recover apply --with-archive` also finds those that no survivor knew. \
+    Run `balsa verify --archive` after the recovery: if the \
     oldest objects are missing, the survivor had missed a trim, which you must repeat";
 
 // Flattened into `topic create` and `topic alter`.
@@ -131,9 +147,12 @@ impl LocalRetention {
 pub(super) async fn run(common: &Common, args: ArchiveArgs) -> Result<(), Failure> {
     let client = common.client()?;
     match args.verb {
-        Verb::Enable { location } => {
+        Verb::Enable { location, deletion_delay } => {
             let state = client.change_archive(Change::Enable(checked_location(&location)?.to_owned())).await?;
             eprintln!("every node can use the archive at {}", checked_location(&location)?);
+            if let Some(delay) = deletion_delay {
+                client.change_archive(Change::DeletionDelayMs(delay.as_millis() as u64)).await?;
+            }
             if state.topics.is_empty() {
                 eprintln!("to archive a topic, run: balsa topic alter TOPIC --local-retention 1d");
             }
@@ -151,16 +170,23 @@ pub(super) async fn run(common: &Common, args: ArchiveArgs) -> Result<(), Failur
             eprintln!("resumed the uploads of {topic}");
         }
         Verb::Repair { topic, from, store } => verify::run(common, topic.as_deref(), Some((&store, &from))).await?,
-        Verb::Release { .. } => {
-            client.change_archive(Change::Release(true)).await?;
-            eprintln!("objects from before the recoveries so far will be deleted once no partition lists them");
-        }
+        Verb::Rebuild(args) => rebuild::run(common, args).await?,
+        Verb::Release { topic, dry_run, .. } => release::run(common, topic.as_deref(), dry_run).await?,
         Verb::Disable => {
             client.change_archive(Change::Disable(true)).await?;
             eprintln!("the cluster has no archive now");
         }
     }
     Ok(())
+}
+
+/// Its requests wait for the store. A second attempt would only start their downloads again.
+fn patient_client(common: &Common) -> Result<Client, Failure> {
+    common.client_with(ClientOptions {
+        timeout: common.timeout,
+        attempt_timeout: common.timeout,
+        ..ClientOptions::default()
+    })
 }
 
 /// The location as it is stored. The error does not repeat it, because it may contain a password.

@@ -17,7 +17,8 @@ pub(crate) struct TopicTiers {
 pub(super) async fn status(common: &Common, client: &Client, topic: Option<&str>) -> Result<(), Failure> {
     let (state, mut out, mut failure) = (super::archived(client, topic).await?, common.out(), None);
     if !out.is_json() && !state.location.is_empty() {
-        out.line(&format!("archive {}", state.location))?;
+        let delay = state.deletion_delay_ms.map(|ms| format!("; deletions wait {}", duration_text(ms)));
+        out.line(&format!("archive {}{}", state.location, delay.unwrap_or_default()))?;
     }
     if state.topics.is_empty() {
         eprintln!("no topic is archived; `balsa topic alter TOPIC --local-retention 1d` opts one in");

@@ -34,7 +34,7 @@ pub(crate) async fn run(
     topic: Option<&str>,
     backups: Option<(&StoreArgs, &Path)>,
 ) -> Result<(), Failure> {
-    let (client, mut out, mut damaged) = (common.client()?, common.out(), 0);
+    let (client, mut out, mut damaged) = (super::patient_client(common)?, common.out(), 0);
     let state = super::archived(&client, topic).await?;
     let repairing = match backups {
         Some((store, backups)) => {

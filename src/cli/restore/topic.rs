@@ -47,7 +47,7 @@ const TRIES: usize = 5;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Offsets {
+pub(crate) enum Offsets {
     Renumbered,
     Kept,
     /// The committed offsets too.
@@ -103,23 +103,7 @@ pub(super) async fn run(
     if TopicKind::of(name) != TopicKind::Records {
         return Err(Failure::usage(format!("{name} can only be restored into a new cluster, with --dir")));
     }
-    validate_topic_name(new).map_err(|error| Failure::usage(format!("--as: {error}")))?;
-    let client = common.client()?;
-    if offsets != Offsets::Renumbered {
-        client.mirror_targets().await?; // fails if the cluster is too old
-    }
-    let topics = client.list_topics().await?;
-    let existing = topics.iter().find(|topic| topic.name == new);
-    let markers = Vec::from_iter(topics.iter().map(|it| &it.name).filter(|it| it.starts_with(&marker_prefix(new))));
-    let obstacle = match (existing, markers.first()) {
-        (Some(_), None) => Some(format!("topic {new} already exists;")),
-        // That marker would outlast this restore, and keep the new topic incomplete.
-        (None, Some(marker)) => Some(format!("an unfinished restore has left topic {marker}; delete it, or")),
-        _ => None,
-    };
-    if let Some(obstacle) = obstacle {
-        return Err(Failure::precondition(format!("{obstacle} choose another name with --as")));
-    }
+    let destination = Destination::check(common, new, offsets).await?;
     let source = shown(copier, "verified", BackedUpTopic::open(copier, folder, name, choice)).await;
     let source = source.map_err(|error| super::advised(choice, copy_failed(error)))?;
     if let Some(marker) = source.topic_names.iter().find(|it| it.starts_with(&marker_prefix(name))) {
@@ -129,61 +113,115 @@ pub(super) async fn run(
         }
         eprintln!("{cause}");
     }
-    if existing.is_some_and(|topic| !markers.contains(&&marker_of(topic, &source, offsets))) {
-        return Err(Failure::precondition(format!(
-            "topic {new} already exists, and this restore did not create it; choose another name with --as. To resume \
-             the restore that left {}, use its --backup, --at and --keep-offsets",
-            markers[0]
-        )));
-    }
+    destination.check_resumes(&source)?;
     if offsets == Offsets::KeptWithGroups && source.consumer_groups.is_none() {
         return Err(Failure::corruption("the backup's consumer groups cannot be read; run `balsa backup verify`"));
     }
-    let mut warnings = Box::pin(super::schemas::check(&client, (copier, folder), &source, choice)).await?;
-    let round_starts = shown(copier, "read", round_starts(copier, &source)).await.map_err(copy_failed)?;
+    let warnings = Box::pin(super::schemas::check(&destination.client, (copier, folder), &source, choice)).await?;
     let at = choice.at.map(|at| format!(" --at @{}", at.0)).unwrap_or_default();
     let point = format!("--backup {}{at}", source.backup.time.0);
-    let verb = if existing.is_some() { "resuming the restore of" } else { "restoring" };
+    let verb = if destination.existing.is_some() { "resuming the restore of" } else { "restoring" };
     eprintln!("{verb} {name} as {new} from the backup of {} ({point})", source.backup.taken());
     if let Some(earlier) = &source.namesake {
         let created = utc_text(source.topic.created);
         eprintln!("{name} was created again at {created}; for the earlier topic, use --backup {}", earlier.time.0);
     }
 
-    let client = common.client_with(ClientOptions {
-        timeout: common.timeout,
-        unreachable_timeout: common.timeout,
-        attempt_timeout: ATTEMPT_TIMEOUT,
-        ..ClientOptions::default()
-    })?;
-    let target = match existing {
-        Some(topic) => topic.clone(),
-        None => interruptible(create(&client, new, &source, offsets)).await.map_err(|failure| {
-            failure.advised(&format!("nothing was restored; if this left an empty topic {new}, delete it and retry"))
-        })?,
-    };
-    let marker = marker_of(&target, &source, offsets);
-    let is_archived = opt_in(&client, new, &source).await?;
-    let restore = Restore {
-        offsets,
-        is_archived,
-        client,
-        copier: Copier::new(copier.disk.clone(), copier.sizes),
-        source: &source,
-        target,
-        round_starts,
-    };
-    let total_bytes = async { Some(source.partitions.iter().map(|partition| partition.bytes).sum::<u64>()) };
-    let copied =
-        with_bar(&restore.copier, "copied", total_bytes, interruptible(restore.fill(&marker, &mut warnings))).await;
-    let copied = copied.map_err(|failure| {
-        let mut advice = format!("{new} is incomplete while topic {marker} exists. To start again, delete both topics");
-        if !failure.is_precondition() {
-            advice += &format!("; to resume, repeat the command with {point}");
+    destination.fill(common, copier, &source, warnings, &point).await
+}
+
+/// The topic that a restore creates, or whose restore it resumes.
+pub(crate) struct Destination<'a> {
+    client: Client,
+    new: &'a str,
+    offsets: Offsets,
+    existing: Option<Topic>,
+    markers: Vec<String>,
+}
+
+impl<'a> Destination<'a> {
+    pub async fn check(common: &Common, new: &'a str, offsets: Offsets) -> Result<Destination<'a>, Failure> {
+        validate_topic_name(new).map_err(|error| Failure::usage(format!("--as: {error}")))?;
+        let client = common.client()?;
+        if offsets != Offsets::Renumbered {
+            client.mirror_targets().await?; // fails if the cluster is too old
         }
-        failure.advised(&advice)
-    })?;
-    restore.report(common, &copied, warnings)
+        let topics = client.list_topics().await?;
+        let existing = topics.iter().find(|topic| topic.name == new).cloned();
+        let markers =
+            Vec::from_iter(topics.iter().map(|it| it.name.clone()).filter(|it| it.starts_with(&marker_prefix(new))));
+        let obstacle = match (&existing, markers.first()) {
+            (Some(_), None) => Some(format!("topic {new} already exists;")),
+            // That marker would outlast this restore, and keep the new topic incomplete.
+            (None, Some(marker)) => Some(format!("an unfinished restore has left topic {marker}; delete it, or")),
+            _ => None,
+        };
+        if let Some(obstacle) = obstacle {
+            return Err(Failure::precondition(format!("{obstacle} choose another name with --as")));
+        }
+        Ok(Destination { client, new, offsets, existing, markers })
+    }
+
+    pub fn check_resumes(&self, source: &BackedUpTopic) -> Result<(), Failure> {
+        let Destination { new, offsets, existing, markers, .. } = self;
+        if existing.as_ref().is_some_and(|topic| !markers.contains(&marker_of(topic, source, *offsets))) {
+            return Err(Failure::precondition(format!(
+            "topic {new} already exists, and this restore did not create it; choose another name with --as. To resume \
+             the restore that left {}, use its --backup, --at and --keep-offsets",
+            markers[0]
+        )));
+        }
+        Ok(())
+    }
+
+    /// `point` says with which arguments an interrupted run resumes.
+    pub async fn fill(
+        self,
+        common: &Common,
+        copier: &Copier,
+        source: &BackedUpTopic,
+        mut warnings: Vec<String>,
+        point: &str,
+    ) -> Result<(), Failure> {
+        let Destination { new, offsets, existing, .. } = self;
+        let round_starts = shown(copier, "read", round_starts(copier, source)).await.map_err(copy_failed)?;
+        let client = common.client_with(ClientOptions {
+            timeout: common.timeout,
+            unreachable_timeout: common.timeout,
+            attempt_timeout: ATTEMPT_TIMEOUT,
+            ..ClientOptions::default()
+        })?;
+        let target = match existing {
+            Some(topic) => topic,
+            None => interruptible(create(&client, new, source, offsets)).await.map_err(|failure| {
+                failure
+                    .advised(&format!("nothing was restored; if this left an empty topic {new}, delete it and retry"))
+            })?,
+        };
+        let marker = marker_of(&target, source, offsets);
+        let is_archived = opt_in(&client, new, source).await?;
+        let restore = Restore {
+            offsets,
+            is_archived,
+            client,
+            copier: Copier::new(copier.disk.clone(), copier.sizes),
+            source,
+            target,
+            round_starts,
+        };
+        let total_bytes = async { Some(source.partitions.iter().map(|partition| partition.bytes).sum::<u64>()) };
+        let copied =
+            with_bar(&restore.copier, "copied", total_bytes, interruptible(restore.fill(&marker, &mut warnings))).await;
+        let copied = copied.map_err(|failure| {
+            let mut advice =
+                format!("{new} is incomplete while topic {marker} exists. To start again, delete both topics");
+            if !failure.is_precondition() {
+                advice += &format!("; to resume, repeat the command with {point}");
+            }
+            failure.advised(&advice)
+        })?;
+        restore.report(common, &copied, warnings)
+    }
 }
 
 async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

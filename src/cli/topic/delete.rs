@@ -51,7 +51,11 @@ impl Contents {
 
     fn text(&self) -> String {
         let partitions = counted(self.topic.partitions.len() as u64, "partition");
-        let archived = if self.is_archived { ", and its objects in the archive" } else { "" };
+        let archived = match self.size.as_ref().map(|size| size.archived_bytes) {
+            Some(bytes @ 1..) => format!(", and {} in the archive", bytes_text(bytes)),
+            _ if self.is_archived => ", and its objects in the archive".to_owned(),
+            _ => String::new(),
+        };
         match &self.size {
             None => format!("{partitions} of unknown size{archived}"),
             Some(size) => {
@@ -87,6 +91,7 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &DeleteArgs) -> Re
                 let mut line = topic_json(&contents.topic);
                 line["records"] = json!(contents.size.as_ref().map(|size| size.records));
                 line["bytes"] = json!(contents.size.as_ref().map(|size| size.bytes));
+                line["archived_bytes"] = json!(contents.size.as_ref().map(|size| size.archived_bytes));
                 out.json(&line)?;
             }
             eprintln!("would delete topic {name}: {}; nothing was changed", contents.text());

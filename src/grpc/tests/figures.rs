@@ -55,7 +55,14 @@ async fn the_size_of_a_topic_has_the_replicas_of_all_nodes_and_is_told_to_who_ma
     let ann = GrpcService { service: node.user("ann").await };
     let sizes =
         async || ann.measure_topics(Request::new(wire::MeasureTopicsRequest {})).await.unwrap().into_inner().topics;
-    let expected = wire::TopicSize { name: "t".into(), records: 11, bytes: 120, disk_bytes: 200, silent_partitions: 1 };
+    let expected = wire::TopicSize {
+        name: "t".into(),
+        records: 11,
+        bytes: 120,
+        disk_bytes: 200,
+        silent_partitions: 1,
+        archived_bytes: 0,
+    };
     assert_eq!(once_answered(async || Some(sizes().await).filter(|all| all[0].disk_bytes > 80)).await, [expected]);
 }
 

@@ -29,6 +29,24 @@ pub struct List {
     pub deleted: Vec<String>,
     /// Ascending by group.
     pub logs: Vec<ListedLog>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<Gap>,
+}
+
+/// The oldest offsets of a partition, which a backup lacks because the archive could not supply some of them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Gap {
+    pub group: u64,
+    pub name: String,
+    pub start: u64,
+    pub end: u64,
+    pub reason: String,
+}
+
+impl std::fmt::Display for Gap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} lacks offsets {} to {}: {}", self.name, self.start, self.end.saturating_sub(1), self.reason)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -171,7 +189,11 @@ pub(super) fn group_dir(cluster_dir: &Path, group: GroupId) -> PathBuf {
 
 impl List {
     pub(super) fn new(cluster: String, time: TimestampMs) -> List {
-        List { version: VERSION, cluster, time_ms: time.0, deleted: Vec::new(), logs: Vec::new() }
+        List { version: VERSION, cluster, time_ms: time.0, deleted: Vec::new(), logs: Vec::new(), gaps: Vec::new() }
+    }
+
+    pub(super) fn has_gap(&self, group: u64) -> bool {
+        self.gaps.iter().any(|gap| gap.group == group)
     }
 
     pub(super) fn log(&self, group: GroupId) -> Option<&ListedLog> {

@@ -18,12 +18,14 @@
 //! | `intact` | finds how far the files of one log are intact |
 //! | `restore` | chooses what a new cluster is created from |
 //! | `objects` | rebuilds a damaged object of the archive |
+//! | `archived_topic` | finds a topic in an archive instead |
 //! | `topic`, `topic_reader` | find one topic, and read its committed records |
 //!
 //! Invariant: a manifest is written after all its files are durable, and removed before any of them is.
 //! Invariant: the copy of a compacted log is complete at its end. At earlier entries it may lack pieces.
 //! Invariant: the copy of a log that transactions may write or consume is complete from its settled entry on.
 
+mod archived_topic;
 mod check;
 mod intact;
 mod list;
@@ -36,9 +38,10 @@ mod topic_reader;
 mod topic_rounds;
 mod window;
 
+pub use archived_topic::ArchivedTopic;
 pub use check::{check, Checked};
 pub use list::{
-    backups_in, holds_none, thin_out, Backup, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
+    backups_in, holds_none, thin_out, Backup, Gap, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
     Thinned,
 };
 pub use objects::rebuild_object;

@@ -27,7 +27,9 @@ pub async fn rebuild_object(
         let Some(log) = list.logs.iter().find(|log| log.name == name && row.height == 0).filter(covers) else {
             continue;
         };
-        if let Some((_, parts)) = build(copier, backup, log, row).await.filter(|(built, _)| built == row) {
+        if let Some((_, parts)) =
+            build(copier, backup, log, row).await.filter(|(built, _)| built.directory == row.directory)
+        {
             return Ok(Some(parts));
         }
     }

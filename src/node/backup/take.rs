@@ -14,6 +14,7 @@
 //! In a cluster with transactions or queues, `rounds` may repeat all of this. `large` copies the states that no base
 //! contains.
 
+mod gaps;
 mod large;
 mod leftovers;
 mod rounds;
@@ -73,6 +74,8 @@ struct Source<'a> {
     group: GroupId,
     name: String,
     at: Option<String>,
+    /// The entry after which the last request for older entries began.
+    asked_after: Option<LogIndex>,
 }
 
 /// Takes a backup into `folder`, and returns it with its list. `clock` names it only if the nodes are too old to say the time.
@@ -116,12 +119,15 @@ pub async fn take(
     }
     let list = taking.all(List::new(cluster, earliest), (catalog, states), clock).await?;
     let backup = list.write(disk, &taking.dir).await?;
-    client.report_backup(&Vec::from_iter(taking.up.values().cloned()), backup.time).await;
+    if list.gaps.is_empty() {
+        client.report_backup(&Vec::from_iter(taking.up.values().cloned()), backup.time).await;
+    }
     Ok((backup, list))
 }
 
 async fn catalog(client: &Client) -> Result<(Arc<Catalog>, Base), RecoveryError> {
-    let mut source = Source { client, group: GroupId::CATALOG, name: "the catalog".to_owned(), at: None };
+    let mut source =
+        Source { asked_after: None, client, group: GroupId::CATALOG, name: "the catalog".to_owned(), at: None };
     let base = source.base(LogPiece::Newest).await?;
     let machine = Machine::restore(&base.state).map_err(|what| source.senseless(what))?;
     Ok((machine.view().catalog().cloned().ok_or_else(|| source.senseless("it is not valid cluster metadata"))?, base))
@@ -149,6 +155,11 @@ fn failed(what: &str, source: ClientError) -> RecoveryError {
 
 impl Source<'_> {
     async fn piece(&mut self, piece: LogPiece) -> Result<Bytes, RecoveryError> {
+        self.asked_after = match piece {
+            LogPiece::Oldest => Some(LogIndex::ZERO),
+            LogPiece::Frames { from, .. } => Some(LogIndex(from.0 - 1)),
+            _ => None,
+        };
         self.client.copy_log(&mut self.at, self.group, piece).await.map_err(|source| failed(&self.name, source))
     }
 
@@ -192,7 +203,7 @@ impl Taking<'_> {
             for kind in KINDS {
                 let Some(partition) = before.internal_group(kind).and_then(|it| before.partition(it)) else { continue };
                 let (client, group) = (self.client, partition.group);
-                let mut source = Source { client, group, name: kind.name().to_owned(), at: None };
+                let mut source = Source { asked_after: None, client, group, name: kind.name().to_owned(), at: None };
                 let mut base = source.base(LogPiece::State).await?;
                 if !base.has_state() {
                     base = match self.large_state(partition).await {
@@ -273,13 +284,16 @@ impl Taking<'_> {
         records.sort_by_key(|partition| !self.overtaken.contains(&partition.group));
         let copies: Vec<_> = records
             .into_iter()
-            .map(|it| self.partition(it, catalog.cleanup(it.topic).compacts).map(move |copied| (it, copied)).boxed())
+            .map(|it| self.partition_or_rest(catalog, it).map(move |copied| (it, copied)).boxed())
             .collect();
         let (mut copies, mut deleted) =
             (futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE), BTreeSet::new());
         while let Some((partition, copied)) = copies.next().await {
             match copied {
-                Ok(log) => list.logs.push(log),
+                Ok((log, gap)) => {
+                    list.logs.push(log);
+                    list.gaps.extend(gap);
+                }
                 Err(RecoveryError::Cluster { .. }) if is_deleted(self.client, partition).await => {
                     deleted.insert(partition.topic_name.to_string());
                 }
@@ -298,7 +312,7 @@ impl Taking<'_> {
             return Ok(false);
         }
         if let Some(partition) = group.and_then(|group| copied.partition(group)) {
-            list.logs.push(self.partition(partition, false).boxed().await?);
+            list.logs.push(self.partition_or_rest(copied, partition).boxed().await?.0);
             list.logs.sort_by_key(|log| log.group);
         }
         Ok(true)
@@ -306,7 +320,7 @@ impl Taking<'_> {
 
     fn source_of(&self, partition: &CatalogPartition) -> Source<'_> {
         let name = format!("{}/{}", partition.topic_name, partition.number);
-        Source { client: self.client, group: partition.group, name, at: self.follower_of(partition) }
+        Source { asked_after: None, client: self.client, group: partition.group, name, at: self.follower_of(partition) }
     }
 
     async fn state(&self, group: GroupId, name: String, base: &Base) -> Result<ListedLog, RecoveryError> {
@@ -321,11 +335,14 @@ impl Taking<'_> {
         }
     }
 
-    async fn partition(&self, partition: &CatalogPartition, compacts: bool) -> Result<ListedLog, RecoveryError> {
-        let mut source = self.source_of(partition);
+    async fn partition(
+        &self,
+        (partition, compacts): (&CatalogPartition, bool),
+        source: &mut Source<'_>,
+        before: Option<&ListedLog>,
+    ) -> Result<ListedLog, RecoveryError> {
         let (group, name) = (partition.group, source.name.clone());
         let mut end = source.base(LogPiece::Newest).await?;
-        let before = self.previous.as_ref().and_then(|previous| previous.log(group));
         let present = self.files_in(&group_dir(&self.dir, group)).await;
         let mut files = self.kept_files(group, before).await?;
         // A backup that broke off may have left later files of a log, and lost its first ones.
@@ -348,10 +365,10 @@ impl Taking<'_> {
         let voters = partition.members.voters.iter().filter_map(|voter| self.up.get(&voter.node()).cloned());
         let mut others = Vec::from_iter(voters).into_iter();
         for _ in 0..TRIES {
-            let mut reaches_end = self.fetch(&mut source, &mut copy, &end).await?;
+            let mut reaches_end = self.fetch(source, &mut copy, &end).await?;
             if reaches_end && self.lacks_part_of_table((partition, compacts), &files, &copy).await? {
                 end = source.base(LogPiece::Newest).await?;
-                reaches_end = self.fetch(&mut source, &mut copy, &end).await?;
+                reaches_end = self.fetch(source, &mut copy, &end).await?;
                 if reaches_end && self.lacks_part_of_table((partition, true), &files, &copy).await? {
                     // No pass explains the missing entries. Another replica may have them.
                     (source.at, files) = (others.next(), Files::new());

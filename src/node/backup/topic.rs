@@ -2,6 +2,7 @@
 //!
 //! Each partition ends where it would in a full restore. `topic_reader` then reads its records.
 
+use super::archived_topic::ArchivedLog;
 use super::list::{backups_in, check_store, Backup};
 use super::restore::{add_state, catalog_of, floor_among, log_of, of_one_cluster, remnant_of, Choice};
 use crate::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
@@ -43,6 +44,8 @@ pub struct BackedUpTopic {
 pub struct BackedUpPartition {
     pub ending: Ending,
     pub(super) stored: StoredLog,
+    /// In place of the files.
+    pub(super) archived: Option<ArchivedLog>,
     /// The entry before the files, and the last one that is restored.
     pub(super) entries: (LogIndex, LogIndex),
     /// The state at the end; `None` if damage has left nothing.
@@ -141,6 +144,11 @@ impl BackedUpTopic {
 }
 
 impl BackedUpPartition {
+    pub(super) fn empty(ending: Ending) -> BackedUpPartition {
+        let (stored, archived, entries, view, interrupted, bytes) = Default::default();
+        BackedUpPartition { ending, stored, archived, entries, view, interrupted, bytes }
+    }
+
     /// The log start offset.
     #[must_use]
     pub fn start(&self) -> Offset {
@@ -151,8 +159,7 @@ impl BackedUpPartition {
         let ending = Ending { damage: data.damage.get(&of.group).cloned(), ..Ending::of_nothing(of) };
         let (stored, interrupted) = (data.logs.get(&of.group).cloned().unwrap_or_default(), Vec::new());
         let Some((first, _)) = stored.files.first() else {
-            let entries = (LogIndex::ZERO, LogIndex::ZERO);
-            return Ok(BackedUpPartition { ending, stored, entries, view: None, interrupted, bytes: 0 });
+            return Ok(BackedUpPartition { stored, ..BackedUpPartition::empty(ending) });
         };
         let (begins, before) = (SegmentSource::open(&*copier.disk, first, stored.group).await?.base, copier.bytes());
         let log = copier.of_stored((of.group, Vec::new()), &stored).await?;
@@ -165,6 +172,7 @@ impl BackedUpPartition {
         Ok(BackedUpPartition {
             ending: Ending { tail, agreed: tail, time, lacking, is_cut: log.is_cut(), absent_queues, ..ending },
             stored,
+            archived: None,
             entries: (begins.index, log.at().index),
             view,
             interrupted,
@@ -172,7 +180,7 @@ impl BackedUpPartition {
         })
     }
 
-    fn interrupt_all_but(&mut self, committing: &BTreeSet<(ProducerId, u64)>) {
+    pub(super) fn interrupt_all_but(&mut self, committing: &BTreeSet<(ProducerId, u64)>) {
         let Some(transactions) = self.view.as_ref().and_then(|view| view.transactions.as_ref()) else { return };
         for (&producer, open) in transactions.open.iter() {
             let first = open.first.filter(|_| !committing.contains(&(producer, open.number)));

@@ -3,6 +3,7 @@
 //! As on a node, the state at the log's end says which entries have the compacted records, and which transactions were
 //! aborted. Only a few chunks of the log and one decompressed batch are in memory at a time.
 
+use super::archived_topic::ArchivedLog;
 use super::topic::BackedUpPartition;
 use crate::recovery::{Copier, RecoveryError, StoredLog};
 use balsa_batch::{self as batch, Record, Records};
@@ -39,6 +40,7 @@ pub struct PartitionReader<'a> {
 struct Entries<'a> {
     copier: &'a Copier,
     stored: &'a StoredLog,
+    archived: Option<&'a ArchivedLog>,
     /// With the file's position in `stored`.
     source: Option<(usize, SegmentSource)>,
     chunk: Vec<StoredFrame>,
@@ -47,7 +49,13 @@ struct Entries<'a> {
 impl<'a> PartitionReader<'a> {
     #[must_use]
     pub fn new(copier: &'a Copier, partition: &'a BackedUpPartition, has_log_time: bool) -> PartitionReader<'a> {
-        let entries = || Entries { copier, stored: &partition.stored, source: None, chunk: Vec::new() };
+        let entries = || Entries {
+            copier,
+            stored: &partition.stored,
+            archived: partition.archived.as_ref(),
+            source: None,
+            chunk: Vec::new(),
+        };
         let compaction = partition.view.as_ref().and_then(|view| view.compaction.as_ref());
         PartitionReader {
             partition,
@@ -113,7 +121,8 @@ impl<'a> PartitionReader<'a> {
         self.from = view.needed().offset;
         let (mut batches, mut bytes) = (Vec::new(), 0);
         while self.scanned < last && bytes < STEP_BYTES {
-            self.scanned = self.scanned.next();
+            let next = self.scanned.next();
+            self.scanned = self.entries.archived.map_or(next, |log| log.next_stored(next));
             let frame = self.entries.get(self.scanned).await?;
             frame.add_batches(self.from, &mut batches);
             bytes += frame.bytes();
@@ -145,6 +154,16 @@ impl<'a> PartitionReader<'a> {
 
 impl Entries<'_> {
     async fn get(&mut self, index: LogIndex) -> Result<StoredFrame, RecoveryError> {
+        if let Some(log) = self.archived {
+            let find = |chunk: &[StoredFrame]| chunk.binary_search_by_key(&index, StoredFrame::index);
+            if find(&self.chunk).is_err() {
+                self.chunk = log.frames_at(index).await?;
+            }
+            let lost = |_| {
+                RecoveryError::damaged(Path::new("the archive"), "a lost object says which transactions were aborted")
+            };
+            return Ok(self.chunk[find(&self.chunk).map_err(lost)?].clone());
+        }
         let StoredLog { files, group, .. } = self.stored;
         let file = files.partition_point(|(_, last)| *last < index);
         let (path, last) = files.get(file).ok_or_else(|| self.damaged("the log ends early"))?;

@@ -2,6 +2,7 @@
 
 use super::RecoveryError;
 use balsa_common::backoff::Backoff;
+use balsa_common::ids::Offset;
 use balsa_server::archive::{Bucket, Folder, ObjectBuilder};
 use balsa_state::catalog::Tiering;
 use balsa_state::partition::{Archive, Row, Upload};
@@ -21,6 +22,8 @@ pub(crate) enum ListFate {
     /// A restore has its own copy of every entry, and must not depend on the old cluster's objects.
     Cleared,
     Uploaded(Box<Archiving>),
+    /// A recovery has found this list in the bucket, and no record before this offset.
+    Found(Arc<Archive>, Offset),
 }
 
 pub(crate) struct Archiving {
@@ -60,7 +63,23 @@ impl Archiving {
 
     async fn close(&mut self) -> Result<(), RecoveryError> {
         let Some((row, parts)) = self.open.take().map(|open| open.finish(self.upload)) else { return Ok(()) };
+        let row = row.with_full_size();
         self.store(row, parts).await?;
+        self.store_pages().await
+    }
+
+    /// Continues a list with objects that are in the bucket already.
+    pub async fn adopt(&mut self, list: Option<Archive>, rows: &[Row]) -> Result<(), RecoveryError> {
+        self.list = list;
+        for row in rows {
+            let broken = || RecoveryError::Refused(format!("{} does not continue the archive", self.folder.key(row)));
+            self.list = Some(Archive::with(self.list.as_ref(), *row).ok_or_else(broken)?);
+            self.store_pages().await?;
+        }
+        Ok(())
+    }
+
+    async fn store_pages(&mut self) -> Result<(), RecoveryError> {
         while let Some(rows) = self.list.as_ref().and_then(Archive::page_due) {
             let (row, page) = Row::page(rows, self.upload);
             self.store(row, vec![page]).await?;

@@ -55,7 +55,7 @@ impl Default for CopySizes {
 pub struct Copier {
     pub disk: Arc<dyn Disk>,
     pub sizes: CopySizes,
-    /// Where a restore uploads archived topics, if it does.
+    /// Where a restore uploads archived topics, or a recovery looks for more records.
     pub archive: Option<Arc<Bucket>>,
     bytes: Arc<AtomicU64>,
 }
@@ -302,6 +302,10 @@ impl LogCopy {
         self.original.as_deref().unwrap_or(&self.log).at()
     }
 
+    pub(super) fn with_list(self, list: ListFate) -> LogCopy {
+        LogCopy { list, ..self }
+    }
+
     /// Whether the copy ends early, to keep transactions whole.
     pub fn is_cut(&self) -> bool {
         self.is_cut
@@ -451,8 +455,14 @@ impl LogCopy {
             self.log.commit(&first).map_err(RecoveryError::Refused)?;
         }
         let (index, offset) = self.begins;
+        // Retention has probably deleted the oldest objects after the last upload.
+        let deleted = match (&self.list, self.machine().view().partition()) {
+            (ListFate::Found(_, first), Some(view)) if view.start < *first => Some(view.start..*first),
+            _ => None,
+        };
+        let trim = deleted.as_ref().map(|offsets| PartitionCommand::TrimTo { offset: offsets.end });
         let (is_covered, list_changes) = self.hand_over_list().await?;
-        let lacking = if is_covered { offset..offset } else { self.lacking() };
+        let lacking = if is_covered { deleted.unwrap_or(offset..offset) } else { self.lacking() };
         let forget = (!self.is_complete() && !is_covered).then(|| match self.compaction() {
             // A trim would also drop the pieces that the copy has.
             Some(_) => PartitionCommand::Compaction(CompactionCommand::Forget { index, offset }),
@@ -460,6 +470,7 @@ impl LogCopy {
         });
         let commands = forget
             .into_iter()
+            .chain(trim)
             .chain(list_changes.into_iter().map(PartitionCommand::Archive))
             .chain([PartitionCommand::TakenOver { leap: handover.leap }]);
         let commands = commands.map(|command| command.encode()).collect();
@@ -479,6 +490,10 @@ impl LogCopy {
                 let new = archiving.finish().await?;
                 let evict = new.as_ref().map(|list| ArchiveCommand::Evict(list.end().into()));
                 (false, std::iter::once(ArchiveCommand::Replace(new)).chain(evict).collect())
+            }
+            (ListFate::Found(list, _), _) => {
+                let evict = ArchiveCommand::Evict(list.end().into());
+                (true, vec![ArchiveCommand::Replace(Some(list)), evict])
             }
             (ListFate::Cleared, Some(_)) => (false, vec![ArchiveCommand::Replace(None)]),
             (ListFate::Kept, Some(list)) if self.begins.0 <= list.end().index => {

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `copy` | rewrites a log, verifies each entry, and assigns the log to new replicas |
 //! | `archiving` | uploads a restored log to the new cluster's archive |
+//! | `from_bucket` | continues a partition from its archived objects |
 //! | `state` | loads and verifies large states |
 //! | `boundary` | says where a restored log must end, so that transactions stay whole |
 //! | `new_cluster` | writes the directories of a new cluster from a [`SurvivingData`] |
@@ -21,6 +22,7 @@ mod archiving;
 mod boundary;
 pub(super) mod copy;
 mod forks;
+mod from_bucket;
 mod new_cluster;
 pub(super) mod retired;
 pub(super) mod state;

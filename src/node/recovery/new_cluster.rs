@@ -32,6 +32,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Partitions that are copied side by side.
 const COPIED_AT_ONCE: usize = 4;
@@ -216,9 +217,17 @@ impl ClusterWriter<'_> {
     async fn partitions(&self, catalog: &Catalog, journals: &mut Journals) -> Result<Endings, RecoveryError> {
         let records = catalog.partitions().filter(|partition| partition.kind().has_records());
         let copies: Vec<_> = records.map(|partition| self.partition(partition).boxed()).collect();
+        let has_failed = AtomicBool::new(false);
+        let mut copies = copies.into_iter();
+        let copies = std::iter::from_fn(|| if has_failed.load(Ordering::Relaxed) { None } else { copies.next() });
         let mut copies = futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE);
         let mut endings = Endings::new();
         while let Some(copied) = copies.next().await {
+            if copied.is_err() {
+                // A dropped copy's disk operation would still run, and leave files after the caller has cleaned up.
+                has_failed.store(true, Ordering::Relaxed);
+                while copies.next().await.is_some() {}
+            }
             let (partition, base, ending) = copied?;
             journals.add(partition.group, &partition.members.voters, base).await?;
             endings.insert((partition.topic, partition.number), ending);
@@ -233,15 +242,20 @@ impl ClusterWriter<'_> {
         let (group, voters) = (partition.group, &partition.members.voters);
         let nothing = StoredLog { base: Some(self.surviving_data.empty(partition)), ..StoredLog::default() };
         let stored = self.surviving_data.logs.get(&group);
-        let copy = self.copy(partition, stored.unwrap_or(&nothing)).await?;
+        let found = self.copy_from_bucket(partition, stored.unwrap_or(&nothing)).await?;
+        let is_found = found.is_some();
+        let copy = match found {
+            Some(copy) => copy,
+            None => self.copy(partition, stored.unwrap_or(&nothing)).await?,
+        };
         let tail: Offset = copy.at().tail;
         let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
         let (is_cut, stable) = (copy.is_cut(), copy.machine().unstable_from());
         let mut absent_queues = stored.map(|stored| stored.queues.clone()).unwrap_or_default();
         absent_queues.retain(|group| copy.queue(group).is_none());
         let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
-        let (time, lacking) = (stored.map(|_| handed.base.timestamp), handed.lacking);
-        let agreed = stored.and_then(|stored| stored.agreed).unwrap_or(tail);
+        let (time, lacking) = ((is_found || stored.is_some()).then_some(handed.base.timestamp), handed.lacking);
+        let agreed = stored.and_then(|stored| stored.agreed).filter(|_| !is_found).unwrap_or(tail);
         Ok((
             partition,
             handed.base,
@@ -256,6 +270,19 @@ impl ClusterWriter<'_> {
                 ..self.surviving_data.ending_of(partition)
             },
         ))
+    }
+
+    async fn copy_from_bucket(
+        &self,
+        partition: &CatalogPartition,
+        stored: &StoredLog,
+    ) -> Result<Option<LogCopy>, RecoveryError> {
+        let (group, SurvivingData { catalog, gives_up, .. }) = (partition.group, self.surviving_data);
+        let bucket = self.copier.archive.clone().filter(|_| *gives_up && catalog.is_archived(partition.topic));
+        let Some(bucket) = bucket else { return Ok(None) };
+        let Base { term, index, .. } = *self.copier.of_stored((group, Vec::new()), stored).await?.at();
+        let new = (self.cluster, self.dirs(group, &partition.members.voters));
+        self.copier.of_bucket((bucket, catalog, partition), (term, index), new).await
     }
 
     async fn copy(&self, partition: &CatalogPartition, stored: &StoredLog) -> Result<LogCopy, RecoveryError> {

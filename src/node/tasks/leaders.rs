@@ -51,8 +51,8 @@ pub(super) struct Leaders {
     given: BTreeMap<GroupId, (Instant, NodeId)>,
     /// When groups were offered to a healthier node. A transfer that fails blocks appends, so it is not repeated at once.
     evacuated: BTreeMap<GroupId, Instant>,
-    /// Since when nodes have ranked better than this one.
-    better_since: BTreeMap<NodeId, Instant>,
+    /// Since when nodes have ranked better than this one: for other Raft groups, and for archived partitions.
+    better_since: [BTreeMap<NodeId, Instant>; 2],
     next_look: Instant,
 }
 
@@ -61,7 +61,9 @@ impl LeaderTask for Leaders {
 
     async fn tick(&mut self, tick: &Tick) -> Next {
         let (now, health, up) = (Instant::now(), self.router.peers().health(), self.router.up());
-        self.evacuate(tick, now, &health, &up).await;
+        for is_archived in [false, true] {
+            self.evacuate(tick, now, &health, &up, is_archived).await;
+        }
         if now >= self.next_look {
             self.next_look = now + self.look(tick, now, &health, up).await;
         }
@@ -76,19 +78,29 @@ impl Leaders {
     }
 
     /// Hands each Raft group to a voter with a better rank than this node's, if it has one that keeps up.
-    async fn evacuate(&mut self, tick: &Tick, now: Instant, health: &HealthTable, up: &BTreeSet<NodeId>) {
+    async fn evacuate(
+        &mut self,
+        tick: &Tick,
+        now: Instant,
+        health: &HealthTable,
+        up: &BTreeSet<NodeId>,
+        is_archived: bool,
+    ) {
         self.evacuated.retain(|_, at| now - *at < PAUSE);
-        let own = health.rank(self.router.node());
-        let mut better =
-            BTreeMap::from_iter(up.iter().map(|node| (*node, health.rank(*node))).filter(|(_, rank)| *rank < own));
-        self.better_since.retain(|node, _| better.contains_key(node));
-        better.retain(|node, _| now - *self.better_since.entry(*node).or_insert(now) >= RANK_SETTLED);
+        let (own, better_since) =
+            (health.rank_for(self.router.node(), is_archived), &mut self.better_since[usize::from(is_archived)]);
+        let mut better = BTreeMap::from_iter(
+            up.iter().map(|node| (*node, health.rank_for(*node, is_archived))).filter(|(_, rank)| *rank < own),
+        );
+        better_since.retain(|node, _| better.contains_key(node));
+        better.retain(|node, _| now - *better_since.entry(*node).or_insert(now) >= RANK_SETTLED);
         if better.is_empty() {
             return;
         }
-        let coordination = self.router.peers().coordination_groups().clone();
+        let coordination = if is_archived { Vec::new() } else { self.router.peers().coordination_groups().clone() };
         let movable =
             tick.catalog.partitions().filter(|it| it.members.voters.iter().any(|it| better.contains_key(&it.node())));
+        let movable = movable.filter(|it| tick.catalog.is_archived(it.topic) == is_archived);
         let others = movable.map(|partition| partition.group).filter(|group| !coordination.contains(group));
         let groups = coordination.iter().copied().chain(others).filter(|group| !self.evacuated.contains_key(group));
         let led = Vec::from_iter(groups.filter_map(|group| tick.leadership(group)));
@@ -130,7 +142,9 @@ impl Leaders {
 
     /// Hands some Raft groups to their preferred leaders. Returns the pause before the next look.
     async fn look(&mut self, tick: &Tick, now: Instant, health: &HealthTable, mut up: BTreeSet<NodeId>) -> Duration {
-        let is_fit = |node: &NodeId| health.rank(*node) <= health.rank(self.router.node());
+        let is_fit = |node: &NodeId| {
+            [false, true].into_iter().all(|it| health.rank_for(*node, it) <= health.rank_for(self.router.node(), it))
+        };
         up.retain(|node| is_fit(node) && health.reports.get(node).is_none_or(|it| it.sync_ms < SYNC_MS_MAX));
         self.there.retain(|node, _| up.contains(node));
         for node in up {

@@ -23,7 +23,7 @@ use balsa_group::machine::StateMachine;
 use balsa_group::previous_log::PreviousLog;
 use balsa_group::snapshot_file::OpenedLog;
 use balsa_server::router::Router;
-use balsa_state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
+use balsa_state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP, LEVEL_OF_ARCHIVE_SCANS};
 use balsa_state::consumers::{ConsumersCommand, CoordinatorCommand};
 use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use balsa_state::Machine;
@@ -165,6 +165,14 @@ impl PartitionRecoverer {
     async fn copy(&self, partition: &CatalogPartition, succession: Succession, dir: &Path) -> Result<LogCopy, Failure> {
         let (to, origin) = ((partition.group, Layout::Replicas, vec![dir.to_owned()]), Path::new("the old replica"));
         let Some(source) = succession.source else {
+            let catalog = self.router.catalog();
+            if catalog.is_archived(partition.topic) && catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
+                let (from, new) =
+                    ((self.router.bucket()?, &*catalog, partition), (catalog.archive_clusters()[0], to.2.clone()));
+                if let Some(copy) = Box::pin(self.copier.of_bucket(from, Default::default(), new)).await? {
+                    return Ok(copy);
+                }
+            }
             return Ok(self.copier.begin(to, &self.empty(partition), origin).await?);
         };
         let left = self.leftover(source).await?;

@@ -13,7 +13,7 @@ mod meter;
 mod monitor;
 mod table;
 
-pub use crate::wire::{slowness::Cause, HealthReport, LinkReport, Slowness};
+pub use crate::wire::{slowness::Cause, ArchiveReach, HealthReport, LinkReport, Slowness};
 pub(crate) use meter::LinkMeter;
 pub use table::{HealthTable, LinkFault, Rank};
 
@@ -59,6 +59,7 @@ impl Received {
 #[derive(Default)]
 pub(crate) struct Exchange {
     traffic_bytes: AtomicU64,
+    archive: Mutex<ArchiveReach>,
     received: Mutex<BTreeMap<NodeId, Received>>,
     loops: Mutex<BTreeMap<usize, LoopReport>>,
     table: Mutex<Arc<HealthTable>>,
@@ -94,6 +95,10 @@ impl Peers {
 
     pub fn set_loop_report(&self, event_loop: usize, report: LoopReport) {
         lock(&self.shared.health.loops).insert(event_loop, report);
+    }
+
+    pub fn set_archive_reach(&self, reach: ArchiveReach) {
+        *lock(&self.shared.health.archive) = reach;
     }
 
     /// Names the nodes that an operator has demoted.

@@ -117,6 +117,7 @@ impl Monitor {
             is_retired: loops.values().any(|it| it.is_retired),
             is_full: self.shared.report.reserve_reached.load(Relaxed),
             links,
+            archive: (*lock(&self.shared.health.archive)).into(),
             ..HealthReport::default()
         }
     }

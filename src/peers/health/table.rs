@@ -1,6 +1,6 @@
 //! The cluster's health as one node knows it, and the ranking that decides where leaders go.
 
-use super::{Cause, HealthReport, LinkReport, Slowness};
+use super::{ArchiveReach, Cause, HealthReport, LinkReport, Slowness};
 use balsa_common::ids::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,7 @@ pub struct Rank {
     cannot_write: bool,
     /// Requests through the other end of such a link would fail, which is worse than a slow leader.
     cut_links: u8,
+    lacks_archive: bool,
     is_slow: bool,
     is_demoted: bool,
     slow_links: u8,
@@ -43,10 +44,20 @@ impl HealthTable {
         Rank {
             cannot_write: self.reports.get(&node).is_some_and(|report| report.is_retired || report.is_full),
             cut_links: faults().filter(|fault| *fault == LinkFault::Cut).count() as u8,
+            lacks_archive: false,
             is_demoted: self.demoted.contains(&node),
             is_slow: self.slow.contains_key(&node),
             slow_links: faults().filter(|fault| *fault != LinkFault::Cut).count() as u8,
         }
+    }
+
+    /// The rank for a partition that may need the archive. An outage that all nodes share moves no leader.
+    #[must_use]
+    pub fn rank_for(&self, node: NodeId, is_archived: bool) -> Rank {
+        let lacks_archive = is_archived
+            && self.reports.get(&node).is_some_and(|it| it.archive() == ArchiveReach::Failing)
+            && self.reports.values().any(|it| it.archive() == ArchiveReach::Reached);
+        Rank { lacks_archive, ..self.rank(node) }
     }
 
     /// The nodes that report, or that some node reaches.

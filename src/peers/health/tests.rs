@@ -140,3 +140,12 @@ fn three_rare_syncs_show_a_slow_disk() {
     });
     assert_eq!(medians, [0, 0, 1, 600]);
 }
+
+#[test]
+fn archived_partitions_avoid_a_node_without_the_store_only_if_another_reaches_it() {
+    let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+    cluster.node(1).set_archive(ArchiveReach::Failing);
+    assert_eq!(cluster.after(1).rank_for(ME, true), Rank::default());
+    cluster.node(2).set_archive(ArchiveReach::Reached);
+    assert_eq!([false, true].map(|it| cluster.after(1).rank_for(ME, it) > Rank::default()), [false, true]);
+}

@@ -1,6 +1,8 @@
 //! Requests to the archive's store. Each has a deadline, and whatever is read is checked against its hash.
 
 use super::cache::{Cache, Download, Need};
+use super::keys::StoredObject;
+use super::window::Window;
 use super::{keys, locked, unavailable, Folder};
 use balsa_common::background;
 use balsa_common::ids::{ClusterId, GroupId};
@@ -12,6 +14,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
@@ -23,6 +26,10 @@ const DELETIONS_AT_ONCE: usize = 16;
 const BLOCKS_BYTES: u64 = if cfg!(madsim) { 32 << 10 } else { ARCHIVE_CACHE_BYTES };
 const DIRECTORIES_BYTES: u64 = BLOCKS_BYTES / 2;
 const CACHE_POLL: Duration = Duration::from_millis(20);
+/// Smaller downloads do not wait for the window.
+const BULK_BYTES: u64 = if cfg!(madsim) { 900 } else { 128 << 10 };
+/// After this time without a response, lookups fail at once.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 const DAMAGE_MAX: usize = 1_024;
 const MARKER: &[u8] = b"Balsa keeps the only copy of records here. Do not change or expire these objects.\n";
 
@@ -35,6 +42,9 @@ pub struct Bucket {
     /// By key.
     damage: Mutex<BTreeMap<String, Damage>>,
     outage: Mutex<Option<Outage>>,
+    window: Window,
+    /// When the first download after the last successful one began.
+    silent_since: Mutex<Option<Instant>>,
 }
 
 /// Downloads that have failed in a row.
@@ -58,6 +68,23 @@ pub(super) enum Fault {
     Changed,
 }
 
+/// Whether an error is about one object. Readers of a frozen one retry, because it is not lost.
+#[must_use]
+pub fn is_damage(error: &SegmentsError) -> bool {
+    error.is_corruption()
+        || matches!(error, SegmentsError::Unavailable { reason } if *reason == StoreError::Frozen.to_string())
+}
+
+/// Among the thousands of requests of a scan, one always fails.
+pub(super) async fn twice<T, F: Future<Output = Result<T, SegmentsError>>>(
+    request: impl Fn() -> F,
+) -> Result<T, SegmentsError> {
+    if let Ok(response) = request().await {
+        return Ok(response);
+    }
+    request().await
+}
+
 async fn in_time<T>(bytes: u64, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
     let limit = TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
     let late = |_| StoreError::Failed(format!("the store did not respond within {} s", limit.as_secs()));
@@ -76,6 +103,8 @@ impl Bucket {
             directories: Cache::new(DIRECTORIES_BYTES),
             damage: Mutex::default(),
             outage: Mutex::default(),
+            window: Window::default(),
+            silent_since: Mutex::default(),
         }
     }
 
@@ -107,6 +136,12 @@ impl Bucket {
         self.find_marker(&keys::marker(cluster)).await.map_err(unavailable)
     }
 
+    /// The same for a cluster or one of its predecessors.
+    pub async fn check_any_marker(&self, clusters: &[ClusterId]) -> Result<(), SegmentsError> {
+        let checks = Vec::from_iter(clusters.iter().map(|cluster| Box::pin(self.check_marker(*cluster))));
+        futures::future::select_ok(checks).await.map(drop)
+    }
+
     async fn find_marker(&self, key: &str) -> Result<(), StoreError> {
         match in_time(0, self.store.get(key, 0..1)).await {
             Err(StoreError::Missing) => Err(StoreError::Failed(format!(
@@ -119,10 +154,42 @@ impl Bucket {
 
     /// Whether an object exists and is not empty.
     pub async fn has(&self, key: &str) -> Result<bool, SegmentsError> {
-        match in_time(0, self.store.get(key, 0..1)).await {
-            Err(StoreError::Missing) => Ok(false),
-            read => read.map(|_| true).map_err(unavailable),
+        Ok(self.get(key, 0..1).await?.is_some())
+    }
+
+    /// Reads bytes whose hash is unknown. `None` if there are none.
+    pub(super) async fn get(&self, key: &str, range: Range<u64>) -> Result<Option<Bytes>, SegmentsError> {
+        if range.is_empty() {
+            return Ok(None);
         }
+        match in_time(0, self.store.get(key, range)).await {
+            Err(StoreError::Missing) => Ok(None),
+            read => read.map(Some).map_err(unavailable),
+        }
+    }
+
+    pub async fn write_note(&self, key: &str) -> Result<(), SegmentsError> {
+        in_time(0, self.store.put(key, vec!["\n".into()])).await.map_err(unavailable)
+    }
+
+    /// Passes each key with its size to `add`.
+    pub async fn list_all(&self, prefix: &str, mut add: impl FnMut(String, u64)) -> Result<(), SegmentsError> {
+        let mut token = None;
+        loop {
+            let listing = twice(|| self.list(prefix, token.clone())).await?;
+            listing.objects.into_iter().for_each(|(key, bytes)| add(key, bytes));
+            token = listing.token;
+            if token.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    pub async fn delete_objects(&self, folder: Folder, objects: &[StoredObject]) -> Result<(), SegmentsError> {
+        for some in objects.chunks(DELETIONS_AT_ONCE) {
+            self.delete(&Vec::from_iter(some.iter().map(|object| folder.key_of(object)))).await?;
+        }
+        Ok(())
     }
 
     pub async fn list(&self, prefix: &str, token: Option<String>) -> Result<Listing, SegmentsError> {
@@ -143,18 +210,51 @@ impl Bucket {
     }
 
     async fn download(&self, key: &str, extent: Extent) -> Result<Bytes, Fault> {
-        let read = self.store.get(key, extent.position..extent.end());
-        let mut read = in_time(extent.len, read).await;
+        if extent.len < BULK_BYTES {
+            return self.download_now(key, extent).await;
+        }
+        let queued = Instant::now();
+        let download = async {
+            // Otherwise each in the queue would wait for a silent store in turn.
+            match self.outage().filter(|_| queued.elapsed() >= TIMEOUT) {
+                Some(reason) => Err(Fault::Store(StoreError::Failed(reason))),
+                None => self.download_now(key, extent).await,
+            }
+        };
+        self.window.run(download).await
+    }
+
+    /// Gives a lookup up if the store is silent, because its request may name local partitions too. Its download continues.
+    pub(super) async fn unless_silent<T>(
+        &self,
+        lookup: impl Future<Output = Result<T, SegmentsError>>,
+    ) -> Result<T, SegmentsError> {
+        let mut lookup = std::pin::pin!(lookup);
+        loop {
+            let left =
+                || SILENCE_MAX.saturating_sub(locked(&self.silent_since).map_or(Duration::ZERO, |at| at.elapsed()));
+            match timeout(left(), &mut lookup).await {
+                Ok(found) => return found,
+                Err(_) if left().is_zero() => return Err(unavailable("the store does not respond")),
+                Err(_) => {}
+            }
+        }
+    }
+
+    async fn download_now(&self, key: &str, extent: Extent) -> Result<Bytes, Fault> {
+        locked(&self.silent_since).get_or_insert_with(Instant::now);
+        let mut read = in_time(extent.len, self.store.get(key, extent.position..extent.end())).await;
         // In the wrong store every object is missing, and an operator might trim intact records.
         if read == Err(StoreError::Missing) {
             read = self.find_marker(&keys::marker_above(key)).await.and(read);
         }
-        self.count_failure(read.as_ref().err().filter(|error| **error != StoreError::Missing));
+        self.count_failure(read.as_ref().err().filter(|error| matches!(error, StoreError::Failed(_))));
         let bytes = read.map_err(Fault::Store)?;
         (Extent::of(extent.position, &bytes) == extent).then_some(bytes).ok_or(Fault::Changed)
     }
 
     fn count_failure(&self, error: Option<&StoreError>) {
+        locked(&self.silent_since).take_if(|_| error.is_none());
         let mut outage = locked(&self.outage);
         let failures = outage.as_ref().map_or(0, |outage| outage.failures) + 1;
         *outage = error.map(|error| Outage { failures, last: Instant::now(), reason: error.to_string() });
@@ -182,6 +282,10 @@ impl Bucket {
         })
     }
 
+    pub(super) fn was_just_read(&self, block: Extent) -> bool {
+        self.blocks.was_just_read(block)
+    }
+
     pub(super) async fn load(
         self: &Arc<Self>,
         folder: Folder,
@@ -202,7 +306,7 @@ impl Bucket {
 
     fn error(&self, key: &str, extent: Extent, fault: Fault) -> SegmentsError {
         match fault {
-            Fault::Store(StoreError::Failed(reason)) => unavailable(reason),
+            Fault::Store(error @ (StoreError::Failed(_) | StoreError::Frozen)) => unavailable(error),
             Fault::Store(StoreError::Missing) => {
                 self.damaged(key, extent, "the archived object is missing or truncated; see docs/archive.md#damage")
             }
@@ -218,6 +322,11 @@ impl Bucket {
     #[must_use]
     pub fn damage(&self) -> BTreeMap<String, Damage> {
         locked(&self.damage).clone()
+    }
+
+    #[must_use]
+    pub fn damaged_pages(&self, group: GroupId) -> Vec<Row> {
+        locked(&self.damage).values().filter(|it| it.group == group && it.row.height > 0).map(|it| it.row).collect()
     }
 
     pub fn set_damage(&self, key: String, damage: Option<Damage>) {

@@ -17,6 +17,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const RESERVED_FOR: Duration = Duration::from_secs(3);
+/// For this long, an unread block leaves only if no other can. A slow consumer takes seconds to come back.
+const EXPECTED_FOR: Duration = Duration::from_secs(30);
+/// A reader that needs longer for a block gains nothing from reading ahead.
+const JUST_READ: Duration = Duration::from_secs(2);
 /// Readers get the same failure for this long, so that they do not flood a failing store.
 const FAILURE_KEPT_FOR: Duration = Duration::from_secs(1);
 const SLOT_BYTES: u64 = 512;
@@ -55,7 +59,7 @@ struct Slot {
     download: Download,
     bytes: u64,
     last_use: u64,
-    is_read: bool,
+    read_at: Option<Instant>,
 }
 
 impl Slot {
@@ -63,8 +67,8 @@ impl Slot {
         self.download.clone().now_or_never()?.ok()
     }
 
-    fn is_reserved(&self) -> bool {
-        self.outcome().is_none_or(|(result, at)| result.is_ok() && !self.is_read && at.elapsed() < RESERVED_FOR)
+    fn is_awaited(&self, patience: Duration) -> bool {
+        self.outcome().is_none_or(|(result, at)| result.is_ok() && self.read_at.is_none() && at.elapsed() < patience)
     }
 
     fn has_expired(&self) -> bool {
@@ -89,20 +93,33 @@ impl Slots {
     /// `None` if too much is reserved.
     fn shrink_to(&mut self, bytes: u64) -> Option<()> {
         while self.bytes > bytes {
-            let oldest = *self.order.values().find(|hash| !self.by_hash[*hash].is_reserved())?;
+            let oldest = |patience| self.order.values().find(|hash| !self.by_hash[*hash].is_awaited(patience));
+            let oldest = *oldest(EXPECTED_FOR).or_else(|| oldest(RESERVED_FOR))?;
             self.remove(&oldest);
         }
         Some(())
     }
 
     fn reserved_bytes(&self) -> u64 {
-        self.by_hash.values().filter(|slot| !slot.is_read && slot.is_reserved()).map(|slot| slot.bytes).sum()
+        self.by_hash
+            .values()
+            .filter(|slot| slot.read_at.is_none() && slot.is_awaited(EXPECTED_FOR))
+            .map(|slot| slot.bytes)
+            .sum()
     }
 }
 
 impl Cache {
     pub fn new(capacity: u64) -> Cache {
         Cache { capacity, slots: Mutex::default(), running: Arc::default() }
+    }
+
+    pub fn was_just_read(&self, extent: Extent) -> bool {
+        locked(&self.slots)
+            .by_hash
+            .get(&extent.hash.0)
+            .and_then(|slot| slot.read_at)
+            .is_some_and(|at| at.elapsed() < JUST_READ)
     }
 
     /// Joins or starts a download. `None` if there is no space for it now.
@@ -124,10 +141,10 @@ impl Cache {
                     let _ = done.send((download.await, Instant::now()));
                     drop(running);
                 });
-                Slot { download: outcome.shared(), bytes, last_use: 0, is_read: false }
+                Slot { download: outcome.shared(), bytes, last_use: 0, read_at: None }
             }
         };
-        slot.is_read |= need == Need::Now;
+        slot.read_at = (need == Need::Now).then(Instant::now).or(slot.read_at);
         let download = slot.download.clone();
         slots.insert(extent.hash.0, slot);
         Some(download)

@@ -6,24 +6,37 @@
 //! | `keys` | names objects |
 //! | `bucket` | bounds and checks requests, and remembers damaged objects |
 //! | `cache` | shares downloads among readers |
+//! | `window` | limits concurrent downloads |
+//! | `scan` | finds a log without its list |
+//! | `census` | compares a folder with its list |
+//! | `manifest` | stores a topic's name and settings |
 //! | `object` | builds and verifies one object |
 //! | `reader` | searches one partition's list, and reads its objects |
 //! | `tiers` | decides which tier serves a request |
 
 mod bucket;
 mod cache;
+mod census;
 pub mod keys;
+mod manifest;
 mod object;
 mod reader;
+mod scan;
 mod tiers;
+mod window;
 
-pub use bucket::{Bucket, Damage};
+pub use bucket::{is_damage, Bucket, Damage};
+pub use census::{Census, Unlisted};
 pub use keys::Folder;
+pub use manifest::Manifest;
 pub use object::ObjectBuilder;
 pub use reader::{ArchiveReader, Wanted};
+pub use scan::Inventory;
 
+use balsa_state::partition::Upload;
 use balsa_storage::segments::SegmentsError;
 use balsa_storage::store::OpenStore;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A node's way to the bucket. It allocates nothing until the cluster has an archive.
@@ -31,11 +44,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct Buckets {
     open: Option<OpenStore>,
     current: Mutex<Option<Arc<Bucket>>>,
+    /// Those of the uploads of this process.
+    nonces: Mutex<Range<u64>>,
 }
 
 impl Buckets {
     pub(crate) fn new(open: Option<OpenStore>) -> Buckets {
-        Buckets { open, current: Mutex::default() }
+        Buckets { open, ..Buckets::default() }
+    }
+
+    /// The first one is `random`, because a cluster on a copy of the disks repeats the original's terms.
+    pub(crate) fn next_nonce(&self, random: impl FnOnce() -> u64) -> u64 {
+        let mut nonces = locked(&self.nonces);
+        if nonces.is_empty() {
+            nonces.start = random() >> 1;
+        }
+        nonces.end = nonces.end.max(nonces.start) + 1;
+        nonces.end - 1
+    }
+
+    fn is_own(&self, upload: Upload) -> bool {
+        locked(&self.nonces).contains(&upload.nonce)
     }
 
     /// A bucket that shares nothing with the one in use.

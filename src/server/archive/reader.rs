@@ -1,7 +1,7 @@
 //! Reads one partition's archive. Every lookup is the same descent: through pages to an object, a block, and an entry.
 
 use super::cache::Need;
-use super::{unavailable, Bucket, Damage, Folder};
+use super::{is_damage, unavailable, Bucket, Damage, Folder};
 use balsa_common::background;
 use balsa_common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs};
 use balsa_state::partition::{Archive, Block, Extent, Mark, Row, Upload};
@@ -67,11 +67,15 @@ impl ArchiveReader {
         rows.iter().find(|row| row.to.index > self.list.first.index && wanted.is_within(&row.to, row.newest)).copied()
     }
 
+    pub(super) async fn rows_in(&self, page: &Row) -> Read<Vec<Row>> {
+        self.decoded(page, page.directory, Row::all_in).await
+    }
+
     /// Descends until a row is not a page, or satisfies `stops`.
     async fn descend(&self, wanted: Wanted, stops: impl Fn(&Row) -> bool) -> Read<Option<Row>> {
         let Some(mut row) = self.first_of(self.list.rows(), wanted) else { return Ok(None) };
         while row.height > 0 && !stops(&row) {
-            let rows = self.decoded(&row, row.directory, Row::all_in).await?;
+            let rows = self.rows_in(&row).await?;
             let Some(lower) = self.first_of(&rows, wanted) else { break };
             row = lower;
         }
@@ -130,12 +134,18 @@ impl ArchiveReader {
             _ => true,
         };
         if let Some((_, block)) = found.block.filter(|_| is_entering) {
-            background::spawn(self.clone().read_ahead(block.to.index));
+            background::spawn(self.clone().read_ahead(found.before.index, block.to.index));
         }
         Ok(self.seek_in(found, wanted).await?.1)
     }
 
-    async fn read_ahead(self, mut after: LogIndex) {
+    /// Only if the block that ends with `previous` has just been read.
+    async fn read_ahead(self, previous: LogIndex, mut after: LogIndex) {
+        let previous =
+            self.find(Wanted::After(LogIndex(previous.0.saturating_sub(1)))).await.ok().and_then(|it| it.block);
+        if !previous.is_some_and(|(_, block)| self.bucket.was_just_read(block.extent)) {
+            return;
+        }
         for _ in 0..BLOCKS_AHEAD {
             if after >= self.list.local.index {
                 return;
@@ -189,7 +199,7 @@ impl ArchiveReader {
                 if after <= row.from.index.max(self.list.first.index) {
                     self.verify(row).await?;
                 }
-                self.decoded(&row, row.directory, Row::all_in).await
+                self.rows_in(&row).await
             };
             match rows.await {
                 Ok(rows) => row = self.first_of(&rows, Wanted::After(after))?,
@@ -206,7 +216,7 @@ impl ArchiveReader {
     }
 
     fn noted<T>(&self, row: &Row, read: Read<T>) -> Read<T> {
-        if let Some(error) = read.as_ref().err().filter(|error| error.is_corruption()) {
+        if let Some(error) = read.as_ref().err().filter(|error| is_damage(error)) {
             let damage = Damage { group: self.group, row: *row, reason: error.to_string() };
             self.bucket.set_damage(self.folder.key(row), Some(damage));
         }

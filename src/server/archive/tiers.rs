@@ -13,6 +13,8 @@ use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
 
+const LOST_OBJECTS_MAX: usize = 16;
+
 type Read<T> = Result<T, SegmentsError>;
 
 impl Router {
@@ -151,7 +153,11 @@ impl Router {
             return Ok(None);
         }
         let reader = self.archive_reader(group, list)?;
-        let before = if is_exact { reader.seek(wanted).await?.0 } else { reader.boundary_before(wanted).await? };
+        let before = if is_exact {
+            reader.bucket.unless_silent(reader.seek(wanted)).await?.0
+        } else {
+            reader.bucket.unless_silent(reader.boundary_before(wanted)).await?
+        };
         Ok(Some(before.offset.max(from)))
     }
 
@@ -159,7 +165,8 @@ impl Router {
     pub(crate) async fn archived_term_end(&self, group: GroupId, term: Term) -> Read<Option<(Term, Offset)>> {
         let Some(view) = self.partition(group) else { return Ok(None) };
         let Some(list) = view.archive_with(view.start).filter(|list| term < list.local.term) else { return Ok(None) };
-        let (before, _) = self.archive_reader(group, list)?.seek(Wanted::TermAfter(term)).await?;
+        let reader = self.archive_reader(group, list)?;
+        let (before, _) = reader.bucket.unless_silent(reader.seek(Wanted::TermAfter(term))).await?;
         Ok(Some((before.term.min(term), before.offset.max(view.start))))
     }
 
@@ -180,7 +187,7 @@ impl Router {
         wanted: Range<LogIndex>,
         now: TimestampMs,
     ) -> Read<Bytes> {
-        if self.partition(group).and_then(|view| view.archive).is_none_or(|list| list.needs_hold(now)) {
+        if self.needs_hold(group, wanted.start, now).await? {
             self.hold_archive(group).await;
         }
         let list = self.fresh_partition(group).await.map_err(unavailable)?.archive;
@@ -189,6 +196,36 @@ impl Router {
         let frames = self.archive_reader(group, &list)?.stream(Wanted::After(LogIndex(wanted.start.0 - 1))).await?;
         let frames = frames.iter().filter(|frame| frame.index() < wanted.end);
         Ok(Vec::from_iter(frames.map(StoredFrame::encoded)).concat().into())
+    }
+
+    /// A backup that has passed the trimmed objects lets its hold lapse, or frequent backups would keep them for ever.
+    async fn needs_hold(&self, group: GroupId, next: LogIndex, now: TimestampMs) -> Read<bool> {
+        let Some(PartitionView { archive: Some(list), start, .. }) = self.partition(group) else { return Ok(true) };
+        if !list.needs_hold(now) {
+            return Ok(false);
+        }
+        let first =
+            self.archive_reader(group, &list)?.boundary_before(Wanted::Offset(start)).await.unwrap_or(list.first);
+        Ok(first == list.first || next <= first.index)
+    }
+
+    /// The base of the first readable object that begins after an entry, if one of the next few is.
+    pub(crate) async fn archived_base_after(&self, group: GroupId, entry: LogIndex) -> Option<Base> {
+        let reader = self.archive_reader(group, &self.partition(group)?.archive?).ok()?;
+        let search = async {
+            let mut row = reader.object(Wanted::After(entry)).await?;
+            for _ in 0..LOST_OBJECTS_MAX {
+                let Some(last) = row else { break };
+                row = reader.object(Wanted::After(last.to.index)).await?;
+                let Some(next) = &row else { break };
+                match reader.base_of(next).await {
+                    Err(error) if super::is_damage(&error) => {}
+                    base => return base.map(Some),
+                }
+            }
+            Ok(None)
+        };
+        reader.bucket.unless_silent(search).await.ok()?
     }
 
     /// It precedes the look at the list, so that no release comes in between. If it fails, retention may overtake the backup.

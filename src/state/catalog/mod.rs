@@ -78,7 +78,7 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{ChangeArchive, ClusterArchive, LOCATION_BYTES_MAX};
+pub use archive::{ChangeArchive, ClusterArchive, LEVEL_OF_ARCHIVE_SCANS, LOCATION_BYTES_MAX};
 pub use cleanup::{list_items, Cleanup};
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
 pub use counters::{Restart, LEAP, SMALL_LEAP};

@@ -131,7 +131,7 @@ impl StateMachine for CatalogMachine {
                 Some(super::zones::KIND_LEADERS) => catalog.set_leader_zones(command),
                 Some(super::quotas::KIND) => catalog.set_quotas(command),
                 Some(super::unreachable::KIND) => catalog.apply_avoiding(command),
-                Some(super::archive::KIND) => catalog.change_archive(command),
+                Some(super::archive::KIND | super::archive::KIND_OF_DELETIONS) => catalog.change_archive(command),
                 Some(super::order::KIND) => catalog.set_order(command),
                 Some(super::demoted::KIND) => catalog.set_demoted(command),
                 Some(super::default_retention::KIND) => catalog.set_default_retention(command),
@@ -152,6 +152,7 @@ impl StateMachine for CatalogMachine {
         }
         match _snapshot.first() {
             Some(&super::archive::KIND) => crate::partition::LEVEL_OF_ARCHIVES,
+            Some(&super::archive::KIND_OF_DELETIONS) => super::LEVEL_OF_ARCHIVE_SCANS,
             Some(&super::demoted::KIND) => super::demoted::LEVEL,
             Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
             Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,

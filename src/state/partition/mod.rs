@@ -39,7 +39,7 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{Archive, ArchiveCommand, Block, Extent, Mark, Row, Upload, LEVEL_OF_ARCHIVES};
+pub use archive::{Archive, ArchiveCommand, Block, Extent, Mark, Row, Upload, BLOCK_LEN, LEVEL_OF_ARCHIVES};
 pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
 pub use compaction::{
     Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES,

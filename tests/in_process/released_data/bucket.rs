@@ -44,7 +44,11 @@ impl Store for Directory {
     }
 
     fn list(&self, prefix: &str, _token: Option<String>) -> BoxFuture<Result<Listing, StoreError>> {
-        Box::pin(ready(Ok(Listing { keys: self.keys(prefix), token: None })))
+        let with_size = |key: String| Some((key.clone(), fs::metadata(self.0.join(key)).ok()?.len()));
+        Box::pin(ready(Ok(Listing {
+            objects: self.keys(prefix).into_iter().filter_map(with_size).collect(),
+            token: None,
+        })))
     }
 
     fn delete(&self, key: &str) -> BoxFuture<Result<(), StoreError>> {

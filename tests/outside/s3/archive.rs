@@ -45,7 +45,7 @@ impl<'a> Site<'a> {
         let site = Site::laid_out(server, nodes).started().await;
         site.done("topic create events");
         site.append(0..RECORDS / 2);
-        site.done(&format!("archive enable {LOCATION}"));
+        site.done(&format!("archive enable {LOCATION} --deletion-delay 1s"));
         site.done(&format!("topic alter events {ARCHIVED}"));
         site.append(RECORDS / 2..RECORDS);
         site.wait_until_evicted(RECORDS);
@@ -202,8 +202,8 @@ async fn restored_clusters_delete_none_of_the_originals_objects_and_a_backup_rep
     in_bucket.done("verify --archive");
     on_disk.wait_for_problem("has no archive", true);
     on_disk.check("read events", 0..RECORDS);
-    on_disk.done(&format!("archive enable {LOCATION}"));
     for copy in [&on_disk, &in_bucket] {
+        copy.done(&format!("archive enable {LOCATION} --deletion-delay 1s"));
         copy.wait_until_evicted(RECORDS);
         copy.check("read events", 0..RECORDS);
         copy.done("archive release --force");
@@ -222,7 +222,7 @@ async fn restored_clusters_delete_none_of_the_originals_objects_and_a_backup_rep
     fs::write(last, contents).and(fs::remove_file(first)).and(fs::remove_file(marker)).unwrap();
     // Without the marker, this may be the wrong store.
     site.balsa("verify --archive --timeout 5s", 5, &["AWS_ENDPOINT_URL"]);
-    site.done(&format!("archive enable {LOCATION}"));
+    site.done(&format!("archive enable {LOCATION} --deletion-delay 1s"));
     let report: Value = json_lines(&site.balsa("verify --archive -o json", 7, &[])).remove(0);
     assert_eq!((&report["damaged"][0]["start"], &report["damaged"][1]["end"]), (&0.into(), &RECORDS.into()));
     site.wait_for_problem("archive_damaged", true);
@@ -308,7 +308,7 @@ async fn a_state_machine_and_the_page_read_archived_records() {
     for number in &numbers {
         first.call(*number).await.unwrap();
     }
-    site.done(&format!("archive enable {LOCATION}"));
+    site.done(&format!("archive enable {LOCATION} --deletion-delay 1s"));
     site.done(&format!("topic alter events {ARCHIVED}"));
     wait_for("an eviction", || (site.figure("local_start") == site.figure("end")).then_some(()));
     assert_eq!(open().await.unwrap().query(|state| state.0.clone()).await.unwrap(), numbers);

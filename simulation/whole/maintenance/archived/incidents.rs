@@ -104,7 +104,7 @@ async fn upload_backlog_with_faulty_writes(cluster: &mut Cluster, store: &SimSto
     check_all(cluster, model).await
 }
 
-/// While a leader reads its object back, a successor deletes that as unlisted, and returns the leadership.
+/// While a leader reads its object back, a successor keeps that until an operator releases it, and returns the leadership.
 async fn lead_again_during_upload(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
     store.state().delays_read_back = true;
     model.write(cluster, 2).await?;
@@ -112,8 +112,11 @@ async fn lead_again_during_upload(cluster: &mut Cluster, store: &SimStore, model
     let (node, key) = cluster.until(rule::LIVENESS, "an upload begins", delayed).await?;
     set_paused(cluster, true).await?;
     make_leader(cluster, node % 3 + 1).await?;
-    let swept = async || if store.keys().contains(&key) { Err(key.clone()) } else { Ok(()) };
-    cluster.until(rule::ARCHIVE_TIDY, "the upload of an earlier term is deleted", swept).await?;
+    cluster.pause(900..1_000).await;
+    if !store.keys().contains(&key) {
+        return Err((rule::ARCHIVE_COMPLETE, format!("{key} was deleted by a process that has not uploaded it")));
+    }
+    retry(cluster, async |it| said(it.release_objects(TOPIC, 0, Some(u64::MAX)).await)).await?;
     make_leader(cluster, node).await?;
     cluster.pause(50..100).await;
     store.state().delays_read_back = false;

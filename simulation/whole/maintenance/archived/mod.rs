@@ -196,6 +196,11 @@ async fn verified_keys(client: &Client) -> Result<Result<Vec<String>, String>, S
 
 /// Verifies the listed objects, and checks that their folder has no others. Returns that folder.
 async fn compare(cluster: &Cluster, store: &SimStore) -> Result<String, String> {
+    let abandoned = said(cluster.client.release_objects(TOPIC, 0, None).await)?;
+    if abandoned.is_forked {
+        return Err("a failed upload was taken for another history".into());
+    }
+    said(cluster.client.release_objects(TOPIC, 0, Some(abandoned.objects)).await)?;
     let listed = verified_keys(&cluster.client).await??;
     let (folder, _) = listed.first().and_then(|key| key.rsplit_once('/')).ok_or("nothing is listed")?;
     // A listed page ends where a listed object does.

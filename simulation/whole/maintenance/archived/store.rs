@@ -183,7 +183,8 @@ impl Store for SimStore {
         self.respond(fault, move |state| {
             let keys = state.objects.keys().filter(|key| key.starts_with(&prefix) && Some(*key) > token.as_ref());
             let keys = Vec::from_iter(keys.take(LISTED_AT_ONCE).cloned());
-            Ok(Listing { token: keys.get(LISTED_AT_ONCE - 1).cloned(), keys })
+            let objects = keys.iter().map(|key| (key.clone(), state.objects[key].len() as u64)).collect();
+            Ok(Listing { token: keys.get(LISTED_AT_ONCE - 1).cloned(), objects })
         })
     }
 }

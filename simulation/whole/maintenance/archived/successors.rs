@@ -53,8 +53,11 @@ pub async fn play(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Jud
     let (disk, backups, end) = (SimDisk::new(), Path::new("/backups"), model.end());
     let mut copier = copier(cluster, &disk);
     store.state().fault_rate = 0.03;
-    retry(cluster, async |it| take(it, &copier, backups, &Clock::default()).await.map_err(|error| error.to_string()))
-        .await?;
+    let back_up = async |client: &_| {
+        let (_, list) = take(client, &copier, backups, &Clock::default()).await.map_err(|error| error.to_string())?;
+        list.gaps.first().map_or(Ok(()), |gap| Err(gap.to_string()))
+    };
+    retry(cluster, back_up).await?;
     store.state().fault_rate = 0.0;
 
     // The survivor does not know the objects that follow.
@@ -63,11 +66,15 @@ pub async fn play(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Jud
     model.write(cluster, 6).await?;
     evicted(cluster).await?;
     let survivor = Survivors::read(&disk, &dirs).await.map_err(refused)?.surviving_data;
-    run(cluster.sibling(1), (&disk, &copier, &survivor), store, (model, model.trimmed.get())).await?;
+    let bucket = Arc::new(Bucket::new(LOCATION, Arc::new(store.clone())));
+    copier.archive = cluster.rng.gen::<bool>().then(|| bucket.clone());
+    let recovered_end = if copier.archive.is_some() { model.end() } else { model.trimmed.get() };
+    run(cluster.sibling(1), (&disk, &copier, &survivor), store, (model, recovered_end)).await?;
+    copier.archive = None;
 
     let restored = remnant_of(&copier, backups, &Choice::default()).await.map_err(refused)?;
     run(cluster.sibling(2), (&disk, &copier, &restored), store, (model, end)).await?;
-    copier.archive = Some(Arc::new(Bucket::new(LOCATION, Arc::new(store.clone()))));
+    copier.archive = Some(bucket);
     run(cluster.sibling(3), (&disk, &copier, &restored), store, (model, end)).await
 }
 
@@ -107,7 +114,7 @@ async fn run(
         model.check(&new, 2, end).await?;
         retry(&new, async |it| said(it.trim(TOPIC, 0, Offset(said(it.tiers(TOPIC, 0).await)?.end)).await)).await?;
         tiers_when(&new, "trimmed objects are released", |it| it.objects <= 1).await?;
-        new.pause(1_000..2_000).await;
+        new.pause(3_000..4_000).await;
         Ok(())
     };
     let judged = judged.await;

@@ -33,7 +33,13 @@ impl Taking<'_> {
         for dir in [&self.dir, &dir] {
             disk.create_dir_all(dir).await.map_err(RecoveryError::disk(dir, "created"))?;
         }
-        let mut source = Source { client: self.client, group, name: name.clone(), at: self.follower_of(partition) };
+        let mut source = Source {
+            asked_after: None,
+            client: self.client,
+            group,
+            name: name.clone(),
+            at: self.follower_of(partition),
+        };
         let voters = partition.members.voters.iter().filter_map(|voter| self.up.get(&voter.node()).cloned());
         let mut voters = Vec::from_iter(voters).into_iter().cycle();
         let mut copied = self.reusable(&mut source).await?;

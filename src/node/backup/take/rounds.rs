@@ -82,7 +82,8 @@ impl Taking<'_> {
             log.transactions.settled = settled.get(&group).map(|end| end.0);
             log.transactions.is_consumed =
                 log.transactions.has_queues || consumed.contains(&(partition.topic, partition.number));
-            if log.transactions.is_involved() && !self.is_complete_when_settled(log).await? {
+            let has_gap = list.gaps.iter().any(|gap| gap.group == group.0);
+            if log.transactions.is_involved() && !has_gap && !self.is_complete_when_settled(log).await? {
                 overtaken.push(group);
             }
         }
@@ -103,7 +104,8 @@ impl Taking<'_> {
     /// The partitions with committed offsets, in the backup or now: a consumer's first commit may have followed the copy.
     async fn consumed(&self, catalog: &Catalog, states: &States) -> Result<BTreeSet<TopicPartition>, RecoveryError> {
         let Some(group) = catalog.internal_group(TopicKind::Consumers) else { return Ok(BTreeSet::new()) };
-        let mut source = Source { client: self.client, group, name: states[&group].0.clone(), at: None };
+        let mut source =
+            Source { asked_after: None, client: self.client, group, name: states[&group].0.clone(), at: None };
         let newest = source.base(LogPiece::State).await?;
         Ok(&source.summary(&newest).await?.consumed | &self.consumers.consumed)
     }
@@ -113,7 +115,8 @@ impl Taking<'_> {
     pub(super) fn build_on(&mut self, mut round: List) {
         for log in &mut round.logs {
             let before = self.previous.as_ref().and_then(|previous| previous.log(GroupId(log.group)));
-            if let Some(before) = before.filter(|before| log.begins.index <= before.ends.index) {
+            let had_gap = self.previous.as_ref().is_some_and(|previous| previous.has_gap(log.group));
+            if let Some(before) = before.filter(|before| log.begins.index <= before.ends.index && !had_gap) {
                 *log = before.clone();
             }
         }

@@ -2,11 +2,12 @@
 //!
 //! Invariant: its steps never overlap, so a sweep cannot take an upload in progress for a failed one.
 
+use super::checks::Checks;
 use super::sweep::Sweeps;
 use super::upload::Uploads;
 use super::{Archiver, Failure, ROUND};
 use balsa_common::backoff::Backoff;
-use balsa_common::ids::{GroupId, ProducerId};
+use balsa_common::ids::GroupId;
 use balsa_common::results::CommandResult;
 use balsa_common::telemetry::chain;
 use balsa_group::driver::{CommandError, Leadership};
@@ -16,6 +17,7 @@ use balsa_server::service::archives::UploadReport;
 use balsa_state::catalog::Tiering;
 use balsa_state::partition::{ArchiveCommand, PartitionCommand, PartitionView};
 use slog::{info, warn};
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::sleep;
 
 /// Stores fail single requests all the time.
@@ -28,14 +30,15 @@ pub(super) struct ArchiveLeader<'a> {
     pub folder: Folder,
     pub uploads: Uploads,
     pub sweeps: Sweeps,
+    pub checks: Checks,
     /// Whether it has applied all entries of earlier terms.
     is_current: bool,
 }
 
 impl<'a> ArchiveLeader<'a> {
     pub fn new(node: &'a Archiver, leader: Leadership, folder: Folder) -> ArchiveLeader<'a> {
-        let (uploads, sweeps) = Default::default();
-        ArchiveLeader { node, router: &node.router, leader, folder, uploads, sweeps, is_current: false }
+        let (uploads, sweeps, checks) = Default::default();
+        ArchiveLeader { node, router: &node.router, leader, folder, uploads, sweeps, checks, is_current: false }
     }
 
     /// Returns when the term ends, or the partition is gone.
@@ -56,6 +59,7 @@ impl<'a> ArchiveLeader<'a> {
                 Err(error) if error.is::<CommandError>() || error.is::<RouteError>() => {}
                 Err(error) => {
                     failures += 1;
+                    self.node.has_failed.store(true, Relaxed);
                     if failures == FAILURES_BEFORE_REPORT {
                         warn!(log, "archiving fails, so records stay on the local disks"; "group" => %group,
                             "reason" => chain(&*error), "advice" => "the node retries; see docs/archive.md#when-the-store-fails");
@@ -80,9 +84,12 @@ impl<'a> ArchiveLeader<'a> {
             self.router.fresh_partition(self.leader.group).await?;
             self.is_current = true;
         }
-        let results = [self.upload().await, self.evict().await, self.release().await, self.sweep().await];
-        *is_busy = results.iter().any(|has_worked| matches!(has_worked, Ok(true)));
-        results.into_iter().try_for_each(|result| result.map(drop))
+        let manifest = self.update_manifest().await;
+        let results = [self.upload().await, self.evict().await, self.release().await];
+        // Progress elsewhere is no reason to repeat a refused upload at once.
+        *is_busy = results[0].is_ok() && results.iter().any(|has_worked| matches!(has_worked, Ok(true)));
+        let upkeep = [manifest, self.sweep().await, self.look_for_damage().await, self.replace_lost_page().await];
+        results.into_iter().map(|result| result.map(drop)).chain(upkeep).collect()
     }
 
     pub fn report(&self, change: impl FnOnce(&mut UploadReport)) {
@@ -107,11 +114,6 @@ impl<'a> ArchiveLeader<'a> {
             CommandResult::Rejected(reason) => Err(format!("the list of objects cannot be changed: {reason}").into()),
             _ => Ok(()),
         }
-    }
-
-    /// Afterwards, every object that this or an earlier leader has proposed is listed, or never will be.
-    pub async fn settle(&self) -> Result<(), Failure> {
-        self.commit(PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) }).await.map(drop)
     }
 
     /// Returns once the view shows the command.

@@ -4,13 +4,17 @@
 //! |---|---|---|
 //! | `leader` | each partition's leader | takes the steps below, one at a time |
 //! | `upload` | | uploads objects, lists them, and evicts their entries from the replicas |
-//! | `sweep` | | releases trimmed objects, and deletes unlisted ones |
+//! | `sweep` | | releases trimmed objects, and deletes them and failed uploads |
+//! | `checks` | | looks for damage, and writes the manifest |
 //! | `deleted` | the catalog's leader | deletes the objects of deleted topics |
 //! | `repair` | every node | checks damaged objects again, and rebuilds them if it has the entries |
+//! | `reach` | | reports whether the store responds |
 //! | `source` | | reads and verifies local entries |
 
+mod checks;
 mod deleted;
 mod leader;
+mod reach;
 mod repair;
 mod source;
 mod sweep;
@@ -25,12 +29,14 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use leader::ArchiveLeader;
 use slog::Logger;
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep_until, Instant};
 
 const ROUND: Duration = Duration::from_millis(if cfg!(madsim) { 250 } else { 1_000 });
+const REPAIR_EVERY: Duration = ROUND.saturating_mul(15);
 /// Each has one object in memory.
 const UPLOADS_AT_ONCE: usize = 4;
 const SWEEPS_AT_ONCE: usize = 4;
@@ -46,12 +52,14 @@ pub(super) struct Archiver {
     log: Logger,
     uploads: Semaphore,
     sweeps: Semaphore,
+    /// Since `reach` last looked.
+    has_failed: AtomicBool,
 }
 
 impl Archiver {
     pub fn new(service: Service, router: Router, clock: Clock, log: Logger) -> Archiver {
         let (uploads, sweeps) = (Semaphore::new(UPLOADS_AT_ONCE), Semaphore::new(SWEEPS_AT_ONCE));
-        Archiver { service, router, clock, log, uploads, sweeps }
+        Archiver { service, router, clock, log, uploads, sweeps, has_failed: true.into() }
     }
 
     /// Sleeps until the cluster has an archive.
@@ -63,8 +71,14 @@ impl Archiver {
         let (service, clock, log) = (service.clone(), clock.clone(), log.clone());
         let retention = super::Retention { service, router: router.clone(), clock, log, is_for_archived: true };
         let retention = super::leader_task::run(router.clone(), retention);
-        Box::pin(futures::future::join4(self.lead(), self.remove_deleted_topics(), self.repair_damage(), retention))
-            .await;
+        Box::pin(futures::future::join5(
+            self.lead(),
+            self.report_reach(),
+            self.remove_deleted_topics(),
+            self.repair_damage(),
+            retention,
+        ))
+        .await;
     }
 
     /// Keeps one [`ArchiveLeader`] running for each archived partition that this node leads.
@@ -94,18 +108,12 @@ impl Archiver {
         self.router.catalog().cluster().map(|cluster| cluster.id).unwrap_or_default()
     }
 
-    /// This cluster, and those that it was recovered from.
-    fn clusters(&self) -> Vec<ClusterId> {
-        let former = self.router.catalog().archive().map(|archive| archive.former.clone()).unwrap_or_default();
-        std::iter::once(self.cluster()).chain(former).collect()
-    }
-
     /// The bucket, if it is the one that was enabled. A node with a wrong endpoint would store the only copy of records where
     /// no other node finds it.
     async fn checked_bucket(&self) -> Result<Arc<Bucket>, Failure> {
         let (bucket, cluster) = (self.router.bucket()?, self.cluster());
         let Err(error) = bucket.check_marker(cluster).await else { return Ok(bucket) };
-        for former in self.clusters().into_iter().skip(1) {
+        for former in self.router.catalog().archive_clusters().into_iter().skip(1) {
             if bucket.check_marker(former).await.is_ok() {
                 bucket.write_marker(cluster).await?;
                 return Ok(bucket);

@@ -1,24 +1,56 @@
 //! Checks the damaged objects that this node knows of, and rebuilds those whose entries it still has.
+//!
+//! A note in the bucket tells later leaders of the damage, so that a restart does not hide it.
 
 use super::source::Source;
-use super::{Archiver, Failure, ROUND};
+use super::{Archiver, Failure, REPAIR_EVERY};
 use balsa_common::background;
-use balsa_server::archive::{ArchiveReader, Damage};
+use balsa_server::archive::keys::Note;
+use balsa_server::archive::{ArchiveReader, Damage, Folder};
 use balsa_state::partition::Row;
 use slog::info;
+use std::collections::BTreeSet;
 use tokio::time::sleep;
+
+/// A round ends after this many failed checks, and the next one continues there.
+const FAILURES_PER_ROUND: usize = 16;
 
 impl Archiver {
     pub(super) async fn repair_damage(&self) {
+        let (mut noted, mut next) = (BTreeSet::new(), String::new());
         loop {
-            sleep(15 * ROUND).await;
-            let Ok(bucket) = self.router.bucket() else { continue };
-            for (key, damage) in bucket.damage() {
+            sleep(REPAIR_EVERY).await;
+            let (Ok(bucket), mut failures) = (self.router.bucket(), 0) else { continue };
+            for (key, damage) in bucket.damage().split_off(&std::mem::take(&mut next)) {
+                if failures == FAILURES_PER_ROUND {
+                    next = key;
+                    break;
+                }
+                let folder =
+                    self.router.catalog().partition(damage.group).map(|it| Folder::of(it).prefix(self.cluster()));
+                let note = folder.map(|folder| Note::Damaged(damage.row.from.index).key(&folder));
                 if self.check_again(damage).await.is_ok() {
+                    noted.remove(&key);
                     bucket.set_damage(key, None);
+                    continue;
+                }
+                failures += 1;
+                if let Some(note) = note.filter(|_| !noted.contains(&key)) {
+                    noted.extend(bucket.write_note(&note).await.ok().map(|()| key));
                 }
             }
         }
+    }
+
+    /// Returns false if some of what the page lists is lost too.
+    pub(super) async fn repair_page(&self, reader: &ArchiveReader, page: Row) -> Result<bool, Failure> {
+        let (bucket, key) = (self.checked_bucket().await?, reader.folder.key(&page));
+        let inventory = bucket.inventory(reader.folder, &self.router.catalog().archive_clusters()).await?;
+        let Some(contents) = bucket.rebuild_page(reader.folder, &inventory, &page).await? else { return Ok(false) };
+        bucket.upload(&key, vec![contents]).await?;
+        info!(self.log, "repaired an archived object"; "group" => %reader.group, "key" => &key);
+        bucket.set_damage(key, None);
+        Ok(true)
     }
 
     /// Succeeds if the object is intact now, or no longer needed.
@@ -30,6 +62,9 @@ impl Archiver {
         }
         match reader.verify(row).await {
             Err(error) if error.is_corruption() && row.height == 0 => self.repair(&reader, row).await,
+            Err(error) if error.is_corruption() => {
+                Ok(self.repair_page(&reader, row).await?.then_some(()).ok_or(error)?)
+            }
             verified => Ok(verified?),
         }
     }
@@ -45,7 +80,7 @@ impl Archiver {
             Ok::<_, Failure>(object.finish(row.upload))
         };
         let (built, parts) = background::result_of(building).await.ok_or("the node is stopping")??;
-        if built != row {
+        if built.directory != row.directory {
             return Err(format!("{key} is damaged, and this node cannot rebuild it").into());
         }
         bucket.upload(&key, parts).await?;

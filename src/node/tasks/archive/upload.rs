@@ -4,14 +4,13 @@
 
 use super::leader::ArchiveLeader;
 use super::source::Source;
-use super::{Failure, LATE_PUTS_WITHIN};
+use super::Failure;
 use balsa_common::background;
 use balsa_common::ids::{LogIndex, Offset};
 use balsa_server::archive::{Bucket, Wanted};
-use balsa_state::catalog::Tiering;
+use balsa_state::catalog::{Tiering, LEVEL_OF_ARCHIVE_SCANS};
 use balsa_state::partition::{ArchiveCommand, Mark, PartitionView, Row, Upload};
 use bytes::Bytes;
-use std::time::Duration;
 use tokio::time::Instant;
 
 const EVICTIONS_PER_STEP: usize = 64;
@@ -20,7 +19,6 @@ const EVICTIONS_PER_STEP: usize = 64;
 pub(super) struct Uploads {
     /// Where the last object ended, so that its segment is not read again.
     source: Option<Box<Source>>,
-    attempts: u64,
     last_upload: Option<Instant>,
     /// Lower offsets are due by their age.
     due_below: Offset,
@@ -42,19 +40,15 @@ impl ArchiveLeader<'_> {
         }
         let bucket = self.node.checked_bucket().await?;
         let _turn = self.node.uploads.acquire().await?;
-        self.uploads.attempts += 1;
-        let (group, term, nonce) = (self.leader.group, self.leader.term, self.uploads.attempts);
-        // A cluster that is rolled back to older directories repeats its terms.
-        let upload =
-            Upload { cluster: self.node.cluster(), group, term, nonce: (self.node.clock.now().0 << 20) ^ nonce };
+        let (group, term, nonce) = (self.leader.group, self.leader.term, self.node.service.archives().next_nonce());
+        let upload = Upload { cluster: self.node.cluster(), group, term, nonce };
         let (row, parts) = match view.archive.as_ref().and_then(|list| list.page_due()).map(|it| Row::page(it, upload))
         {
             Some((row, page)) => (row, vec![page]),
             None => self.build(&view, tiering, upload).await?,
         };
         if let Err(error) = self.store(&bucket, row, parts).await {
-            self.sweeps.ask_for_full(Duration::ZERO);
-            self.sweeps.ask_for_full(LATE_PUTS_WITHIN);
+            self.sweeps.note_failed_upload();
             return Err(error);
         }
         self.uploads.last_upload = Some(Instant::now());
@@ -110,9 +104,9 @@ impl ArchiveLeader<'_> {
             let object = source.take((upload.group, listed), |object, at| object.is_full(&tiering) || at.tail >= tail);
             Ok::<_, Failure>((object.await?.finish(upload), source))
         };
-        let (object, source) = background::result_of(building).await.ok_or("the node is stopping")??;
+        let ((row, parts), source) = background::result_of(building).await.ok_or("the node is stopping")??;
         self.uploads.source = Some(source);
-        Ok(object)
+        Ok((if self.router.catalog().supports(LEVEL_OF_ARCHIVE_SCANS) { row.with_full_size() } else { row }, parts))
     }
 
     pub async fn evict(&mut self) -> Result<bool, Failure> {

@@ -149,7 +149,8 @@ async fn leaders_leave_together_for_a_voter_that_stays_better_and_keeps_up() {
     story.health.demoted = [NodeId(1), NodeId(2)].into();
     let (tick, up) = (Tick::now(&story.node.router), ALL.iter().copied().map(NodeId).collect());
     for (second, expected) in [(0, vec![]), (2, vec![(2, 3), (3, 3)]), (3, vec![])] {
-        at_once(story.leaders.evacuate(&tick, story.began + Duration::from_secs(second), &story.health, &up)).await;
+        at_once(story.leaders.evacuate(&tick, story.began + Duration::from_secs(second), &story.health, &up, false))
+            .await;
         assert_eq!(Vec::from_iter(story.transfers.try_iter()), expected);
     }
 }

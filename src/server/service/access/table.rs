@@ -170,7 +170,7 @@ pub const TABLE: &[Row] = &[
         REST,
         "alter cluster",
         &[
-            "/balsa.internal.Archives/ChangeArchive",
+            "/balsa.internal.Archives/ChangeArchive", "/balsa.internal.Archives/ReleaseObjects",
             "/balsa.internal.Archives/CheckArchive",
             "/balsa.v1.Cluster/TransferLeader",
             "/balsa.v1.Nodes/MarkNode",

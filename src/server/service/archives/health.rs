@@ -26,6 +26,8 @@ pub struct UploadReport {
     pub failure: Option<String>,
     /// Objects from before a recovery that no list has.
     pub unreleased: u64,
+    /// Its folder has objects from another history.
+    pub is_forked: bool,
 }
 
 /// Of the partitions that this node leads.
@@ -41,6 +43,14 @@ pub struct ArchiveFigures {
 }
 
 impl UploadReport {
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        const FORKED: &str =
+            "its folder has objects from another history of the log, so nothing is deleted; stop any cluster \
+                              that runs on a copy of this one's disks, and see `balsa archive release --help`";
+        self.failure.clone().or_else(|| self.is_forked.then(|| FORKED.to_owned()))
+    }
+
     fn lag_ms(&self) -> u64 {
         self.due_since.map_or(0, |since| since.elapsed().as_millis() as u64)
     }
@@ -84,7 +94,7 @@ impl<'a> Archives<'a> {
             }
             figures.pending_bytes += report.pending_bytes;
             figures.lag_ms_max = figures.lag_ms_max.max(report.lag_ms());
-            figures.failing += u64::from(report.failure.is_some());
+            figures.failing += u64::from(report.problem().is_some());
         }
         figures
     }
@@ -99,7 +109,7 @@ impl<'a> Archives<'a> {
                 GroupId::CATALOG => Problem { node, ..Problem::new(ProblemKind::ArchiveCleanupFailing) },
                 group => Problem { bytes: Some(report.pending_bytes), ..of(ProblemKind::ArchiveFailing, group)? },
             };
-            Some(Problem { detail: report.failure.clone()?, ..problem })
+            Some(Problem { detail: report.problem()?, ..problem })
         });
         let lagging = reports.iter().find(|(_, report)| report.failure.is_none() && report.lag_ms() >= WARNING_LAG_MS);
         let lagging = lagging.and_then(|(group, report)| {

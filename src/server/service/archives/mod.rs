@@ -10,6 +10,7 @@ pub(super) use health::ArchivesState;
 pub use health::{ArchiveFigures, UploadReport};
 
 use super::{Cause, Service, ServiceError, Target};
+use crate::archive::{is_damage, keys::Note, Folder, Unlisted};
 use crate::router::Router;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{LogIndex, Offset};
@@ -27,6 +28,7 @@ pub struct Archives<'a> {
 /// What a caller may see of the cluster's archive.
 pub struct VisibleArchive {
     pub location: Option<Arc<str>>,
+    pub delay_ms: u64,
     pub topics: Vec<(Arc<Topic>, Tiering)>,
 }
 
@@ -38,6 +40,16 @@ pub struct Tiers {
     pub local_bytes: u64,
     pub list: Option<Arc<Archive>>,
     pub report: UploadReport,
+}
+
+/// The unlisted objects of a partition that only an operator may delete.
+#[derive(Default)]
+pub struct Releasable {
+    pub objects: u64,
+    pub bytes: u64,
+    /// The others may have records that exist nowhere else.
+    pub trimmed_objects: u64,
+    pub is_forked: bool,
 }
 
 pub struct VerifiedObject {
@@ -54,6 +66,54 @@ impl Service {
 }
 
 impl Archives<'_> {
+    #[must_use]
+    pub fn is_enabled(self) -> bool {
+        self.router.catalog().archive().is_some()
+    }
+
+    /// Names an upload of this process.
+    #[must_use]
+    pub fn next_nonce(self) -> u64 {
+        self.router.buckets().next_nonce(|| u64::from_le_bytes(self.service.new_secret()))
+    }
+
+    /// Counts a partition's releasable objects. If they are as many as `confirmed`, it deletes them.
+    ///
+    /// # Errors
+    /// As [`Archives::verify_after`], or if there are more.
+    pub async fn release(self, target: &Target, confirmed: Option<u64>) -> Result<Releasable, ServiceError> {
+        self.permit()?;
+        if !self.router.may_be_archived(target.group()) {
+            return Ok(Releasable::default());
+        }
+        let (group, folder) = (target.group(), Folder::of(&target.partition));
+        let leader = self.router.leadership(group).ok_or_else(|| self.service.no_leader(target.to_string(), group))?;
+        let failed = |error| Cause::of_read(target.to_string(), error);
+        let census = self.router.census(leader, folder).await.map_err(failed)?;
+        let objects = census.objects(|_, why| !matches!(why, Unlisted::Own | Unlisted::Trimmed));
+        if let Some(confirmed) = confirmed {
+            let delete = async {
+                if objects.len() as u64 > confirmed {
+                    return Err(Cause::Invalid(format!(
+                        "{target} has more unlisted objects now; another cluster may use them"
+                    )));
+                }
+                let (bucket, cluster) =
+                    (self.router.bucket().map_err(failed)?, self.router.catalog().archive_clusters()[0]);
+                bucket.delete_objects(folder, &objects).await.map_err(failed)?;
+                bucket.delete(&[Note::Forked.key(&folder.prefix(cluster))]).await.map_err(failed)
+            };
+            self.service.access().audited(format!("delete the unlisted objects of {target}"), delete).await?;
+            self.report(group, |it| (it.unreleased, it.is_forked) = (0, false));
+        }
+        Ok(Releasable {
+            objects: objects.len() as u64,
+            bytes: objects.iter().map(|it| it.bytes).sum(),
+            trimmed_objects: objects.iter().filter(|it| it.is_page || it.last <= census.trimmed_through).count() as u64,
+            is_forked: census.is_forked(),
+        })
+    }
+
     /// `None` if the cluster has no archive.
     ///
     /// # Errors
@@ -66,7 +126,11 @@ impl Archives<'_> {
         };
         let topics =
             catalog.topics().filter(is_visible).map(|topic| (topic.clone(), catalog.tiering(topic.id))).collect();
-        Ok(Some(VisibleArchive { location: access.may_describe_cluster().then(|| archive.location.clone()), topics }))
+        Ok(Some(VisibleArchive {
+            location: access.may_describe_cluster().then(|| archive.location.clone()),
+            delay_ms: archive.delay_ms(),
+            topics,
+        }))
     }
 
     /// # Errors
@@ -101,7 +165,7 @@ impl Archives<'_> {
         let Some((row, verified)) = reader.verify_after(after).await else { return Ok(None) };
         let damage = match verified {
             Ok(()) => None,
-            Err(error) if !error.is_corruption() => return Err(failed(error).into()),
+            Err(error) if !is_damage(&error) => return Err(failed(error).into()),
             // Retention may have deleted it meanwhile.
             Err(error) => (self.led_state(target).await?.start < row.to.offset).then(|| error.to_string()),
         };

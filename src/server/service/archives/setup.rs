@@ -7,7 +7,9 @@ use crate::service::{Cause, ServiceError};
 use balsa_common::access::Operation;
 use balsa_common::ids::{ClusterId, NodeId};
 use balsa_common::results::Rejection;
-use balsa_state::catalog::{ChangeArchive, ConfigureTopic, KeptSettings, NodeMark, Tiering, LOCATION_BYTES_MAX};
+use balsa_state::catalog::{
+    ChangeArchive, ConfigureTopic, KeptSettings, NodeMark, Tiering, LEVEL_OF_ARCHIVE_SCANS, LOCATION_BYTES_MAX,
+};
 use balsa_state::partition::LEVEL_OF_ARCHIVES;
 use balsa_storage::segments::SegmentsError;
 use futures::future::join_all;
@@ -32,7 +34,7 @@ async fn step<T>(action: &str, request: impl Future<Output = Result<T, SegmentsE
 
 impl Archives<'_> {
     /// A user who chooses the bucket can read the records in it, and has the nodes use their credentials there.
-    fn permit(self) -> Result<(), ServiceError> {
+    pub(super) fn permit(self) -> Result<(), ServiceError> {
         self.service.access().permit_administration(Operation::Alter)
     }
 
@@ -114,6 +116,10 @@ impl Archives<'_> {
     pub async fn change(self, action: String, change: ChangeArchive) -> Result<(), ServiceError> {
         self.permit()?;
         self.service.catalog_supporting(LEVEL_OF_ARCHIVES, TOO_OLD).await?;
+        if matches!(change, ChangeArchive::ReleaseTopic(_) | ChangeArchive::SetDelay { .. }) {
+            let refusal = "that is not available until all nodes run 0.6.0 or later (feature level 6)";
+            self.service.catalog_supporting(LEVEL_OF_ARCHIVE_SCANS, refusal).await?;
+        }
         let changed = async {
             self.service.change_catalog("the archive", change.change()).await.map_err(|cause| match cause {
                 Cause::Rejected { rejection: Rejection::Exists, .. } => self.in_use(),
@@ -127,9 +133,41 @@ impl Archives<'_> {
     fn in_use(self) -> Cause {
         let location = self.router.catalog().archive().map(|archive| archive.location.clone()).unwrap_or_default();
         Cause::Invalid(format!(
-            "the archive at {location} cannot be moved or disabled while it has topics, or for some minutes after their \
-             deletion; to stop a topic's uploads, run `balsa archive pause TOPIC`"
+            "the archive at {location} cannot be moved or disabled while it has topics, or the objects of deleted \
+             ones; to stop a topic's uploads, run `balsa archive pause TOPIC`"
         ))
+    }
+
+    /// Kafka's own checks of a change of `present`. Its older AlterConfigs resets every setting that it does not name.
+    ///
+    /// # Errors
+    /// With the reason.
+    pub fn check_as_kafka(self, present: &KeptSettings, change: &ConfigureTopic) -> Result<(), String> {
+        let value = |name: &str| change.kept.get(name).map_or(present.get(name), Option::as_ref).map(|it| &**it);
+        let is_enabled = value(Tiering::ENABLE) == Some("true");
+        if Tiering::of(present).is_enabled && !is_enabled && value("remote.log.delete.on.disable") != Some("true") {
+            return Err(format!(
+                "{} must stay true; to pause the uploads, set {}=true",
+                Tiering::ENABLE,
+                Tiering::PAUSE
+            ));
+        }
+        let old = self.router.catalog().topic(&change.name).map(|topic| topic.settings).unwrap_or_default();
+        for (name, new_total, old_total) in [
+            (Tiering::LOCAL_MS, change.change.retention_ms, old.retention_ms),
+            (Tiering::LOCAL_BYTES, change.change.retention_bytes, old.retention_bytes),
+        ] {
+            let is_changed = new_total.is_some() || change.kept.contains_key(name);
+            let local = value(name).filter(|_| is_changed).and_then(|it| it.parse::<i64>().ok()).unwrap_or(-2);
+            match new_total.unwrap_or(old_total).filter(|_| is_enabled) {
+                _ if local < -2 => return Err(format!("{name} cannot be {local}: use -2 or more")),
+                Some(total) if local != -2 && local as u64 > total => {
+                    return Err(format!("{name} cannot be {local}, because the topic's retention is {total}"))
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Checks a change of a topic's `present` settings, after which it `compacts` or not.

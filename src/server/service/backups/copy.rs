@@ -118,6 +118,12 @@ impl Backups<'_> {
                 }
                 Ok(encoded(&oldest.map_err(|error| self.unreadable(&what, &error))?))
             }
+            LogPiece::After { entry } => {
+                let local =
+                    driver.oldest_base(group).await.map_err(failed)?.map_err(|error| self.unreadable(&what, &error))?;
+                let archived = Box::pin(self.router.archived_base_after(group, entry)).await;
+                Ok(encoded(&archived.filter(|base| base.index < local.index).unwrap_or(local)))
+            }
             LogPiece::Snapshot { index, position } => {
                 let read = |_| async move {
                     let range = driver.snapshot_range(group, index, position).await;

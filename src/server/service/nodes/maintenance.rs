@@ -27,9 +27,7 @@ impl Nodes<'_> {
         let catalog = self.service.newest_catalog().await?;
         catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
         if is_demoted && catalog.nodes().all(|other| other.id == node || catalog.demoted().contains(&other.id)) {
-            return Err(
-                Cause::Invalid(format!("node {node} is the only one that is not demoted, so it has to lead")).into()
-            );
+            return Err(Cause::Invalid(format!("all other nodes are demoted, so node {node} has to lead")).into());
         }
         let action = if is_demoted { format!("demote node {node}") } else { format!("let node {node} lead again") };
         let change = self.service.change_catalog("the demoted nodes", SetDemoted { node, is_demoted }.change());
@@ -66,8 +64,10 @@ impl Nodes<'_> {
                 defect => defect.copied(),
             };
             if leader == Some(node) {
-                let is_better =
-                    |it: &ReplicaId| defect(*it) != Some(DOWN) && health.rank(it.node()) < health.rank(node);
+                let rank = |node| {
+                    health.rank_for(node, catalog.partition(group).is_some_and(|it| catalog.is_archived(it.topic)))
+                };
+                let is_better = |it: &ReplicaId| defect(*it) != Some(DOWN) && rank(it.node()) < rank(node);
                 match members.voters.iter().any(is_better) {
                     true => dependence.movable_leaders += 1,
                     false => dependence.fixed_leaders += 1,

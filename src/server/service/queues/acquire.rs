@@ -2,25 +2,32 @@
 //!
 //! Workers take turns to read and propose, but wait for their commits concurrently. Each plans as if the acquisitions in
 //! flight had succeeded, so they do not compete for the same records.
+//!
+//! A pass never waits for the archive, because the locks of other partitions would expire meanwhile.
 
 use super::selection::{Budget, Selection};
 use super::{QueueSettings, Submitted, WorkQueues};
 use crate::service::large::begins_large;
 use crate::service::{Cause, Found, Position, Reservation, ServiceError, Target};
 use balsa_common::access::Operation;
-use balsa_common::ids::Offset;
+use balsa_common::ids::{GroupId, Offset};
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
 use balsa_group::driver::Leadership;
 use balsa_state::partition::{Acquire, Delivery, Holder, PartitionView, Queue, QueueChange};
 use balsa_storage::segments::ReadBatch;
 use futures::stream::{FuturesUnordered, StreamExt};
+use futures::FutureExt;
 use std::future::Future;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::{sleep_until, Instant};
+use tokio::time::{sleep, sleep_until, Instant};
 
 /// Reads that find only gaps, after which a poll returns if its time is up.
 const GAP_READS_MAX: usize = 16;
+/// A poll with nothing else to return waits at least this long for the archive. Then it fails, because the queue is not empty.
+const DOWNLOAD_WAIT: Duration = Duration::from_secs(2);
+const DOWNLOAD_POLL: Duration = Duration::from_millis(20);
+const DOWNLOADS_PER_POLL: usize = 8;
 /// The assumed size of a record before any was read.
 const RECORD_BYTES_GUESS: usize = 1 << 10;
 
@@ -110,21 +117,30 @@ impl<'a> WorkQueues<'a> {
     /// records or an error, or until `cancelled` completes. Records locked by a dropped call wait for their locks to expire.
     pub async fn acquire(self, request: &AcquireRequest, cancelled: impl Future<Output = ()> + Send) -> Vec<Outcome> {
         let (until, mut cancelled) = (Instant::now() + request.wait, std::pin::pin!(cancelled));
-        let mut gap_reads = 0;
+        let (mut gap_reads, downloads_until) = (0, until.max(Instant::now() + DOWNLOAD_WAIT));
         loop {
             let changed = self.next_change(&request.targets, until);
-            let (outcomes, has_proposed) = Box::pin(self.acquire_now(request)).await;
+            let mut downloading = Vec::new();
+            let (mut outcomes, has_proposed) = Box::pin(self.acquire_now(request, &mut downloading)).await;
             if outcomes.iter().any(|outcome| !outcome.as_ref().is_ok_and(|it| it.deliveries.is_empty())) {
                 self.service.metrics().reads.requests.add(1);
                 outcomes.iter().flatten().for_each(|acquired| self.service.reads().count_answer(&acquired.batches));
                 return outcomes;
+            }
+            if let Some(at) = request.targets.iter().position(|it| downloading.contains(&it.group())) {
+                if Instant::now() >= downloads_until {
+                    let why = format!("{} is waiting for the archive", request.targets[at]);
+                    outcomes[at] = Err(self.service.error_at(&request.targets[at], Cause::Overloaded(why)));
+                    return outcomes;
+                }
             }
             gap_reads += usize::from(has_proposed);
             tokio::select! {
                 biased;
                 () = &mut cancelled => return outcomes,
                 () = std::future::ready(()), if has_proposed && gap_reads < GAP_READS_MAX => {}
-                has_changed = changed => if !has_changed { return outcomes },
+                () = sleep(DOWNLOAD_POLL), if !downloading.is_empty() => {}
+                has_changed = changed, if downloading.is_empty() => if !has_changed { return outcomes },
             }
         }
     }
@@ -177,7 +193,7 @@ impl<'a> WorkQueues<'a> {
     }
 
     /// One pass over the partitions, from a random one so that none starves. Also returns whether it proposed anything.
-    async fn acquire_now(self, request: &AcquireRequest) -> (Vec<Outcome>, bool) {
+    async fn acquire_now(self, request: &AcquireRequest, downloading: &mut Vec<GroupId>) -> (Vec<Outcome>, bool) {
         let mut outcomes = self.open_queues(request).await;
         let (settings, count) = (self.queue_settings(&request.group), outcomes.len());
         let mut budget = Budget::new(request.records_max, request.bytes_max.min(READ_RESPONSE_BYTES_MAX));
@@ -189,7 +205,14 @@ impl<'a> WorkQueues<'a> {
             }
             if outcomes[index].is_ok() && !budget.is_spent() {
                 match self
-                    .propose_acquisition(request, &settings, &request.targets[index], &mut budget, submitted.is_empty())
+                    .propose_acquisition(
+                        request,
+                        &settings,
+                        &request.targets[index],
+                        &mut budget,
+                        submitted.is_empty(),
+                        downloading,
+                    )
                     .await
                 {
                     Ok(proposed) => submitted.extend(proposed.map(|outcome| (index, outcome))),
@@ -204,7 +227,7 @@ impl<'a> WorkQueues<'a> {
         (outcomes, has_proposed)
     }
 
-    /// `None` if nothing is available.
+    /// `None` if nothing is available, or the partition is added to `downloading`.
     async fn propose_acquisition(
         self,
         request: &AcquireRequest,
@@ -212,6 +235,7 @@ impl<'a> WorkQueues<'a> {
         target: &Target,
         budget: &mut Budget,
         may_wait: bool,
+        downloading: &mut Vec<GroupId>,
     ) -> Result<Option<Submitted<Acquired>>, ServiceError> {
         let (leadership, view) = self.led_partition(request, target)?;
         if Outlook::of(&view, request, settings).and_then(|outlook| outlook.first_available()).is_none() {
@@ -228,6 +252,11 @@ impl<'a> WorkQueues<'a> {
         }
         let Some(offset) = outlook.first_available() else { return Ok(None) };
         let (bytes_max, reads_committed) = (turn.bytes_to_read(budget.records), request.reads_committed(settings));
+        let is_loaded = || self.router.preload(target.group(), offset, reads_committed).now_or_never().is_some();
+        if self.router.is_remote(target.group(), offset) && (downloading.len() >= DOWNLOADS_PER_POLL || !is_loaded()) {
+            downloading.push(target.group());
+            return Ok(None);
+        }
         let position = Position {
             target: target.clone(),
             offset,

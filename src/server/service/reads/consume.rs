@@ -8,7 +8,7 @@
 //!
 //! A fetch waits for memory only while it holds none. One that has records returns them, and leaves the rest out.
 //!
-//! A fetch starts the downloads for its archived positions, but waits for them only while it has nothing else to return.
+//! A fetch starts the downloads for its first archived positions, but waits for them only while it has nothing else to return.
 
 use super::Reads;
 use crate::budget::Reservation;
@@ -37,6 +37,8 @@ const ANSWER_BYTES_MAX: usize = 8 * READ_RESPONSE_BYTES_MAX;
 /// The number of partitions for which one request confirms its leadership at a time.
 pub const CONFIRMATIONS_AT_ONCE: usize = 512;
 
+/// Enough for two responses. More would leave the cache before a slow consumer has read them.
+const DOWNLOADS_PER_REQUEST: usize = 16;
 /// How long a fetch waits before it reports a failure of the archive.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -165,10 +167,10 @@ impl Reads<'_> {
         bytes_max: usize,
         has_waited: bool,
     ) -> bool {
-        let mut unread = VecDeque::new();
+        let (mut unread, mut downloads) = (VecDeque::new(), 0);
         for (position, outcome) in positions.iter().zip(outcomes) {
             if outcome.as_ref().is_ok_and(|found| position.offset < found.end_for(position))
-                && self.is_ready(position, has_waited)
+                && self.is_ready(position, has_waited, &mut downloads)
             {
                 unread.push_back((position, position.target.read_size(), outcome));
             }
@@ -247,10 +249,15 @@ impl Reads<'_> {
     }
 
     /// Whether a read would not wait for the archive. A failure counts only after a pause, or consumers would spin.
-    fn is_ready(self, position: &Position, has_waited: bool) -> bool {
+    fn is_ready(self, position: &Position, has_waited: bool, downloads: &mut usize) -> bool {
         let (group, Position { offset, reads_committed, .. }) = (position.target.group(), position);
-        let loaded = || self.router.preload(group, *offset, *reads_committed).now_or_never();
-        !self.router.is_remote(group, *offset) || loaded().is_some_and(|loaded| loaded.is_ok() || has_waited)
+        let is_local = !self.router.is_remote(group, *offset);
+        if is_local || *downloads == DOWNLOADS_PER_REQUEST {
+            return is_local;
+        }
+        let loaded = self.router.preload(group, *offset, *reads_committed).now_or_never();
+        *downloads += usize::from(!matches!(loaded, Some(Err(_))));
+        loaded.is_some_and(|loaded| loaded.is_ok() || has_waited)
     }
 
     fn count_found(self, outcomes: &[FetchResult]) {
@@ -379,8 +386,11 @@ impl Reads<'_> {
             _ => (position, position.offset),
         });
         let views = seen.filter_map(|(position, seen)| Some((driver.view(position.target.group())?, seen, position)));
-        let mut grown = FuturesUnordered::new();
+        let (mut grown, mut downloads) = (FuturesUnordered::new(), 0..DOWNLOADS_PER_REQUEST);
         for (mut view, seen, position) in views {
+            if self.router.is_remote(position.target.group(), seen) && downloads.next().is_none() {
+                continue;
+            }
             grown.push(async move {
                 let group = position.target.group();
                 if self.router.is_remote(group, seen)

@@ -8,6 +8,7 @@
 mod consumers_summary;
 
 use super::{Cause, Service, ServiceError};
+use crate::archive::Folder;
 use crate::hop::ConsumersSummary;
 use crate::router::Router;
 use balsa_common::access::Operation;
@@ -19,11 +20,12 @@ use balsa_group::machine::StateMachine;
 use balsa_group::rebuild::LogEnd;
 use balsa_peers::Piece;
 use balsa_state::catalog::balance::open_nodes;
-use balsa_state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind};
+use balsa_state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind, LEVEL_OF_ARCHIVE_SCANS};
 use balsa_state::consumers::SetBack;
 use balsa_state::loss::{account, with_torn_transactions, Ending};
 use balsa_state::Machine;
 use balsa_storage::segments::Segments;
+use balsa_storage::segments::SegmentsError;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 
@@ -87,6 +89,16 @@ impl Recovery<'_> {
         }
         let lost = self.lost_nodes(&catalog, &partition, &name)?;
         let best = self.best_survivor(&catalog, &partition, &name).await?;
+        let (archived, source) = match Box::pin(self.archived_ending(&catalog, &partition, best.as_ref())).await {
+            Ok(None) => (None, String::new()),
+            Ok(found) => (found, " from its archived objects".to_owned()),
+            // The objects stay until an operator releases them.
+            Err(error) if best.is_some() => (None, format!(", although the archive may have more ({error})")),
+            Err(error) => return Err(Cause::of_read(name, error).into()),
+        };
+        let term =
+            best.as_ref().map(|best| best.term).max(archived.as_ref().map(|(_, term)| *term)).unwrap_or_default();
+        let best = best.filter(|_| archived.is_none());
         let ending = match &best {
             Some(Survivor { end: end @ LogEnd { base, agreed, .. }, .. }) => Ending {
                 tail: base.tail,
@@ -96,7 +108,7 @@ impl Recovery<'_> {
                 time: Some(base.timestamp),
                 ..Ending::of_nothing(&partition)
             },
-            None => Ending::of_nothing(&partition),
+            None => archived.map_or_else(|| Ending::of_nothing(&partition), |(ending, _)| ending),
         };
         let consumers = self.affected_consumers(&catalog, (&partition, ending.tail), best.as_ref()).await;
         let set_back = consumers.as_ref().map(|consumers| {
@@ -114,7 +126,7 @@ impl Recovery<'_> {
             .unwrap_or(self.service.node());
         let given_up =
             if lost.is_empty() { String::new() } else { format!("; permanently retired: node {}", listed(&lost)) };
-        let head = format!("{name} resumes on node {node}{given_up}. Any writes after this point are lost:");
+        let head = format!("{name} resumes on node {node}{source}{given_up}. Any writes after this point are lost:");
         let head = if may_tear { with_torn_transactions(&head) } else { head };
         let account = account(&head, &[Ending { set_back: set_back.clone().unwrap_or_default(), ..ending }]);
         if confirmed.is_some() {
@@ -132,7 +144,7 @@ impl Recovery<'_> {
                 group,
                 source: best.as_ref().map(|best| best.group),
                 node,
-                term: best.map_or(Term::ZERO, |best| best.term),
+                term,
                 given_up: lost.iter().filter_map(|node| Some(catalog.node(*node)?.incarnation)).collect(),
                 account: account.as_str().into(),
             };
@@ -141,6 +153,28 @@ impl Recovery<'_> {
             self.router.await_applied(agreed.mark).await; // it is committed, even if this node lags
         }
         Ok(RecoveryPlan { group, survivor, account })
+    }
+
+    /// Where the partition's objects end and the last term that they know, if they have more than the survivor.
+    async fn archived_ending(
+        self,
+        catalog: &Catalog,
+        partition: &CatalogPartition,
+        best: Option<&Survivor>,
+    ) -> Result<Option<(Ending, Term)>, SegmentsError> {
+        if !catalog.is_archived(partition.topic) || !catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
+            return Ok(None);
+        }
+        let (bucket, folder, clusters) = (self.router.bucket()?, Folder::of(partition), catalog.archive_clusters());
+        bucket.check_any_marker(&clusters).await?;
+        let inventory = bucket.inventory(folder, &clusters).await?;
+        let (newest, known) =
+            (bucket.newest(folder, &inventory).await?, best.map(|it| (it.end.base.term, it.end.base.index)));
+        let Some(row) = newest.filter(|row| Some((row.to.term, row.to.index)) > known) else { return Ok(None) };
+        let stable = bucket.state_after(folder, &row).await?.machine().unstable_from();
+        let (tail, time) = (row.to.offset, Some(row.to.time));
+        let term = inventory.objects.iter().map(|it| it.upload.term).fold(row.to.term, Term::max);
+        Ok(Some((Ending { tail, agreed: tail, time, stable, ..Ending::of_nothing(partition) }, term)))
     }
 
     /// The partition's nodes that an operator has declared lost. They must be unreachable, and all its other nodes

@@ -26,7 +26,8 @@ pub enum ArchiveCommand {
     Release(Box<Mark>),
     /// Postpones releases while a backup reads the archive.
     Hold,
-    /// Written by a restore, whose cluster must not depend on the objects of the old one.
+    /// Written by a restore, whose cluster must not depend on the objects of the old one. Also by a recovery that has
+    /// found more objects, and by a leader that uploads lost ones again.
     Replace(Option<Arc<Archive>>),
 }
 

@@ -18,7 +18,7 @@ pub(super) mod tests;
 
 pub use format::ArchiveCommand;
 pub(super) use format::{KIND, LEN_MAX};
-pub use row::{Block, Extent, Mark, Row, Upload};
+pub use row::{Block, Extent, Mark, Row, Upload, BLOCK_LEN};
 
 use super::state::{PartitionMachine, PartitionView};
 use super::Compaction;
@@ -94,6 +94,16 @@ impl Archive {
             next.rows.splice(at..at + PAGE_ROWS, [row]);
         }
         next.is_valid().then_some(next)
+    }
+
+    /// What is left of the list before a page. `None` if that would drop records after `start` that the replicas lack.
+    #[must_use]
+    pub fn without(&self, page: &Row, start: Offset) -> Option<Option<Archive>> {
+        if self.local.offset <= start {
+            return Some(None);
+        }
+        let rows = self.rows.iter().filter(|row| row.to.index <= page.from.index).copied().collect();
+        Some(Archive { rows, ..*self }).filter(Archive::is_valid).map(Some)
     }
 
     fn is_valid(&self) -> bool {

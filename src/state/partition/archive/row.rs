@@ -14,6 +14,7 @@ use balsa_storage::segments::StoredFrame;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub(super) const MARK_LEN: usize = 8 * 8 + 32;
+pub const BLOCK_LEN: usize = 8 + MARK_LEN + (2 * 8 + 32);
 pub(super) const ROW_LEN: usize = 16 + 4 * 8 + 1 + 2 * MARK_LEN + (2 * 8 + 32);
 
 /// A place between two entries of a log. Its totals count from the start of the list, so no byte is counted twice.
@@ -25,6 +26,7 @@ pub struct Mark {
     /// The next offset.
     pub offset: Offset,
     pub time: TimestampMs,
+    /// From level 6 on, it includes the headers and directories of the objects before it.
     pub bytes: u64,
     /// Of the entries that appended records.
     pub record_bytes: u64,
@@ -172,6 +174,12 @@ impl Row {
         let (height, from, to) = (rows[0].height.saturating_add(1), rows[0].from, rows[rows.len() - 1].to);
         let newest = rows.iter().map(|row| row.newest).max().unwrap_or_default();
         (Row { upload, height, from, to, newest, directory: Extent::of(0, &into) }, into.freeze())
+    }
+
+    /// The same row, with all of its object's bytes counted. Nodes of 0.5.0 cannot repair such an object.
+    #[must_use]
+    pub fn with_full_size(self) -> Row {
+        Row { to: Mark { bytes: self.from.bytes + self.directory.end(), ..self.to }, ..self }
     }
 
     /// The rows of a page; `None` if it is malformed.

@@ -162,6 +162,7 @@ fn cluster() -> Vec<Case> {
             .needs(ALTER_CLUSTER)
             .or_fails("s3://"),
         grpc("/balsa.internal.Archives/CheckArchive", json!({"location": "nowhere"})).needs(ALTER_CLUSTER),
+        grpc("/balsa.internal.Archives/ReleaseObjects", json!({"topic": TOPIC})).needs(ALTER_CLUSTER),
         grpc("/balsa.internal.Archives/DescribeTiers", json!({"topic": TOPIC})).needs(DESCRIBE),
         grpc("/balsa.internal.Archives/VerifyObject", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.v1.Cluster/MeasureReplicas", json!({})).needs(DESCRIBE_CLUSTER).shows("replicas"),

@@ -1,0 +1,187 @@
+//! Finds topics in an archive without their cluster, and reads one as if it were in a backup. It only reads from the bucket.
+
+use super::{BackedUpPartition, BackedUpTopic, Backup};
+use crate::recovery::RecoveryError;
+use balsa_common::ids::{ClusterId, GroupId, LogIndex, Offset, TimestampMs, TopicId};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, TOPIC_PARTITIONS_MAX};
+use balsa_group::machine::StateMachine;
+use balsa_server::archive::keys::{parse_id, Note};
+use balsa_server::archive::{Bucket, Folder, Manifest};
+use balsa_state::catalog::{Topic, TopicSettings, REPLICATION_DEFAULT};
+use balsa_state::loss::Ending;
+use balsa_state::partition::Row;
+use balsa_storage::segments::{SegmentsError, StoredFrame};
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+
+const BLOCKS_AT_ONCE: usize = 4;
+const TRIES: usize = 8;
+
+/// A topic's folder.
+pub struct ArchivedTopic {
+    pub cluster: ClusterId,
+    pub id: TopicId,
+    /// Without one in the bucket, its id is its name.
+    pub manifest: Manifest,
+    pub bytes: u64,
+    /// Two clusters with the same id have written to it.
+    pub is_forked: bool,
+}
+
+/// The objects of one partition, oldest first.
+pub(super) struct ArchivedLog {
+    bucket: Arc<Bucket>,
+    folder: Folder,
+    rows: Vec<Row>,
+}
+
+async fn retried<T, F: Future<Output = Result<T, SegmentsError>>>(request: impl Fn() -> F) -> Result<T, RecoveryError> {
+    let (mut tries, mut backoff) = (1..TRIES, balsa_common::backoff::Backoff::STORAGE);
+    loop {
+        match request().await {
+            Err(SegmentsError::Unavailable { .. }) if tries.next().is_some() => backoff.wait().await,
+            Err(SegmentsError::Unavailable { reason }) => {
+                return Err(RecoveryError::Disk {
+                    path: "the archive".into(),
+                    action: "read",
+                    source: std::io::Error::other(reason),
+                })
+            }
+            result => return Ok(result?),
+        }
+    }
+}
+
+impl ArchivedTopic {
+    /// Those of all clusters. A folder that a recovered cluster has continued counts as part of the newer one.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn all_in(bucket: &Bucket) -> Result<Vec<ArchivedTopic>, RecoveryError> {
+        let (mut topics, mut token) = (BTreeMap::new(), None);
+        loop {
+            let listing = retried(|| bucket.list("archive/", token.clone())).await?;
+            for (key, bytes) in &listing.objects {
+                let mut parts = key.split('/').skip(1);
+                let Some((cluster, id)) = parts.next().and_then(parse_id).zip(parts.next().and_then(parse_id)) else {
+                    continue;
+                };
+                let topic = topics
+                    .entry((id, cluster))
+                    .or_insert_with(|| ArchivedTopic::unnamed(ClusterId(cluster), TopicId(id)));
+                let number =
+                    parts.next().and_then(|it| it.parse::<u32>().ok()).filter(|it| *it < TOPIC_PARTITIONS_MAX as u32);
+                topic.manifest.partitions = topic.manifest.partitions.max(number.map_or(0, |it| it + 1));
+                topic.bytes += bytes;
+                topic.is_forked |= key.ends_with(&Note::Forked.key("/"));
+            }
+            token = listing.token;
+            if token.is_none() {
+                break;
+            }
+        }
+        let mut continued = Vec::new();
+        for topic in topics.values_mut() {
+            let Some(manifest) = retried(|| bucket.manifest(topic.cluster, topic.id)).await? else { continue };
+            let partitions = manifest.partitions.clamp(topic.manifest.partitions, TOPIC_PARTITIONS_MAX as u32);
+            topic.manifest = Manifest { partitions, ..manifest };
+            continued.extend(topic.clusters()[1..].iter().map(|former| (topic.id.0, former.0, topic.cluster.0)));
+        }
+        for (id, former, cluster) in continued {
+            if topics.contains_key(&(id, cluster)) {
+                let bytes = topics.remove(&(id, former)).map_or(0, |it| it.bytes);
+                topics.entry((id, cluster)).and_modify(|it| it.bytes += bytes);
+            }
+        }
+        Ok(topics.into_values().collect())
+    }
+
+    fn unnamed(cluster: ClusterId, id: TopicId) -> ArchivedTopic {
+        let (name, replication, batch_bytes_max) = (id.to_string(), REPLICATION_DEFAULT, BATCH_BYTES_DEFAULT as u32);
+        let manifest = Manifest { name, partitions: 1, replication, batch_bytes_max, ..Manifest::default() };
+        ArchivedTopic { cluster, id, manifest, bytes: 0, is_forked: false }
+    }
+
+    fn clusters(&self) -> Vec<ClusterId> {
+        let former = self.manifest.former_clusters.iter().filter_map(|it| parse_id(it)).map(ClusterId);
+        std::iter::once(self.cluster).chain(former).collect()
+    }
+
+    /// Objects that are lost between others show as the `damage` of an ending.
+    ///
+    /// # Errors
+    /// If the store fails, or a partition's last object is damaged.
+    pub async fn open(&self, bucket: &Arc<Bucket>) -> Result<BackedUpTopic, RecoveryError> {
+        let Manifest { replication, batch_bytes_max, retention_ms, retention_bytes, has_log_time, .. } = self.manifest;
+        let mut partitions = Vec::new();
+        for partition in 0..self.manifest.partitions {
+            partitions.push(self.open_partition(bucket, Folder { topic: self.id, partition }).await?);
+        }
+        let topic = Topic {
+            name: self.manifest.name.as_str().into(),
+            id: self.id,
+            replication,
+            batch_bytes_max,
+            created: TimestampMs(self.manifest.created_ms),
+            groups: vec![GroupId::default(); partitions.len()].into(),
+            settings: TopicSettings { retention_ms, retention_bytes, has_log_time },
+        };
+        let time = partitions.iter().filter_map(|it| it.ending.time).max().unwrap_or_default();
+        let settings = self.manifest.settings.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into()));
+        Ok(BackedUpTopic {
+            backup: Backup { time, cluster: self.cluster.to_string(), path: bucket.location().into() },
+            namesake: None,
+            topic: topic.into(),
+            kept_settings: Arc::new(settings.collect()),
+            topic_names: Vec::new(),
+            head:
+                "The archive cannot tell what was written or trimmed after each partition's last upload. Transactions \
+                   that were open then are left out, although they may have committed:"
+                    .to_owned(),
+            absent: Vec::new(),
+            consumer_groups: Some(BTreeMap::new()),
+            partitions,
+        })
+    }
+
+    async fn open_partition(&self, bucket: &Arc<Bucket>, folder: Folder) -> Result<BackedUpPartition, RecoveryError> {
+        let clusters = self.clusters();
+        let inventory = retried(|| bucket.inventory(folder, &clusters)).await?;
+        let mut rows = retried(|| bucket.history(folder, &inventory)).await?;
+        let mut partition =
+            BackedUpPartition::empty(Ending::empty(self.manifest.name.as_str().into(), folder.partition));
+        let (Some(&last), ending) = (rows.last(), &mut partition.ending) else { return Ok(partition) };
+        let log = retried(|| bucket.state_after(folder, &last)).await?;
+        partition.view = log.machine().view().partition();
+        let start = partition.view.as_ref().map_or(Offset::ZERO, |view| view.start);
+        rows.retain(|row| row.to.offset > start || *row == last);
+        let gaps = rows.windows(2).filter(|pair| pair[0].to.offset < pair[1].from.offset);
+        let gaps = Vec::from_iter(gaps.map(|pair| format!("{} to {}", pair[0].to.offset, pair[1].from.offset.0 - 1)));
+        (ending.tail, ending.agreed, ending.time) = (last.to.offset, last.to.offset, Some(last.to.time));
+        (ending.lacking, ending.stable) = (start..start.max(rows[0].from.offset), log.machine().unstable_from());
+        ending.damage = (!gaps.is_empty()).then(|| format!("the objects with offsets {} are lost", gaps.join(", ")));
+        partition.entries = (rows[0].from.index, last.to.index);
+        partition.bytes = rows.iter().map(|row| row.to.record_bytes.saturating_sub(row.from.record_bytes)).sum();
+        partition.interrupt_all_but(&Default::default());
+        Ok(BackedUpPartition { archived: Some(ArchivedLog { bucket: bucket.clone(), folder, rows }), ..partition })
+    }
+}
+
+impl ArchivedLog {
+    /// The first entry from this one on that is not lost.
+    pub fn next_stored(&self, index: LogIndex) -> LogIndex {
+        self.row_at(index).map_or(index, |row| index.max(row.from.index.next()))
+    }
+
+    fn row_at(&self, index: LogIndex) -> Option<&Row> {
+        self.rows.get(self.rows.partition_point(|row| row.to.index < index))
+    }
+
+    /// Some frames around an entry.
+    pub async fn frames_at(&self, index: LogIndex) -> Result<Vec<StoredFrame>, RecoveryError> {
+        let Some(row) = self.row_at(index) else { return Ok(Vec::new()) };
+        let (key, blocks) = (self.folder.key(row), retried(|| self.bucket.blocks_of(self.folder, row)).await?);
+        retried(|| self.bucket.frames_from(&key, &blocks, index, BLOCKS_AT_ONCE)).await
+    }
+}

@@ -1,0 +1,50 @@
+//! Continues a partition from its objects, if they have more than any surviving replica. The records stay in the bucket.
+
+use super::archiving::{Archiving, ListFate};
+use super::copy::{Layout, LogCopy};
+use super::{Copier, RecoveryError};
+use balsa_common::ids::{ClusterId, LogIndex, Term};
+use balsa_group::machine::StateMachine;
+use balsa_server::archive::{Bucket, Folder};
+use balsa_state::catalog::{Catalog, CatalogPartition};
+use balsa_state::partition::{Archive, Row, Upload};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+impl Copier {
+    /// `None` unless the objects end after the `known` entry. New pages go to the folder of `cluster`.
+    pub(crate) async fn of_bucket(
+        &self,
+        (bucket, catalog, partition): (Arc<Bucket>, &Catalog, &CatalogPartition),
+        known: (Term, LogIndex),
+        (cluster, dirs): (ClusterId, Vec<PathBuf>),
+    ) -> Result<Option<LogCopy>, RecoveryError> {
+        let (folder, group, clusters) = (Folder::of(partition), partition.group, catalog.archive_clusters());
+        bucket.check_any_marker(&clusters).await?;
+        let inventory = bucket.inventory(folder, &clusters).await?;
+        if bucket.newest(folder, &inventory).await?.is_none_or(|row| (row.to.term, row.to.index) <= known) {
+            return Ok(None);
+        }
+        let rows = bucket.history(folder, &inventory).await?;
+        let Some(run) = rows.chunk_by(|one, next| one.to == next.from).next_back() else { return Ok(None) };
+        let log = bucket.state_after(folder, &run[run.len() - 1]).await?;
+        // The last state's own list also covers lost objects, so those before them stay readable.
+        let list = log.machine().view().partition().and_then(|view| view.archive).map(Arc::unwrap_or_clone);
+        let continuation = list.as_ref().and_then(|list| continuation(list, run, &clusters));
+        let first = continuation.map_or(&run[0], |_| &rows[0]).from.offset;
+
+        // A repeated attempt writes the same pages under the same names.
+        let upload = Upload { cluster, group, ..Upload::default() };
+        let mut archiving = Archiving::new(bucket, folder, catalog.tiering(partition.topic), upload);
+        archiving.adopt(continuation.and(list), continuation.unwrap_or(run)).await?;
+        let list = archiving.finish().await?.expect("a run is not empty");
+        let copy = self.begin((group, Layout::Replicas, dirs), &log.base(), Path::new("the archive")).await?;
+        Ok(Some(copy.with_list(ListFate::Found(list, first))))
+    }
+}
+
+/// The rows that follow a list. A restored log may still list the objects of the cluster that was backed up.
+fn continuation<'a>(list: &Archive, run: &'a [Row], clusters: &[ClusterId]) -> Option<&'a [Row]> {
+    let at = run.iter().position(|row| row.from == list.end())?;
+    list.rows().iter().all(|row| clusters.contains(&row.upload.cluster)).then(|| &run[at..])
+}

@@ -1,0 +1,212 @@
+//! Finds a partition's log in the bucket without its list. Each object ends with a directory, whose hashes link it to the next.
+
+use super::bucket::twice;
+use super::keys::{Note, StoredObject};
+use super::{Bucket, Folder};
+use balsa_common::ids::{ClusterId, LogIndex};
+use balsa_group::rebuild::Rebuilding;
+use balsa_state::partition::{Block, Extent, Mark, Row, BLOCK_LEN};
+use balsa_state::Machine;
+use balsa_storage::segments::{SegmentHeader, SegmentsError, StoredFrame};
+use bytes::Bytes;
+use futures::future::try_join_all;
+
+/// Longer than the directory of a full object, so that one request is enough.
+const TAIL_BYTES: u64 = 64 * BLOCK_LEN as u64;
+pub(super) const READS_AT_ONCE: usize = 16;
+
+type Read<T> = Result<T, SegmentsError>;
+
+/// What a partition's folders contain.
+#[derive(Default)]
+pub struct Inventory {
+    pub objects: Vec<StoredObject>,
+    /// Those of the first cluster.
+    pub notes: Vec<Note>,
+}
+
+impl Inventory {
+    /// The objects with entries, newest first. A recovery gives a partition a higher term, and a higher Raft group or a new
+    /// cluster. Within one of these, a deposed leader's upload has committed entries too.
+    fn newest_first(&self) -> Vec<StoredObject> {
+        let mut objects = Vec::from_iter(self.objects.iter().filter(|it| !it.is_page).copied());
+        let mut last_terms = std::collections::BTreeMap::new();
+        for StoredObject { upload, .. } in &objects {
+            let term = last_terms.entry((upload.cluster.0, upload.group)).or_insert(upload.term);
+            *term = upload.term.max(*term);
+        }
+        objects.sort_by_key(|StoredObject { upload, last, .. }| {
+            std::cmp::Reverse((last_terms[&(upload.cluster.0, upload.group)], *last, upload.term, upload.nonce))
+        });
+        objects
+    }
+}
+
+fn is_same_place(one: &Mark, other: &Mark) -> bool {
+    (one.index, one.chain) == (other.index, other.chain)
+}
+
+/// Follows the hash chain back from `end` through rows that are newest first. It crosses the gaps that lost objects leave.
+fn link(mut rows: &[Row], mut end: Mark) -> Vec<Row> {
+    let mut chain = Vec::new();
+    loop {
+        let adjacent = rows.iter().position(|row| is_same_place(&row.to, &end));
+        let is_earlier = |row: &Row| row.to.index < end.index && row.to.offset <= end.offset && row.to.term <= end.term;
+        let Some(at) = adjacent.or_else(|| rows.iter().position(is_earlier)) else { break };
+        // Only its successor knows how an object's size was counted.
+        let is_continued = adjacent.is_some() && rows[at].to.objects == end.objects;
+        chain.push(if is_continued { Row { to: end, ..rows[at] } } else { rows[at] });
+        (end, rows) = (rows[at].from, &rows[at + 1..]);
+    }
+    chain.reverse();
+    chain
+}
+
+/// All of these fail as the other requests of a [`Bucket`] do.
+#[allow(clippy::missing_errors_doc)]
+impl Bucket {
+    pub async fn inventory(&self, folder: Folder, clusters: &[ClusterId]) -> Read<Inventory> {
+        let mut inventory = Inventory::default();
+        for &cluster in clusters {
+            let prefix = folder.prefix(cluster);
+            let add = |key: String, bytes| {
+                inventory.objects.extend(folder.parse(cluster, &key, bytes));
+                inventory.notes.extend(Note::parse(&prefix, &key).filter(|_| cluster == clusters[0]));
+            };
+            self.list_all(&prefix, add).await?;
+        }
+        Ok(inventory)
+    }
+
+    /// An object's row, from its own contents. `None` if it is damaged or gone.
+    pub async fn row_of(&self, folder: Folder, object: StoredObject) -> Read<Option<Row>> {
+        let (key, StoredObject { upload, bytes, .. }) = (folder.key_of(&object), object);
+        let start = if object.is_page { 0 } else { bytes.saturating_sub(TAIL_BYTES) };
+        let Some(tail) = self.get(&key, start..bytes).await?.filter(|it| it.len() as u64 == bytes - start) else {
+            return Ok(None);
+        };
+        let row = match object.is_page {
+            true => Row::all_in(&tail).map(|rows| Row::page(&rows, upload).0),
+            false => directory_in(&tail, start).and_then(|(directory, blocks)| {
+                let (from, to, newest) =
+                    (blocks.first()?.to, blocks.last()?.to, blocks.iter().map(|it| it.newest).max()?);
+                Some(Row { upload, height: 0, from, to, newest, directory })
+            }),
+        };
+        Ok(row.filter(|row| row.from.index < row.to.index && folder.key(row) == key))
+    }
+
+    pub(super) async fn rows_of(&self, folder: Folder, objects: &[StoredObject]) -> Read<Vec<Row>> {
+        let mut rows = Vec::new();
+        for some in objects.chunks(READS_AT_ONCE) {
+            let reads = Vec::from_iter(some.iter().map(|object| twice(|| self.row_of(folder, *object))));
+            rows.extend(try_join_all(reads).await?.into_iter().flatten());
+        }
+        Ok(rows)
+    }
+
+    /// The objects of the newest history, oldest first.
+    pub async fn history(&self, folder: Folder, inventory: &Inventory) -> Read<Vec<Row>> {
+        let rows = self.rows_of(folder, &inventory.newest_first()).await?;
+        Ok(rows.first().map(|newest| link(&rows, newest.to)).unwrap_or_default())
+    }
+
+    /// The last of them.
+    pub async fn newest(&self, folder: Folder, inventory: &Inventory) -> Read<Option<Row>> {
+        for object in inventory.newest_first() {
+            if let Some(row) = self.row_of(folder, object).await? {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The contents of a lost page; `None` unless all that it lists is still there.
+    pub async fn rebuild_page(&self, folder: Folder, inventory: &Inventory, page: &Row) -> Read<Option<Bytes>> {
+        let is_within = |it: &&StoredObject| it.first > page.from.index && it.last <= page.to.index;
+        let objects = inventory.objects.iter().filter(is_within).filter(|it| it.is_page == (page.height > 1));
+        let mut rows = self.rows_of(folder, &Vec::from_iter(objects.copied())).await?;
+        rows.retain(|row| row.height + 1 == page.height);
+        rows.sort_by_key(|row| std::cmp::Reverse((row.to.index, row.upload.term, row.upload.nonce)));
+        let rows = link(&rows, page.to);
+        let built = (!rows.is_empty()).then(|| Row::page(&rows, page.upload));
+        Ok(built.filter(|(built, _)| built == page).map(|(_, contents)| contents))
+    }
+
+    /// The header and the blocks of an object.
+    pub async fn blocks_of(&self, folder: Folder, row: &Row) -> Read<Vec<Block>> {
+        let key = folder.key(row);
+        let blocks = Block::all_in(&self.fetch(&key, row.directory).await?).filter(|blocks| blocks.len() > 1);
+        blocks.ok_or_else(|| self.damaged(&key, row.directory, "it cannot be decoded"))
+    }
+
+    /// The frames of the first `count` of these blocks that are not before an entry.
+    pub async fn frames_from(
+        &self,
+        key: &str,
+        blocks: &[Block],
+        index: LogIndex,
+        count: usize,
+    ) -> Read<Vec<StoredFrame>> {
+        let wanted =
+            Vec::from_iter(blocks[1..].iter().filter(|it| it.to.index >= index).take(count).map(|it| it.extent));
+        let (reads, mut frames) = (Vec::from_iter(wanted.iter().map(|extent| self.fetch(key, *extent))), Vec::new());
+        for (bytes, extent) in try_join_all(reads).await?.into_iter().zip(wanted) {
+            frames.extend(StoredFrame::all_in(bytes).map_err(|what| self.damaged(key, extent, what))?);
+        }
+        Ok(frames)
+    }
+
+    /// The partition's state at the end of an object.
+    pub async fn state_after(&self, folder: Folder, row: &Row) -> Read<Rebuilding<Machine>> {
+        let (key, blocks) = (folder.key(row), self.blocks_of(folder, row).await?);
+        let broken = || self.damaged(&key, blocks[0].extent, "its entries do not follow from its state");
+        let header = SegmentHeader::decode(&self.fetch(&key, blocks[0].extent).await?).ok_or_else(broken)?;
+        let mut log = Rebuilding::begin(&header.base).map_err(|_| broken())?;
+        for frame in self.frames_from(&key, &blocks, LogIndex::ZERO, usize::MAX).await? {
+            log.follow(&frame.frame()).map_err(|_| broken())?;
+        }
+        Ok(log)
+    }
+}
+
+/// The directory begins where its last block ends. `tail` is the object from position `start` on.
+fn directory_in(tail: &Bytes, start: u64) -> Option<(Extent, Vec<Block>)> {
+    let position = Block::all_in(&tail.slice(tail.len().checked_sub(BLOCK_LEN)?..))?.pop()?.extent.end();
+    let bytes = tail.slice_ref(tail.get(position.checked_sub(start)? as usize..)?);
+    Some((Extent::of(position, &bytes), Block::all_in(&bytes)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use balsa_common::ids::Digest;
+    use rand::{rngs::StdRng, Rng, SeedableRng};
+
+    fn row(from: (u64, u8), to: (u64, u8)) -> Row {
+        let mark = |(index, history)| Mark { index: LogIndex(index), chain: Digest([history; 32]), ..Mark::default() };
+        Row { from: mark(from), to: mark(to), ..Row::default() }
+    }
+
+    #[test]
+    fn the_chain_skips_failed_uploads_and_other_histories_and_crosses_a_gap() {
+        let [first, middle, last] = [row((0, 0), (2, 0)), row((4, 0), (6, 0)), row((6, 0), (9, 0))];
+        let rows = [last, row((6, 0), (8, 0)), row((4, 0), (6, 1)), middle, row((4, 0), (5, 0)), first];
+        assert_eq!(link(&rows, last.to), [first, middle, last]);
+    }
+
+    #[test]
+    fn a_directory_is_found_in_any_tail_that_contains_it() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..500 {
+            let data = Vec::from_iter((0..rng.gen_range(1..400)).map(|_| rng.gen::<u8>()));
+            let blocks =
+                vec![Block { to: Mark::default(), newest: Default::default(), extent: Extent::of(0, &data) }; 2];
+            let object = Bytes::from([&data[..], &Block::directory(&blocks)].concat());
+            let start = rng.gen_range(0..object.len());
+            let found = directory_in(&object.slice(start..), start as u64).map(|(_, blocks)| blocks);
+            assert_eq!(found, (start <= data.len()).then_some(blocks));
+            assert_eq!(directory_in(&data.into(), 0), None);
+        }
+    }
+}
