@@ -2,7 +2,7 @@
 
 use super::super::cluster::{said, Cluster};
 use super::super::Judged;
-use super::{connect, evicted, retry, tiers_when, trim, verified_keys, Model, SimStore, LOCATION, TOPIC};
+use super::{connect, evicted, retry, tiers_when, trim, Model, SimStore, LOCATION, TOPIC};
 use crate::rule::{self, Rule};
 use crate::whole::machine::{client_address, peer_address, DATA_DIR};
 use crate::whole::recovery::carry;
@@ -33,7 +33,7 @@ fn copier(cluster: &Cluster, disk: &SimDisk) -> Copier {
 
 /// A backup that is reading the archive must still find the objects of a later trim.
 pub async fn trim_during_backup(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
-    let listed = retry(cluster, async |it| verified_keys(it).await?).await?;
+    let start = model.trimmed.get();
     let (copier, clock, reads) = (copier(cluster, &SimDisk::new()), Clock::default(), store.state().reads);
     let trimming = async {
         let is_reading = async || (store.state().reads > reads + 30).then_some(()).ok_or_else(String::new);
@@ -42,11 +42,12 @@ pub async fn trim_during_backup(cluster: &Cluster, store: &SimStore, model: &Mod
     };
     let (taken, trimmed) =
         futures::future::join(take(&cluster.client, &copier, Path::new("/backups"), &clock), trimming).await;
-    taken.map_err(refused).and(trimmed)?;
-    match listed.iter().find(|key| !store.state().objects.contains_key(*key)) {
-        Some(key) => Err((rule::ARCHIVE_COMPLETE, format!("{key} was deleted during a backup"))),
-        None => Ok(()),
+    let (_, list) = trimmed.and(taken.map_err(refused))?;
+    let begins = list.logs.iter().find(|log| log.name == format!("{TOPIC}/0")).map(|log| log.begins.offset);
+    if list.gaps.is_empty() && begins.is_some_and(|offset| offset <= start) {
+        return Ok(());
     }
+    Err((rule::ARCHIVE_COMPLETE, format!("a trim overtook a backup, which begins at {begins:?} instead of {start}")))
 }
 
 pub async fn play(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Judged {
