@@ -109,9 +109,8 @@ Examples:
 
 /// Printed with the report of an unsafe recovery.
 pub(super) const AFTER_RECOVERY: &str =
-    "archived records stay in the bucket; `recover apply --with-archive` also finds those that no survivor knew. \
-    Run `balsa verify --archive` after the recovery: if the \
-    oldest objects are missing, the survivor had missed a trim, which you must repeat";
+    "archived records stay in the bucket. After the recovery, repeat any recent trim, and run `balsa verify --archive`. \
+    `balsa archive release --dry-run` shows objects with records that the cluster lacks";
 
 // Flattened into `topic create` and `topic alter`.
 #[derive(Clone, Copy, Debug, Args)]

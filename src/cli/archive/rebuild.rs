@@ -33,7 +33,7 @@ pub(super) struct RebuildArgs {
     /// Cluster id or prefix, if several share the location
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
-    /// Skip lost objects, and take the longer of two histories
+    /// Skip lost and damaged objects, and take the longer of two histories
     #[arg(long, requires = "topic")]
     force: bool,
     #[command(flatten)]
@@ -44,9 +44,11 @@ pub(super) async fn run(common: &Common, args: RebuildArgs) -> Result<(), Failur
     let bucket = Arc::new(args.store.archive(&args.location)?);
     eprintln!("listing {}", bucket.location());
     let mut topics = ArchivedTopic::all_in(&bucket).await.map_err(copy_failed)?;
-    topics.retain(|it| it.cluster.to_string().starts_with(args.cluster.as_deref().unwrap_or_default()));
+    topics.retain(|it| {
+        args.cluster.as_ref().map_or(!it.is_continued, |id| it.cluster.to_string().starts_with(&id.replace('-', "")))
+    });
     let Some(name) = &args.topic else { return list(common, topics) };
-    topics.retain(|it| it.manifest.name == *name || it.id.to_string() == *name);
+    topics.retain(|it| it.manifest.name == *name || it.id.to_string() == name.replace('-', ""));
     let listing = format!("`balsa archive rebuild {}` lists them", bucket.location());
     let topic = match &*topics {
         [] => return Err(Failure::not_found(format!("{name} is not among the archived topics; {listing}"))),
@@ -56,7 +58,7 @@ pub(super) async fn run(common: &Common, args: RebuildArgs) -> Result<(), Failur
     let new = args.new_name.as_deref().unwrap_or(&topic.manifest.name);
     let destination = Destination::check(common, new, Offsets::Kept).await?;
     eprintln!("rebuilding {name} as {new} from {}", bytes_text(topic.bytes));
-    let source = topic.open(&bucket).await.map_err(copy_failed)?;
+    let source = topic.open(&bucket, args.force).await.map_err(copy_failed)?;
     let lost = source.partitions.iter().map(|it| &it.ending);
     let mut doubts =
         Vec::from_iter(lost.filter_map(|it| Some(format!("{name}/{}: {}", it.partition, it.damage.as_ref()?))));
@@ -66,9 +68,17 @@ pub(super) async fn run(common: &Common, args: RebuildArgs) -> Result<(), Failur
             Failure::corruption(doubts.join("\n")).advised("nothing was changed; --force rebuilds what is there")
         );
     }
-    destination.check_resumes(&source)?;
+    let changed =
+        || format!("{new} was begun from other objects than the archive has now; choose another name with --as");
+    destination.check_resumes(&source).map_err(|_| Failure::precondition(changed()))?;
+    if topic.manifest.created_ms == 0 {
+        doubts.push(
+            "warning: without a manifest, the settings are unknown, and the topic may have had more partitions".into(),
+        );
+    }
     doubts.push("schemas, consumer groups and keys are not in the archive; restore them from a backup".to_owned());
-    Box::pin(destination.fill(common, &copier()?, &source, doubts, "the same arguments")).await
+    let filled = Box::pin(destination.fill(common, &copier()?, &source, doubts, "the same arguments")).await;
+    filled.map_err(|failure| failure.advised_if_corruption("--force skips damaged objects"))
 }
 
 fn list(common: &Common, mut topics: Vec<ArchivedTopic>) -> Result<(), Failure> {

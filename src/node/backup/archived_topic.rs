@@ -27,6 +27,10 @@ pub struct ArchivedTopic {
     pub bytes: u64,
     /// Two clusters with the same id have written to it.
     pub is_forked: bool,
+    /// A recovered cluster has continued it, and has all its objects.
+    pub is_continued: bool,
+    /// The first and last entry in each partition's objects.
+    entries: BTreeMap<u32, (LogIndex, LogIndex)>,
 }
 
 /// The objects of one partition, oldest first.
@@ -54,7 +58,7 @@ async fn retried<T, F: Future<Output = Result<T, SegmentsError>>>(request: impl 
 }
 
 impl ArchivedTopic {
-    /// Those of all clusters. A folder that a recovered cluster has continued counts as part of the newer one.
+    /// Those of all clusters.
     ///
     /// # Errors
     /// If the store fails.
@@ -74,6 +78,11 @@ impl ArchivedTopic {
                     parts.next().and_then(|it| it.parse::<u32>().ok()).filter(|it| *it < TOPIC_PARTITIONS_MAX as u32);
                 topic.manifest.partitions = topic.manifest.partitions.max(number.map_or(0, |it| it + 1));
                 topic.bytes += bytes;
+                let folder = Folder { topic: topic.id, partition: number.unwrap_or(0) };
+                if let Some(object) = folder.parse(topic.cluster, key, *bytes).filter(|it| !it.is_page) {
+                    let (first, last) = topic.entries.entry(folder.partition).or_insert((object.first, object.last));
+                    (*first, *last) = (object.first.min(*first), object.last.max(*last));
+                }
                 topic.is_forked |= key.ends_with(&Note::Forked.key("/"));
             }
             token = listing.token;
@@ -88,11 +97,13 @@ impl ArchivedTopic {
             topic.manifest = Manifest { partitions, ..manifest };
             continued.extend(topic.clusters()[1..].iter().map(|former| (topic.id.0, former.0, topic.cluster.0)));
         }
+        let sizes = BTreeMap::from_iter(topics.iter().map(|(key, topic)| (*key, topic.bytes)));
         for (id, former, cluster) in continued {
-            if topics.contains_key(&(id, cluster)) {
-                let bytes = topics.remove(&(id, former)).map_or(0, |it| it.bytes);
-                topics.entry((id, cluster)).and_modify(|it| it.bytes += bytes);
-            }
+            let newer = topics[&(id, cluster)].entries.clone();
+            let Some(older) = topics.get_mut(&(id, former)) else { continue };
+            older.is_continued |=
+                newer.iter().all(|(number, (first, _))| older.entries.get(number).is_none_or(|it| it.1 < *first));
+            topics.entry((id, cluster)).and_modify(|it| it.bytes += sizes[&(id, former)]);
         }
         Ok(topics.into_values().collect())
     }
@@ -100,7 +111,15 @@ impl ArchivedTopic {
     fn unnamed(cluster: ClusterId, id: TopicId) -> ArchivedTopic {
         let (name, replication, batch_bytes_max) = (id.to_string(), REPLICATION_DEFAULT, BATCH_BYTES_DEFAULT as u32);
         let manifest = Manifest { name, partitions: 1, replication, batch_bytes_max, ..Manifest::default() };
-        ArchivedTopic { cluster, id, manifest, bytes: 0, is_forked: false }
+        ArchivedTopic {
+            cluster,
+            id,
+            manifest,
+            bytes: 0,
+            is_forked: false,
+            is_continued: false,
+            entries: BTreeMap::new(),
+        }
     }
 
     fn clusters(&self) -> Vec<ClusterId> {
@@ -108,15 +127,16 @@ impl ArchivedTopic {
         std::iter::once(self.cluster).chain(former).collect()
     }
 
-    /// Objects that are lost between others show as the `damage` of an ending.
+    /// Lost objects and second histories show as the `damage` of an ending. Only `checks_all` finds damage within older objects.
     ///
     /// # Errors
-    /// If the store fails, or a partition's last object is damaged.
-    pub async fn open(&self, bucket: &Arc<Bucket>) -> Result<BackedUpTopic, RecoveryError> {
+    /// If the store fails.
+    pub async fn open(&self, bucket: &Arc<Bucket>, checks_all: bool) -> Result<BackedUpTopic, RecoveryError> {
         let Manifest { replication, batch_bytes_max, retention_ms, retention_bytes, has_log_time, .. } = self.manifest;
-        let mut partitions = Vec::new();
+        let (mut partitions, mut head) = (Vec::new(), String::new());
         for partition in 0..self.manifest.partitions {
-            partitions.push(self.open_partition(bucket, Folder { topic: self.id, partition }).await?);
+            partitions
+                .push(self.open_partition(bucket, Folder { topic: self.id, partition }, checks_all, &mut head).await?);
         }
         let topic = Topic {
             name: self.manifest.name.as_str().into(),
@@ -135,22 +155,34 @@ impl ArchivedTopic {
             topic: topic.into(),
             kept_settings: Arc::new(settings.collect()),
             topic_names: Vec::new(),
-            head:
+            head: head +
                 "The archive cannot tell what was written or trimmed after each partition's last upload. Transactions \
-                   that were open then are left out, although they may have committed:"
-                    .to_owned(),
+                   that were open then are left out, although they may have committed:",
             absent: Vec::new(),
             consumer_groups: Some(BTreeMap::new()),
             partitions,
         })
     }
 
-    async fn open_partition(&self, bucket: &Arc<Bucket>, folder: Folder) -> Result<BackedUpPartition, RecoveryError> {
+    async fn open_partition(
+        &self,
+        bucket: &Arc<Bucket>,
+        folder: Folder,
+        checks_all: bool,
+        notes: &mut String,
+    ) -> Result<BackedUpPartition, RecoveryError> {
         let clusters = self.clusters();
         let inventory = retried(|| bucket.inventory(folder, &clusters)).await?;
+        let intact = || async {
+            let mut intact = inventory.clone();
+            bucket.leave_out_damaged(folder, &mut intact, checks_all).await.map(|damage| (intact, damage))
+        };
+        let (inventory, damaged_end) = retried(intact).await?;
+        let is_forked = retried(|| bucket.has_two_histories(folder, &inventory.objects)).await?;
         let mut rows = retried(|| bucket.history(folder, &inventory)).await?;
         let mut partition =
             BackedUpPartition::empty(Ending::empty(self.manifest.name.as_str().into(), folder.partition));
+        partition.ending.damage = damaged_end;
         let (Some(&last), ending) = (rows.last(), &mut partition.ending) else { return Ok(partition) };
         let log = retried(|| bucket.state_after(folder, &last)).await?;
         partition.view = log.machine().view().partition();
@@ -160,7 +192,15 @@ impl ArchivedTopic {
         let gaps = Vec::from_iter(gaps.map(|pair| format!("{} to {}", pair[0].to.offset, pair[1].from.offset.0 - 1)));
         (ending.tail, ending.agreed, ending.time) = (last.to.offset, last.to.offset, Some(last.to.time));
         (ending.lacking, ending.stable) = (start..start.max(rows[0].from.offset), log.machine().unstable_from());
-        ending.damage = (!gaps.is_empty()).then(|| format!("the objects with offsets {} are lost", gaps.join(", ")));
+        let lost = (!gaps.is_empty()).then(|| format!("the objects with offsets {} are lost", gaps.join(", ")));
+        let forked = is_forked.then(|| "a cluster and a copy of its disks have written different records".to_owned());
+        ending.damage =
+            [lost, ending.damage.take(), forked].into_iter().flatten().reduce(|all, next| all + "; " + &next);
+        if let Some(offset) = retried(|| bucket.noted_trim(folder, &inventory)).await?.filter(|offset| *offset > start)
+        {
+            *notes +=
+                &format!("Partition {} was trimmed before offset {offset} or later; repeat that. ", folder.partition);
+        }
         partition.entries = (rows[0].from.index, last.to.index);
         partition.bytes = rows.iter().map(|row| row.to.record_bytes.saturating_sub(row.from.record_bytes)).sum();
         partition.interrupt_all_but(&Default::default());

@@ -38,7 +38,7 @@ pub async fn check(copier: &Copier, folder: &Path) -> Result<Vec<Checked>, Recov
 }
 
 async fn damage_of(copier: &Copier, backup: &Backup, list: &List, known: &mut Known) -> Vec<String> {
-    let mut damage = Vec::new();
+    let mut damage = Vec::from_iter(list.gaps.iter().map(ToString::to_string));
     for log in &list.logs {
         let found = damage_in(copier, backup, log, known).await;
         damage.extend(found.into_iter().map(|what| format!("{}: {what}", log.name)));

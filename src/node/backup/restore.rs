@@ -109,6 +109,9 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
         if !is_needed && choice.topic.is_some() && topic.is_none_or(|topic| topic.id != partition.topic) {
             continue;
         }
+        if let Some(gap) = list.gaps.iter().find(|gap| gap.group == partition.group.0 && !choice.force) {
+            return Err(RecoveryError::damaged(&floor.path, format!("{gap}; an earlier --backup may have them")));
+        }
         let log = log_of(floor, &list, partition.group)?;
         if !partition.kind().has_records() {
             restoring.take_state(log, &mut surviving_data).await?;

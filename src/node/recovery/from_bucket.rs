@@ -21,7 +21,8 @@ impl Copier {
     ) -> Result<Option<LogCopy>, RecoveryError> {
         let (folder, group, clusters) = (Folder::of(partition), partition.group, catalog.archive_clusters());
         bucket.check_any_marker(&clusters).await?;
-        let inventory = bucket.inventory(folder, &clusters).await?;
+        let mut inventory = bucket.inventory(folder, &clusters).await?;
+        bucket.leave_out_damaged(folder, &mut inventory, false).await?;
         if bucket.newest(folder, &inventory).await?.is_none_or(|row| (row.to.term, row.to.index) <= known) {
             return Ok(None);
         }

@@ -4,10 +4,10 @@
 //! recognise its successor's uploads.
 
 use super::keys::{Note, StoredObject};
-use super::scan::{Inventory, READS_AT_ONCE};
+use super::scan::{overlaps, Inventory, READS_AT_ONCE};
 use super::{unavailable, ArchiveReader, Folder};
 use crate::router::Router;
-use balsa_common::ids::{LogIndex, Offset, ProducerId, Term, TimestampMs};
+use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
 use balsa_group::driver::Leadership;
 use balsa_state::partition::{PartitionCommand, Row};
 use balsa_storage::segments::SegmentsError;
@@ -41,6 +41,8 @@ pub struct Census {
     /// The first few listed objects that the folder lacked.
     pub missing: Vec<Row>,
     pub notes: Vec<Note>,
+    /// The last entry that another process has uploaded.
+    pub others_end: LogIndex,
 }
 
 impl Census {
@@ -61,8 +63,6 @@ impl Census {
 struct Compared {
     unlisted: Vec<StoredObject>,
     missing: Vec<Row>,
-    /// The first entry of each listed object.
-    beginnings: BTreeSet<LogIndex>,
 }
 
 impl Router {
@@ -71,6 +71,13 @@ impl Router {
     pub async fn census(&self, leader: Leadership, folder: Folder) -> Read<Census> {
         let (Leadership { group, term }, clusters) = (leader, self.catalog().archive_clusters());
         let Inventory { objects, notes } = self.bucket()?.inventory(folder, &clusters).await?;
+        let mut current = objects.clone();
+        current.retain(|it| (it.upload.cluster, it.upload.group) == (clusters[0], group));
+        let others_end =
+            current.iter().filter(|it| !self.buckets().is_own(it.upload)).map(|it| it.last).max().unwrap_or_default();
+        let disputed =
+            if self.bucket()?.has_two_histories(folder, &current).await? { overlaps(&current) } else { Vec::new() };
+        let disputed = BTreeSet::from_iter(disputed.into_iter().flatten().map(|it| (it.first, it.last)));
         let question = PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) };
         let settled = self.propose_as(leader, question.encode()).await.map_err(unavailable)?;
         let view = self.partition_at(group, settled.index).await.map_err(unavailable)?;
@@ -81,23 +88,19 @@ impl Router {
                 (through, Compared { unlisted: objects, ..Compared::default() })
             }
         };
-        let listed = view.archive.as_ref().map(|list| list.first.index.next()..=list.end().index);
-        let why = |&StoredObject { upload, first, last, .. }: &StoredObject| {
-            // A failed upload begins where a listed object does. A restore uploads in term zero.
-            let is_misplaced =
-                listed.as_ref().is_some_and(|it| it.contains(&first)) && !compared.beginnings.contains(&first);
-            match () {
-                () if upload.cluster != clusters[0] || upload.group < group => Unlisted::Inherited,
-                () if upload.group > group => Unlisted::OtherHistory,
-                () if upload.term >= term && !self.buckets().is_own(upload) => Unlisted::OtherHistory,
-                () if last <= trimmed_through => Unlisted::Trimmed,
-                () if self.buckets().is_own(upload) => Unlisted::Own,
-                () if last > settled.index || is_misplaced && upload.term > Term::ZERO => Unlisted::OtherHistory,
-                () => Unlisted::Abandoned,
+        let why = |&StoredObject { upload, first, last, .. }: &StoredObject| match () {
+            () if upload.cluster != clusters[0] || upload.group < group => Unlisted::Inherited,
+            () if upload.group > group => Unlisted::OtherHistory,
+            () if (upload.term >= term || disputed.contains(&(first, last))) && !self.buckets().is_own(upload) => {
+                Unlisted::OtherHistory
             }
+            () if last <= trimmed_through => Unlisted::Trimmed,
+            () if self.buckets().is_own(upload) => Unlisted::Own,
+            () if last > settled.index => Unlisted::OtherHistory,
+            () => Unlisted::Abandoned,
         };
         let unlisted = compared.unlisted.iter().map(|object| (*object, why(object))).collect();
-        Ok(Census { now: settled.timestamp, unlisted, trimmed_through, missing: compared.missing, notes })
+        Ok(Census { now: settled.timestamp, unlisted, trimmed_through, missing: compared.missing, notes, others_end })
     }
 
     /// Without a list, the objects themselves say which offsets they have.
@@ -135,7 +138,6 @@ impl ArchiveReader {
                 {
                     compared.missing.push(row);
                 }
-                compared.beginnings.insert(row.from.index.next());
                 pages.extend((row.height > 0).then_some(row));
             }
             let some = pages.split_off(pages.len().saturating_sub(READS_AT_ONCE));

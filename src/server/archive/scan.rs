@@ -2,8 +2,8 @@
 
 use super::bucket::twice;
 use super::keys::{Note, StoredObject};
-use super::{Bucket, Folder};
-use balsa_common::ids::{ClusterId, LogIndex};
+use super::{is_damage, Bucket, Folder};
+use balsa_common::ids::{ClusterId, LogIndex, Offset};
 use balsa_group::rebuild::Rebuilding;
 use balsa_state::partition::{Block, Extent, Mark, Row, BLOCK_LEN};
 use balsa_state::Machine;
@@ -14,11 +14,13 @@ use futures::future::try_join_all;
 /// Longer than the directory of a full object, so that one request is enough.
 const TAIL_BYTES: u64 = 64 * BLOCK_LEN as u64;
 pub(super) const READS_AT_ONCE: usize = 16;
+/// A hash covers all earlier entries, so the newest overlaps are enough.
+const OVERLAPS_MAX: usize = 16;
 
 type Read<T> = Result<T, SegmentsError>;
 
 /// What a partition's folders contain.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Inventory {
     pub objects: Vec<StoredObject>,
     /// Those of the first cluster.
@@ -40,6 +42,21 @@ impl Inventory {
         });
         objects
     }
+}
+
+/// Each object whose last entry is in another object of the same Raft group too, with that one. Newest first.
+pub(super) fn overlaps(objects: &[StoredObject]) -> Vec<[StoredObject; 2]> {
+    let log = |it: &StoredObject| (it.upload.group, it.upload.cluster.0);
+    let (mut objects, mut pairs) = (Vec::from_iter(objects.iter().filter(|it| !it.is_page).copied()), Vec::new());
+    objects.sort_by_key(|it| std::cmp::Reverse((log(it), it.last)));
+    for objects in objects.chunk_by(|one, next| log(one) == log(next)) {
+        let mut earliest = objects[0];
+        for &object in &objects[1..] {
+            pairs.extend((earliest.first <= object.last).then_some([object, earliest]));
+            earliest = std::cmp::min_by_key(object, earliest, |it| it.first);
+        }
+    }
+    pairs
 }
 
 fn is_same_place(one: &Mark, other: &Mark) -> bool {
@@ -119,6 +136,68 @@ impl Bucket {
             }
         }
         Ok(None)
+    }
+
+    /// Whether two objects disagree about an entry. A failed upload overlaps another too, but agrees with it.
+    pub async fn has_two_histories(&self, folder: Folder, objects: &[StoredObject]) -> Read<bool> {
+        for pair in overlaps(objects).into_iter().take(OVERLAPS_MAX) {
+            match self.disagree(folder, pair).await {
+                Ok(false) => {}
+                Err(error) if is_damage(&error) => {}
+                verdict => return verdict,
+            }
+        }
+        Ok(false)
+    }
+
+    async fn disagree(&self, folder: Folder, pair: [StoredObject; 2]) -> Read<bool> {
+        let [Row { to, .. }, other] = self.rows_of(folder, &pair).await?[..] else { return Ok(false) };
+        if to.index == other.to.index {
+            return Ok(to.chain != other.to.chain);
+        }
+        let frames = self.frames_from(&folder.key(&other), &self.blocks_of(folder, &other).await?, to.index, 1).await?;
+        Ok(frames.iter().any(|it| it.index() == to.index && it.frame().chain != to.chain))
+    }
+
+    /// Removes the damaged objects after the last intact one from an inventory, and describes them. With `checks_all`, it reads
+    /// every object, and also removes those in cold storage.
+    pub async fn leave_out_damaged(
+        &self,
+        folder: Folder,
+        inventory: &mut Inventory,
+        checks_all: bool,
+    ) -> Read<Option<String>> {
+        let (mut at_end, mut has_intact) = (Vec::new(), false);
+        for object in inventory.newest_first() {
+            let key = folder.key_of(&object);
+            let check = || async {
+                let Some(row) = self.row_of(folder, object).await? else { return Ok(false) };
+                self.verify(&key, &row).await.map(|()| true)
+            };
+            let is_intact = match twice(check).await {
+                Err(error) if error.is_corruption() || checks_all && is_damage(&error) => false,
+                checked => checked?,
+            };
+            has_intact |= is_intact;
+            if !is_intact {
+                inventory.objects.retain(|other| *other != object);
+                at_end.extend((!has_intact).then_some(key));
+            } else if !checks_all {
+                break;
+            }
+        }
+        Ok(at_end.last().map(|key| format!("later records are in {key}, which is damaged")))
+    }
+
+    /// An offset before which a cluster has trimmed the log, if the objects are still there.
+    pub async fn noted_trim(&self, folder: Folder, inventory: &Inventory) -> Read<Option<Offset>> {
+        let noted = inventory
+            .notes
+            .iter()
+            .filter_map(|it| if let Note::Trimmed(through, _) = it { Some(*through) } else { None })
+            .max();
+        let Some(object) = inventory.objects.iter().find(|it| Some(it.last) == noted) else { return Ok(None) };
+        Ok(self.row_of(folder, *object).await?.map(|row| row.to.offset))
     }
 
     /// The contents of a lost page; `None` unless all that it lists is still there.

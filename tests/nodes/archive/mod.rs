@@ -111,6 +111,11 @@ async fn a_topic_is_rebuilt_from_the_bucket_alone_with_its_offsets_and_only_comm
     expect(&new.output(&again), 7, &["to 4"]);
     new.done(&format!("{again} --force"));
     assert_eq!(new.offsets("again"), [committed[0], committed[2]]);
+
+    *store.objects() = before;
+    let last = store.keys(".seg").pop().unwrap();
+    store.objects().insert(last.clone(), vec![0; 100]);
+    expect(&new.output(&format!("{rebuild} t --as short")), 7, &[&last]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,10 +167,41 @@ async fn a_lost_page_is_rebuilt_and_a_lost_object_leaves_a_gap_in_backups_until_
         expect(&site.output("backup backups --keep 1ms"), 7, &["t/0 lacks offsets 0 to "]);
     }
     assert_eq!(site.done("backup list backups -o json").lines().count(), 2);
-    site.done("restore backups --topic t --as rest --keep-offsets");
+    for line in ["backup verify backups", "restore backups --topic t --as rest"] {
+        expect(&site.output(line), 7, &[]);
+    }
+    site.done("restore backups --topic t --as rest --keep-offsets --force");
     assert!(site.offsets("rest").ends_with(&Vec::from_iter(4..70)));
     store.objects().insert(lost, contents);
     site.done("backup backups");
     site.done("restore backups --topic t --as whole");
     assert_eq!(site.offsets("whole").len(), 70);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; run: cargo test --test nodes archive:: -- --ignored"]
+async fn objects_of_another_history_are_recognized_even_below_a_trim() {
+    let store = Store::start();
+    let mut site = Site::with_topic(&store).await;
+    site.restart(r#"cp -R "$0" "$0.copy""#);
+    site.0.wait_until_up().await;
+    site.done("append t original");
+    site.await_eviction();
+    // The copy overtakes the original before that one's upload arrives.
+    let originals = Vec::from_iter(store.keys(".seg").iter().filter_map(|key| store.objects().remove_entry(key)));
+    site.restart(r#"rm -r "$0"; mv "$0.copy" "$0""#);
+    for _ in 0..2 {
+        site.0.wait_until_up().await;
+        site.done("append t copy");
+        site.await_eviction();
+        site.restart(":");
+    }
+    site.0.wait_until_up().await;
+    site.done("topic trim t --before 2");
+    wait_for("the trim to reach the list", || (site.figure("objects")? == 0).then_some(()));
+    store.objects().extend(originals.clone());
+    expect(&site.output(&format!("archive rebuild {LOCATION} t --as u")), 7, &["different records"]);
+    site.done(&format!("archive enable {LOCATION} --deletion-delay 1ms"));
+    site.await_status("another history");
+    assert!(originals.iter().all(|(key, _)| store.objects().contains_key(key)));
 }

@@ -59,7 +59,6 @@ impl<'a> ArchiveLeader<'a> {
                 Err(error) if error.is::<CommandError>() || error.is::<RouteError>() => {}
                 Err(error) => {
                     failures += 1;
-                    self.node.has_failed.store(true, Relaxed);
                     if failures == FAILURES_BEFORE_REPORT {
                         warn!(log, "archiving fails, so records stay on the local disks"; "group" => %group,
                             "reason" => chain(&*error), "advice" => "the node retries; see docs/archive.md#when-the-store-fails");
@@ -86,6 +85,7 @@ impl<'a> ArchiveLeader<'a> {
         }
         let manifest = self.update_manifest().await;
         let results = [self.upload().await, self.evict().await, self.release().await];
+        self.node.has_failed.fetch_or(manifest.is_err() || results.iter().any(Result::is_err), Relaxed);
         // Progress elsewhere is no reason to repeat a refused upload at once.
         *is_busy = results[0].is_ok() && results.iter().any(|has_worked| matches!(has_worked, Ok(true)));
         let upkeep = [manifest, self.sweep().await, self.look_for_damage().await, self.replace_lost_page().await];

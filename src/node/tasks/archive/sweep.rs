@@ -36,6 +36,8 @@ pub(super) struct Sweeps {
     first: Option<LogIndex>,
     /// The deletion delay, and whether inherited objects are released.
     policy: (u64, bool),
+    /// As in the last census.
+    others_end: Option<LogIndex>,
     /// As in the notes, which a full bucket may refuse.
     trims: BTreeSet<(LogIndex, TimestampMs)>,
 }
@@ -52,6 +54,7 @@ impl Default for Sweeps {
             first,
             policy,
             trims,
+            others_end: None,
         }
     }
 }
@@ -137,6 +140,13 @@ impl ArchiveLeader<'_> {
                 _ => {}
             }
         }
+        // Somebody else still uploads here, so the delay begins again.
+        if self.sweeps.others_end.is_some_and(|end| end < census.others_end) {
+            let notes = self.sweeps.trims.iter().map(|&(through, at)| self.note_key(Note::Trimmed(through, at)));
+            bucket.delete(&Vec::from_iter(notes)).await?;
+            self.sweeps.trims.clear();
+        }
+        self.sweeps.others_end = Some(census.others_end);
         let noted = self.sweeps.trims.last().map(|(through, _)| *through);
         if let Some(through) = doomed.iter().map(place).max().filter(|through| Some(*through) > noted) {
             self.sweeps.trims.insert((through, census.now));

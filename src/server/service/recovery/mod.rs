@@ -91,7 +91,7 @@ impl Recovery<'_> {
         let best = self.best_survivor(&catalog, &partition, &name).await?;
         let (archived, source) = match Box::pin(self.archived_ending(&catalog, &partition, best.as_ref())).await {
             Ok(None) => (None, String::new()),
-            Ok(found) => (found, " from its archived objects".to_owned()),
+            Ok(Some((found, words))) => (Some(found), words),
             // The objects stay until an operator releases them.
             Err(error) if best.is_some() => (None, format!(", although the archive may have more ({error})")),
             Err(error) => return Err(Cause::of_read(name, error).into()),
@@ -155,26 +155,33 @@ impl Recovery<'_> {
         Ok(RecoveryPlan { group, survivor, account })
     }
 
-    /// Where the partition's objects end and the last term that they know, if they have more than the survivor.
+    /// Where the partition's objects end and the last term that they know, if they have more than the survivor. With words for
+    /// the report.
     async fn archived_ending(
         self,
         catalog: &Catalog,
         partition: &CatalogPartition,
         best: Option<&Survivor>,
-    ) -> Result<Option<(Ending, Term)>, SegmentsError> {
+    ) -> Result<Option<((Ending, Term), String)>, SegmentsError> {
         if !catalog.is_archived(partition.topic) || !catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
             return Ok(None);
         }
         let (bucket, folder, clusters) = (self.router.bucket()?, Folder::of(partition), catalog.archive_clusters());
         bucket.check_any_marker(&clusters).await?;
-        let inventory = bucket.inventory(folder, &clusters).await?;
+        let mut inventory = bucket.inventory(folder, &clusters).await?;
+        let term = inventory.objects.iter().map(|it| it.upload.term).max().unwrap_or_default();
+        let damage = bucket.leave_out_damaged(folder, &mut inventory, false).await?;
         let (newest, known) =
             (bucket.newest(folder, &inventory).await?, best.map(|it| (it.end.base.term, it.end.base.index)));
         let Some(row) = newest.filter(|row| Some((row.to.term, row.to.index)) > known) else { return Ok(None) };
         let stable = bucket.state_after(folder, &row).await?.machine().unstable_from();
         let (tail, time) = (row.to.offset, Some(row.to.time));
-        let term = inventory.objects.iter().map(|it| it.upload.term).fold(row.to.term, Term::max);
-        Ok(Some((Ending { tail, agreed: tail, time, stable, ..Ending::of_nothing(partition) }, term)))
+        let trim = bucket
+            .noted_trim(folder, &inventory)
+            .await?
+            .map(|offset| format!(" (repeat the trim before offset {offset} or later)"));
+        let ending = Ending { tail, agreed: tail, time, stable, damage, ..Ending::of_nothing(partition) };
+        Ok(Some(((ending, term.max(row.to.term)), format!(" from its archived objects{}", trim.unwrap_or_default()))))
     }
 
     /// The partition's nodes that an operator has declared lost. They must be unreachable, and all its other nodes
