@@ -248,6 +248,15 @@ groups:
             They grow, and replaced values stay on disk. Run balsa status to find the cause. See
             docs/troubleshooting.md#compaction-is-stuck
 
+      - alert: BalsaMirrorIncomplete
+        expr: max by (job) (balsa_mirror_missing_items) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A promotion of the mirrored topics would be incomplete"
+          description: >-
+            Run balsa mirror status, which names what is missing. See docs/troubleshooting.md#a-mirror-lags
+
       - alert: BalsaMirrorLagging
         expr: max by (job) (balsa_mirror_lag_seconds) > 60
         for: 5m

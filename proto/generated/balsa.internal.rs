@@ -88,6 +88,156 @@ pub struct CheckTokenResponse {
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCopiedOffsetsRequest {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopiedOffsets {
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<copied_offsets::Group>,
+}
+/// Nested message and enum types in `CopiedOffsets`.
+pub mod copied_offsets {
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Group {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(message, repeated, tag = "2")]
+        pub copied: ::prost::alloc::vec::Vec<super::copy_offsets_request::Offset>,
+        /// Committed by consumers of this cluster.
+        #[prost(message, repeated, tag = "3")]
+        pub own: ::prost::alloc::vec::Vec<super::copy_offsets_request::Offset>,
+        /// It has no members, and all its offsets are removed copies.
+        #[prost(bool, tag = "4")]
+        pub is_unused: bool,
+    }
+}
+/// Something that a mirror remembers in its target. These numbers are stored.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorNote {
+    #[prost(enumeration = "mirror_note::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `MirrorNote`.
+pub mod mirror_note {
+    #[allow(clippy::all)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// on the mirror's first topic: a MirrorReport
+        Report = 0,
+        /// on a topic: a partition may have missed tombstones
+        Unchecked = 1,
+        /// on a group with its own offsets: those that it had in the source then
+        Group = 2,
+        /// on a share group: its copied settings
+        Queue = 3,
+        /// on a subject: a copied version
+        Schema = 4,
+        /// on a subject: its copied settings
+        Config = 5,
+        /// the source's highest schema id
+        HighestId = 6,
+        /// a copied rule, or a role's member
+        Acl = 7,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Report => "REPORT",
+                Self::Unchecked => "UNCHECKED",
+                Self::Group => "GROUP",
+                Self::Queue => "QUEUE",
+                Self::Schema => "SCHEMA",
+                Self::Config => "CONFIG",
+                Self::HighestId => "HIGHEST_ID",
+                Self::Acl => "ACL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REPORT" => Some(Self::Report),
+                "UNCHECKED" => Some(Self::Unchecked),
+                "GROUP" => Some(Self::Group),
+                "QUEUE" => Some(Self::Queue),
+                "SCHEMA" => Some(Self::Schema),
+                "CONFIG" => Some(Self::Config),
+                "HIGHEST_ID" => Some(Self::HighestId),
+                "ACL" => Some(Self::Acl),
+                _ => None,
+            }
+        }
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListMirrorNotesRequest {
+    #[prost(enumeration = "mirror_note::Kind", tag = "1")]
+    pub kind: i32,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MirrorNotes {
+    #[prost(message, repeated, tag = "1")]
+    pub notes: ::prost::alloc::vec::Vec<MirrorNote>,
+    /// In a response: the cluster is at feature level 6.
+    #[prost(bool, tag = "2")]
+    pub are_supported: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetMirrorNotesResponse {}
+/// Whether a promotion would be complete.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MirrorReport {
+    /// The mirror's --topics.
+    #[prost(string, tag = "1")]
+    pub topics: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub items: ::prost::alloc::vec::Vec<mirror_report::Item>,
+}
+/// Nested message and enum types in `MirrorReport`.
+pub mod mirror_report {
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Item {
+        /// records, topics, offsets, schemas or acls
+        #[prost(string, tag = "1")]
+        pub area: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, tag = "3")]
+        pub text: ::prost::alloc::string::String,
+        /// Otherwise it is only worth knowing, or was accepted.
+        #[prost(bool, tag = "4")]
+        pub is_missing: bool,
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTargetsRequest {}
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -348,6 +498,9 @@ pub struct CopyOffsetsRequest {
     /// Sent by the promotion.
     #[prost(bool, tag = "3")]
     pub is_final: bool,
+    /// They are a share group's start offsets. Nodes before 0.6.0 ignore this.
+    #[prost(bool, tag = "4")]
+    pub is_share: bool,
 }
 /// Nested message and enum types in `CopyOffsetsRequest`.
 pub mod copy_offsets_request {
@@ -1689,6 +1842,71 @@ pub mod mirrors_client {
                 .insert(GrpcMethod::new("balsa.internal.Mirrors", "CopyOffsets"));
             crate::shared::call(&mut self.inner, req, path).await
         }
+        /// The committed offsets in mirrored topics. This and the following are from 0.6.0.
+        pub async fn list_copied_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCopiedOffsetsRequest>,
+        ) -> std::result::Result<tonic::Response<super::CopiedOffsets>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/ListCopiedOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Mirrors", "ListCopiedOffsets"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        pub async fn list_mirror_notes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListMirrorNotesRequest>,
+        ) -> std::result::Result<tonic::Response<super::MirrorNotes>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/ListMirrorNotes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Mirrors", "ListMirrorNotes"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
+        /// An empty value removes a note.
+        pub async fn set_mirror_notes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MirrorNotes>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetMirrorNotesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/SetMirrorNotes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.Mirrors", "SetMirrorNotes"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1727,6 +1945,23 @@ pub mod mirrors_server {
             request: tonic::Request<super::CopyOffsetsRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<
             tonic::Response<super::CopyOffsetsResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+        /// The committed offsets in mirrored topics. This and the following are from 0.6.0.
+        fn list_copied_offsets(
+            &self,
+            request: tonic::Request<super::ListCopiedOffsetsRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::CopiedOffsets>, tonic::Status>> + std::marker::Send;
+        fn list_mirror_notes(
+            &self,
+            request: tonic::Request<super::ListMirrorNotesRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::MirrorNotes>, tonic::Status>> + std::marker::Send;
+        /// An empty value removes a note.
+        fn set_mirror_notes(
+            &self,
+            request: tonic::Request<super::MirrorNotes>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::SetMirrorNotesResponse>,
             tonic::Status,
         >> + std::marker::Send;
     }
@@ -1968,6 +2203,139 @@ pub mod mirrors_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CopyOffsetsSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Mirrors/ListCopiedOffsets" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListCopiedOffsetsSvc<T: Mirrors>(pub Arc<T>);
+                    impl<
+                        T: Mirrors,
+                    > tonic::server::UnaryService<super::ListCopiedOffsetsRequest>
+                    for ListCopiedOffsetsSvc<T> {
+                        type Response = super::CopiedOffsets;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListCopiedOffsetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::list_copied_offsets(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListCopiedOffsetsSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Mirrors/ListMirrorNotes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListMirrorNotesSvc<T: Mirrors>(pub Arc<T>);
+                    impl<
+                        T: Mirrors,
+                    > tonic::server::UnaryService<super::ListMirrorNotesRequest>
+                    for ListMirrorNotesSvc<T> {
+                        type Response = super::MirrorNotes;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListMirrorNotesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::list_mirror_notes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListMirrorNotesSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.Mirrors/SetMirrorNotes" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetMirrorNotesSvc<T: Mirrors>(pub Arc<T>);
+                    impl<T: Mirrors> tonic::server::UnaryService<super::MirrorNotes>
+                    for SetMirrorNotesSvc<T> {
+                        type Response = super::SetMirrorNotesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MirrorNotes>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::set_mirror_notes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetMirrorNotesSvc(inner);
                         let (method, codec) = crate::shared::serve(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -44,3 +44,15 @@ pub fn for_mirror(header: BatchHeader, batch: &Bytes, from: Offset) -> Result<Ve
     }
     Ok(records.chunks(BATCH_RECORDS_MAX).flat_map(|records| open.with_only(records)).collect())
 }
+
+/// If a batch has timestamps before 1970, which no partition stores: the first such record's offset, and batches in which those
+/// records have no timestamp. One of these begins at that offset.
+#[must_use]
+pub fn without_old_timestamps(batch: &Bytes) -> Option<(Offset, Vec<Bytes>)> {
+    let mut open = OpenBatch::of(batch).ok()?;
+    let base = std::mem::take(&mut open.header.base_timestamp);
+    let mut records = open.records().ok()?;
+    let first = records.iter().position(|it| base.saturating_add(it.timestamp_delta) < -1)?;
+    records.iter_mut().for_each(|it| it.timestamp_delta = base.saturating_add(it.timestamp_delta).max(-1));
+    Some((records[first].offset, [open.with_only(&records[..first]), open.with_only(&records[first..])].concat()))
+}

@@ -61,7 +61,7 @@ pub(super) struct RestoreArgs {
     backup: Option<String>,
     /// Truncate damaged partitions instead of failing
     ///
-    /// With --topic, also accept schema ids that conflict or cannot be protected.
+    /// With --topic, also accept schema ids that conflict or cannot be protected, and a state machine's log.
     #[arg(long)]
     force: bool,
     /// Keep later commits, even if only in part

@@ -42,6 +42,35 @@ impl Client {
         let call = |channel, request| async move { mirrors(channel).copy_offsets(request).await };
         Ok(self.call(None, Repeat::Harmless, request, call).await?.own)
     }
+
+    /// Needs feature level 6.
+    pub async fn copied_offsets(&self) -> Result<Vec<wire::copied_offsets::Group>, ClientError> {
+        let call = |channel, request| async move { mirrors(channel).list_copied_offsets(request).await };
+        Ok(self.ask(None, wire::ListCopiedOffsetsRequest {}, call).await?.groups)
+    }
+
+    /// `None` below feature level 6.
+    pub async fn mirror_notes(
+        &self,
+        kind: wire::mirror_note::Kind,
+    ) -> Result<Option<Vec<wire::MirrorNote>>, ClientError> {
+        let call = |channel, request| async move {
+            match mirrors(channel).list_mirror_notes(request).await {
+                // With permissions on, an older node denies what it does not know. A newer one only filters.
+                Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+                    Ok(tonic::Response::new(wire::MirrorNotes::default()))
+                }
+                response => response,
+            }
+        };
+        let found = self.ask(None, wire::ListMirrorNotesRequest { kind: kind.into() }, call).await?;
+        Ok(found.are_supported.then_some(found.notes))
+    }
+
+    pub async fn set_mirror_notes(&self, notes: Vec<wire::MirrorNote>) -> Result<(), ClientError> {
+        let call = |channel, request| async move { mirrors(channel).set_mirror_notes(request).await };
+        self.call(None, Repeat::Harmless, wire::MirrorNotes { notes, are_supported: false }, call).await.map(drop)
+    }
 }
 
 fn explained(status: Status) -> Status {

@@ -41,6 +41,12 @@ impl Tls {
         Tls::of(authorities, Some(&Identity::new(certificate, key)?))
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn through(connector: Connector) -> Tls {
+        Tls { connector, authorization: Authorization::default() }
+    }
+
     fn of(authorities: &[u8], identity: Option<&Identity>) -> Result<Tls, TlsError> {
         let connector = Connector::new(&certificates(authorities)?, identity)?;
         Ok(Tls { connector, authorization: Authorization::default() })

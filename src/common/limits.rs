@@ -67,7 +67,7 @@ pub const PROPOSALS_WAITING_MAX: usize = 65_536;
 pub const READS_WAITING_MAX: usize = 16_384;
 
 /// Largest snapshot of a state machine, in bytes. State machines bound what they hold so that they stay below.
-pub const SNAPSHOT_BYTES_MAX: usize = 20 << 20;
+pub const SNAPSHOT_BYTES_MAX: usize = 23 << 20;
 /// A state machine's snapshot is made aside if it is larger, in bytes: it takes milliseconds.
 pub const LARGE_SNAPSHOT_BYTES: usize = bound(256 << 10, 512);
 /// Keys and consumer groups move to snapshot files once they reach this size.
@@ -177,6 +177,8 @@ pub const METRICS_NAMED_MAX: usize = 200;
 
 /// The size of all topics' settings that are stored under Kafka's names.
 pub const KEPT_SETTINGS_BYTES_MAX: usize = 512 << 10;
+/// What all mirrors remember in the cluster metadata.
+pub const MIRROR_NOTES_BYTES_MAX: usize = 2 << 20;
 
 /// The account of one restore or recovery, in bytes.
 pub const ACCOUNT_BYTES_MAX: usize = 60 << 10;

@@ -3,7 +3,7 @@
 use super::GrpcService;
 use balsa_common::ids::{Offset, TopicId};
 use balsa_common::wire::internal::{self as wire, copy_request::Change, mirrors_client::MirrorsClient};
-use balsa_server::hop::is_passed_on;
+use balsa_server::hop::{is_passed_on, LISTING_BYTES_MAX};
 use balsa_server::rpc::Reply;
 use balsa_server::service::mirrors::{CopiedBatch, CopiedPartition, WantedTopic};
 use balsa_server::service::{Cause, ServiceError, Target};
@@ -55,8 +55,37 @@ impl wire::mirrors_server::Mirrors for GrpcService {
             let (topic, offset, text) = (topic_id(&one.topic_id)?, Offset(one.offset), one.metadata.into());
             offsets.push(OffsetCommit { topic, partition: one.partition, offset, epoch: -1, text });
         }
-        let own = self.service.mirrors().copy_offsets(&asked.group, asked.is_final, offsets).await?;
+        let own = match asked.is_share {
+            true => self.service.mirrors().copy_queues(&asked.group, asked.is_final, offsets).await?,
+            false => self.service.mirrors().copy_offsets(&asked.group, asked.is_final, offsets).await?,
+        };
         Ok(Response::new(wire::CopyOffsetsResponse { own }))
+    }
+
+    async fn list_copied_offsets(
+        &self,
+        request: Request<wire::ListCopiedOffsetsRequest>,
+    ) -> Reply<wire::CopiedOffsets> {
+        if let Some(hop) = self.coordinator(&request).await? {
+            let call = |channel, asked| async move {
+                MirrorsClient::new(channel)
+                    .max_decoding_message_size(LISTING_BYTES_MAX)
+                    .list_copied_offsets(asked)
+                    .await
+            };
+            return hop.for_read().call(request.into_inner(), call).await?;
+        }
+        Ok(Response::new(wire::CopiedOffsets { groups: self.service.consumer_groups().mirrored_offsets().await? }))
+    }
+
+    async fn list_mirror_notes(&self, request: Request<wire::ListMirrorNotesRequest>) -> Reply<wire::MirrorNotes> {
+        let notes = self.service.mirrors().notes(request.get_ref().kind()).await?;
+        Ok(Response::new(wire::MirrorNotes { are_supported: notes.is_some(), notes: notes.unwrap_or_default() }))
+    }
+
+    async fn set_mirror_notes(&self, request: Request<wire::MirrorNotes>) -> Reply<wire::SetMirrorNotesResponse> {
+        self.service.mirrors().set_notes(request.into_inner().notes).await?;
+        Ok(Response::new(wire::SetMirrorNotesResponse {}))
     }
 }
 

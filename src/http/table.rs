@@ -204,6 +204,7 @@ impl Table {
         self.gauge("balsa_mirror_partitions", "Mirrored partitions that this node leads", figures.partitions);
         self.gauge("balsa_mirror_stopped_partitions", "Those whose mirror cannot continue", figures.stopped);
         self.gauge("balsa_mirror_lag_offsets", "Offsets that they lacked when last compared", figures.lag_offsets);
+        self.gauge("balsa_mirror_missing_items", "Things that a promotion would lack", figures.missing_items);
         let help = "Offsets that their source deleted before they were copied";
         self.gauge("balsa_mirror_missed_offsets", help, figures.missed_offsets);
         let help = "They have everything that their source had this long ago";

@@ -217,6 +217,7 @@ fn figures() -> Figures {
                 damaged_objects: 116,
             },
             mirrors: MirrorFigures {
+                missing_items: 106,
                 partitions: 101,
                 stopped: 102,
                 lag_offsets: 103,
@@ -304,6 +305,7 @@ fn each_number_stands_under_its_own_name() {
         leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
         key_duration_seconds_count 68, compaction_passes_total 74, compaction_read_bytes_total 75,
         mirror_partitions 101, mirror_stopped_partitions 102, mirror_lag_offsets 103, mirror_lag_seconds 104.0, mirror_missed_offsets 105,
+        mirror_missing_items 106,
         archive_bytes 111, archive_objects 112, archive_pending_bytes 113, archive_lag_seconds 114.0, archive_failing_partitions 115,
         archive_damaged_objects 116,
         compaction_written_bytes_total 76, compaction_stuck_partitions 77, oldest_transaction_age_seconds 78.5,

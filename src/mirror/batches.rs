@@ -81,13 +81,35 @@ pub(crate) fn split_large(batches: &mut Vec<CopiedBatch>) -> bool {
     let is_large =
         |it: &CopiedBatch| matches!(batch::admit_mirrored(it.batch.clone()), Err(PackedError::RecordTooLong { .. }));
     let Some(at) = batches.iter().position(is_large) else { return false };
-    let (whole, Ok(parts)) = (batches[at].clone(), batch::unpack(&batches[at].batch)) else { return false };
+    batch::unpack(&batches[at].batch).map(|parts| replace(batches, at, parts)).is_ok()
+}
+
+/// Finds the first batch that no partition accepts, if there is one. Either it repairs that, or it drops everything from the
+/// offending record on and returns why.
+pub(crate) fn cut_at_refused(batches: &mut Vec<CopiedBatch>, clears_timestamps: bool) -> Option<Option<String>> {
+    let refusal = |it: &CopiedBatch| batch::admit_mirrored(it.batch.clone()).err().filter(|_| !it.batch.is_empty());
+    let (at, error) = batches.iter().enumerate().find_map(|(at, it)| Some((at, refusal(it)?)))?;
+    let (offset, why) = match batch::without_old_timestamps(&batches[at].batch) {
+        Some((offset, parts)) => {
+            replace(batches, at, parts);
+            if clears_timestamps {
+                return Some(None);
+            }
+            (offset, "its timestamp is before 1970; --clear-old-timestamps copies it without one".into())
+        }
+        None => (batch::offsets_of(&batches[at].batch)?.start, error.to_string()),
+    };
+    batches.retain(|it| it.end <= offset.0);
+    Some(Some(format!("cannot copy offset {offset}: {why}")))
+}
+
+fn replace(batches: &mut Vec<CopiedBatch>, at: usize, parts: Vec<Bytes>) {
+    let whole = batches[at].clone();
     let parts = parts.into_iter().map(|batch| match batch::offsets_of(&batch).map(|offsets| offsets.end.0) {
         Some(end) if end < whole.end => CopiedBatch { batch, epoch: whole.epoch, ..filler(end) },
         _ => CopiedBatch { batch, ..whole },
     });
     batches.splice(at..=at, parts);
-    true
 }
 
 /// Kafka may cut the last batch of a response short.

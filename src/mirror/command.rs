@@ -1,5 +1,7 @@
 //! The command line of `balsa mirror`.
 
+use crate::decisions::report::{ACLS, OFFSETS, SCHEMAS, TOPICS};
+use crate::notes::Notes;
 use crate::schemas::Schemas;
 use crate::source::{ClientSettings, Source};
 use crate::supervisor::Mirror;
@@ -9,6 +11,7 @@ use balsa_pipe::{values, Common, Running};
 use clap::{Args, Subcommand};
 use regex_lite::Regex;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Long enough for the largest batch, and for a new topic to elect its leaders.
@@ -58,6 +61,9 @@ Examples:
         /// Show each partition
         #[arg(long)]
         partitions: bool,
+        /// Show only what a promotion would lack; exit with 8 if anything
+        #[arg(long, conflicts_with = "partitions")]
+        check: bool,
     },
     /// Finish the copy, and make the topics writable
     #[command(after_help = "\
@@ -114,6 +120,9 @@ pub(crate) struct SourceArgs {
     /// The topics; it must match whole names
     #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
     pub topics: Pattern,
+    /// Leave these topics out
+    #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
+    exclude_topics: Option<Pattern>,
 }
 
 #[derive(Debug, Args)]
@@ -128,6 +137,14 @@ pub(crate) struct CopyArgs {
     /// Copy only these groups' offsets
     #[arg(long, value_name = "REGEX", default_value = ".*", value_parser = Pattern::parse)]
     pub groups: Pattern,
+    /// Leave these groups out
+    #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
+    exclude_groups: Option<Pattern>,
+    /// Do without something that is missing
+    ///
+    /// AREA is topics, offsets, schemas or acls. The report gives the names. You can repeat this option.
+    #[arg(long, value_name = "AREA[:NAME]", value_parser = accepted)]
+    pub accept: Vec<String>,
     /// Copy all ACLs too
     #[arg(long)]
     pub acls: bool,
@@ -139,7 +156,7 @@ pub(crate) struct CopyArgs {
     pub replication: Option<u32>,
     /// Continue although deleted keys may remain
     ///
-    /// Otherwise a compacted partition stops if the source may have dropped tombstones that were not copied.
+    /// Otherwise a compacted partition stops if the source has dropped tombstones that were not copied.
     #[arg(long)]
     pub ignore_deletes: bool,
     /// Skip records above 16 MiB
@@ -147,6 +164,9 @@ pub(crate) struct CopyArgs {
     /// They are reported as missed. Otherwise their partition stops.
     #[arg(long, hide_short_help = true)]
     pub skip_large: bool,
+    /// Copy records from before 1970 without their timestamps
+    #[arg(long, hide_short_help = true)]
+    pub clear_old_timestamps: bool,
 }
 
 /// A regular expression for whole names.
@@ -154,18 +174,24 @@ pub(crate) struct CopyArgs {
 pub(crate) struct Pattern {
     pub text: String,
     whole: Regex,
+    except: Option<Regex>,
 }
 
 impl Pattern {
-    fn parse(text: &str) -> Result<Pattern, String> {
+    pub fn parse(text: &str) -> Result<Pattern, String> {
         let whole = Regex::new(text).and_then(|_| Regex::new(&format!("(?s)^(?:{text})$")));
         let invalid = |error| format!("{error}; use a regular expression, such as '.*' or 'orders|payments.*'");
-        Ok(Pattern { text: text.into(), whole: whole.map_err(invalid)? })
+        Ok(Pattern { text: text.into(), whole: whole.map_err(invalid)?, except: None })
     }
 
     pub fn matches(&self, name: &str) -> bool {
-        self.whole.is_match(name)
+        self.whole.is_match(name) && !self.except.as_ref().is_some_and(|except| except.is_match(name))
     }
+}
+
+fn accepted(text: &str) -> Result<String, &'static str> {
+    let is_known = [TOPICS, OFFSETS, SCHEMAS, ACLS].contains(&text.split_once(':').map_or(text, |(area, _)| area));
+    is_known.then(|| text.into()).ok_or("use topics, offsets, schemas or acls, or one item, as in offsets:billing")
 }
 
 fn rate(text: &str) -> Result<u64, String> {
@@ -179,23 +205,32 @@ impl SourceArgs {
 }
 
 impl CopyArgs {
-    async fn connect(self, target: Client) -> Result<Mirror> {
+    async fn connect(mut self, target: Client) -> Result<Mirror> {
         let source = self.source.connect().await?;
-        let schemas = Schemas::of(&source, self.from_registry.as_deref(), &target)?;
-        Ok(Mirror::new(source, target, schemas, self))
+        let notes = Rc::new(Notes::new(target.clone(), &source.cluster));
+        let schemas = Schemas::of(&source, self.from_registry.as_deref(), &target, notes.clone())?;
+        self.groups.except = self.exclude_groups.take().map(|pattern| pattern.whole);
+        Ok(Mirror::new(source, target, schemas, notes, self))
     }
 }
 
 /// Boxed, so that its code is compiled and optimised in this crate.
 #[must_use]
-pub fn run(common: &Common, args: MirrorArgs) -> Running<'_> {
+pub fn run(common: &Common, mut args: MirrorArgs) -> Running<'_> {
     Box::pin(async move {
         let (timeout, attempt_timeout) = (common.timeout, ATTEMPT_TIMEOUT);
         let target = common.client_with(ClientOptions { timeout, attempt_timeout, ..ClientOptions::default() })?;
+        if let Verb::Run { copy: CopyArgs { source, .. }, .. }
+        | Verb::Promote { copy: CopyArgs { source, .. }, .. }
+        | Verb::Verify { source } = &mut args.verb
+        {
+            source.topics.except = source.exclude_topics.take().map(|pattern| pattern.whole);
+        }
         match args.verb {
             Verb::Run { copy, dry_run: true, .. } => copy.connect(target).await?.dry_run(common).await,
             Verb::Run { copy, once, .. } => copy.connect(target).await?.run(once).await,
-            Verb::Status { topics, partitions } => status::show(common, &target, &topics, partitions).await,
+            Verb::Status { topics, check: true, .. } => status::check(common, &target, &topics).await,
+            Verb::Status { topics, partitions, .. } => status::show(common, &target, &topics, partitions).await,
             Verb::Promote { copy, force: true, .. } => promote::force(common, &target, &copy.source).await,
             Verb::Promote { copy, wait, .. } => {
                 let advised =

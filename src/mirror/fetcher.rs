@@ -1,7 +1,7 @@
 //! Copies records. Each broker's partitions are divided among a few *lanes*. A lane fetches, appends what it got, and fetches
 //! again, so the lanes' responses are all that is in memory.
 
-use crate::batches::{convert, filler, split_large, Converted, LastBatch};
+use crate::batches::{convert, cut_at_refused, filler, split_large, Converted, LastBatch};
 use crate::source::{check, Bound, Connection, SourcePartition};
 use crate::supervisor::{Halt, Mirror};
 use crate::Result;
@@ -45,11 +45,19 @@ pub(crate) struct Copy {
     /// As the target last reported it, and when.
     state: RefCell<(CopyState, Instant)>,
     /// The source still has the last batch that was copied.
-    is_verified: Cell<bool>,
+    pub is_verified: Cell<bool>,
+    /// Only a comparison can tell that. Meanwhile its lane leaves it out.
+    pub awaits_comparison: Cell<bool>,
+    /// An append has succeeded, if only to report the lag and follow a trim.
+    pub has_reported: Cell<bool>,
+    /// As last seen.
+    pub source_start: Cell<u64>,
+    /// The offset of an open transaction that the copy has reached, and since when.
+    pub transaction: Cell<Option<(u64, Instant)>>,
     /// An end offset of the source that the copy has yet to reach, and when it was current.
     goal: Cell<Option<(u64, Instant)>>,
-    /// The schemas of lower offsets are copied.
-    schemas_below: Cell<u64>,
+    /// The source had all lower offsets by this time.
+    written: Cell<(u64, Instant)>,
 }
 
 impl Copy {
@@ -64,7 +72,11 @@ impl Copy {
             state,
             is_verified: false.into(),
             goal: None.into(),
-            schemas_below: 0.into(),
+            awaits_comparison: false.into(),
+            has_reported: false.into(),
+            source_start: 0.into(),
+            transaction: None.into(),
+            written: (0, Instant::now()).into(),
         }
     }
 
@@ -91,6 +103,11 @@ impl Copy {
         state.lag_ms + asked.elapsed().as_millis() as u64
     }
 
+    /// By the present retention of tombstones.
+    pub fn has_lagged_too_long(&self) -> bool {
+        self.tombstones_ms.is_some_and(|retention_ms| self.lag_ms() > retention_ms)
+    }
+
     fn fetch_offset(&self) -> u64 {
         let (state, _) = &*self.state.borrow();
         state.end.saturating_sub((!self.is_verified.get() && state.last_timestamp >= 0).into())
@@ -108,7 +125,9 @@ impl Mirror {
     pub async fn run_lane(&self, lane: Lane) {
         let mut connection = None;
         loop {
-            let mut copies = Vec::from_iter(self.active.borrow().values().filter(|it| it.lane == lane).cloned());
+            let mut copies = Vec::from_iter(
+                self.active.borrow().values().filter(|it| it.lane == lane && !it.awaits_comparison.get()).cloned(),
+            );
             if copies.is_empty() {
                 connection = None;
                 sleep(IDLE_LANE_POLL).await;
@@ -135,12 +154,7 @@ impl Mirror {
         let (wanted, asked) = (Vec::from_iter(copies.iter().map(|it| (&it.source, it.fetch_offset()))), Instant::now());
         let responses = connection.fetch(&wanted, bytes_max).await?;
         let bytes = responses.iter().flatten().flat_map(|it| &it.records.0).map(|it| it.len() as u64).sum::<u64>();
-        self.fetched_bytes.set(self.fetched_bytes.get() + bytes);
-        let (mut next, received) = (asked + ROUND_MIN, Instant::now());
-        if let Some(rate) = self.args.rate.filter(|_| bytes > 0) {
-            self.next_fetch.set(self.next_fetch.get().max(asked) + Duration::from_secs_f64(bytes as f64 / rate as f64));
-            next = next.max(self.next_fetch.get());
-        }
+        let (next, received) = (self.charge(bytes, asked).max(asked + ROUND_MIN), Instant::now());
         let answered = copies.iter().zip(responses).filter_map(|(copy, fetched)| Some((copy, fetched?)));
         let copying = stream::iter(answered).for_each_concurrent(APPENDS_AT_ONCE, async |(copy, fetched)| {
             if let Err(halt) = self.take_response(copy, &fetched, asked..received).await {
@@ -150,6 +164,14 @@ impl Mirror {
         copying.await;
         sleep_until(next.into()).await;
         Ok(())
+    }
+
+    /// Counts a fetch, and returns when the rate limit allows the next.
+    pub fn charge(&self, bytes: u64, asked: Instant) -> Instant {
+        self.fetched_bytes.set(self.fetched_bytes.get() + bytes);
+        let Some(rate) = self.args.rate.filter(|_| bytes > 0) else { return asked };
+        self.next_fetch.set(self.next_fetch.get().max(asked) + Duration::from_secs_f64(bytes as f64 / rate as f64));
+        self.next_fetch.get()
     }
 
     async fn take_response(
@@ -162,52 +184,58 @@ impl Mirror {
             return Box::pin(self.skip_deleted(copy)).await;
         }
         check(fetched.error_code, || format!("read {}", copy.source.topic))?;
-        let (state, was_verified) = (copy.state(), copy.is_verified.get());
+        let state = copy.state();
         let converted = convert(fetched, state.end).map_err(Halt::Blocked)?;
         self.check_batches(copy, &state, &converted)?;
         if copy.fetch_offset() < state.end {
             let Some(last) = converted.last_batch(&state, copy.tombstones_ms.is_some()) else { return Ok(()) };
-            Box::pin(self.check_continuity(copy, last)).await?;
+            if last == LastBatch::Other {
+                let what = format!("it has another record at offset {} now", state.end - 1);
+                return Err(Halt::Diverged(format!("the source was truncated or restored: {what}")));
+            }
+            if last == LastBatch::Compacted && !self.args.ignore_deletes {
+                copy.awaits_comparison.set(true);
+                return Ok(());
+            }
         }
         copy.is_verified.set(true);
         let [start, stable, source_end] =
             [fetched.log_start_offset, fetched.last_stable_offset, fetched.high_watermark].map(|it| it.max(0) as u64);
+        let end = converted.batches.last().map_or(state.end, |last| last.end);
+        let open = copy.transaction.get().filter(|(offset, _)| *offset == stable).unwrap_or((stable, when.end));
+        copy.transaction.set((stable <= end && end < source_end).then_some(open));
+        copy.source_start.set(start);
+        let limit =
+            if self.follows.get() { self.checkpoints.borrow().trim_limit(&copy.source.key(), when.end) } else { start };
+        let start = start.min(limit);
         if converted.batches.is_empty() {
-            let is_due = !was_verified || start > state.start || copy.state.borrow().1.elapsed() >= REPORT_INTERVAL;
+            let is_due =
+                !copy.has_reported.get() || start > state.start || copy.state.borrow().1.elapsed() >= REPORT_INTERVAL;
             // A report would clear the problem, although the next batch may still have it.
             if !is_due || (stable > state.end && !state.problem.is_empty()) {
                 return Ok(());
             }
         }
 
+        if end > copy.written.get().0 {
+            copy.written.set((stable, when.end));
+        }
         if let Some(schemas) = &self.schemas {
-            let unchecked = converted.batches.iter().filter(|it| it.end > copy.schemas_below.get());
-            let warn = || {
+            if !Box::pin(schemas.require(&converted.batches, copy.written.get().1)).await? {
                 self.warn(&format!(
-                    "{} seems to use schemas that the source's registry does not show this user",
+                    "{} has binary keys or values, or schemas that the source's registry lacks",
                     copy.source.topic
-                ))
-            };
-            if schemas.require(unchecked, when.end, warn).await? {
-                copy.schemas_below.set(stable);
+                ));
             }
+        }
+        if self.may_miss_deletes(copy, &state, &converted) {
+            Box::pin(self.note_gaps(&copy.source.key(), end, stable)).await?;
         }
         Box::pin(self.append(copy, converted.batches, start, (source_end, when.start))).await
     }
 
-    async fn check_continuity(&self, copy: &Copy, last: LastBatch) -> Result<(), Halt> {
-        let difference = match last {
-            LastBatch::Other => Some(format!("it has another record at offset {} now", copy.state().end - 1)),
-            LastBatch::Compacted if !self.args.ignore_deletes => {
-                self.say(&format!(
-                    "{}: the source has compacted the last copied record; comparing all keys",
-                    copy.source
-                ));
-                crate::verify::difference(&self.source, &self.target, &copy.source, &copy.topic).await?
-            }
-            _ => None,
-        };
-        difference.map_or(Ok(()), |what| Err(Halt::Diverged(format!("the source was truncated or restored: {what}"))))
+    fn may_miss_deletes(&self, copy: &Copy, state: &CopyState, converted: &Converted) -> bool {
+        copy.tombstones_ms.is_some() && converted.has_gaps && state.end > state.start && !self.args.ignore_deletes
     }
 
     fn check_batches(&self, copy: &Copy, state: &CopyState, converted: &Converted) -> Result<(), Halt> {
@@ -215,8 +243,8 @@ impl Mirror {
         if converted.batches.iter().any(|batch| (0..batch.epoch).contains(&copy.source.epoch)) {
             return Err(Halt::Outdated);
         }
-        let may_have_expired = copy.tombstones_ms.is_some_and(|retention_ms| copy.lag_ms() > retention_ms);
-        if may_have_expired && converted.has_gaps && state.end > state.start && !self.args.ignore_deletes {
+        // Without stored notes, a restart would forget the comparison.
+        if copy.has_lagged_too_long() && self.may_miss_deletes(copy, state, converted) && !self.notes.are_stored.get() {
             return Err(Halt::Blocked(MISSED_DELETES.into()));
         }
         Ok(())
@@ -229,6 +257,7 @@ impl Mirror {
         source_start: u64,
         seen: (u64, Instant),
     ) -> Result<(), Halt> {
+        let mut obstacle = None;
         loop {
             let (before, mut bytes) = (copy.state(), 0);
             let fitting = rest.iter().take(ENTRY_COMMANDS_MAX).take_while(|it| {
@@ -257,6 +286,16 @@ impl Mirror {
                     rest.splice(..0, batches);
                     continue;
                 }
+                Err(failure) if !failure.is_transient() => {
+                    let why = cut_at_refused(&mut batches, self.args.clear_old_timestamps).ok_or(failure)?;
+                    rest.splice(..if why.is_some() { rest.len() } else { 0 }, batches);
+                    obstacle = why.or(obstacle);
+                    // Without batches, the append only reports the lag. That would clear a stored problem.
+                    match obstacle.take_if(|_| rest.is_empty() && !before.problem.is_empty()) {
+                        Some(why) => return Err(Halt::Blocked(why)),
+                        None => continue,
+                    }
+                }
                 state => state?,
             };
             if state.missed_offsets > before.missed_offsets {
@@ -268,10 +307,11 @@ impl Mirror {
             {
                 return Err(Halt::Outdated);
             }
+            copy.has_reported.set(true);
             self.stopped.borrow_mut().remove(&copy.source.key());
             // Another mirror may have come first.
             if rest.is_empty() || state.end != end {
-                return Ok(());
+                return obstacle.filter(|_| state.end == end).map(Halt::Blocked).map_or(Ok(()), Err);
             }
         }
     }

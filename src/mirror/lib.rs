@@ -1,13 +1,15 @@
 //! `balsa mirror`: copies topics from anything that speaks Kafka's protocol, and keeps every offset.
 //!
-//! The mirror has no state of its own. Each partition of the target knows its source and where the copy ends.
+//! The mirror has no state of its own. Each partition of the target knows its source and where the copy ends, and
+//! `notes` keeps the rest in the target's metadata.
 //!
 //! - `command`: the command line.
 //! - `source`: a Kafka client for what a mirror needs, and its `client.properties`.
-//! - `plan`, `settings`: what is to be copied, and what cannot be.
+//! - `plan`, `settings`, `machines`: what is to be copied, and what cannot be.
 //! - `supervisor`: follows the source's topics, and checks each partition before it is copied.
-//! - `fetcher`, `batches`: copy records.
-//! - `offsets`, `schemas`, `acls`: copy the rest.
+//! - `fetcher`, `batches`, `comparisons`: copy records.
+//! - `offsets`, `queues`, `schemas`, `acls`: copy the rest, as `decisions` says.
+//! - `report`: whether a promotion would be complete.
 //! - `run`, `promote`, `status`, `verify`: one command each.
 
 #[macro_use(eprintln)]
@@ -16,10 +18,16 @@ extern crate balsa_pipe;
 mod acls;
 mod batches;
 mod command;
+mod comparisons;
+mod decisions;
 mod fetcher;
+pub mod machines;
+mod notes;
 mod offsets;
 mod plan;
 mod promote;
+mod queues;
+mod report;
 mod run;
 mod schemas;
 mod settings;

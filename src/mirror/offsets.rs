@@ -1,92 +1,223 @@
-//! Copies committed offsets. None is above the end of its copy, where a consumer would be out of range.
+//! Copies committed offsets, as `decisions::offsets` allows. Each round compares both sides, so a restart loses nothing.
 
-use crate::source::{check, SourceGroup};
+use crate::decisions::copies::{digest, Items};
+use crate::decisions::offsets::{Checkpoint, Committed, Groups, Offsets};
+use crate::decisions::report::{Finding, Part, Weight, OFFSETS};
+use crate::plan::Action;
+use crate::source::{Bound, SourceGroup, SourceGroups, SourcePartition};
 use crate::supervisor::{Key, Mirror};
-use crate::target::{self, TOPICS_AT_ONCE};
+use crate::target::{self, TargetGroup, PARTITIONS_AT_ONCE};
 use crate::Result;
-use balsa_common::wire::internal::copy_offsets_request::Offset;
+use balsa_client::ConsumerGroup;
+use balsa_common::wire::internal::{copy_offsets_request::Offset, mirror_note::Kind, TargetTopic};
+use balsa_pipe::exit::Failure;
+use balsa_server::service::consumers::check_name;
+use balsa_state::consumers::NO_OFFSET;
 use bytes::Bytes;
 use futures::{stream, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Unchanged offsets are sent again too, in case the target has lost them.
-const RESEND_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The target's topic id and end offset for each partition.
-pub(crate) type Ends = BTreeMap<Key, (Bytes, u64)>;
+/// A partition in the target.
+pub(crate) struct Log {
+    pub topic_id: Bytes,
+    /// Unknown until it is found to continue the source's log.
+    pub offsets: Option<Range<u64>>,
+}
 
-fn offsets_of(group: &SourceGroup, ends: &Ends) -> Result<Vec<Offset>> {
-    let mut offsets = Vec::new();
-    for (topic, committed) in &group.offsets {
-        let Some((topic_id, end)) = ends.get(&(topic.as_str().into(), committed.partition_index)) else { continue };
-        check(committed.error_code, || format!("read the offsets of group {:?}", group.name))?;
-        offsets.extend(u64::try_from(committed.committed_offset).map(|offset| Offset {
-            topic_id: topic_id.clone(),
-            partition: committed.partition_index as u32,
-            offset: offset.min(*end),
-            metadata: committed.metadata.clone().unwrap_or_default(),
-        }));
+pub(crate) type Logs = BTreeMap<Key, Log>;
+
+/// The groups of both sides. The target is read first, so that another mirror's copies are never ahead of the source.
+pub(crate) struct Reading {
+    began: Instant,
+    topics: Vec<TargetTopic>,
+    target: BTreeMap<String, TargetGroup>,
+    pub queues: Vec<ConsumerGroup>,
+    pub queue_notes: Items,
+    pub source: SourceGroups,
+}
+
+impl Log {
+    pub(crate) fn offset(&self, (_, number): &Key, Committed { offset, metadata }: Committed) -> Offset {
+        Offset { topic_id: self.topic_id.clone(), partition: *number as u32, offset, metadata }
     }
-    Ok(offsets)
+}
+
+impl Reading {
+    fn latest(&self) -> Groups {
+        self.source.groups.iter().map(|group| (group.name.clone(), group.offsets.clone())).collect()
+    }
+}
+
+/// Why a group cannot be copied at all.
+pub(crate) fn obstacle(group: &SourceGroup) -> Option<Finding> {
+    let is_invalid = !group.offsets.is_empty() && check_name(&group.name).is_err();
+    let why = group.problem.as_deref().or(is_invalid.then_some("its name is empty or too long"))?;
+    Some(Weight::Acceptable.finding(OFFSETS, &group.name, format!("group {:?} is not copied: {why}", group.name)))
 }
 
 impl Mirror {
-    pub fn verified_ends(&self) -> Ends {
-        let active = self.active.borrow();
-        active.iter().filter_map(|(key, it)| Some((key.clone(), (it.topic.id.clone(), it.verified_end()?)))).collect()
-    }
-
-    pub async fn follow_offsets(&self) {
-        let (mut sent, mut cleared, mut history) = (BTreeMap::new(), Instant::now(), None);
+    pub(crate) async fn follow_offsets(&self) {
         loop {
-            sleep(INTERVAL).await;
-            if cleared.elapsed() >= RESEND_INTERVAL || history != self.history.get() {
-                (sent, cleared, history) = (BTreeMap::new(), Instant::now(), self.history.get());
-            }
-            let groups = self.source.groups(&self.args.groups, false).await;
-            let (groups, ends) =
-                (groups.inspect_err(|it| self.warn(it.message())).unwrap_or_default(), self.verified_ends());
-            let copies = groups.into_iter().map(async |group| -> Result<_> {
-                let offsets = offsets_of(&group, &ends)?;
-                // A group with its own offsets may be deleted at any time, and then needs the copies.
-                let is_copied = sent.get(&group.name) == Some(&offsets) || self.commit(&group, &offsets, false).await?;
-                Ok((group.name, if is_copied { offsets } else { Vec::new() }))
-            });
-            let copies: Vec<_> = stream::iter(copies).buffer_unordered(TOPICS_AT_ONCE).collect().await;
-            sent = copies.into_iter().filter_map(|copy| copy.inspect_err(|it| self.warn(it.message())).ok()).collect();
+            let began = Instant::now();
+            let outcome = self.offsets_round().await;
+            self.examined(Part::Offsets, OFFSETS, outcome).unwrap_or_else(|failure| self.warn(failure.message()));
+            tokio::time::sleep(INTERVAL.saturating_sub(began.elapsed()).max(began.elapsed() / 4)).await;
         }
     }
 
-    /// Copies all offsets now, and names the groups that keep their own.
-    pub async fn copy_offsets(&self, groups: &[SourceGroup], ends: &Ends, is_final: bool) -> Result<()> {
-        for group in groups {
-            for (topic, committed) in group.offsets.iter().filter(|_| !group.has_members) {
-                let (number, offset) = (committed.partition_index, committed.committed_offset);
-                if let Some((_, end)) = ends.get(&(topic.as_str().into(), number)).filter(|it| (it.1 as i64) < offset) {
-                    self.warn(&format!(
-                        "group {:?} is at offset {offset} of {topic}/{number}, but gets {end}, where the copy ends",
-                        group.name
-                    ));
-                }
-            }
-            if group.is_share {
-                self.warn(&format!("share group {:?} is not copied, and starts afresh in the target", group.name));
-            }
+    async fn offsets_round(&self) -> Result<Vec<Finding>> {
+        let reading = self.read_groups(false).await?;
+        // A topic may be newer than the last plan.
+        let added = async {
+            let (mut topics, plans) =
+                (self.source.topics(&self.args.source.topics).await?, self.plans.borrow().clone());
+            let left_out = plans.iter().filter(|plan| matches!(plan.action, Action::Promoted | Action::Refuse(_)));
+            let left_out = BTreeSet::from_iter(left_out.map(|plan| &plan.source.name));
+            topics.retain(|topic| !left_out.contains(&topic.name));
+            self.add_checkpoint(&reading, &Vec::from_iter(topics.into_iter().flat_map(|it| it.partitions))).await
+        };
+        let (added, logs) = (added.await, self.logs(&reading));
+        let behind = self.checkpoints.borrow_mut().advance(|key| match self.promoted.borrow().contains(key) {
+            true => Some(u64::MAX),
+            false => Some(logs.get(key)?.offsets.as_ref()?.end),
+        });
+        let mut findings = self.write_groups(&reading, &logs, false).await?;
+        let held = behind.map(|(topic, number)| format!("committed offsets wait for the records of {topic}/{number}"));
+        let held = added.err().map(|failure| format!("committed offsets wait: {}", failure.message())).or(held);
+        let age = self.checkpoints.borrow().age(Instant::now());
+        let has_offsets = reading.source.groups.iter().any(|group| !group.offsets.is_empty());
+        let held = held.filter(|_| has_offsets && age > reading.began.elapsed() + 2 * INTERVAL);
+        findings.extend(held.map(|text| Weight::Passing(Some(age)).finding(OFFSETS, "", text)));
+        Ok(findings)
+    }
 
-            self.commit(group, &offsets_of(group, ends)?, is_final).await?;
+    /// A promotion also needs the groups' members and open transactions.
+    pub(crate) async fn read_groups(&self, is_promotion: bool) -> Result<Reading> {
+        let (began, plans) = (Instant::now(), self.plans.borrow().clone());
+        let copied = plans.iter().filter(|plan| matches!(plan.action, Action::Copy | Action::Retry(_)));
+        let topics = Vec::from_iter(copied.filter_map(|plan| plan.target.clone()));
+        let queue_notes = self.notes.load(Kind::Queue).await?;
+        let target = target::groups(&self.target, &topics, self.notes.are_stored.get()).await?;
+        let mut queues = if queue_notes.is_empty() { Vec::new() } else { self.target.consumer_groups().await? };
+        let with_copies = target.iter().filter(|(_, it)| !it.copied.is_empty() || it.is_unused).map(|(name, _)| name);
+        let expected = with_copies.chain(queue_notes.keys().map(|(name, _)| name)).cloned().collect();
+        let source = self.source.groups(&self.args, expected, is_promotion).await?;
+        if queue_notes.is_empty() && source.groups.iter().any(|group| group.is_share && !group.offsets.is_empty()) {
+            queues = self.target.consumer_groups().await?;
+        }
+        let reading = Reading { began, topics, target, queues, queue_notes, source };
+        self.checkpoints.borrow_mut().lower_to(&reading.latest());
+        Ok(reading)
+    }
+
+    /// Returns the ends that the copies must reach first.
+    pub(crate) async fn add_checkpoint(&self, reading: &Reading, partitions: &[SourcePartition]) -> Result<Vec<u64>> {
+        let starts = self.active.borrow().iter().map(|(key, copy)| (key.clone(), copy.source_start.get())).collect();
+        let goals = self.source.bounds(partitions, Bound::End).await?;
+        let ends = partitions.iter().map(SourcePartition::key).zip(goals.clone()).collect();
+        self.checkpoints.borrow_mut().add(Checkpoint { at: reading.began, groups: reading.latest(), starts, ends });
+        Ok(goals)
+    }
+
+    /// For a command that has waited until the copies reached its checkpoints.
+    pub(crate) async fn copy_offsets(&self, reading: &Reading, logs: &Logs, is_final: bool) -> Result<()> {
+        self.checkpoints.borrow_mut().advance(|_| Some(u64::MAX));
+        let findings = self.write_groups(reading, logs, is_final).await?;
+        let passing = findings.iter().find(|it| matches!(it.weight, Weight::Passing(_)));
+        passing.map_or(Ok(()), |finding| Err(Failure::unavailable(&finding.text)))?;
+        self.found(Part::Offsets, findings);
+        Ok(())
+    }
+
+    pub(crate) fn logs(&self, reading: &Reading) -> Logs {
+        let (active, mut logs) = (self.active.borrow(), Logs::new());
+        for topic in &reading.topics {
+            for key in (0..topic.partitions as i32).map(|number| (topic.name.as_str().into(), number)) {
+                let copy = active.get(&key).filter(|it| it.topic.id == topic.id && it.verified_end().is_some());
+                let offsets = copy.map(|copy| copy.state()).map(|state| state.start..state.end);
+                logs.insert(key, Log { topic_id: topic.id.clone(), offsets });
+            }
+        }
+        logs
+    }
+
+    async fn write_groups(&self, reading: &Reading, logs: &Logs, is_final: bool) -> Result<Vec<Finding>> {
+        let (SourceGroups { groups, failure }, nothing) = (&reading.source, TargetGroup::default());
+        let mut findings = Vec::from_iter(groups.iter().filter_map(obstacle));
+        findings.extend(failure.as_ref().map(|it| Weight::of(it).finding(OFFSETS, "", it.message())));
+        let groups = Vec::from_iter(groups.iter().filter(|group| obstacle(group).is_none()));
+        let writes = groups.iter().map(async |group| {
+            let written = async {
+                self.write_group(group, reading.target.get(&group.name).unwrap_or(&nothing), logs, is_final).await?;
+                self.write_queues(group, reading, logs, is_final).await
+            };
+            written.await.err().map(|it| Weight::of(&it).finding(OFFSETS, &group.name, it.message()))
+        });
+        findings
+            .extend(stream::iter(writes).buffered(PARTITIONS_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten());
+        findings.extend(self.find_own_offsets(&groups, reading).await?);
+        Ok(findings)
+    }
+
+    async fn write_group(&self, group: &SourceGroup, present: &TargetGroup, logs: &Logs, is_final: bool) -> Result<()> {
+        let (name, none, mut changes) = (&group.name, Offsets::new(), Vec::new());
+        let latest = if group.is_share { &none } else { &group.offsets };
+        for (key, committed) in latest.iter().filter(|(key, _)| !present.own.contains_key(key)) {
+            let (Some(log), copied) = (logs.get(key), present.copied.get(key)) else { continue };
+            let wanted = self.checkpoints.borrow().wanted((name, key), committed, copied, log.offsets.as_ref());
+            if is_final && wanted.offset < committed.offset {
+                let ((topic, number), offset, end) = (key, committed.offset, wanted.offset);
+                self.warn(&format!(
+                    "group {name:?} is at offset {offset} of {topic}/{number}, but gets {end}, where the copy ends"
+                ));
+            }
+            changes.extend((is_final || copied != Some(&wanted)).then(|| log.offset(key, wanted)));
+        }
+        for key in present.copied.keys().filter(|key| !latest.contains_key(key)) {
+            changes.extend(
+                logs.get(key).map(|log| log.offset(key, Committed { offset: NO_OFFSET.0, metadata: String::new() })),
+            );
+        }
+        if present.is_unused && latest.is_empty() {
+            // Only its name is left.
+            let _ = self.target.delete_consumer_group(name).await;
+        }
+        if target::commit(&self.target, name, &changes, is_final).await? > 0 && !latest.is_empty() {
+            self.warn(&format!("group {name:?} has committed offsets in the target, and keeps them"));
         }
         Ok(())
     }
 
-    /// Returns whether the target took all of them.
-    async fn commit(&self, group: &SourceGroup, offsets: &[Offset], is_final: bool) -> Result<bool> {
-        let own = target::commit(&self.target, &group.name, offsets, is_final).await?;
-        if own > 0 {
-            self.warn(&format!("group {:?} has committed offsets in the target, and keeps them", group.name));
+    /// A group that has moved early no longer commits in the source. One that was only tried here does.
+    async fn find_own_offsets(&self, groups: &[&SourceGroup], reading: &Reading) -> Result<Vec<Finding>> {
+        let (noted, mut findings) = (self.notes.load(Kind::Group).await?, Vec::new());
+        let own_of = |name: &str| reading.target.get(name).into_iter().flat_map(|group| &group.own);
+        let mut notes = noted.clone();
+        notes.retain(|(name, topic), _| {
+            own_of(name).any(|(key, _)| *key.0 == **topic) || reading.topics.iter().all(|it| it.name != *topic)
+        });
+        for SourceGroup { name, offsets, .. } in groups {
+            let topics = BTreeSet::from_iter(own_of(name).map(|(key, _)| &key.0));
+            let mut is_stale = own_of(name).filter_map(|(key, own)| Some(offsets.get(key)?.offset > own.offset)).max();
+            for topic in topics.into_iter().filter(|topic| offsets.keys().any(|key| key.0 == **topic)) {
+                let of_topic = offsets.iter().filter(|(key, _)| key.0 == *topic);
+                let now = digest(&String::from_iter(of_topic.map(|(key, it)| format!("{}:{} ", key.1, it.offset))));
+                is_stale =
+                    is_stale.max(Some(*notes.entry((name.clone(), topic.to_string())).or_insert(now.clone()) != now));
+            }
+            findings.extend(is_stale.map(|is_stale| match is_stale {
+                true => Weight::Acceptable.finding(OFFSETS, name, format!(
+                    "group {name:?} has committed offsets in the target, but has continued in the source; delete it in the \
+                     target to get the source's"
+                )),
+                false => Weight::Remark.finding(OFFSETS, name, format!("group {name:?} has committed offsets in the target, and keeps them")),
+            }));
         }
-        Ok(own == 0)
+        self.notes.update(Kind::Group, &noted, &notes).await.unwrap_or_else(|failure| self.warn(failure.message()));
+        Ok(findings)
     }
 }

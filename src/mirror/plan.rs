@@ -11,6 +11,7 @@ use balsa_pipe::exit::Failure;
 use balsa_state::catalog::{validate_topic_name, REPLICATION_DEFAULT};
 use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 pub(crate) const CREATED_AGAIN: &str = "the topic was deleted and created again in the source";
 const FEWER_PARTITIONS: &str = "the topic has fewer partitions in the source than before; was it restored?";
@@ -42,7 +43,7 @@ pub(crate) fn is_other_topic(state: &CopyState, id: [u8; 16]) -> bool {
 
 impl Mirror {
     /// Fails with a precondition if the source is the wrong cluster.
-    pub async fn plan(&self) -> Result<Vec<TopicPlan>> {
+    pub async fn plan(&self) -> Result<Rc<[TopicPlan]>> {
         let pattern = &self.args.source.topics;
         // The target comes first, so that a topic that another mirror has just created does not seem deleted.
         let targets = self.target.mirror_targets().await?.into_iter().filter(|it| pattern.matches(&it.name));
@@ -51,10 +52,14 @@ impl Mirror {
         let configs = self.source.configs(&topics).await?;
         let mut pairs = Vec::from_iter(topics.into_iter().map(|source| (targets.remove(&source.name), source)));
         let absent = targets.into_iter().filter(|(_, target)| target.stage() != Stage::Local);
-        pairs.extend(absent.map(|(name, it)| (Some(it), SourceTopic { name, id: NO_ID, partitions: Vec::new() })));
+        pairs.extend(absent.map(|(name, it)| {
+            (Some(it), SourceTopic { name, id: NO_ID, has_snapshots: false, partitions: Vec::new() })
+        }));
         let plans =
             pairs.into_iter().map(|(target, source)| self.plan_topic(configs.get(&source.name), source, target));
-        stream::iter(plans).buffered(TOPICS_AT_ONCE).try_collect().await
+        let plans: Vec<_> = stream::iter(plans).buffered(TOPICS_AT_ONCE).try_collect().await?;
+        self.plans.replace(plans.into());
+        Ok(self.plans.borrow().clone())
     }
 
     async fn plan_topic(

@@ -4,21 +4,24 @@
 //! step can be repeated.
 
 use crate::command::{Pattern, SourceArgs};
-use crate::offsets::Ends;
+use crate::decisions::offsets::Committed;
+use crate::offsets::{Log, Logs, Reading};
 use crate::plan::{Action, TopicPlan};
+use crate::report;
 use crate::run::{partitions_of, retried};
 use crate::source::{Bound, Source, SourceGroup};
 use crate::status::{self, Described, Layout};
 use crate::supervisor::Mirror;
 use crate::target::{self, TOPICS_AT_ONCE};
 use crate::Result;
-use balsa_client::Client;
+use balsa_client::{Client, GroupPosition};
+use balsa_common::ids::Offset;
 use balsa_common::telemetry::listed_up_to;
-use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, TargetTopic};
+use balsa_common::wire::internal::{copy_state::Phase, mirror_note::Kind, target_topic::Stage, TargetTopic};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::counted;
 use balsa_pipe::Common;
-use futures::{stream, StreamExt};
+use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -30,15 +33,18 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
 const UNFINISHED: &str = "the promotion is unfinished; repeat the command";
 
 pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -> Result<()> {
-    let mut topics = Vec::new();
-    for topic in status::require_mirrored(client, &args.topics).await? {
+    let copies = status::require_mirrored(client, &args.topics).await?.into_iter().map(async |topic| {
         let is_restore = client.change_copy(&topic, 0, None).await.is_ok_and(|it| it.source_cluster == target::BACKUP);
-        match is_restore {
-            true => eprintln!("{} is left out: it comes from a backup", topic.name),
-            false => topics.push(topic),
+        if is_restore {
+            eprintln!("{} is left out: it comes from a backup", topic.name);
         }
-    }
-    let mut promoted = promote_all(client, topics).await?;
+        (!is_restore).then_some(topic)
+    });
+    let topics: Vec<_> = stream::iter(copies).buffered(TOPICS_AT_ONCE).filter_map(std::future::ready).collect().await;
+    // The report ends with the promotion.
+    let names = Vec::from_iter(topics.iter().filter(|it| it.stage() != Stage::Promoted).map(|it| it.name.as_str()));
+    report::items_for(client, &names).await.iter().flatten().for_each(|item| eprintln!("{}", report::line(item)));
+    let mut promoted = promote_all(client, topics, None).await?;
     // If it is there after all, the report can be exact.
     let _ =
         timeout(SOURCE_TIMEOUT, async { note_source_ends(&args.connect().await?, &args.topics, &mut promoted).await })
@@ -46,33 +52,96 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
     status::print(common, &promoted, Layout::Losses)?;
     eprintln!(
         "promoted {}. Records from END-OFFSET on are missing: at least LAG offsets, and any that the source took in the \
-         last LAG-TIME.\nA transaction may be present in only some of its partitions.\nA group may repeat records, or have \
-         committed records whose results are missing: rewind processors with `balsa consumers reset`.\nKeep all clients away \
+         last LAG-TIME.\nA transaction may be present in only some of its partitions.\nGroups and queues repeat the work after \
+         their last copied offsets.\nKeep all clients away \
          from the source if it returns.",
         counted(promoted.len() as u64, "topic")
     );
     Ok(())
 }
 
-/// One topic that fails does not hold back the others.
-async fn promote_all(client: &Client, topics: Vec<TargetTopic>) -> Result<Vec<Described>> {
+/// One topic that fails does not hold back the others. Only a planned promotion knows the source's `highest_id`.
+async fn promote_all(client: &Client, topics: Vec<TargetTopic>, highest_id: Option<u64>) -> Result<Vec<Described>> {
     if topics.iter().any(|topic| topic.stage() != Stage::Promoted) {
-        if let Err(failure) = crate::schemas::skip_ids(client).await {
+        if let Err(failure) = crate::schemas::skip_ids(client, highest_id.unwrap_or(0)).await {
             eprintln!("warning: new schemas may get ids that the source uses too: {}", failure.message());
         }
     }
-    let promoted = topics.into_iter().map(async |mut topic| {
-        let states = target::promote(client, &mut topic).await.map_err(|failure| failure.advised(UNFINISHED))?;
-        Ok(Described { topic, states })
+    let each = topics
+        .into_iter()
+        .map(async |mut topic| Ok(Described { states: target::promote_partitions(client, &mut topic).await?, topic }));
+    let each: Vec<Result<_>> = stream::iter(each).buffered(TOPICS_AT_ONCE).collect().await;
+    let raised = raise_offsets(client, &Vec::from_iter(each.iter().flatten()), highest_id.is_none()).await;
+    raised.map_err(|it| it.advised("the topics take records, but keep the consumers stopped").advised(UNFINISHED))?;
+    let each = each.into_iter().map(async |described| {
+        let mut described: Described = described?;
+        target::advance(client, &mut described.topic, Stage::Promoted).await.map(|()| described)
     });
-    stream::iter(promoted).buffered(TOPICS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
+    let each: Vec<_> = stream::iter(each).buffered(TOPICS_AT_ONCE).collect().await;
+    each.into_iter().collect::<Result<_>>().map_err(|failure| failure.advised(UNFINISHED))
+}
+
+fn logs_of<'a>(copies: impl IntoIterator<Item = &'a Described>) -> Logs {
+    let mut logs = Logs::new();
+    for Described { topic, states } in copies.into_iter().filter(|it| it.topic.stage() == Stage::Promoting) {
+        for (number, state) in (0..).zip(states) {
+            let log = Log { topic_id: topic.id.clone(), offsets: Some(state.start..state.end) };
+            logs.insert((topic.name.as_str().into(), number), log);
+        }
+    }
+    logs
+}
+
+/// By default, a consumer jumps to the end if its offset is trimmed, or if it has none. So trimmed offsets move to the start.
+/// After a forced promotion, so do those that a group lacks in a topic that it reads.
+async fn raise_offsets(client: &Client, copies: &[&Described], is_forced: bool) -> Result<()> {
+    let (logs, topics) = (logs_of(copies.iter().copied()), Vec::from_iter(copies.iter().map(|it| it.topic.clone())));
+    let groups = target::groups(client, &topics, client.mirror_notes(Kind::Group).await?.is_some()).await?;
+    let each = groups.iter().map(async |(name, group)| {
+        let (mut copied, mut own) = (Vec::new(), Vec::new());
+        for topic in BTreeSet::from_iter(group.copied.keys().chain(group.own.keys()).map(|(topic, _)| topic)) {
+            let partitions = (topic.clone(), 0)..=(topic.clone(), i32::MAX);
+            let fills = is_forced && group.copied.range(partitions.clone()).next().is_some();
+            for (key, log) in logs.range(partitions) {
+                let start = log.offsets.as_ref().map_or(0, |offsets| offsets.start);
+                match (group.own.get(key), group.copied.get(key)) {
+                    (Some(it), _) if it.offset < start => {
+                        own.push(GroupPosition {
+                            topic: topic.to_string(),
+                            partition: key.1 as u32,
+                            offset: Offset(start),
+                        });
+                    }
+                    (None, it) if it.map_or(fills, |it| it.offset < start) => {
+                        copied.push(log.offset(key, Committed { offset: start, metadata: String::new() }));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        if !own.is_empty() {
+            // It is refused if the group has members, which have their own positions.
+            let _ = client.set_positions(name, &own).await;
+        }
+        match target::commit(client, name, &copied, true).await {
+            Err(failure) if failure.is_transient() => return Err(failure),
+            Err(failure) => eprintln!("warning: {}", failure.message()),
+            Ok(_) => {}
+        }
+        Ok(())
+    });
+    stream::iter(each).buffered(TOPICS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
 }
 
 /// Replaces the source's ends as last seen by its present ones.
 async fn note_source_ends(source: &Source, pattern: &Pattern, copies: &mut [Described]) -> Result<()> {
-    for topic in source.topics(pattern).await? {
+    let mut topics = source.topics(pattern).await?;
+    topics.retain(|topic| copies.iter().any(|it| it.topic.name == topic.name));
+    let partitions = Vec::from_iter(topics.iter().flat_map(|topic| topic.partitions.clone()));
+    let mut all = source.bounds(&partitions, Bound::End).await?.into_iter();
+    for topic in topics {
         if let Some(Described { states, .. }) = copies.iter_mut().find(|it| it.topic.name == topic.name) {
-            let ends = source.bounds(&topic.partitions, Bound::End).await?;
+            let ends = Vec::from_iter(all.by_ref().take(topic.partitions.len()));
             states.resize_with(ends.len().max(states.len()), Default::default);
             states.iter_mut().zip(ends).for_each(|(state, end)| state.source_end = end.max(state.source_end));
         }
@@ -111,7 +180,8 @@ impl Mirror {
         }
         let topics =
             retried(async || self.finish_offsets().await).await.map_err(|failure| failure.advised(UNFINISHED))?;
-        let mut promoted = promote_all(&self.target, topics).await?;
+        let highest_id = self.schemas.as_ref().map_or(0, |schemas| schemas.highest_id.get());
+        let mut promoted = promote_all(&self.target, topics, Some(highest_id)).await?;
         let compared = retried(async || note_source_ends(&self.source, pattern, &mut promoted).await).await;
         status::print(common, &promoted, Layout::Topics)?;
         compared
@@ -137,12 +207,13 @@ impl Mirror {
     async fn copy_everything(&self, wait: Duration) -> Result<()> {
         let (mut deadline, mut last, mut said) = (None, None, String::new());
         loop {
-            let (plans, partitions, stable, ends, groups) = retried(async || {
+            let (plans, partitions, stable, ends, reading) = retried(async || {
                 let plans = self.plan().await?;
-                let (partitions, groups) = (partitions_of(&plans)?, self.source.groups(&self.args.groups, true).await?);
-                let ends = self.source.bounds(&partitions, Bound::End).await?;
+                let (partitions, mut reading) = (partitions_of(&plans)?, self.read_groups(true).await?);
+                reading.source.require_all()?;
+                let ends = self.add_checkpoint(&reading, &partitions).await?;
                 let stable = self.source.bounds(&partitions, Bound::Stable).await?;
-                Ok((plans, partitions, stable, ends, groups))
+                Ok((plans, partitions, stable, ends, reading))
             })
             .await?;
             let looked = Instant::now();
@@ -151,11 +222,11 @@ impl Mirror {
             let open = (0..ends.len()).find(|at| stable[*at] < ends[*at]);
             let obstacle = (grown.map(|at| format!("topic {} still gets new records", partitions[at].topic)))
                 .or(open.map(|at| format!("topic {} has an open transaction", partitions[at].topic)))
-                .or_else(|| group_in_use(&groups, &plans));
+                .or_else(|| group_in_use(&reading.source.groups, &plans));
             if grown.is_some() {
                 (*earlier, *since) = (ends, looked);
             }
-            let reached = self.reach(&partitions, &stable).await?;
+            self.reach(&partitions, &stable).await?;
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + wait);
             match obstacle {
                 Some(why) if looked >= deadline => return Err(Failure::precondition(format!("in the source, {why}"))),
@@ -164,7 +235,8 @@ impl Mirror {
                     said = why;
                 }
                 None if looked - *since >= QUIET => {
-                    return retried(async || self.copy_last(&plans, &groups, &reached).await).await
+                    retried(async || self.copy_last(&plans, &reading).await).await?;
+                    return self.require_complete();
                 }
                 _ => {}
             }
@@ -173,45 +245,45 @@ impl Mirror {
     }
 
     /// Whatever can be refused comes before the promotion begins.
-    async fn copy_last(&self, plans: &[TopicPlan], groups: &[SourceGroup], ends: &Ends) -> Result<()> {
+    async fn copy_last(&self, plans: &[TopicPlan], reading: &Reading) -> Result<()> {
         for plan in plans.iter().filter(|plan| matches!(plan.action, Action::Copy) && plan.target.is_some()) {
-            self.set_topic(plan).await?;
+            // The report has other failures.
+            self.set_topic(plan).await.err().filter(Failure::is_transient).map_or(Ok(()), Err)?;
         }
-        self.copy_the_rest(&mut BTreeSet::new(), true).await?;
-        self.copy_offsets(groups, ends, false).await
+        self.copy_the_rest(true).await?;
+        self.copy_offsets(reading, &self.logs(reading), false).await
     }
 
     /// Stores the final offsets, which running mirrors cannot replace. Returns the topics.
     async fn finish_offsets(&self) -> Result<Vec<TargetTopic>> {
-        let (pattern, mut ends) = (&self.args.source.topics, Ends::new());
+        let pattern = &self.args.source.topics;
         let mut topics = status::require_mirrored(&self.target, pattern).await?;
-        for topic in &mut topics {
-            target::advance(&self.target, topic, Stage::Promoting).await?;
-        }
+        let advanced = topics.iter_mut().map(|topic| target::advance(&self.target, topic, Stage::Promoting));
+        stream::iter(advanced).buffered(TOPICS_AT_ONCE).try_collect::<()>().await?;
         let mut copies = status::describe(&self.target, topics.clone()).await?;
-        for Described { topic, states } in copies.iter().filter(|it| it.topic.stage() == Stage::Promoting) {
-            ends.extend(
-                (0..)
-                    .zip(states)
-                    .map(|(number, it)| ((topic.name.as_str().into(), number), (topic.id.clone(), it.end))),
-            );
+        let (plans, reading) = (self.plan().await?, self.read_groups(true).await?);
+        if let Some(why) = group_in_use(&reading.source.groups, &plans) {
+            return Err(Failure::precondition(format!("in the source, {why}")));
         }
-        self.copy_offsets(&self.source.groups(&self.args.groups, true).await?, &ends, true).await?;
         note_source_ends(&self.source, pattern, &mut copies).await?;
-        check_nothing_is_left(&copies, |phase| phase == Phase::Copying).map(|()| topics)
+        check_nothing_is_left(&copies, |phase| phase == Phase::Copying)?;
+        self.add_checkpoint(&reading, &[]).await?;
+        self.copy_offsets(&reading, &logs_of(&copies), true).await?;
+        match plans.iter().any(|plan| is_unfinished(&plan)) {
+            true => self.require_complete().map(|()| topics),
+            false => Ok(topics),
+        }
     }
 }
 
 fn group_in_use(groups: &[SourceGroup], plans: &[TopicPlan]) -> Option<String> {
-    let topics = BTreeSet::from_iter(plans.iter().filter(is_unfinished).map(|plan| &plan.source.name));
+    let topics = BTreeSet::from_iter(plans.iter().filter(is_unfinished).map(|plan| plan.source.name.as_str()));
     groups.iter().find_map(|group| {
-        let mut offsets = group.offsets.iter().filter(|(topic, _)| topics.contains(topic));
-        match group.has_members {
-            true => (offsets.next().is_some() || group.assigned.iter().any(|topic| topics.contains(topic)))
-                .then(|| format!("group {:?} has members", group.name)),
-            false => offsets
-                .find(|it| it.1.error_code != 0)
-                .map(|_| format!("group {:?} has an open transaction", group.name)),
+        let mut read = group.offsets.keys().map(|(topic, _)| &**topic).chain(group.assigned.iter().map(String::as_str));
+        if group.has_members && read.any(|topic| topics.contains(topic)) {
+            return Some(format!("group {:?} has members", group.name));
         }
+        let is_unstable = group.unstable.iter().any(|topic| topics.contains(topic.as_str()));
+        is_unstable.then(|| format!("group {:?} has an open transaction", group.name))
     })
 }

@@ -1,31 +1,35 @@
 //! `balsa mirror run`: the dry run, the continuous copy, and the copy up to the present.
 
-use crate::offsets::Ends;
+use crate::comparisons::notes_on;
+use crate::decisions::report::{Part, ACLS, SCHEMAS, TOPICS};
+use crate::fetcher::Copy;
 use crate::plan::{Action, TopicPlan};
+use crate::report::LEAVE_OUT;
 use crate::source::{Bound, SourcePartition};
 use crate::supervisor::Mirror;
 use crate::Result;
-use balsa_common::access::Right;
 use balsa_common::backoff::Backoff;
 use balsa_common::telemetry::listed_up_to;
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::{self, bytes_text, counted, grouped, Table};
 use balsa_pipe::signals::unless_stopped;
 use balsa_pipe::Common;
+use futures::future::OptionFuture;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const NOT_COPIED: &str = "passwords, transactional ids, share groups, keys and fencing tokens are not copied";
+const NOT_COPIED: &str = "passwords, transactional ids, keys and fencing tokens are not copied";
 /// How long a command that should end waits without any progress.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 /// Between two copies of schemas and ACLs.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Every so many of those copy the compatibility levels too, which takes a request for each subject.
-const THOROUGH_EVERY: u64 = 30;
+const THOROUGH_EVERY: u64 = 6;
 /// Between two lines of progress, if standard error is no terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -48,7 +52,9 @@ pub(crate) fn partitions_of(plans: &[TopicPlan]) -> Result<Vec<SourcePartition>>
             Action::Copy => partitions.extend_from_slice(&source.partitions),
             Action::Promoted => {}
             Action::Retry(why) => return Err(Failure::unavailable(why).about(&source.name)),
-            Action::Refuse(why) | Action::Stop(why) => return Err(Failure::precondition(why).about(&source.name)),
+            Action::Refuse(why) | Action::Stop(why) => {
+                return Err(Failure::precondition(why).about(&source.name).advised(LEAVE_OUT))
+            }
         }
     }
     Ok(partitions)
@@ -56,7 +62,7 @@ pub(crate) fn partitions_of(plans: &[TopicPlan]) -> Result<Vec<SourcePartition>>
 
 impl Mirror {
     /// Fails if no topic matches, and reports the settings that will not be copied.
-    pub async fn first_plan(&self) -> Result<Vec<TopicPlan>> {
+    pub async fn first_plan(&self) -> Result<Rc<[TopicPlan]>> {
         let plans = self.plan().await?;
         if plans.is_empty() {
             let none = format!("no topic of the source matches '{}'", self.args.source.topics.text);
@@ -71,14 +77,19 @@ impl Mirror {
     }
 
     pub async fn dry_run(&self, common: &Common) -> Result<()> {
-        let (plans, groups) =
-            (self.first_plan().await?, retried(async || self.source.groups(&self.args.groups, false).await).await?);
+        let groups = retried(async || {
+            let mut found = self.source.groups(&self.args, BTreeSet::new(), false).await?;
+            found.failure.take().map_or(Ok(found.groups), Err)
+        });
+        let (plans, groups) = (self.first_plan().await?, groups.await?);
+        self.found(Part::Offsets, groups.iter().filter_map(crate::offsets::obstacle).collect());
+        self.found(Part::Machines, retried(async || self.find_machines().await).await?);
         let (mut table, mut lines) = (Table::new(&["TOPIC", "PARTITIONS", "OFFSETS", "GROUPS", "ACTION"]), Vec::new());
-        for TopicPlan { source, target, settings, action } in &plans {
+        for TopicPlan { source, target, settings, action } in plans.iter() {
             let sum =
                 async |bound| self.source.bounds(&source.partitions, bound).await.map(|all| all.iter().sum::<u64>());
             let offsets = sum(Bound::End).await?.saturating_sub(sum(Bound::Start).await?);
-            let readers = groups.iter().filter(|group| group.offsets.iter().any(|(topic, _)| *topic == source.name));
+            let readers = groups.iter().filter(|group| group.offsets.keys().any(|(topic, _)| **topic == *source.name));
             let readers = Vec::from_iter(readers.map(|group| &group.name));
             let (action, problem) = match action {
                 Action::Copy => (if target.is_some() { "continue" } else { "create" }, None),
@@ -98,10 +109,12 @@ impl Mirror {
             self.say(&format!("would copy {}", counted(schemas.check().await? as u64, "schema version")));
         }
         if self.args.acls {
-            self.say(&format!("would copy {}", counted(self.source_acls().await?.len() as u64, "ACL")));
+            let acls = self.source_acls(&self.target.describe_access().await?).await?;
+            self.say(&format!("would copy {}", counted(acls.rules.len() as u64, "ACL")));
+            self.found(Part::Acls, acls.findings);
         }
         self.say_what_is_left_out();
-        partitions_of(&plans).map(drop)
+        self.require_complete().and(partitions_of(&plans).map(drop))
     }
 
     pub fn say_what_is_left_out(&self) {
@@ -110,7 +123,8 @@ impl Mirror {
     }
 
     pub async fn run(&self, once: bool) -> Result<()> {
-        let (plans, mut acls) = (self.first_plan().await?, BTreeSet::new());
+        let plans = self.first_plan().await?;
+        self.follows.set(!once);
         let has_work = plans.iter().any(|plan| matches!(plan.action, Action::Copy | Action::Retry(_)));
         match self.check_promoted(&plans).await {
             Err(failure) if has_work && !once => self.warn(failure.message()),
@@ -119,7 +133,7 @@ impl Mirror {
         if has_work {
             self.say_what_is_left_out();
             // Records should continue after a restart, even if the registry is down.
-            match self.copy_the_rest(&mut acls, true).await {
+            match self.copy_the_rest(true).await {
                 Err(failure) if failure.is_transient() && !once => self.warn(failure.message()),
                 copied => copied?,
             }
@@ -131,7 +145,8 @@ impl Mirror {
             self.copy_until(async {
                 tokio::select! {
                     () = self.follow_offsets() => Ok(()),
-                    failure = self.follow_the_rest(acls) => Err(failure),
+                    () = self.follow_report() => Ok(()),
+                    failure = self.follow_the_rest() => Err(failure),
                 }
             })
             .await
@@ -154,63 +169,90 @@ impl Mirror {
             done = work => done.map(Some),
             () = self.show_progress() => Ok(None),
         };
+        if ended.as_ref().is_err_and(|failure| !failure.is_transient()) {
+            self.store_report().await;
+        }
         output::clear(&mut self.shown.borrow_mut());
         ended
     }
 
     async fn copy_to_the_present(&self) -> Result<()> {
-        let groups = async || self.source.groups(&self.args.groups, false).await;
         let (partitions, goals) = retried(async || {
+            let mut reading = self.read_groups(false).await?;
+            reading.source.require_all()?;
             let partitions = partitions_of(&self.plan().await?)?;
-            self.source.bounds(&partitions, Bound::Stable).await.map(|goals| (partitions, goals))
+            self.add_checkpoint(&reading, &partitions).await.map(|goals| (partitions, goals))
         })
         .await?;
-        let ends = self.reach(&partitions, &goals).await?;
-        retried(async || self.copy_offsets(&groups().await?, &ends, false).await).await
+        self.reach(&partitions, &goals).await?;
+        retried(async || {
+            self.plan().await?;
+            let reading = self.read_groups(false).await?;
+            self.copy_offsets(&reading, &self.logs(&reading), false).await
+        })
+        .await?;
+        self.store_report().await;
+        self.require_complete()
     }
 
-    /// Waits until each copy ends at its goal or later.
-    pub async fn reach(&self, partitions: &[SourcePartition], goals: &[u64]) -> Result<Ends> {
-        let (mut reached, mut advanced) = (Ends::new(), Instant::now());
+    /// Waits until each copy ends at its goal or later, and is compared if it may have missed tombstones.
+    pub async fn reach(&self, partitions: &[SourcePartition], goals: &[u64]) -> Result<()> {
+        let goals = BTreeMap::from_iter(partitions.iter().map(SourcePartition::key).zip(goals));
+        self.await_all(partitions, |copy| copy.has_reported.get() && copy.state().end >= *goals[&copy.source.key()])
+            .await?;
+        retried(async || self.load_unchecked().await).await?;
+        let noted = self.unchecked.borrow().clone();
+        let is_checked = |copy: &Copy| {
+            let is_due = |item| copy.tombstones_ms.is_some() && self.unchecked.borrow().contains_key(&item);
+            !notes_on(&noted, &copy.source.key(), 0..=u64::MAX).into_keys().any(is_due)
+        };
+        self.await_all(partitions, is_checked).await
+    }
+
+    async fn await_all(&self, partitions: &[SourcePartition], is_done: impl Fn(&Copy) -> bool) -> Result<()> {
+        let (mut behind, mut ends, mut compared, mut advanced) =
+            (Vec::from_iter(partitions), BTreeMap::new(), 0, Instant::now());
+        let copy_of = |partition: &SourcePartition| self.active.borrow().get(&partition.key()).cloned();
         loop {
-            let (before, mut ends) = (reached.clone(), self.verified_ends());
-            reached.append(&mut ends);
-            let end_in = |ends: &Ends, partition: &SourcePartition| ends.get(&partition.key()).map(|(_, end)| *end);
-            let behind = partitions.iter().zip(goals).filter(|(it, goal)| end_in(&reached, it) < Some(**goal));
-            let mut behind = Vec::from_iter(behind.map(|(partition, _)| partition));
-            behind.retain(|it| !self.promoted.borrow().contains(&it.key()));
-            let Some(first) = behind.first() else { return Ok(reached) };
-            if behind.iter().any(|it| end_in(&before, it) != end_in(&reached, it))
-                || self.next_fetch.get() > Instant::now()
-            {
+            behind.retain(|it| {
+                !copy_of(it).is_some_and(|copy| is_done(&copy)) && !self.promoted.borrow().contains(&it.key())
+            });
+            let Some(first) = behind.first() else { return Ok(()) };
+            let now = behind.iter().filter_map(|it| Some((it.key(), copy_of(it)?.verified_end()?)));
+            let moved = now.filter(|(key, end)| ends.insert(key.clone(), *end) != Some(*end)).count();
+            let has_compared = std::mem::replace(&mut compared, self.compared_bytes.get()) < self.compared_bytes.get();
+            if moved > 0 || has_compared || self.next_fetch.get() > Instant::now() {
                 advanced = Instant::now();
             }
             if behind.iter().all(|it| self.stopped.borrow().contains_key(&it.key())) {
-                return Err(Failure::precondition(format!(
-                    "{first} has stopped: {}",
-                    self.stopped.borrow()[&first.key()]
-                )));
+                let why = format!("{first} has stopped: {}", self.stopped.borrow()[&first.key()]);
+                return Err(Failure::precondition(why).advised(LEAVE_OUT));
             }
+            let open =
+                copy_of(first).and_then(|copy| copy.transaction.get()).filter(|it| it.1.elapsed() > INTERVAL / 2);
+            let open = open.map(|(offset, _)| {
+                format!("{first} waits for a transaction that is open in the source at offset {offset}")
+            });
+            open.iter().for_each(|why| self.warn(why));
             if advanced.elapsed() > PATIENCE {
-                return Err(Failure::failed(format!("the copy of {first} makes no progress; see the warnings above")));
+                let stalled =
+                    || Failure::failed(format!("the copy of {first} makes no progress; see the warnings above"));
+                return Err(open.map_or_else(stalled, Failure::precondition));
             }
             sleep(POLL).await;
         }
     }
 
-    /// Schemas and ACLs.
-    pub async fn copy_the_rest(&self, acls: &mut BTreeSet<Right>, is_thorough: bool) -> Result<()> {
-        if let Some(schemas) = &self.schemas {
-            schemas.copy_since(Instant::now()).await?;
-            schemas.refusals().iter().for_each(|why| self.warn(why));
-            if is_thorough {
-                schemas.copy_levels().await?;
-            }
-        }
-        self.copy_acls(acls).await
+    /// Schemas and ACLs. One that fails does not hold back the other.
+    pub async fn copy_the_rest(&self, is_thorough: bool) -> Result<()> {
+        let schemas = OptionFuture::from(self.schemas.as_ref().map(|schemas| schemas.copy(is_thorough)));
+        let (schemas, acls, machines) = tokio::join!(schemas, self.copy_acls(), self.find_machines());
+        self.examined(Part::Schemas, SCHEMAS, schemas.unwrap_or(Ok(Vec::new())))
+            .and(self.examined(Part::Acls, ACLS, acls))
+            .and(self.examined(Part::Machines, TOPICS, machines))
     }
 
-    async fn follow_the_rest(&self, mut acls: BTreeSet<Right>) -> Failure {
+    async fn follow_the_rest(&self) -> Failure {
         let mut round = 0;
         loop {
             sleep(INTERVAL).await;
@@ -219,7 +261,7 @@ impl Mirror {
             if !self.plan().await.is_ok_and(|plans| plans.iter().any(|plan| matches!(plan.action, Action::Copy))) {
                 continue;
             }
-            match self.copy_the_rest(&mut acls, round % THOROUGH_EVERY == 0).await {
+            match self.copy_the_rest(round % THOROUGH_EVERY == 0).await {
                 Err(failure) if failure.is_precondition() => return failure,
                 Err(failure) => self.warn(failure.message()),
                 Ok(()) => {}

@@ -1,11 +1,15 @@
 //! `balsa mirror status` and `reset`, which need only the target.
 
 use crate::command::Pattern;
+use crate::decisions::report::{MISSING_AFTER, RECORDS};
+use crate::report;
 use crate::target::{self, TOPICS_AT_ONCE};
 use crate::Result;
 use balsa_client::Client;
 use balsa_common::moment::duration_text;
-use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, CopyState, TargetTopic};
+use balsa_common::wire::internal::{
+    copy_state::Phase, mirror_report::Item, target_topic::Stage, CopyState, TargetTopic,
+};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::{counted, Table};
 use balsa_pipe::Common;
@@ -61,7 +65,47 @@ pub(crate) async fn show(common: &Common, client: &Client, pattern: &Pattern, by
         stream::iter(topics).map(|it| describe(client, vec![it])).buffered(TOPICS_AT_ONCE).collect().await;
     let described = Vec::from_iter(each.iter_mut().flatten().flat_map(std::mem::take));
     print(common, &described, if by_partition { Layout::Partitions } else { Layout::Topics })?;
-    each.into_iter().try_for_each(|result| result.map(drop))
+    each.into_iter().try_for_each(|result| result.map(drop))?;
+    if described.iter().any(|it| it.topic.stage() != Stage::Promoted) {
+        let items = full_report(client, &described).await?;
+        items.iter().for_each(|item| eprintln!("{}", report::line(item)));
+        eprintln!("{}", verdict(&items).map_or_else(|failure| failure.message().to_owned(), String::from));
+    }
+    Ok(())
+}
+
+pub(crate) async fn check(common: &Common, client: &Client, pattern: &Pattern) -> Result<()> {
+    let items = full_report(client, &describe(client, require_mirrored(client, pattern).await?).await?).await?;
+    for item @ Item { area, name, text, is_missing } in &items {
+        common.print(json!({"area": area, "name": name, "text": text, "missing": is_missing}), &report::line(item))?;
+    }
+    verdict(&items).map(|text| eprintln!("{text}"))
+}
+
+fn verdict(items: &[Item]) -> Result<&'static str> {
+    match items.iter().any(|item| item.is_missing) {
+        true => Err(Failure::not_well("a promotion would be incomplete")),
+        false => Ok("a planned promotion would be complete"),
+    }
+}
+
+/// The stored report, and what the partitions show even if the mirror is dead.
+async fn full_report(client: &Client, copies: &[Described]) -> Result<Vec<Item>> {
+    let copies = Vec::from_iter(copies.iter().filter(|it| it.topic.stage() != Stage::Promoted));
+    let mut items = report::items_for(client, &Vec::from_iter(copies.iter().map(|it| it.topic.name.as_str()))).await?;
+    let partitions = copies.iter().flat_map(|it| it.states.iter().enumerate().map(|state| (&it.topic.name, state)));
+    let worst = partitions.max_by_key(|(_, (_, state))| (!state.problem.is_empty(), state.lag_ms));
+    if let Some((name, (number, state))) =
+        worst.filter(|(name, _)| !items.iter().any(|it| it.is_missing && it.name == **name))
+    {
+        let text = match &*state.problem {
+            "" if state.lag_ms < MISSING_AFTER.as_millis() as u64 => return Ok(items),
+            "" => format!("{name}/{number} lags by {}", lag_text(Some(state.lag_ms))),
+            why => format!("{name}/{number} has stopped: {why}"),
+        };
+        items.push(Item { area: RECORDS.into(), name: name.clone(), text, is_missing: true });
+    }
+    Ok(items)
 }
 
 fn state_name(topic: &TargetTopic, state: &CopyState) -> &'static str {

@@ -3,7 +3,11 @@
 //! After any error or change of leader, a partition comes back here and is checked again.
 
 use crate::command::CopyArgs;
+use crate::decisions::copies::Items;
+use crate::decisions::offsets::Checkpoints;
+use crate::decisions::report::{Finding, Report, Weight, TOPICS};
 use crate::fetcher::{Copy, Lane, MISSED_DELETES};
+use crate::notes::Notes;
 use crate::plan::{is_other_topic, Action, TopicPlan, CREATED_AGAIN};
 use crate::schemas::Schemas;
 use crate::source::{other_cluster, Bound, Source, SourcePartition};
@@ -42,6 +46,24 @@ pub(crate) struct Mirror {
     pub target: Client,
     pub schemas: Option<Schemas>,
     pub args: CopyArgs,
+    pub notes: Rc<Notes>,
+    /// It runs until it is stopped.
+    pub follows: Cell<bool>,
+    /// The latest.
+    pub plans: RefCell<Rc<[TopicPlan]>>,
+    pub report: RefCell<Report>,
+    pub has_reported: Cell<bool>,
+    /// Why topics cannot be created or changed.
+    pub topic_failures: RefCell<BTreeMap<String, Finding>>,
+    /// Whether a topic of the source is a state machine's log.
+    pub machines: RefCell<BTreeMap<[u8; 16], bool>>,
+    pub checkpoints: RefCell<Checkpoints>,
+    /// Where this process has last put each share group's queues.
+    pub followed_queues: RefCell<BTreeMap<String, BTreeMap<Key, u64>>>,
+    /// See `comparisons`.
+    pub unchecked: RefCell<Items>,
+    pub missed_deletes: RefCell<BTreeSet<(Bytes, i32)>>,
+    pub compared_bytes: Cell<u64>,
     /// The partitions that fetchers are copying.
     pub active: RefCell<BTreeMap<Key, Rc<Copy>>>,
     /// The partitions that need an operator, with the reasons.
@@ -102,12 +124,24 @@ impl SourcePartition {
 }
 
 impl Mirror {
-    pub fn new(source: Source, target: Client, schemas: Option<Schemas>, args: CopyArgs) -> Mirror {
+    pub fn new(source: Source, target: Client, schemas: Option<Schemas>, notes: Rc<Notes>, args: CopyArgs) -> Mirror {
         Mirror {
+            report: Report::new(args.accept.clone(), Instant::now()).into(),
+            checkpoints: Checkpoints::new(Instant::now()).into(),
             source,
             target,
             schemas,
             args,
+            notes,
+            follows: Cell::default(),
+            has_reported: Cell::default(),
+            compared_bytes: Cell::default(),
+            plans: RefCell::default(),
+            topic_failures: RefCell::default(),
+            machines: RefCell::default(),
+            followed_queues: RefCell::default(),
+            unchecked: RefCell::default(),
+            missed_deletes: RefCell::default(),
             active: RefCell::default(),
             stopped: RefCell::default(),
             lanes: RefCell::default(),
@@ -143,6 +177,7 @@ impl Mirror {
         let _ = (self.active.take(), self.lanes.take());
         tokio::select! {
             ended = self.supervise(new_lanes) => ended,
+            () = self.run_comparisons() => unreachable!("it never ends"),
             () = lanes.for_each_concurrent(None, |lane| self.run_lane(lane)) => unreachable!("the supervisor has the sender"),
         }
     }
@@ -150,7 +185,7 @@ impl Mirror {
     async fn supervise(&self, new_lanes: UnboundedSender<Lane>) -> Result<()> {
         let mut last_alive = None;
         loop {
-            match self.plan().await {
+            match self.load_unchecked().await.and(self.plan().await) {
                 Err(failure) if failure.is_precondition() => return Err(failure),
                 Err(_) if self.is_promoted().await => return Ok(()),
                 Err(failure) => self.warn(failure.message()),
@@ -158,8 +193,10 @@ impl Mirror {
                     return Ok(())
                 }
                 Ok(plans) => {
+                    let names = BTreeSet::from_iter(plans.iter().map(|plan| plan.source.name.as_str()));
+                    self.stopped.borrow_mut().retain(|(topic, _), _| names.contains(&**topic));
                     self.notice_restore(&plans).await;
-                    let followed = stream::iter(&plans).map(|plan| self.follow(plan, &new_lanes));
+                    let followed = stream::iter(&*plans).map(|plan| self.follow(plan, &new_lanes));
                     let alive: Vec<bool> = followed.buffer_unordered(TOPICS_AT_ONCE).collect().await;
                     if plans.is_empty() || alive.contains(&true) {
                         last_alive = Some(Instant::now());
@@ -205,7 +242,11 @@ impl Mirror {
                 self.warn(&format!("{name} is not copied: it is promoted"));
                 Ok(false)
             }
-            Action::Retry(why) => Err(Failure::unavailable(why)),
+            Action::Retry(why) => {
+                let finding = Weight::Passing(None).finding(TOPICS, name, format!("{name}: {why}"));
+                self.topic_failures.borrow_mut().insert(name.into(), finding);
+                Err(Failure::unavailable(why))
+            }
             Action::Refuse(why) | Action::Stop(why) => {
                 self.warn(&format!("{name} is not copied: {why}"));
                 self.stop_topic(plan, why).await.map(|()| false)
@@ -247,6 +288,24 @@ impl Mirror {
 
     /// Creates the topic, or brings its settings and partitions up to date.
     pub async fn set_topic(&self, plan: &TopicPlan) -> Result<TargetTopic> {
+        let (name, sent) = (&plan.source.name, self.send_topic(plan).await);
+        let absent = plan.source.partitions.iter().skip(plan.target.as_ref().map_or(0, |it| it.partitions as usize));
+        let has_failed_before = self.topic_failures.borrow_mut().remove(name).is_some();
+        let Err(failure) = &sent else { return sent };
+        let (weight, text) = match (Weight::of(failure), failure.message()) {
+            (weight, why) if absent.len() == 0 => (weight, format!("the settings of {name} are not copied: {why}")),
+            // The first time, another mirror may have come first.
+            (Weight::Acceptable, why) if has_failed_before => {
+                self.stopped.borrow_mut().extend(absent.map(|it| (it.key(), format!("it cannot be created: {why}"))));
+                (Weight::Blocking, format!("{name} cannot be created: {why}; --exclude-topics leaves it out"))
+            }
+            (_, why) => (Weight::Passing(None), format!("{name} cannot be created: {why}")),
+        };
+        self.topic_failures.borrow_mut().insert(name.clone(), weight.finding(TOPICS, name, text));
+        sent
+    }
+
+    async fn send_topic(&self, plan: &TopicPlan) -> Result<TargetTopic> {
         let (name, partitions) = (plan.source.name.clone(), plan.source.partitions.len() as u32);
         let (present, values) = (plan.target.clone().unwrap_or_default(), &plan.settings.values);
         let is_same = present.partitions == partitions && self.sent_settings.borrow().get(&present.id) == Some(values);
@@ -259,6 +318,7 @@ impl Mirror {
         let topic = self.target.set_mirror_target(wanted, values.clone()).await?;
         if partitions != present.partitions {
             self.say(&format!("copying {}, with {}", topic.name, counted(partitions.into(), "partition")));
+            self.wake.notify_one();
         }
         self.sent_settings.borrow_mut().insert(topic.id.clone(), values.clone());
         Ok(topic)
@@ -319,6 +379,9 @@ impl Mirror {
             Phase::NotBegun => return Err(Halt::Outdated),
             _ if state.problem == MISSED_DELETES && !self.args.ignore_deletes => {
                 return Err(Halt::Blocked(state.problem))
+            }
+            _ if self.missed_deletes.borrow().contains(&(copy.topic.id.clone(), source.number)) => {
+                return Err(Halt::Blocked(MISSED_DELETES.into()))
             }
             _ if state.source_cluster != *cluster => return Err(other_cluster(&state.source_cluster, cluster).into()),
             _ if is_other_topic(&state, source.topic_id) => return Err(Halt::Blocked(CREATED_AGAIN.into())),

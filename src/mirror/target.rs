@@ -1,22 +1,28 @@
 //! Operations on all partitions of a mirrored topic. `balsa restore --keep-offsets` uses them too.
 
+use crate::decisions::offsets::{Committed, Offsets};
 use crate::Result;
 use balsa_client::Client;
 use balsa_common::wire::internal::copy_offsets_request::Offset;
 use balsa_common::wire::internal::copy_request::{Change, Promote};
 use balsa_common::wire::internal::{target_topic::Stage, CopyOffsetsRequest, CopyState, TargetTopic};
-use futures::{stream, StreamExt, TryStreamExt};
+use balsa_state::consumers::NO_OFFSET;
+use futures::{stream, StreamExt};
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// The source cluster of a topic that is being restored.
 pub const BACKUP: &str = "a backup";
 pub(crate) const PARTITIONS_AT_ONCE: usize = 32;
-pub(crate) const TOPICS_AT_ONCE: usize = 8;
+pub(crate) const TOPICS_AT_ONCE: usize = 16;
 /// With the longest metadata, they still fit into one command.
-const OFFSETS_AT_ONCE: usize = 200;
+pub(crate) const OFFSETS_AT_ONCE: usize = 200;
 
 async fn change_all(client: &Client, topic: &TargetTopic, change: Option<Change>) -> Result<Vec<CopyState>> {
     let calls = (0..topic.partitions).map(|number| client.change_copy(topic, number, change.clone()));
-    Ok(stream::iter(calls).buffered(PARTITIONS_AT_ONCE).try_collect().await?)
+    // A partition that fails does not hold back the others.
+    let states: Vec<_> = stream::iter(calls).buffered(PARTITIONS_AT_ONCE).collect().await;
+    Ok(states.into_iter().collect::<Result<_, _>>()?)
 }
 
 /// By partition number.
@@ -34,8 +40,7 @@ pub async fn advance(client: &Client, topic: &mut TargetTopic, stage: Stage) -> 
 
 /// Makes all partitions writable, and returns their states.
 pub async fn promote(client: &Client, topic: &mut TargetTopic) -> Result<Vec<CopyState>> {
-    advance(client, topic, Stage::Promoting).await?;
-    let states = change_all(client, topic, Some(Change::Promote(Promote {}))).await?;
+    let states = promote_partitions(client, topic).await?;
     advance(client, topic, Stage::Promoted).await?;
     Ok(states)
 }
@@ -44,9 +49,58 @@ pub async fn promote(client: &Client, topic: &mut TargetTopic) -> Result<Vec<Cop
 pub async fn commit(client: &Client, group: &str, offsets: &[Offset], is_final: bool) -> Result<u64> {
     let mut own = 0;
     for offsets in offsets.chunks(OFFSETS_AT_ONCE) {
-        let copied = client.copy_offsets(CopyOffsetsRequest { group: group.into(), offsets: offsets.into(), is_final });
+        let copied = client.copy_offsets(CopyOffsetsRequest {
+            group: group.into(),
+            offsets: offsets.into(),
+            is_final,
+            is_share: false,
+        });
         let about = format!("cannot copy the offsets of group {group:?}");
         own += copied.await.map_err(|error| balsa_pipe::exit::Failure::from(error).about(&about))?;
     }
     Ok(own)
+}
+
+/// The first step of [`promote`]. Afterwards the copied records no longer change, but the copied offsets can.
+pub(crate) async fn promote_partitions(client: &Client, topic: &mut TargetTopic) -> Result<Vec<CopyState>> {
+    advance(client, topic, Stage::Promoting).await?;
+    change_all(client, topic, Some(Change::Promote(Promote {}))).await
+}
+
+#[derive(Default)]
+pub(crate) struct TargetGroup {
+    pub copied: Offsets,
+    /// Committed by consumers of the target.
+    pub own: Offsets,
+    /// It has nothing but removed copies.
+    pub is_unused: bool,
+}
+
+/// The consumer groups' offsets in these topics. Below feature level 6, all look like copies.
+pub(crate) async fn groups(
+    client: &Client,
+    topics: &[TargetTopic],
+    is_level_6: bool,
+) -> Result<BTreeMap<String, TargetGroup>> {
+    if !is_level_6 {
+        let groups = client.consumer_groups().await?.into_iter().filter(|group| !group.is_share_group).map(|group| {
+            let offsets = group.positions.into_iter().filter(|it| topics.iter().any(|topic| topic.name == it.topic));
+            let copied = offsets.map(|it| {
+                ((it.topic.into(), it.partition as i32), Committed { offset: it.offset.0, metadata: String::new() })
+            });
+            (group.name, TargetGroup { copied: copied.collect(), ..TargetGroup::default() })
+        });
+        return Ok(groups.collect());
+    }
+    let names = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.id[..], Rc::<str>::from(topic.name.as_str()))));
+    let named = |offsets: Vec<Offset>| {
+        let present = offsets.into_iter().filter(|it| it.offset != NO_OFFSET.0);
+        Offsets::from_iter(present.filter_map(|Offset { topic_id, partition, offset, metadata }| {
+            Some(((names.get(&topic_id[..])?.clone(), partition as i32), Committed { offset, metadata }))
+        }))
+    };
+    let groups = client.copied_offsets().await?.into_iter();
+    Ok(groups
+        .map(|it| (it.name, TargetGroup { copied: named(it.copied), own: named(it.own), is_unused: it.is_unused }))
+        .collect())
 }

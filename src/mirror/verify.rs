@@ -5,10 +5,13 @@
 
 use crate::batches::convert;
 use crate::command::Pattern;
+use crate::decisions::report::MISSING_AFTER;
+use crate::fetcher::Copy;
 use crate::plan::{is_other_topic, CREATED_AGAIN};
 use crate::run::retried;
 use crate::settings::CopiedSettings;
 use crate::source::{check, Bound, Connection, Source, SourcePartition};
+use crate::supervisor::Mirror;
 use crate::Result;
 use balsa_batch::{self as batch, Record};
 use balsa_client::{Client, ReadFrom, Subscription, SubscriptionOptions};
@@ -38,6 +41,8 @@ struct Outcome {
 struct Verifier<'a> {
     source: &'a Source,
     target: &'a Client,
+    /// The running mirror that asks. Its rate limit applies, and it shows its own progress.
+    mirror: Option<&'a Mirror>,
     /// With the number of records so far.
     bar: RefCell<(Bar, u64)>,
 }
@@ -70,13 +75,9 @@ pub(crate) async fn run(common: &Common, source: &Source, target: &Client, patte
 }
 
 /// Compares one compacted partition.
-pub(crate) async fn difference(
-    source: &Source,
-    target: &Client,
-    partition: &SourcePartition,
-    copy: &TargetTopic,
-) -> Result<Option<String>> {
-    Ok(Verifier::new(source, target).compare(partition, copy, true).await?.difference)
+pub(crate) async fn difference(mirror: &Mirror, copy: &Copy) -> Result<Option<String>> {
+    let verifier = Verifier { mirror: Some(mirror), ..Verifier::new(&mirror.source, &mirror.target) };
+    Ok(verifier.compare(&copy.source, &copy.topic, true).await?.difference)
 }
 
 fn report(common: &Common, outcomes: &[(&String, Vec<Outcome>)]) -> Result<()> {
@@ -104,7 +105,7 @@ impl Outcome {
 
 impl<'a> Verifier<'a> {
     fn new(source: &'a Source, target: &'a Client) -> Verifier<'a> {
-        Verifier { source, target, bar: RefCell::new((Bar::counting("records"), 0)) }
+        Verifier { source, target, mirror: None, bar: RefCell::new((Bar::counting("records"), 0)) }
     }
 
     async fn compare(&self, partition: &SourcePartition, topic: &TargetTopic, compacts: bool) -> Result<Outcome> {
@@ -128,6 +129,16 @@ impl<'a> Verifier<'a> {
             )));
         }
         let mut outcome = Outcome { lag: source_end - state.end, ..Outcome::default() };
+        if self.mirror.is_none() && state.phase() != Phase::Promoted {
+            let is_held = outcome.lag > 0
+                && state.lag_ms >= MISSING_AFTER.as_millis() as u64
+                && source.bound(partition, Bound::Stable).await? <= state.end;
+            outcome.difference = match &*state.problem {
+                "" if is_held => Some(format!("the copy is held at offset {} by an open transaction", state.end)),
+                "" => None,
+                why => Some(format!("the copy has stopped: {why}")),
+            };
+        }
         if start >= state.end {
             return Ok(outcome);
         }
@@ -138,6 +149,7 @@ impl<'a> Verifier<'a> {
         };
         let mut sides = Sides {
             partition,
+            mirror: self.mirror,
             connection: Connection::open(partition.leader()?, &source.settings).await?,
             next: Some(start),
             subscription: Some(Subscription::open(self.target, &topic.name, options).await?),
@@ -151,9 +163,11 @@ impl<'a> Verifier<'a> {
             }
             let (bar, count) = &mut *self.bar.borrow_mut();
             *count += 1;
-            bar.update(*count, None);
+            if self.mirror.is_none() {
+                bar.update(*count, None);
+            }
         }
-        Ok(Outcome { difference: comparison.finish(), ..outcome })
+        Ok(Outcome { difference: comparison.finish().or(outcome.difference), ..outcome })
     }
 }
 
@@ -162,6 +176,7 @@ type Pair = (u64, [Option<Record>; 2]);
 
 struct Sides<'a> {
     partition: &'a SourcePartition,
+    mirror: Option<&'a Mirror>,
     connection: Connection,
     /// These two are `None` after a side's last record.
     next: Option<u64>,
@@ -176,6 +191,11 @@ impl Sides<'_> {
                 continue;
             };
             check(fetched.error_code, || format!("read {}", self.partition))?;
+            if let Some(mirror) = self.mirror {
+                let bytes = fetched.records.0.iter().map(|it| it.len() as u64).sum();
+                mirror.compared_bytes.set(mirror.compared_bytes.get() + bytes);
+                tokio::time::sleep_until(mirror.charge(bytes, std::time::Instant::now()).into()).await;
+            }
             let batches = convert(&fetched, from).map_err(Failure::failed)?.batches;
             self.next = Some(batches.last().map_or(from, |last| last.end))
                 .filter(|it| (*it as i64) < fetched.last_stable_offset);

@@ -55,7 +55,12 @@ impl Reader<'_> {
                 json!({"schemaType": root.format, "schema": root.text, "references": all})
             }
             Read::Fingerprint(id) => {
-                json!({"fingerprint": registry.fingerprint(*id), "registered": registry.definition(*id).is_some()})
+                let mut object =
+                    json!({"fingerprint": registry.fingerprint(*id), "registered": registry.definition(*id).is_some()});
+                if options.fetch_max_id {
+                    object["maxId"] = json!(registry.highest_id());
+                }
+                object
             }
             Read::SubjectsOfId(id) => {
                 let subjects: BTreeSet<&str> = self.uses(*id)?.into_iter().map(|version| &*version.subject).collect();

@@ -80,6 +80,146 @@ pub struct CheckTokenResponse {
     pub expires_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCopiedOffsetsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopiedOffsets {
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<copied_offsets::Group>,
+}
+/// Nested message and enum types in `CopiedOffsets`.
+pub mod copied_offsets {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Group {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(message, repeated, tag = "2")]
+        pub copied: ::prost::alloc::vec::Vec<super::copy_offsets_request::Offset>,
+        /// Committed by consumers of this cluster.
+        #[prost(message, repeated, tag = "3")]
+        pub own: ::prost::alloc::vec::Vec<super::copy_offsets_request::Offset>,
+        /// It has no members, and all its offsets are removed copies.
+        #[prost(bool, tag = "4")]
+        pub is_unused: bool,
+    }
+}
+/// Something that a mirror remembers in its target. These numbers are stored.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorNote {
+    #[prost(enumeration = "mirror_note::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `MirrorNote`.
+pub mod mirror_note {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// on the mirror's first topic: a MirrorReport
+        Report = 0,
+        /// on a topic: a partition may have missed tombstones
+        Unchecked = 1,
+        /// on a group with its own offsets: those that it had in the source then
+        Group = 2,
+        /// on a share group: its copied settings
+        Queue = 3,
+        /// on a subject: a copied version
+        Schema = 4,
+        /// on a subject: its copied settings
+        Config = 5,
+        /// the source's highest schema id
+        HighestId = 6,
+        /// a copied rule, or a role's member
+        Acl = 7,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Report => "REPORT",
+                Self::Unchecked => "UNCHECKED",
+                Self::Group => "GROUP",
+                Self::Queue => "QUEUE",
+                Self::Schema => "SCHEMA",
+                Self::Config => "CONFIG",
+                Self::HighestId => "HIGHEST_ID",
+                Self::Acl => "ACL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REPORT" => Some(Self::Report),
+                "UNCHECKED" => Some(Self::Unchecked),
+                "GROUP" => Some(Self::Group),
+                "QUEUE" => Some(Self::Queue),
+                "SCHEMA" => Some(Self::Schema),
+                "CONFIG" => Some(Self::Config),
+                "HIGHEST_ID" => Some(Self::HighestId),
+                "ACL" => Some(Self::Acl),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListMirrorNotesRequest {
+    #[prost(enumeration = "mirror_note::Kind", tag = "1")]
+    pub kind: i32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MirrorNotes {
+    #[prost(message, repeated, tag = "1")]
+    pub notes: ::prost::alloc::vec::Vec<MirrorNote>,
+    /// In a response: the cluster is at feature level 6.
+    #[prost(bool, tag = "2")]
+    pub are_supported: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetMirrorNotesResponse {}
+/// Whether a promotion would be complete.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MirrorReport {
+    /// The mirror's --topics.
+    #[prost(string, tag = "1")]
+    pub topics: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub items: ::prost::alloc::vec::Vec<mirror_report::Item>,
+}
+/// Nested message and enum types in `MirrorReport`.
+pub mod mirror_report {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Item {
+        /// records, topics, offsets, schemas or acls
+        #[prost(string, tag = "1")]
+        pub area: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, tag = "3")]
+        pub text: ::prost::alloc::string::String,
+        /// Otherwise it is only worth knowing, or was accepted.
+        #[prost(bool, tag = "4")]
+        pub is_missing: bool,
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTargetsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTargetsResponse {
@@ -325,6 +465,9 @@ pub struct CopyOffsetsRequest {
     /// Sent by the promotion.
     #[prost(bool, tag = "3")]
     pub is_final: bool,
+    /// They are a share group's start offsets. Nodes before 0.6.0 ignore this.
+    #[prost(bool, tag = "4")]
+    pub is_share: bool,
 }
 /// Nested message and enum types in `CopyOffsetsRequest`.
 pub mod copy_offsets_request {
@@ -925,6 +1068,63 @@ pub mod mirrors_client {
             let codec = ();
             let path = http::uri::PathAndQuery::from_static(
                 "/balsa.internal.Mirrors/CopyOffsets",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn list_copied_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCopiedOffsetsRequest>,
+        ) -> Result<tonic::Response<super::CopiedOffsets>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/ListCopiedOffsets",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn list_mirror_notes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListMirrorNotesRequest>,
+        ) -> Result<tonic::Response<super::MirrorNotes>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/ListMirrorNotes",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
+        pub async fn set_mirror_notes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MirrorNotes>,
+        ) -> Result<tonic::Response<super::SetMirrorNotesResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.Mirrors/SetMirrorNotes",
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
@@ -1713,6 +1913,18 @@ pub mod mirrors_server {
             &self,
             request: tonic::Request<super::CopyOffsetsRequest>,
         ) -> impl std::future::Future<Output = Result<tonic::Response<super::CopyOffsetsResponse>, tonic::Status>> + std::marker::Send;
+        fn list_copied_offsets(
+            &self,
+            request: tonic::Request<super::ListCopiedOffsetsRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::CopiedOffsets>, tonic::Status>> + std::marker::Send;
+        fn list_mirror_notes(
+            &self,
+            request: tonic::Request<super::ListMirrorNotesRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::MirrorNotes>, tonic::Status>> + std::marker::Send;
+        fn set_mirror_notes(
+            &self,
+            request: tonic::Request<super::MirrorNotes>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::SetMirrorNotesResponse>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct MirrorsServer<T: Mirrors, F> {
@@ -1860,6 +2072,72 @@ pub mod mirrors_server {
                             });
                         let response: tonic::Response<_> = (*inner)
                             .copy_offsets(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Mirrors/ListCopiedOffsets" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::ListCopiedOffsetsRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .list_copied_offsets(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Mirrors/ListMirrorNotes" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<super::ListMirrorNotesRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .list_mirror_notes(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.Mirrors/SetMirrorNotes" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first.unwrap().downcast::<super::MirrorNotes>().unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .set_mirror_notes(request)
                             .await?;
                         Ok(
                             response

@@ -4,7 +4,7 @@ use crate::backup_location::StoreArgs;
 use crate::copying::{copier, copy_failed};
 use crate::exit::Failure;
 use crate::output::{bytes_text, cell, Table};
-use crate::restore::topic::{Destination, Offsets};
+use crate::restore::topic::{machine_warning, Destination, Offsets};
 use crate::Common;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
@@ -63,6 +63,7 @@ pub(super) async fn run(common: &Common, args: RebuildArgs) -> Result<(), Failur
     let mut doubts =
         Vec::from_iter(lost.filter_map(|it| Some(format!("{name}/{}: {}", it.partition, it.damage.as_ref()?))));
     doubts.extend(topic.is_forked.then(|| "a cluster and a copy of its disks have both written here".to_owned()));
+    doubts.extend(machine_warning(&copier()?, &source).await);
     if !doubts.is_empty() && !args.force {
         return Err(
             Failure::corruption(doubts.join("\n")).advised("nothing was changed; --force rebuilds what is there")

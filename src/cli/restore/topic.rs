@@ -22,6 +22,7 @@ use balsa_common::ids::ProducerId;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_common::moment::duration_text;
 use balsa_common::wire::Setting;
+use balsa_mirror::machines;
 use balsa_node::backup::{round_starts, BackedUpTopic, Choice, PartitionReader, Rank};
 use balsa_node::recovery::Copier;
 use balsa_state::catalog::{validate_topic_name, Cleanup, Tiering, TopicKind};
@@ -117,7 +118,12 @@ pub(super) async fn run(
     if offsets == Offsets::KeptWithGroups && source.consumer_groups.is_none() {
         return Err(Failure::corruption("the backup's consumer groups cannot be read; run `balsa backup verify`"));
     }
-    let warnings = Box::pin(super::schemas::check(&destination.client, (copier, folder), &source, choice)).await?;
+    let machine = if offsets == Offsets::Renumbered { None } else { machine_warning(copier, &source).await };
+    if let Some(why) = machine.as_ref().filter(|_| !choice.force) {
+        return Err(Failure::precondition(why).advised("--force restores its records all the same"));
+    }
+    let mut warnings = Box::pin(super::schemas::check(&destination.client, (copier, folder), &source, choice)).await?;
+    warnings.extend(machine);
     let at = choice.at.map(|at| format!(" --at @{}", at.0)).unwrap_or_default();
     let point = format!("--backup {}{at}", source.backup.time.0);
     let verb = if destination.existing.is_some() { "resuming the restore of" } else { "restoring" };
@@ -128,6 +134,12 @@ pub(super) async fn run(
     }
 
     destination.fill(common, copier, &source, warnings, &point).await
+}
+
+/// Says so if the topic is a state machine's log. The restore itself reports a partition that cannot be read.
+pub(crate) async fn machine_warning(copier: &Copier, source: &BackedUpTopic) -> Option<String> {
+    let first = PartitionReader::new(copier, source.partitions.first()?, false).next_record().await.ok()??;
+    machines::is_of_machine(&first).then(|| format!("{}: {}", source.topic.name, machines::NOT_MOVABLE))
 }
 
 /// The topic that a restore creates, or whose restore it resumes.

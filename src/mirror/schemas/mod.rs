@@ -1,51 +1,55 @@
-//! Copies schemas with their ids, before the records that use them.
+//! Copies schemas with their ids, before the records that use them, and the subjects' settings.
 //!
-//! A schema is registered before it is used. So a listing that begins after a fetch has the schemas of all fetched records.
+//! A version that has left the source is only soft-deleted, because the source may merely hide it, and records may still need it.
+//! It is deleted permanently once its subject is used again.
 
+mod ids;
 mod registry;
 
+pub(crate) use ids::skip_ids;
+
+use crate::decisions::copies::{changes, settle, Item, Items, Promoted, Scope, PENDING};
+use crate::decisions::lookups::Lookups;
+use crate::decisions::report::{Finding, Weight, SCHEMAS};
+use crate::notes::Notes;
 use crate::source::Source;
-use crate::supervisor::Halt;
 use crate::Result;
-use balsa_batch as batch;
 use balsa_client::{Client, RegistryVerb};
-use balsa_common::wire::internal::CopiedBatch;
+use balsa_common::wire::internal::mirror_note::Kind;
 use balsa_pipe::exit::Failure;
 use balsa_pipe::schema::registry::{escaped, RegistryClient};
-use balsa_schema::{find_schema, SchemaName, SCHEMA_HEADERS};
-use balsa_state::catalog::SCHEMA_ID_GAP;
-use registry::SourceRegistry;
+use balsa_schema::SchemaName;
+use futures::{stream, StreamExt, TryStreamExt};
+use registry::{SourceRegistry, Versions};
 use serde_json::{json, Value};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::rc::Rc;
+use std::time::Instant;
 use tokio::sync::Mutex;
 
-/// Between two listings, at least. Records that only seem to have a schema id cause one each.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
+const REQUESTS_AT_ONCE: usize = 32;
+const DELETED: &str = " deleted";
 const IMPORTED_FIELDS: [&str; 9] =
     ["id", "version", "schemaType", "schema", "references", "guid", "deleted", "metadata", "ruleSet"];
 
 pub(crate) struct Schemas {
     source: SourceRegistry,
+    is_balsa: bool,
     target: RegistryClient,
-    known: RefCell<Known>,
-    last: Mutex<Option<Listing>>,
-}
-
-struct Listing {
-    began: Instant,
-    next: Instant,
-    failure: Option<String>,
-}
-
-#[derive(Default)]
-struct Known {
-    /// The id of each copied version, and whether it is deleted.
-    versions: BTreeMap<(String, u64), [Value; 2]>,
-    names: BTreeSet<SchemaName>,
-    /// With the target's reason.
-    refused: BTreeMap<SchemaName, String>,
+    notes: Rc<Notes>,
+    /// Those that the target has.
+    names: RefCell<BTreeSet<SchemaName>>,
+    refused: RefCell<BTreeMap<SchemaName, Finding>>,
+    refused_levels: RefCell<Vec<Finding>>,
+    /// The source's versions as they were last copied: each one's id, and whether it is deleted.
+    copied: RefCell<Items>,
+    pub highest_id: Cell<u64>,
+    lookups: RefCell<Lookups>,
+    /// Until when lookups fail, and why.
+    failed: RefCell<Option<(Instant, String)>>,
+    /// When the last listing began, and its failure.
+    last: Mutex<Option<(Instant, Option<String>)>>,
 }
 
 fn names_of(version: &Value) -> impl Iterator<Item = SchemaName> {
@@ -53,167 +57,161 @@ fn names_of(version: &Value) -> impl Iterator<Item = SchemaName> {
     version["id"].as_u64().map(|id| SchemaName::Id(id as u32)).into_iter().chain(guid)
 }
 
-fn names_in(batch: &CopiedBatch, names: &mut BTreeSet<SchemaName>) {
-    for record in batch::unpack(&batch.batch).iter().flatten().flat_map(batch::records) {
-        for (part, name) in [&record.key, &record.value].into_iter().zip(SCHEMA_HEADERS) {
-            let header = record.headers.clone().find(|header| header.key == name).and_then(|header| header.value);
-            names.extend(part.as_ref().and_then(|part| find_schema(header.as_deref(), part)).map(|(name, _)| name));
-        }
-    }
+fn summaries(versions: &Versions) -> Items {
+    let summary = |it: &Value| format!("{}{}", it["id"], if it["deleted"] == true { DELETED } else { "" });
+    versions.iter().map(|(item, version)| (item.clone(), summary(version))).collect()
 }
 
-/// Makes the target's next ids far higher than the source's. The source may assign more for topics that move later, and after
-/// a failover, clients may remember ids that were never copied.
-pub(crate) async fn skip_ids(target: &Client) -> Result<()> {
-    let (target, gap) = (RegistryClient(target.clone()), u64::from(SCHEMA_ID_GAP));
-    let highest = match target.get::<Vec<Value>>("/schemas?deleted=true&limit=1").await?.first() {
-        Some(any) => {
-            target.get::<Value>(&format!("/schemas/ids/{}?fetchMaxId=true", any["id"])).await?["maxId"].as_u64()
-        }
-        None => None,
-    };
-    // A multiple of the gap is from an earlier promotion.
-    if highest.is_some_and(|id| id.is_multiple_of(gap)) {
-        return Ok(());
+fn id_in<'a>(summaries: &'a Items, item: &Item) -> Option<&'a str> {
+    summaries.get(item)?.split(' ').next()
+}
+
+/// Unless it is an outage, a failure concerns only one item.
+fn refusal<T>(outcome: Result<T>) -> Result<Option<Failure>> {
+    outcome.err().map(|failure| if failure.is_transient() { Err(failure) } else { Ok(failure) }).transpose()
+}
+
+/// What the target should have and what it has, for [`changes`].
+fn compared(source: &Versions, noted: &Items, target: &Versions, promoted: &Promoted) -> (Items, Items) {
+    let (mut wanted, mut present) = (summaries(source), summaries(target));
+    present.retain(|item, summary| {
+        let is_copy = id_in(noted, item) == summary.split(' ').next();
+        let Some(version) = source.get(item) else { return is_copy };
+        // Both registries count from 1. Only an import tells whether the same numbers mean the same schema.
+        let is_same = ["id", "schema"].iter().all(|field| version[field] == target[item][field]);
+        is_copy && (!noted[item].ends_with(PENDING) || version["id"] != target[item]["id"])
+            || is_same && promoted.scope_of_subject(&item.0) != Scope::Standby
+    });
+    let is_replaced = |item: &&Item| wanted.contains_key(item) && id_in(&wanted, item) != id_in(&present, item);
+    let reused = BTreeSet::from_iter(present.keys().filter(is_replaced).map(|(subject, _)| subject));
+    for item in present.keys().filter(|(subject, _)| !reused.contains(subject)) {
+        wanted.entry(item.clone()).or_insert_with(|| format!("{}{DELETED}", target[item]["id"]));
     }
-    let id = (highest.unwrap_or(0) + gap).next_multiple_of(gap).to_string();
-    target
-        .call::<Value>(RegistryVerb::Register, "/schemas/reserved", Some(&json!({"ids": {id: "0".repeat(64)}})))
-        .await
-        .map(drop)
+    (wanted, present)
 }
 
 impl Schemas {
-    pub fn of(source: &Source, urls: Option<&str>, target: &Client) -> Result<Option<Schemas>> {
-        let (source, target) = (SourceRegistry::of(source, urls)?, RegistryClient(target.clone()));
-        Ok(source.map(|source| Schemas { source, target, known: RefCell::default(), last: Mutex::default() }))
+    pub fn of(source: &Source, urls: Option<&str>, target: &Client, notes: Rc<Notes>) -> Result<Option<Schemas>> {
+        Ok(SourceRegistry::of(source, urls)?.map(|registry| Schemas {
+            source: registry,
+            is_balsa: source.is_balsa(),
+            target: RegistryClient(target.clone()),
+            notes,
+            names: RefCell::default(),
+            refused: RefCell::default(),
+            refused_levels: RefCell::default(),
+            copied: RefCell::default(),
+            highest_id: Cell::default(),
+            lookups: RefCell::default(),
+            failed: RefCell::default(),
+            last: Mutex::default(),
+        }))
     }
 
-    /// Ensures that the target has the schemas of batches that were received at this time. Returns whether it has all
-    /// schemas that existed then.
-    pub async fn require(
-        &self,
-        batches: impl Iterator<Item = &CopiedBatch>,
-        received: Instant,
-        on_unlisted: impl FnOnce(),
-    ) -> Result<bool, Halt> {
-        let mut names = BTreeSet::new();
-        batches.for_each(|batch| names_in(batch, &mut names));
-        // A small big-endian number looks like id 0, which no registry assigns.
-        names.retain(|name| *name != SchemaName::Id(0) && !self.known.borrow().names.contains(name));
-        if names.is_empty() {
-            return Ok(false);
+    /// A thorough copy also compares the target if the source is unchanged, and takes a request for each subject's settings.
+    pub async fn copy(&self, is_thorough: bool) -> Result<Vec<Finding>> {
+        if is_thorough {
+            self.copied.take();
         }
-        Box::pin(self.copy_since(received)).await?;
-        let known = self.known.borrow();
-        match names.difference(&known.names).find_map(|name| known.refused.get(name)) {
-            Some(why) => Err(Halt::Blocked(why.clone())),
-            None => {
-                if !names.is_subset(&known.names) {
-                    on_unlisted();
-                }
-                Ok(known.refused.is_empty())
-            }
+        self.copy_since(Instant::now()).await?;
+        if is_thorough {
+            self.refused_levels.replace(self.copy_levels().await?);
         }
+        let refused = self.refused.borrow().clone().into_iter().filter(|(name, _)| matches!(name, SchemaName::Id(_)));
+        Ok(refused.map(|(_, finding)| finding).chain(self.refused_levels.borrow().clone()).collect())
     }
 
     /// Copies all versions, unless that was begun after `time`. Fails with a precondition if an id has two meanings.
     pub async fn copy_since(&self, time: Instant) -> Result<()> {
         let mut last = self.last.lock().await;
-        match &*last {
-            Some(Listing { began, failure, .. }) if *began > time => {
-                return failure.as_ref().map(Failure::unavailable).map_or(Ok(()), Err)
-            }
-            Some(Listing { next, .. }) => tokio::time::sleep_until((*next).into()).await,
-            None => {}
+        if let Some((_, failure)) = last.as_ref().filter(|(began, _)| *began > time) {
+            return failure.as_ref().map(Failure::unavailable).map_or(Ok(()), Err);
         }
-        let began = Instant::now();
-        let listed = self.source.versions().await;
-        let next = Instant::now() + began.elapsed().max(PAUSE_MIN);
-        let copied = async { self.import_all(listed?).await }.await;
-        *last = Some(Listing { began, next, failure: copied.as_ref().err().map(|it| it.message().into()) });
+        let (began, copied) = (Instant::now(), self.copy_versions().await);
+        *last = Some((began, copied.as_ref().err().map(|it| it.message().into())));
         copied
     }
 
-    async fn import_all(&self, versions: registry::Versions) -> Result<()> {
-        self.delete_replaced(&versions).await?;
-        let summary = |version: &Value| [version["id"].clone(), version["deleted"].clone()];
-        let mut pending = Vec::from_iter(
-            versions.iter().filter(|(key, it)| self.known.borrow().versions.get(key) != Some(&summary(it))),
-        );
-        pending.sort_by_key(|(_, version)| version["id"].as_u64());
-        // A schema may refer to one with a higher id.
-        loop {
-            let (count, mut refused) = (pending.len(), BTreeMap::new());
-            for (key @ (subject, number), version) in std::mem::take(&mut pending) {
-                let fields = IMPORTED_FIELDS.into_iter().filter_map(|name| Some((name, version.get(name)?.clone())));
-                let path = format!("/subjects/{}/versions?import=true", escaped(subject));
-                match self.target.call::<Value>(RegistryVerb::Register, &path, Some(&Value::from_iter(fields))).await {
-                    Ok(_) => {
-                        let mut known = self.known.borrow_mut();
-                        known.versions.insert(key.clone(), summary(version));
-                        known.names.extend(names_of(version));
-                    }
-                    Err(failure) if failure.is_transient() => return Err(failure),
-                    Err(failure) => {
-                        self.check_id(version).await?;
-                        let why = format!(
-                            "cannot copy schema {} (version {number} of {subject}): {}",
-                            version["id"],
-                            failure.message()
-                        );
-                        refused.extend(names_of(version).map(|name| (name, why.clone())));
-                        pending.push((key, version));
-                    }
-                }
-            }
-            if pending.len() == count {
-                self.known.borrow_mut().refused = refused;
-                return Ok(());
-            }
-        }
+    async fn in_target(&self, path: &str) -> Result<Option<Value>> {
+        self.target.get(path).await.or_else(|failure| if failure.is_not_found() { Ok(None) } else { Err(failure) })
     }
 
-    /// A subject that is deleted permanently starts again at version 1. Only versions that this process has copied are deleted:
-    /// any other may be the target's own.
-    async fn delete_replaced(&self, versions: &registry::Versions) -> Result<()> {
-        let mut gone = self.known.borrow().versions.clone();
-        gone.retain(|key, [id, _]| versions.get(key).is_none_or(|now| now["id"] != *id));
-        let subjects = BTreeSet::from_iter(gone.keys().filter(|key| versions.contains_key(key)).map(|key| &key.0));
-        for key @ (subject, number) in gone.keys().filter(|key| subjects.contains(&key.0)) {
-            for permanent in [false, true] {
-                let path = format!("/subjects/{}/versions/{number}?permanent={permanent}", escaped(subject));
-                let deleted = self.target.call::<Value>(RegistryVerb::Delete, &path, None).await;
-                deleted.err().filter(Failure::is_transient).map_or(Ok(()), Err)?;
-            }
-            self.known.borrow_mut().versions.remove(key);
+    async fn copy_versions(&self) -> Result<()> {
+        let (noted, source) = (self.notes.load(Kind::Schema).await?, self.source.versions().await?);
+        self.note_highest_id(source.values().filter_map(|version| version["id"].as_u64()).max()).await?;
+        let is_unchanged = *self.copied.borrow() == summaries(&source) && source.is_empty() == noted.is_empty();
+        if is_unchanged && self.refused.borrow().is_empty() {
+            return Ok(());
         }
+        let target = registry::versions(&async |path: &str| self.in_target(path).await, "the target").await?;
+        let promoted = self.notes.promoted().await?;
+        let (wanted, present) = compared(&source, &noted, &target, &promoted);
+        let is_replaced = |item: &Item| present.contains_key(item) && id_in(&present, item) != id_in(&wanted, item);
+        let takes_away =
+            |item: &Item| is_replaced(item) || present.contains_key(item) && wanted[item].ends_with(DELETED);
+        let mut changes =
+            changes(&wanted, &noted, &present, |item| (promoted.scope_of_subject(&item.0), takes_away(item)));
+        // At the limit for notes, later removals are missed. The schemas matter more.
+        let unnoted = refusal(self.notes.update(Kind::Schema, &noted, &changes.notes).await)?;
+        let same = source.iter().filter(|(item, _)| id_in(&present, item) == id_in(&wanted, item));
+        self.names.borrow_mut().extend(same.flat_map(|(_, version)| names_of(version)));
+        changes.due.sort_by_key(|item| source.get(item).and_then(|version| version["id"].as_u64()));
+        let mut notes = changes.notes.clone();
+        // A schema may refer to one with a higher id, so refused ones are tried again.
+        let refused = loop {
+            let mut refused = Vec::new();
+            for item in &changes.due {
+                let failure = refusal(self.change(item, source.get(item), is_replaced(item)).await)?;
+                settle(&mut notes, item, if failure.is_some() { &noted } else { &wanted });
+                refused.extend(failure.map(|failure| (item.clone(), failure)));
+            }
+            if refused.len() == changes.due.len() {
+                break refused;
+            }
+            changes.due = refused.into_iter().map(|(item, _)| item).collect();
+        };
+        let unnoted = unnoted.or(refusal(self.notes.update(Kind::Schema, &changes.notes, &notes).await)?);
+        let text = |failure: Failure| format!("deleted schemas may remain: {}", failure.message());
+        let mut findings =
+            BTreeMap::from_iter(unnoted.map(|it| (SchemaName::Id(0), Weight::Remark.finding(SCHEMAS, "", text(it)))));
+        for (item @ (subject, number), failure) in refused.iter().filter(|(item, _)| source.contains_key(item)) {
+            self.check_id(&source[item]).await?;
+            let text = format!(
+                "cannot copy schema {} (version {number} of {subject}): {}",
+                source[item]["id"],
+                failure.message()
+            );
+            findings.extend(
+                names_of(&source[item]).map(|name| (name, Weight::Acceptable.finding(SCHEMAS, subject, &text))),
+            );
+        }
+        self.refused.replace(findings);
+        self.copied.replace(summaries(&source));
         Ok(())
     }
 
-    /// Both registries count from 1, and consumers would decode records with the wrong schema.
-    async fn check_id(&self, version: &Value) -> Result<()> {
-        let id = &version["id"];
-        let uses = match self.target.get::<Vec<Value>>(&format!("/schemas/ids/{id}/versions?deleted=true")).await {
-            Err(failure) if failure.is_not_found() => return Ok(()),
-            uses => uses?,
+    async fn change(&self, (subject, number): &Item, version: Option<&Value>, is_replaced: bool) -> Result<()> {
+        let delete = async |permanent: bool| {
+            let path = format!("/subjects/{}/versions/{number}?permanent={permanent}", escaped(subject));
+            self.target.call::<Value>(RegistryVerb::Delete, &path, None).await.map(drop)
         };
-        let Some(subject) = uses.first().and_then(|first| first["subject"].as_str()) else { return Ok(()) };
-        // The target's lookup ignores differences in formatting.
-        let fields = ["schemaType", "schema", "references"]
-            .into_iter()
-            .filter_map(|name| Some((name, version.get(name)?.clone())));
-        let path = format!("/subjects/{}?deleted=true", escaped(subject));
-        match self.target.call::<Value>(RegistryVerb::Query, &path, Some(&Value::from_iter(fields))).await {
-            Ok(found) if found["id"] == *id => Ok(()),
-            Err(failure) if failure.is_transient() => Err(failure),
-            _ => Err(Failure::precondition(format!(
-                "schema id {id} stands for another schema in the target, in subject {subject}"
-            ))
-            .advised(
-                "mirror into a cluster without schemas, or keep the source's registry and use --from-registry none",
-            )),
+        if is_replaced {
+            refusal(delete(false).await)?;
+            delete(true).await.or_else(|failure| if failure.is_not_found() { Ok(()) } else { Err(failure) })?;
         }
+        match version {
+            Some(version) => {
+                self.import(subject, version).await.map(|()| self.names.borrow_mut().extend(names_of(version)))
+            }
+            None if is_replaced => Ok(()),
+            None => delete(false).await,
+        }
+    }
+
+    async fn import(&self, subject: &str, version: &Value) -> Result<()> {
+        let fields = IMPORTED_FIELDS.into_iter().filter_map(|name| Some((name, version.get(name)?.clone())));
+        let path = format!("/subjects/{}/versions?import=true", escaped(subject));
+        self.target.call::<Value>(RegistryVerb::Register, &path, Some(&Value::from_iter(fields))).await.map(drop)
     }
 
     /// Changes nothing. Returns the number of versions.
@@ -225,29 +223,44 @@ impl Schemas {
         Ok(versions.len())
     }
 
-    pub fn refusals(&self) -> BTreeSet<String> {
-        self.known.borrow().refused.values().cloned().collect()
-    }
-
     /// Copies the compatibility levels of the registry and its subjects.
-    pub async fn copy_levels(&self) -> Result<()> {
-        let mut paths =
-            BTreeSet::from_iter(self.known.borrow().versions.keys().map(|it| format!("/config/{}", escaped(&it.0))));
-        paths.extend((!paths.is_empty()).then(|| "/config".into()));
-        for path in paths {
-            if let Some(config) = self.source.get(&path).await?.filter(|it| it["compatibilityLevel"].is_string()) {
-                let config = json!({"compatibility": config["compatibilityLevel"], "normalize": config["normalize"]});
-                self.target.call::<Value>(RegistryVerb::Put, &path, Some(&config)).await?;
+    async fn copy_levels(&self) -> Result<Vec<Finding>> {
+        let noted = self.notes.load(Kind::Config).await?;
+        let mut subjects = BTreeSet::from_iter(self.copied.borrow().keys().chain(noted.keys()).map(|it| it.0.clone()));
+        subjects.extend((!subjects.is_empty()).then(String::new));
+        let path = |subject: &str| format!("/config/{}", escaped(subject)).trim_end_matches('/').to_owned();
+        let read = subjects.iter().map(async |subject| {
+            Ok::<_, Failure>((subject, [self.source.get(&path(subject)).await?, self.in_target(&path(subject)).await?]))
+        });
+        let read: Vec<_> = stream::iter(read).buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        let [wanted, present] = [0, 1].map(|side| {
+            Items::from_iter(read.iter().filter_map(|(subject, sides)| {
+                let config = sides[side].as_ref()?;
+                let config =
+                    json!({"compatibility": config["compatibilityLevel"].as_str()?, "normalize": config["normalize"]});
+                Some(((subject.to_string(), String::new()), config.to_string()))
+            }))
+        });
+        let promoted = self.notes.promoted().await?;
+        let changes = changes(&wanted, &noted, &present, |(subject, _)| (promoted.scope_of_subject(subject), false));
+        refusal(self.notes.update(Kind::Config, &noted, &changes.notes).await)?;
+        let (mut notes, mut findings) = (changes.notes.clone(), Vec::new());
+        for item @ (subject, _) in &changes.due {
+            let config: Option<Value> = wanted.get(item).and_then(|config| config.parse().ok());
+            let verb = if config.is_some() { RegistryVerb::Put } else { RegistryVerb::Delete };
+            match refusal(self.target.call::<Value>(verb, &path(subject), config.as_ref()).await)? {
+                Some(failure) if !failure.is_not_found() => {
+                    let text = format!("cannot copy {}: {}", path(subject), failure.message());
+                    findings.push(Weight::Acceptable.finding(SCHEMAS, subject, text));
+                }
+                _ => settle(&mut notes, item, &wanted),
             }
         }
-        Ok(())
+        refusal(self.notes.update(Kind::Config, &changes.notes, &notes).await).map(|_| findings)
     }
 
-    /// Makes the next copy import everything again.
+    /// Makes the next copy compare everything again.
     pub fn forget(&self) {
-        let mut known = self.known.borrow_mut();
-        known.names.clear();
-        // The ids stay, for `delete_replaced`.
-        known.versions.values_mut().for_each(|[_, is_deleted]| *is_deleted = Value::Null);
+        let _ = (self.names.take(), self.copied.take());
     }
 }

@@ -21,7 +21,7 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const PAGE_LEN: usize = 200;
 
 /// By subject and version.
-pub(super) type Versions = BTreeMap<(String, u64), Value>;
+pub(super) type Versions = BTreeMap<(String, String), Value>;
 
 pub(super) struct SourceRegistry {
     urls: Vec<String>,
@@ -68,8 +68,9 @@ impl SourceRegistry {
     /// `None` if there is no such thing.
     pub async fn get(&self, path: &str) -> Result<Option<Value>> {
         for _ in 1..self.urls.len() {
+            let used = self.current.get();
             match self.get_once(path).await {
-                Err(failure) if failure.is_transient() => self.current.set((self.current.get() + 1) % self.urls.len()),
+                Err(failure) if failure.is_transient() => self.current.set((used + 1) % self.urls.len()),
                 response => return response,
             }
         }
@@ -100,47 +101,49 @@ impl SourceRegistry {
         }
     }
 
-    async fn list(&self, path: &str) -> Result<Option<Vec<Value>>> {
-        Ok(self.get(path).await?.and_then(|list| serde_json::from_value(list).ok()))
-    }
-
-    /// All versions, each with a field `deleted`.
     pub async fn versions(&self) -> Result<Versions> {
-        let mut all = self.listed(true).await?;
-        if all.values().any(|version| !version["deleted"].is_boolean()) {
-            let live = self.listed(false).await?;
-            all.iter_mut().for_each(|(key, version)| version["deleted"] = (!live.contains_key(key)).into());
-        }
-        Ok(all)
+        versions(&async |path: &str| self.get(path).await, &self.urls[0]).await
     }
+}
 
-    async fn listed(&self, deleted: bool) -> Result<Versions> {
-        let keyed = |it: Value| Some(((it["subject"].as_str()?.to_owned(), it["version"].as_u64()?), it));
-        let (mut versions, mut offset) = (Versions::new(), 0);
-        while let Some(page) =
-            self.list(&format!("/schemas?deleted={deleted}&offset={offset}&limit={PAGE_LEN}")).await?
+/// All versions, each with a field `deleted`.
+pub(super) async fn versions(get: &impl AsyncFn(&str) -> Result<Option<Value>>, url: &str) -> Result<Versions> {
+    let mut all = listed(get, url, true).await?;
+    if all.is_empty() || all.values().any(|version| !version["deleted"].is_boolean()) {
+        // Karapace has these two lists the wrong way round.
+        let other = listed(get, url, false).await?;
+        all.iter_mut().for_each(|(key, version)| version["deleted"] = (!other.contains_key(key)).into());
+        for (key @ (subject, number), version) in
+            other.iter().filter(|(key, _)| !all.contains_key(*key)).collect::<Vec<_>>()
         {
-            let (before, len) = (versions.len(), page.len());
-            versions.extend(page.into_iter().filter_map(keyed));
-            // A registry may cap the limit, or ignore the offset.
-            if versions.len() == before {
-                return Ok(versions);
-            }
-            offset += len;
+            let is_deleted = get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await?.is_none();
+            all.entry(key.clone()).or_insert(version.clone())["deleted"] = is_deleted.into();
         }
-        // Not every registry has that list.
-        let missing = || {
-            Failure::failed(format!(
-                "there is no schema registry at {}; --from-registry names it, or `none`",
-                self.urls[0]
-            ))
-        };
-        for subject in self.list(&format!("/subjects?deleted={deleted}")).await?.ok_or_else(missing)? {
-            let path = format!("/subjects/{}/versions", escaped(subject.as_str().unwrap_or_default()));
-            for number in self.list(&format!("{path}?deleted={deleted}")).await?.unwrap_or_default() {
-                versions.extend(self.get(&format!("{path}/{number}?deleted=true")).await?.and_then(keyed));
-            }
-        }
-        Ok(versions)
     }
+    Ok(all)
+}
+
+async fn listed(get: &impl AsyncFn(&str) -> Result<Option<Value>>, url: &str, deleted: bool) -> Result<Versions> {
+    let list = async |path: &str| get(path).await.map(|list| serde_json::from_value::<Vec<Value>>(list?).ok());
+    let keyed = |it: Value| Some(((it["subject"].as_str()?.to_owned(), it["version"].as_u64()?.to_string()), it));
+    let (mut versions, mut offset) = (Versions::new(), 0);
+    while let Some(page) = list(&format!("/schemas?deleted={deleted}&offset={offset}&limit={PAGE_LEN}")).await? {
+        let (before, len) = (versions.len(), page.len());
+        versions.extend(page.into_iter().filter_map(keyed));
+        // A registry may cap the limit, or ignore the offset.
+        if versions.len() == before {
+            return Ok(versions);
+        }
+        offset += len;
+    }
+    // Not every registry has that list.
+    let missing =
+        || Failure::failed(format!("there is no schema registry at {url}; --from-registry names it, or `none`"));
+    for subject in list(&format!("/subjects?deleted={deleted}")).await?.ok_or_else(missing)? {
+        let path = format!("/subjects/{}/versions", escaped(subject.as_str().unwrap_or_default()));
+        for number in list(&format!("{path}?deleted={deleted}")).await?.unwrap_or_default() {
+            versions.extend(get(&format!("{path}/{number}?deleted=true")).await?.and_then(keyed));
+        }
+    }
+    Ok(versions)
 }

@@ -1,59 +1,179 @@
 //! Reads the source's consumer groups and their committed offsets.
 
 use super::{address, check, Source};
-use crate::command::Pattern;
+use crate::command::{CopyArgs, Pattern};
+use crate::decisions::offsets::{Committed, Offsets};
 use crate::Result;
 use balsa_kafka::messages::*;
 use balsa_kafka::{apis, errors};
 use balsa_pipe::exit::Failure;
 use balsa_server::service::consumers::assigned;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
+use std::collections::{BTreeMap, BTreeSet};
 
+const GROUPS_AT_ONCE: usize = 100;
+const GROUP_RESOURCE: i8 = 32;
+const SET_ON_GROUP: i8 = 8;
+
+#[derive(Default)]
 pub(crate) struct SourceGroup {
     pub name: String,
     pub has_members: bool,
     pub is_share: bool,
-    /// The topics that its members read. Only a promotion asks for them.
+    /// The topics that its members read, and those whose offsets an open transaction changes. Only a promotion asks for them.
     pub assigned: Vec<String>,
-    /// By topic. For a promotion, one that an open transaction changes has an error code.
-    pub offsets: Vec<(String, OffsetFetchedPartition)>,
+    pub unstable: Vec<String>,
+    /// In the mirrored topics. For a share group, the start offsets of its queues.
+    pub offsets: Offsets,
+    /// Those set on a share group, if the source shows them.
+    pub settings: Option<BTreeMap<String, String>>,
+    /// Why its offsets cannot be read.
+    pub problem: Option<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct SourceGroups {
+    pub groups: Vec<SourceGroup>,
+    /// Why some may be missing.
+    pub failure: Option<Failure>,
+}
+
+impl SourceGroups {
+    pub fn require_all(&mut self) -> Result<()> {
+        self.failure.take_if(|failure| failure.is_transient()).map_or(Ok(()), Err)
+    }
+}
+
+impl SourceGroup {
+    /// Fails unless the answer is final.
+    fn of(name: &str, fetched: Result<OffsetFetchedGroup>, topics: &Pattern) -> Result<SourceGroup> {
+        let mut group = SourceGroup { name: name.into(), ..SourceGroup::default() };
+        let read = fetched.and_then(|fetched| {
+            if ![errors::GROUP_ID_NOT_FOUND, errors::INVALID_GROUP_ID].contains(&fetched.error_code) {
+                check(fetched.error_code, || format!("describe group {name:?}"))?;
+            }
+            for topic in fetched.topics.into_iter().filter(|topic| topics.matches(topic.name.name())) {
+                for OffsetFetchedPartition { partition_index, committed_offset, metadata, error_code, .. } in
+                    topic.partitions
+                {
+                    match error_code {
+                        errors::UNSTABLE_OFFSET_COMMIT => group.unstable.push(topic.name.name().into()),
+                        code => check(code, || format!("read the offsets of group {name:?}"))?,
+                    }
+                    let (key, metadata) = ((topic.name.name().into(), partition_index), metadata.unwrap_or_default());
+                    group
+                        .offsets
+                        .extend(u64::try_from(committed_offset).map(|offset| (key, Committed { offset, metadata })));
+                }
+            }
+            Ok(())
+        });
+        match read {
+            Err(failure) if failure.is_transient() => Err(failure),
+            read => Ok(SourceGroup { problem: read.err().map(|failure| failure.message().into()), ..group }),
+        }
+    }
 }
 
 impl Source {
-    /// All matching groups, or an error: a promotion must not miss one whose coordinator is down.
-    pub async fn groups(&self, pattern: &Pattern, is_final: bool) -> Result<Vec<SourceGroup>> {
+    /// The matching groups. Those `expected` are asked for even if they are not listed, which tells deleted from forbidden ones.
+    pub async fn groups(
+        &self,
+        args: &CopyArgs,
+        mut expected: BTreeSet<String>,
+        is_final: bool,
+    ) -> Result<SourceGroups> {
+        let (mut found, brokers) = self.coordinators().await?;
+        for listed in join_all(brokers.iter().map(|broker| self.groups_at(broker, args, is_final))).await {
+            for group in listed.unwrap_or_else(|failure| vec![Err(failure)]) {
+                found.groups.extend(group.map_err(|failure| found.failure = Some(failure)));
+            }
+        }
+        found.groups.iter().for_each(|group| _ = expected.remove(&group.name));
+        expected.retain(|name| args.groups.matches(name) && found.failure.is_none());
+        let names = Vec::from_iter(expected.clone());
+        let asked = brokers.iter().map(|broker| self.committed(broker, &names, &args.source.topics, is_final));
+        // Only a group's coordinator has an answer.
+        let answers = join_all(asked).await.into_iter().flatten().flatten().flatten();
+        found.groups.extend(answers.filter(|group| expected.remove(&group.name)));
+        let unanswered = expected
+            .first()
+            .map(|name| Failure::unavailable(format!("group {name:?} has no coordinator in the source")));
+        found.failure = found.failure.or(unanswered);
+        found.groups.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(found)
+    }
+
+    async fn coordinators(&self) -> Result<(SourceGroups, Vec<String>)> {
         let metadata = self.metadata(Some(if self.is_balsa() { &[] } else { &["__consumer_offsets"] })).await?;
-        if metadata.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0) {
-            return Err(Failure::unavailable("a group coordinator of the source is offline"));
-        }
-        let brokers = Vec::from_iter(metadata.brokers.iter().map(|it| address(&it.host, it.port)));
         if !self.is_balsa() {
-            let each = brokers.iter().map(|broker| self.groups_at(broker, pattern, is_final));
-            return Ok(try_join_all(each).await?.into_iter().flatten().collect());
+            let is_offline = metadata.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.leader_id < 0);
+            let failure = is_offline.then(|| Failure::unavailable("a group coordinator of the source is offline"));
+            let brokers = metadata.brokers.iter().map(|it| address(&it.host, it.port));
+            return Ok((SourceGroups { groups: Vec::new(), failure }, brokers.collect()));
         }
-        // Balsa has one coordinator, and also lists nodes that are down. Any other node has no groups.
+        // Balsa has one coordinator, and also lists nodes that are down.
         let request = FindCoordinatorRequest { key: "balsa-mirror".into(), ..FindCoordinatorRequest::default() };
         let found: FindCoordinatorResponse = self.call_any((apis::FIND_COORDINATOR, 1..=3), &request).await?;
         check(found.error_code, || "describe all groups".into())?;
-        let coordinator = address(&found.host, found.port);
-        self.committed(&coordinator, &request.key, false).await?;
-        let groups = self.groups_at(&coordinator, pattern, is_final).await?;
-        self.committed(&coordinator, &request.key, false).await.map(|_| groups)
+        Ok((SourceGroups::default(), vec![address(&found.host, found.port)]))
     }
 
-    async fn groups_at(&self, broker: &str, pattern: &Pattern, is_final: bool) -> Result<Vec<SourceGroup>> {
+    async fn list_groups(&self, broker: &str) -> Result<Vec<ListedGroup>> {
         let listed: ListGroupsResponse =
             self.call(broker, (apis::LIST_GROUPS, 4..=5), &ListGroupsRequest::default()).await?;
-        check(listed.error_code, || "list groups".into())?;
-        let mut groups = Vec::new();
-        for group in listed.groups.into_iter().filter(|group| pattern.matches(&group.group_id)) {
-            let (has_members, is_share) =
-                (!matches!(&*group.group_state, "Empty" | "Dead"), group.protocol_type == "share");
-            let offsets = if is_share { Vec::new() } else { self.committed(broker, &group.group_id, is_final).await? };
-            let assigned = if has_members && is_final { self.assigned(broker, &group).await? } else { Vec::new() };
-            groups.push(SourceGroup { name: group.group_id, has_members, is_share, assigned, offsets });
+        check(listed.error_code, || "list groups".into()).map(|()| listed.groups)
+    }
+
+    async fn groups_at(&self, broker: &str, args: &CopyArgs, is_final: bool) -> Result<Vec<Result<SourceGroup>>> {
+        let (mut listed, topics) = (self.list_groups(broker).await?, &args.source.topics);
+        // A node of Balsa also lists none if it is not the coordinator.
+        if listed.is_empty() && self.is_balsa() {
+            let coordinates = async || self.committed(broker, &["balsa-mirror".into()], topics, false).await?.remove(0);
+            coordinates().await?;
+            listed = self.list_groups(broker).await?;
+            coordinates().await?;
         }
-        Ok(groups)
+        listed.retain(|group| args.groups.matches(&group.group_id));
+        let (share, others): (Vec<_>, Vec<_>) = listed.iter().partition(|group| group.protocol_type == "share");
+        let names = Vec::from_iter(others.iter().map(|group| group.group_id.clone()));
+        let mut groups = self.committed(broker, &names, topics, is_final).await?;
+        groups.extend(join_all(share.iter().map(|group| self.share_group(broker, &group.group_id, topics))).await);
+        let completed = groups.into_iter().zip(others.into_iter().chain(share)).map(async |(group, listed)| {
+            let mut group = SourceGroup { has_members: !matches!(&*listed.group_state, "Empty" | "Dead"), ..group? };
+            if group.has_members && is_final && group.problem.is_none() {
+                group.assigned = self.assigned(broker, listed).await?;
+            }
+            Ok(group)
+        });
+        Ok(join_all(completed).await)
+    }
+
+    async fn share_group(&self, broker: &str, name: &str, topics: &Pattern) -> Result<SourceGroup> {
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: vec![DescribeShareOffsetsGroup { group_id: name.into(), topics: None }],
+        };
+        let response = self.call(broker, (apis::DESCRIBE_SHARE_GROUP_OFFSETS, 0..=1), &request).await;
+        let partition = |DescribedShareOffset { partition_index, start_offset, error_code, .. }| {
+            OffsetFetchedPartition { partition_index, committed_offset: start_offset, error_code, ..Default::default() }
+        };
+        let fetched = response.map(|mut response: DescribeShareGroupOffsetsResponse| {
+            let DescribedShareOffsetsGroup { group_id, topics, error_code, .. } =
+                response.groups.pop().unwrap_or_default();
+            let topics = topics.into_iter().map(|it| OffsetFetchedTopic {
+                name: TopicRef::Name(it.topic_name),
+                partitions: it.partitions.into_iter().map(partition).collect(),
+            });
+            OffsetFetchedGroup { group_id, topics: topics.collect(), error_code }
+        });
+        let mut group = SourceGroup { is_share: true, ..SourceGroup::of(name, fetched, topics)? };
+        if !group.offsets.is_empty() {
+            let described =
+                self.describe_configs(GROUP_RESOURCE, &[name]).await?.pop().filter(|it| it.error_code == errors::NONE);
+            let own = |it: DescribedConfig| Some((it.name, it.value.filter(|_| it.config_source == SET_ON_GROUP)?));
+            group.settings = described.map(|it| it.configs.into_iter().filter_map(own).collect());
+        }
+        Ok(group)
     }
 
     /// A member may not have committed yet.
@@ -82,19 +202,38 @@ impl Source {
         })
     }
 
+    /// In the order of `names`. Kafka before 3.0 takes one group in a request.
     async fn committed(
         &self,
         broker: &str,
-        group: &str,
+        names: &[String],
+        topics: &Pattern,
         require_stable: bool,
-    ) -> Result<Vec<(String, OffsetFetchedPartition)>> {
-        let request = OffsetFetchRequest { group_id: group.into(), require_stable, ..OffsetFetchRequest::default() };
-        let response: OffsetFetchResponse = self.call(broker, (apis::OFFSET_FETCH, 7..=7), &request).await?;
-        if response.error_code != errors::GROUP_ID_NOT_FOUND {
-            check(response.error_code, || format!("describe group {group:?}"))?;
-        }
-        let of_topic =
-            |topic: OffsetFetchedTopic| topic.partitions.into_iter().map(move |it| (topic.name.name().into(), it));
-        Ok(response.topics.into_iter().flat_map(of_topic).collect())
+    ) -> Result<Vec<Result<SourceGroup>>> {
+        let takes_many = self.serves(broker, &(apis::OFFSET_FETCH, 8..=8));
+        let requests = names.chunks(if takes_many { GROUPS_AT_ONCE } else { 1 }).map(async |names| {
+            let groups = names.iter().map(|name| OffsetFetchGroup { group_id: name.clone(), ..Default::default() });
+            let request = OffsetFetchRequest {
+                group_id: names[0].clone(),
+                topics: None,
+                groups: groups.collect(),
+                require_stable,
+            };
+            let OffsetFetchResponse { topics, error_code, groups, .. } =
+                self.call(broker, (apis::OFFSET_FETCH, if takes_many { 8..=8 } else { 7..=7 }), &request).await?;
+            Ok::<_, Failure>(if takes_many {
+                groups
+            } else {
+                vec![OffsetFetchedGroup { group_id: request.group_id, topics, error_code }]
+            })
+        });
+        let mut fetched = BTreeMap::from_iter(
+            try_join_all(requests).await?.into_iter().flatten().map(|it| (it.group_id.clone(), it)),
+        );
+        let omitted = |name| Failure::unavailable(format!("the source has not described group {name:?}"));
+        Ok(names
+            .iter()
+            .map(|name| SourceGroup::of(name, fetched.remove(name).ok_or_else(|| omitted(name)), topics))
+            .collect())
     }
 }

@@ -4,26 +4,24 @@ mod config;
 mod connection;
 mod groups;
 mod keystore;
+mod links;
 mod partitions;
 mod properties;
 
 pub(crate) use config::ClientSettings;
 pub(crate) use connection::Connection;
-pub(crate) use groups::SourceGroup;
+pub(crate) use groups::{SourceGroup, SourceGroups};
 pub(crate) use partitions::{Bound, SourcePartition};
 
 use crate::command::Pattern;
 use crate::Result;
-use balsa_kafka::codec::Field;
+use balsa_client::{Client, ClientOptions, Tls};
 use balsa_kafka::messages::*;
 use balsa_kafka::{apis, errors};
 use balsa_pipe::exit::Failure;
-use connection::Call;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 const TOPIC_RESOURCE: i8 = 2;
 const CONFIGS_AT_ONCE: usize = 200;
@@ -36,19 +34,14 @@ pub(crate) struct Source {
     /// The configured servers and the brokers. The one that last responded is first.
     servers: RefCell<Vec<String>>,
     /// For everything but fetches.
-    links: RefCell<BTreeMap<String, Rc<Mutex<Link>>>>,
-}
-
-#[derive(Default)]
-struct Link {
-    connection: Option<Connection>,
-    /// Requests that were waiting then fail too, instead of timing out one after another.
-    failed: Option<(Instant, String)>,
+    links: RefCell<BTreeMap<String, Rc<links::Link>>>,
 }
 
 pub(crate) struct SourceTopic {
     pub name: String,
     pub id: [u8; 16],
+    /// There is a topic with the name that a state machine would give to its snapshots.
+    pub has_snapshots: bool,
     /// By number.
     pub partitions: Vec<SourcePartition>,
 }
@@ -71,41 +64,16 @@ impl Source {
         self.servers.borrow().clone()
     }
 
-    async fn call<T: Field>(&self, address: &str, call: Call, request: &impl Field) -> Result<T> {
-        let (link, began) = (self.links.borrow_mut().entry(address.into()).or_default().clone(), Instant::now());
-        let mut link = link.lock().await;
-        if let Some((_, why)) = link.failed.as_ref().filter(|(at, _)| *at > began) {
-            return Err(Failure::unavailable(why));
-        }
-        // The broker may have closed an idle connection.
-        if let Some(mut idle) = link.connection.take() {
-            if let Ok(response) = idle.call(call.clone(), request).await {
-                link.connection = Some(idle);
-                return Ok(response);
-            }
-        }
-        let fresh = async {
-            let mut connection = Connection::open(address, &self.settings).await?;
-            Ok::<_, Failure>((connection.call(call, request).await?, connection))
+    /// For what Kafka's protocol hides.
+    pub fn balsa(&self) -> Result<Client> {
+        let (servers, options) = (self.servers(), ClientOptions::default());
+        let Some(mut tls) = self.settings.tls.clone().map(Tls::through) else {
+            return Ok(Client::connect(servers, options)?);
         };
-        let (response, connection) =
-            fresh.await.inspect_err(|it| link.failed = Some((Instant::now(), it.message().into())))?;
-        link.connection = Some(connection);
-        Ok(response)
-    }
-
-    pub async fn call_any<T: Field>(&self, call: Call, request: &impl Field) -> Result<T> {
-        let mut first_failure = None;
-        for server in self.servers() {
-            match self.call(&server, call.clone(), request).await {
-                Ok(response) => {
-                    self.servers.borrow_mut().sort_by_key(|other| *other != server);
-                    return Ok(response);
-                }
-                Err(failure) => first_failure = first_failure.or(Some(failure)),
-            }
+        if let Some(login) = &self.settings.login {
+            tls = tls.with_password(&login.user, &login.password).map_err(|error| Failure::usage(error.to_string()))?;
         }
-        Err(first_failure.expect("there is a server"))
+        Ok(Client::connect_by_tls(servers, options, &tls)?)
     }
 
     /// Fails with a precondition if another cluster has taken the source's place.
@@ -144,6 +112,9 @@ impl Source {
     async fn topics_among(&self, names: Option<&[&str]>, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<SourceTopic>> {
         let (MetadataResponse { brokers, topics: all, .. }, mut topics) = (self.metadata(names).await?, Vec::new());
         let brokers = BTreeMap::from_iter(brokers.iter().map(|it| (it.node_id, Rc::from(address(&it.host, it.port)))));
+        let machines = BTreeSet::from_iter(
+            all.iter().filter_map(|it| Some(it.name.as_ref()?.strip_suffix(".snapshots")?.to_owned())),
+        );
         for MetadataTopic { name, topic_id, is_internal, mut partitions, .. } in all {
             let name = name.unwrap_or_default();
             if is_internal || name.starts_with("__") || !is_wanted(&name) || partitions.is_empty() {
@@ -158,7 +129,12 @@ impl Source {
                 leader: brokers.get(&partition.leader_id).cloned(),
                 epoch: partition.leader_epoch,
             });
-            topics.push(SourceTopic { name, id: topic_id, partitions: partitions.collect() });
+            topics.push(SourceTopic {
+                has_snapshots: machines.contains(&name),
+                name,
+                id: topic_id,
+                partitions: partitions.collect(),
+            });
         }
         topics.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(topics)
@@ -166,18 +142,21 @@ impl Source {
 
     /// The effective settings, by topic.
     pub async fn configs(&self, topics: &[SourceTopic]) -> Result<BTreeMap<String, DescribedConfigs>> {
-        let mut configs = BTreeMap::new();
-        for topics in topics.chunks(CONFIGS_AT_ONCE) {
-            let resources = topics.iter().map(|topic| DescribeConfigsResource {
-                resource_type: TOPIC_RESOURCE,
-                resource_name: topic.name.clone(),
-                configuration_keys: None,
-            });
-            let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
-            let response: DescribeConfigsResponse = self.call_any((apis::DESCRIBE_CONFIGS, 1..=4), &request).await?;
-            configs.extend(response.results.into_iter().map(|it| (it.resource_name.clone(), it)));
-        }
-        Ok(configs)
+        let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
+        let described = names.chunks(CONFIGS_AT_ONCE).map(|names| self.describe_configs(TOPIC_RESOURCE, names));
+        let described = futures::future::try_join_all(described).await?.into_iter().flatten();
+        Ok(described.map(|it| (it.resource_name.clone(), it)).collect())
+    }
+
+    async fn describe_configs(&self, resource_type: i8, names: &[&str]) -> Result<Vec<DescribedConfigs>> {
+        let resource = |name: &&str| DescribeConfigsResource {
+            resource_type,
+            resource_name: name.to_string(),
+            configuration_keys: None,
+        };
+        let request = DescribeConfigsRequest { resources: names.iter().map(resource).collect(), ..Default::default() };
+        let response: DescribeConfigsResponse = self.call_any((apis::DESCRIBE_CONFIGS, 1..=4), &request).await?;
+        Ok(response.results)
     }
 }
 

@@ -60,7 +60,7 @@ impl Source {
             current_leader_epoch: it.epoch,
             timestamp,
         };
-        for (leader, led) in by_leader {
+        let requests = by_leader.into_iter().map(async |(leader, led)| {
             let topics = led.chunk_by(|one, next| one.topic == next.topic);
             let topics = topics.map(|it| ListOffsetsTopic {
                 name: it[0].topic.to_string(),
@@ -68,7 +68,9 @@ impl Source {
             });
             let isolation_level = if bound == Bound::Stable { READ_COMMITTED } else { 0 };
             let request = ListOffsetsRequest { isolation_level, topics: topics.collect(), ..Default::default() };
-            let response: ListOffsetsResponse = self.call(leader, (apis::LIST_OFFSETS, 4..=6), &request).await?;
+            self.call::<ListOffsetsResponse>(leader, (apis::LIST_OFFSETS, 4..=6), &request).await
+        });
+        for response in futures::future::try_join_all(requests).await? {
             for topic in response.topics {
                 for listed in topic.partitions {
                     check(listed.error_code, || format!("list the offsets of {}", topic.name))?;

@@ -238,6 +238,7 @@ fn bound_text(which: u64) -> &'static str {
         Some(catalog::Bound::Producers) => "producer ids at once",
         None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka topic settings",
         None if which == catalog::BOUND_OF_GROUP_SETTINGS => "bytes of group settings",
+        None if which == catalog::BOUND_OF_MIRROR_NOTES => "bytes of mirrors' notes",
         None if which == catalog::BOUND_OF_QUOTAS => "bytes of client quotas",
         None if which == balsa_state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
         None if which == balsa_state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS => {

@@ -41,11 +41,13 @@ impl Target {
         if self.level < LEVEL_OF_LARGE_BATCHES {
             batch::check_narrow(batch)?;
         }
+        self.check_not_a_copy()?;
         self.check_keys(batch)
     }
 
     pub(super) fn admit_packed(&self, batch: Bytes, limits: ContentLimits) -> Result<Bytes, Cause> {
         let batch = batch::admit_packed(batch, self.topic.batch_bytes_max as usize, limits)?;
+        self.check_not_a_copy()?;
         self.check_keys(&batch).map(|()| batch)
     }
 }

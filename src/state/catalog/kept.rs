@@ -16,6 +16,7 @@ use super::command::CatalogCommand;
 use super::settings::SettingsChange;
 use super::state::batch_bytes;
 use super::view::{Catalog, Topic};
+use super::{LEVEL_OF_MIRROR_NOTES, MIRROR_SETTING};
 use crate::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};
 use balsa_common::ids::{NodeId, TopicId};
 use balsa_common::level::Level;
@@ -32,6 +33,7 @@ pub const LEVEL_OF_CONFIGURED_CREATION: Level = Level(4);
 /// The command's kind, and the first byte of a snapshot that has some.
 pub(super) const KIND: u8 = 96;
 pub(super) const KIND_CREATE: u8 = 109;
+pub(super) const STAGE_LEN_MAX: usize = 16 + 4 + text_len(MIRROR_SETTING.len()) + text_len("promoting".len());
 /// The largest batch stays.
 const STAYS: u32 = u32::MAX;
 
@@ -99,9 +101,13 @@ impl ConfigureTopic {
     }
 }
 
-fn bytes_of(kept: &KeptSettings) -> usize {
-    let each = kept.iter().map(|(name, value)| text_len(name.len()) + text_len(value.len()));
-    16 + 4 + each.sum::<usize>()
+/// From level 6 on, a mirror's stage is not counted, so that the limit cannot stop a promotion.
+fn bytes_of(kept: &KeptSettings, counts_stage: bool) -> usize {
+    let counted = kept.iter().filter(|(name, _)| counts_stage || ***name != *MIRROR_SETTING);
+    match counted.map(|(name, value)| text_len(name.len()) + text_len(value.len())).sum::<usize>() {
+        0 => 0,
+        bytes => 16 + 4 + bytes,
+    }
 }
 
 impl Catalog {
@@ -150,8 +156,9 @@ impl Catalog {
                 None => drop(kept.remove(&name)),
             }
         }
-        let others = self.kept.iter().filter(|(id, _)| **id != topic.id).map(|(_, kept)| bytes_of(kept));
-        if !kept.is_empty() && others.sum::<usize>() + bytes_of(&kept) > KEPT_SETTINGS_BYTES_MAX {
+        let counts_stage = !self.supports(LEVEL_OF_MIRROR_NOTES);
+        let others = self.kept.iter().filter(|(id, _)| **id != topic.id).map(|(_, kept)| bytes_of(kept, counts_stage));
+        if !kept.is_empty() && others.sum::<usize>() + bytes_of(&kept, counts_stage) > KEPT_SETTINGS_BYTES_MAX {
             let limit = KEPT_SETTINGS_BYTES_MAX as u64;
             return Err(Rejection::LimitReached { which: BOUND_OF_KEPT, limit });
         }
@@ -210,7 +217,7 @@ impl Catalog {
 
     /// Holds what a snapshot began with against its topics.
     pub(super) fn check_kept(&self) -> Result<(), DecodeError> {
-        let bytes: usize = self.kept.values().map(|kept| bytes_of(kept)).sum();
+        let bytes: usize = self.kept.values().map(|kept| bytes_of(kept, false)).sum();
         ensure(bytes <= KEPT_SETTINGS_BYTES_MAX, || format!("settings take {bytes} bytes"))?;
         let stray = self.kept.keys().find(|topic| self.topic_by_id(**topic).is_none());
         ensure(stray.is_none(), || {

@@ -23,6 +23,7 @@
 //! - `archive`, `tiering`: the bucket for old records, and each topic's settings for it.
 //! - `zones`: availability zones.
 //! - `demoted`: the nodes that should not lead.
+//! - `mirror_notes`: what mirrors remember.
 //! - `quotas`: client quotas.
 //! - `access`: users and permissions.
 //! - `recreated_keys`: how often the key-value store was recreated.
@@ -48,6 +49,7 @@ mod group_settings;
 mod joining;
 mod kept;
 mod kinds;
+mod mirror_notes;
 mod mirrored;
 pub(crate) mod names;
 mod nodes;
@@ -88,6 +90,7 @@ pub use demoted::SetDemoted;
 pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
+pub use mirror_notes::{MirrorNotes, NoteKey, BOUND_OF_MIRROR_NOTES, LEVEL_OF_MIRROR_NOTES, NOTE_NAME_BYTES_MAX};
 pub use mirrored::{MirrorStage, MIRROR_SETTING};
 pub use names::{validate_topic_name, TopicNameError};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};

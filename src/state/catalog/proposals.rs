@@ -103,3 +103,11 @@ impl super::SetDemoted {
         change(self.encode())
     }
 }
+
+impl super::MirrorNotes {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}

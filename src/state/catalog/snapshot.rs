@@ -97,6 +97,8 @@ const LEN_MAX: usize = 1
     + 1 // the mark of level 5
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
+    + super::mirror_notes::LEN_MAX
+    + TOPICS_MAX * super::kept::STAGE_LEN_MAX
     + super::demoted::LEN_MAX
     + super::order::LEN_MAX
     + super::default_retention::LEN
@@ -125,6 +127,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_mirror_notes(into);
         self.encode_demoted(into);
         self.encode_archive(into);
         self.encode_default_retention(into);
@@ -365,6 +368,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        catalog.decode_mirror_notes(&mut reader)?;
         catalog.decode_demoted(&mut reader)?;
         catalog.decode_archive(&mut reader)?;
         catalog.decode_default_retention(&mut reader)?;

@@ -133,6 +133,7 @@ impl StateMachine for CatalogMachine {
                 Some(super::unreachable::KIND) => catalog.apply_avoiding(command),
                 Some(super::archive::KIND | super::archive::KIND_OF_DELETIONS) => catalog.change_archive(command),
                 Some(super::order::KIND) => catalog.set_order(command),
+                Some(super::mirror_notes::KIND) => catalog.set_mirror_notes(command),
                 Some(super::demoted::KIND) => catalog.set_demoted(command),
                 Some(super::default_retention::KIND) => catalog.set_default_retention(command),
                 _ => Err(Rejection::Malformed),
@@ -153,6 +154,7 @@ impl StateMachine for CatalogMachine {
         match _snapshot.first() {
             Some(&super::archive::KIND) => crate::partition::LEVEL_OF_ARCHIVES,
             Some(&super::archive::KIND_OF_DELETIONS) => super::LEVEL_OF_ARCHIVE_SCANS,
+            Some(&super::mirror_notes::KIND) => super::LEVEL_OF_MIRROR_NOTES,
             Some(&super::demoted::KIND) => super::demoted::LEVEL,
             Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
             Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
@@ -497,6 +499,7 @@ impl Catalog {
         let topic = self.topics.remove(name).ok_or(Rejection::NotFound)?;
         self.topics_by_id.remove(&topic.id);
         self.kept.remove(&topic.id);
+        self.forget_notes_on(name);
         if topic.kind() == TopicKind::Schemas {
             self.skip_schema_ids();
         }

@@ -295,6 +295,7 @@ pub struct Catalog {
     /// See `default_retention`. Zero if there is none.
     pub(super) default_retention_ms: u64,
     pub(super) demoted: std::collections::BTreeSet<NodeId>,
+    pub(super) mirror_notes: Arc<super::MirrorNotes>,
     pub(super) archive: Option<Arc<super::ClusterArchive>>,
     pub(super) access: Arc<Access>,
     /// See `kept`. Invariant: of topics that are there, and none is empty.

@@ -1,6 +1,7 @@
 //! `balsa mirror` between two clusters. `tests/kafka/mirror` has Kafka as the source.
 
 mod restores;
+mod seeded;
 mod stops;
 
 use crate::recovery::{done, run};
@@ -48,8 +49,12 @@ impl Pair {
     }
 
     fn spawn(&self) -> Running {
+        self.spawn_as("run")
+    }
+
+    fn spawn_as(&self, verb: &str) -> Running {
         let mut command = Command::new(BALSA);
-        command.args(self.line("run").split(' ')).env("BALSA_SERVERS", self.target.servers().join(","));
+        command.args(self.line(verb).split(' ')).env("BALSA_SERVERS", self.target.servers().join(","));
         Running(command.stderr(Stdio::null()).spawn().unwrap())
     }
 
@@ -117,10 +122,15 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     for commits in [true, false] {
         transact(source, commits).await;
     }
-    for line in ["topic trim t -p 0 --before 5", "consumers reset late t --to 8", "consumers reset early t --to 9"] {
+    for line in [
+        "topic trim t -p 0 --before 5",
+        "consumers reset late t --to 8",
+        "consumers reset early t --to 9",
+        "consumers reset gone t --to 9",
+    ] {
         done(source, line);
     }
-    assert_eq!(json_lines(&pair.mirror("run --dry-run", 0, &[]))[0]["groups"], json!(["early", "late"]));
+    assert_eq!(json_lines(&pair.mirror("run --dry-run", 0, &[]))[0]["groups"], json!(["early", "gone", "late"]));
     assert!(target.client().list_topics().await.unwrap().is_empty());
     pair.catch_up();
     let status = pair.status();
@@ -147,7 +157,9 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     target.client().set_mirror_target(topic, Vec::new()).await.unwrap();
     append(source, 20..30);
     done(source, "consumers reset late t -p 0 --to 30");
+    done(source, "consumers delete gone");
     pair.mirror("promote", 0, &["early"]);
+    assert_eq!(committed(target, "gone", "t").await, None);
     pair.mirror("promote", 0, &[]);
     let moved = records(source, "t");
 
@@ -192,7 +204,8 @@ async fn a_standby_continues_a_source_that_is_destroyed_under_load() {
         pair.target.nodes[leader].start();
     }
     done(&pair.source, "consumers reset g t --to 10");
-    support::wait_until("the group's offset", || committed(&pair.target, "g", "t")).await;
+    support::wait_until("the group's offset", async || committed(&pair.target, "g", "t").await.filter(|it| *it == 10))
+        .await;
     pair.source.nodes[0].kill();
     pair.mirror("promote", 5, &["--force"]);
     let end = json_lines(&pair.mirror("promote --force", 0, &[]))[0]["end"].as_u64().unwrap();

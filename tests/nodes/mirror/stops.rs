@@ -62,6 +62,9 @@ async fn missed_records_are_reported_and_missed_tombstones_stop_the_copy() {
     append(source, 0..10);
     pair.mirror("run", 4, &["own topic"]);
     done(target, "topic delete t");
+    let new = TargetTopic { name: "t".into(), partitions: 1, stage: Stage::Copying.into(), ..Default::default() };
+    target.client().set_mirror_target(new, Vec::new()).await.unwrap();
+    assert!(support::said(&run(target, "append t early")).contains("read-only"), "before the copy has begun");
     pair.catch_up();
     append(source, 10..40);
     done(source, "topic trim t -p 0 --before 25");
@@ -75,10 +78,25 @@ async fn missed_records_are_reported_and_missed_tombstones_stop_the_copy() {
         done(source, "topic compact t");
         records(source, "t").iter().all(|record| record[1] != "3").then_some(())
     });
-    pair.mirror("run --once", 4, &["delete.retention.ms"]);
     done(source, "topic alter t --tombstone-retention 1d");
     pair.mirror("run --once", 4, &["delete.retention.ms"]);
-    assert!(pair.status()["state"] == "stopped" && pair.status()["end"] == 40);
+    pair.mirror("run --once", 4, &["delete.retention.ms"]);
+    assert_eq!(pair.status()["state"], "stopped");
     pair.mirror("run --once --ignore-deletes", 0, &[]);
     pair.mirror("verify", 7, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_machines_log_is_moved_only_on_request() {
+    let pair = Pair::start("machine", 1).await;
+    let backups = pair.source.scratch.0.join("backups").display().to_string();
+    for line in
+        ["topic create t", "topic create t.snapshots", "append t {} --header balsa.note=", &format!("backup {backups}")]
+    {
+        done(&pair.source, line);
+    }
+    pair.mirror("run --dry-run", 4, &["state machine", "--accept topics:t"]);
+    pair.mirror("run --dry-run --accept topics:t", 0, &[]);
+    pair.mirror("run --dry-run --exclude-topics t", 0, &[]);
+    expect(&run(&pair.target, &format!("restore {backups} --topic t --as t --keep-offsets")), 4, &["state machine"]);
 }

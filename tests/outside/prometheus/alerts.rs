@@ -73,6 +73,7 @@ const STORIES: &[Story] = &[
     ),
     ("BalsaClockSkew", &[("balsa_peer_clock_skew_seconds{peer='2'}", "0+0x9 -2+0x19 0+0x9")], [12, 16, 31]),
     ("BalsaPeerSlow", &[("balsa_peer_round_trip_seconds{peer='2'}", "0+0x9 0.5+0x19 0+0x9")], [15, 21, 31]),
+    ("BalsaMirrorIncomplete", &[("balsa_mirror_missing_items", UP_AND_DOWN)], [12, 16, 31]),
     ("BalsaMirrorLagging", &[("balsa_mirror_lag_seconds", "5+0x9 90+0x19 5+0x9")], [12, 16, 31]),
     ("BalsaArchiveLagging", &[("balsa_archive_lag_seconds", "5+0x9 90+0x19 5+0x9")], [12, 16, 31]),
     ("BalsaArchiveFailing", &[("balsa_archive_failing_partitions", UP_AND_DOWN)], [12, 16, 31]),

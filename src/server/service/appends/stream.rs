@@ -346,7 +346,7 @@ impl AppendStream {
     }
 
     async fn target(&mut self, topic: &str, partition: u32) -> Result<Target, ServiceError> {
-        let is_same = |last: &Target| &*last.topic.name == topic && last.partition.number == partition;
+        let is_same = |last: &Target| &*last.topic.name == topic && last.partition.number == partition && !last.is_copy;
         if let Some(last) = self.last_target.clone().filter(is_same) {
             return self.service.access().permit_at(Operation::Write, &last).map(|()| last);
         }

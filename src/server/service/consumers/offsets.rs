@@ -1,8 +1,11 @@
 //! A consumer group's committed offsets by topic name.
 
-use super::{GroupError, PartitionOffset};
+use super::{shard, ConsumerGroups, GroupError, PartitionOffset};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::wire::internal::{copied_offsets, copy_offsets_request};
 use balsa_state::catalog::Catalog;
 use balsa_state::consumers::{ConsumerGroup, NO_OFFSET};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -22,6 +25,38 @@ pub(super) async fn named(
         Some(PartitionOffset { topic, partition, offset, epoch, text: entry.text.clone() })
     });
     Ok(offsets.collect())
+}
+
+impl ConsumerGroups<'_> {
+    /// The offsets in mirrored topics that the caller may describe.
+    ///
+    /// # Errors
+    /// If this node does not coordinate consumers, or no majority answers.
+    pub async fn mirrored_offsets(self) -> Result<Vec<copied_offsets::Group>, GroupError> {
+        let (here, access) = (self.load_consumer_groups().await?, self.service.access());
+        let consumers = self.newest_consumers(&here).await?;
+        let catalog = self.service.newest_catalog().await.map_err(crate::service::ServiceError::from)?;
+        let topics = catalog
+            .topics()
+            .filter(|it| catalog.is_mirrored(it.id) && access.may(Operation::Describe, Kind::Topic, &it.name));
+        let topics = BTreeSet::from_iter(topics.map(|topic| topic.id));
+        let of_group = move |name: &str, group: &ConsumerGroup| {
+            let is_unused =
+                group.member_count() == 0 && group.offsets().all(|(_, it)| it.is_copied() && it.offset == NO_OFFSET);
+            let mut found = copied_offsets::Group { name: name.into(), is_unused, ..Default::default() };
+            for (&(topic, partition), entry) in group.offsets().filter(|((topic, _), _)| topics.contains(topic)) {
+                let (topic_id, metadata) = (topic.0.to_vec().into(), entry.text.to_string());
+                let list = if entry.is_copied() { &mut found.copied } else { &mut found.own };
+                list.push(copy_offsets_request::Offset { topic_id, partition, offset: entry.offset.0, metadata });
+            }
+            Some(found).filter(|it| it.copied.len() + it.own.len() > 0)
+        };
+        let mut groups =
+            shard::walk(consumers, move |all| Vec::from_iter(all.groups().filter_map(|(name, it)| of_group(name, it))))
+                .await;
+        groups.retain(|group| access.may(Operation::Describe, Kind::Group, &group.name));
+        Ok(groups)
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! The target's side of a mirror: topics and committed offsets here, records in `partitions`, and their lag in `progress`.
 //!
 //! [`Mirrors`] owns the progress that leaders have not stored, and proposes to partitions and `:consumers`. It calls these
-//! capabilities: `access`, `appends`, `reads`, `topics`.
+//! capabilities: `access`, `appends`, `consumer_groups`, `queues`, `reads`, `topics`.
 
+mod notes;
 mod partitions;
 mod progress;
 
@@ -12,7 +13,7 @@ pub(super) use progress::MirrorsState;
 
 use super::consumers::{check_name, GroupError};
 use super::error::at_most;
-use super::{Cause, Service, ServiceError};
+use super::{Cause, Service, ServiceError, Target};
 use crate::router::Router;
 use balsa_client::NewTopic;
 use balsa_common::access::{Kind, Operation};
@@ -51,6 +52,15 @@ impl Service {
     #[must_use]
     pub fn mirrors(&self) -> Mirrors<'_> {
         Mirrors { service: self, router: self.router(), state: &self.shared.mirrors }
+    }
+}
+
+impl Target {
+    pub(super) fn check_not_a_copy(&self) -> Result<(), Cause> {
+        match self.is_copy {
+            true => Err(Cause::Rejected { what: self.to_string(), rejection: MirrorRejection::ReadOnly.into() }),
+            false => Ok(()),
+        }
     }
 }
 
@@ -135,6 +145,26 @@ impl Mirrors<'_> {
             Err(Cause::Rejected { rejection: Rejection::Exists, .. }) => Err(GroupError::NotFound.into()),
             agreed => Ok(agreed?.reply),
         }
+    }
+
+    /// The same for a share group's start offsets. A queue with locked records stays.
+    ///
+    /// # Errors
+    /// If the name belongs to a consumer group, or a partition is unavailable.
+    pub async fn copy_queues(self, group: &str, is_final: bool, all: Vec<OffsetCommit>) -> Result<u64, ServiceError> {
+        let (group, mut changes) = (&Arc::<str>::from(group), Vec::new());
+        self.service.consumer_groups().register_share_group(group).await?;
+        let (catalog, stage) =
+            (self.catalog().await?, if is_final { MirrorStage::Promoting } else { MirrorStage::Copying });
+        for OffsetCommit { topic, partition, offset, .. } in all {
+            let Some(topic) = catalog.topic_by_id(topic).filter(|it| catalog.mirror_stage(it.id) == Some(stage)) else {
+                continue;
+            };
+            self.permit(&topic.name)?;
+            let target = self.target(&topic.name, topic.id, partition).await?;
+            changes.push(async move { self.service.queues().follow_queue(group, &target, offset).await });
+        }
+        Ok(futures::future::try_join_all(changes).await?.into_iter().map(|has_moved| u64::from(!has_moved)).sum())
     }
 
     /// A mirror appends, trims, and makes a topic read-only.

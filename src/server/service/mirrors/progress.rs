@@ -34,6 +34,8 @@ pub struct MirrorFigures {
     pub lag_offsets: u64,
     pub lag_ms_max: u64,
     pub missed_offsets: u64,
+    /// In the reports of the whole cluster.
+    pub missing_items: u64,
 }
 
 impl<'a> Mirrors<'a> {
@@ -92,7 +94,8 @@ impl<'a> Mirrors<'a> {
     }
 
     pub(in crate::service) fn figures(self, catalog: &Catalog) -> MirrorFigures {
-        let mut figures = MirrorFigures::default();
+        let mut figures =
+            MirrorFigures { missing_items: super::notes::missing(catalog).len() as u64, ..MirrorFigures::default() };
         for (_, mirror) in self.led(catalog) {
             figures.partitions += 1;
             figures.stopped += u64::from(!mirror.problem.is_empty());
@@ -115,6 +118,10 @@ impl<'a> Mirrors<'a> {
         if let Some((partition, lag_ms @ WARNING_LAG_MS..)) = lags.max_by_key(|(_, lag_ms)| *lag_ms) {
             problems
                 .push(Problem { age_ms: Some(lag_ms), ..Problem::of_partition(ProblemKind::MirrorLagging, partition) });
+        }
+        // The partitions speak for their own records.
+        for item in super::notes::missing(catalog).into_iter().filter(|item| item.area != "records").take(NAMED_MAX) {
+            problems.push(Problem { detail: item.text, ..Problem::new(ProblemKind::MirrorIncomplete) });
         }
         let names = Vec::from_iter(catalog.topics().filter(|it| catalog.is_mirrored(it.id)).map(|it| &it.name));
         if !names.is_empty() {

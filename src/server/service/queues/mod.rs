@@ -193,6 +193,21 @@ impl WorkQueues<'_> {
         unless_missing(self.change_queue(group, target, change).await)
     }
 
+    /// Moves a mirrored queue to its source's start offset, unless records are locked. It has no tally, because the records
+    /// that it passes were not skipped.
+    pub(super) async fn follow_queue(
+        self,
+        group: &Arc<str>,
+        target: &Target,
+        start: Offset,
+    ) -> Result<bool, ServiceError> {
+        self.change_queue(group, target, QueueChange::Open { start }).await?;
+        match self.change_queue(group, target, QueueChange::Reset { start }).await {
+            Err(ServiceError { cause: Cause::Rejected { rejection: Rejection::Conflict { .. }, .. }, .. }) => Ok(false),
+            moved => moved.map(|_| true),
+        }
+    }
+
     fn permit_queue(self, operation: Operation, group: &str, target: &Target) -> Result<(), ServiceError> {
         self.service.access().permit(operation, Kind::Group, group)?;
         self.service.access().permit_at(operation, target)?;

@@ -108,6 +108,8 @@ impl QueueUpkeep {
         let leadership = tick.leadership(raft_group).filter(|_| tick.catalog.supports(LEVEL_OF_TALLIES));
         let (Some(topic), Some(leadership)) = (topic, leadership) else { return };
         let known = match queue.tally().map(|tally| tally.topic_partitions) {
+            // A mirror moves it past records that were not skipped.
+            None if tick.catalog.is_mirrored(topic.id) => return,
             None => topic.groups.len() as u32,
             Some(known) if topic.groups[0] == raft_group && (known as usize) < topic.groups.len() => known,
             Some(_) => return,

@@ -189,6 +189,8 @@ impl Transactions<'_> {
             self.service.access().permit(Operation::Read, Kind::Group, group)?;
             check_name(group)?;
         }
+        // Its marker would take an offset of the copy. The producer gets its error with its first batch.
+        let targets = Vec::from_iter(targets.iter().filter(|target| !target.is_copy));
         let partitions = targets.iter().map(|target| (target.topic.id, target.partition.number)).collect();
         let add = |holder| CoordinatorCommand::Add { holder, partitions, group: group.map(Arc::from) };
         let number = self.propose_for(leader, sender, false, add).await?;

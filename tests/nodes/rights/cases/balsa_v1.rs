@@ -50,6 +50,10 @@ fn topics() -> Vec<Case> {
             .needs(MIRROR)
             .or_fails("deleted"),
         grpc("/balsa.internal.Mirrors/CopyOffsets", json!({"group": GROUP})).needs(&["read group billing"]),
+        grpc("/balsa.internal.Mirrors/ListCopiedOffsets", json!({})).needs(&[]),
+        grpc("/balsa.internal.Mirrors/ListMirrorNotes", json!({})).needs(&[]),
+        grpc("/balsa.internal.Mirrors/SetMirrorNotes", json!({"notes": [{"name": TOPIC}]})).needs(MIRROR),
+        grpc("/balsa.internal.Mirrors/SetMirrorNotes", json!({"notes": [{"kind": "ACL"}]})).needs(ALTER_CLUSTER),
         grpc("/balsa.v1.Topics/MeasureTopics", json!({})).needs(DESCRIBE).lists(TOPIC),
         grpc("/balsa.v1.Topics/DescribeTopic", json!({"name": TOPIC})).needs(DESCRIBE).shows("replicas"),
         alter(json!({"name": TOPIC, "partitions": 1})).needs(&["alter topic orders"]),

@@ -276,6 +276,10 @@ kinds! {
     TopicsMirrored = "topics_mirrored", NOTE => {
         text: "these topics are mirrored, and read-only: {detail}; see `balsa mirror status`",
     }
+    MirrorIncomplete = "mirror_incomplete", WARNING => {
+        text: "a promotion would be incomplete: {detail}",
+        advice: "Run `balsa mirror status`, and see docs/mirror.md#the-report.",
+    }
     MirrorLagging = "mirror_lagging", WARNING.local() => {
         text: "the mirror of {log} lags by {age}; see `balsa mirror status`",
         advice: "Check that `balsa mirror run` is running and reaches the source.",

@@ -1,0 +1,80 @@
+//! What a mirror remembers about its source in the target's metadata. Below feature level 6, only this process remembers it.
+
+use crate::decisions::copies::{digest, Items, Promoted};
+use crate::target::PARTITIONS_AT_ONCE;
+use crate::Result;
+use balsa_client::Client;
+use balsa_common::wire::internal::{mirror_note::Kind, target_topic::Stage, MirrorNote};
+use futures::{stream, StreamExt};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+/// With the longest names, they still fit into one command.
+const NOTES_AT_ONCE: usize = 100;
+
+pub(crate) struct Notes {
+    target: Client,
+    cluster: String,
+    /// Begins the id of each note, because a target may have several sources.
+    prefix: String,
+    pub are_stored: Cell<bool>,
+    local: RefCell<BTreeMap<Kind, Items>>,
+    /// Whether each promoted topic is from this source, by its id.
+    origins: RefCell<BTreeMap<Vec<u8>, bool>>,
+}
+
+impl Notes {
+    pub(crate) fn new(target: Client, cluster: &str) -> Notes {
+        let (prefix, (are_stored, local, origins)) = (digest(cluster)[..8].into(), Default::default());
+        Notes { target, cluster: cluster.into(), prefix, are_stored, local, origins }
+    }
+
+    pub(crate) async fn load(&self, kind: Kind) -> Result<Items> {
+        let stored = self.target.mirror_notes(kind).await?;
+        self.are_stored.set(stored.is_some());
+        let Some(stored) = stored else { return Ok(self.local.borrow().get(&kind).cloned().unwrap_or_default()) };
+        let item = |MirrorNote { name, id, value, .. }| {
+            Some(((name, id.strip_prefix(&self.prefix)?.to_owned()), String::from_utf8_lossy(&value).into_owned()))
+        };
+        Ok(stored.into_iter().filter_map(item).collect())
+    }
+
+    /// Stores only the differences.
+    pub(crate) async fn update(&self, kind: Kind, before: &Items, after: &Items) -> Result<()> {
+        let removed = before.keys().filter(|item| !after.contains_key(item)).map(|item| (item.clone(), String::new()));
+        let changed = after.iter().filter(|(item, value)| before.get(item) != Some(value));
+        let changes = removed.chain(changed.map(|(item, value)| (item.clone(), value.clone())));
+        if !self.are_stored.get() {
+            let mut local = self.local.borrow_mut();
+            local.entry(kind).or_default().extend(changes);
+            local.entry(kind).or_default().retain(|_, value| !value.is_empty());
+            return Ok(());
+        }
+        let notes = changes.map(|((name, id), value)| MirrorNote {
+            kind: kind.into(),
+            name,
+            id: format!("{}{id}", self.prefix),
+            value: value.into(),
+        });
+        for notes in Vec::from_iter(notes).chunks(NOTES_AT_ONCE) {
+            self.target.set_mirror_notes(notes.into()).await?;
+        }
+        Ok(())
+    }
+
+    /// A topic whose origin cannot be read counts too.
+    pub(crate) async fn promoted(&self) -> Result<Promoted> {
+        let mut topics = self.target.mirror_targets().await?;
+        topics.retain(|topic| topic.stage() == Stage::Promoted);
+        let unknown = Vec::from_iter(topics.iter().filter(|it| !self.origins.borrow().contains_key(&it.id[..])));
+        let lookups = stream::iter(unknown).for_each_concurrent(PARTITIONS_AT_ONCE, async |topic| {
+            if let Ok(state) = self.target.change_copy(topic, 0, None).await {
+                let is_ours = state.source_cluster.is_empty() || state.source_cluster == self.cluster;
+                self.origins.borrow_mut().insert(topic.id.to_vec(), is_ours);
+            }
+        });
+        lookups.await;
+        topics.retain(|topic| self.origins.borrow().get(&topic.id[..]) != Some(&false));
+        Ok(Promoted(topics.into_iter().map(|topic| topic.name).collect()))
+    }
+}

@@ -1,0 +1,118 @@
+//! Copies share groups: their settings, and the start offset of each queue.
+//!
+//! A queue may always move forward, because the source has finished those jobs. One that is ahead of the source moves back only
+//! if this process has put it there. Otherwise workers may have used it.
+
+use crate::decisions::copies::Items;
+use crate::decisions::offsets::{Committed, Offsets};
+use crate::offsets::{Logs, Reading};
+use crate::source::SourceGroup;
+use crate::supervisor::{Key, Mirror};
+use crate::target::OFFSETS_AT_ONCE;
+use crate::Result;
+use balsa_common::wire::internal::{mirror_note::Kind, CopyOffsetsRequest};
+use balsa_pipe::exit::Failure;
+use std::collections::{BTreeMap, BTreeSet};
+
+const STALE: &str =
+    "it has been used in the target, or reset or deleted in the source; delete it in the target to follow the source";
+
+impl Mirror {
+    pub(crate) async fn write_queues(
+        &self,
+        group: &SourceGroup,
+        reading: &Reading,
+        logs: &Logs,
+        is_final: bool,
+    ) -> Result<()> {
+        let topics = group.offsets.keys().filter(|key| group.is_share && logs.contains_key(key)).map(|key| &key.0);
+        // A partition without a queue would start at its end.
+        let keys =
+            BTreeSet::from_iter(topics).into_iter().flat_map(|it| logs.range((it.clone(), 0)..=(it.clone(), i32::MAX)));
+        let latest =
+            Offsets::from_iter(keys.map(|(key, _)| (key.clone(), group.offsets.get(key).cloned().unwrap_or_default())));
+        if latest.is_empty() && !reading.queue_notes.contains_key(&(group.name.clone(), String::new())) {
+            return Ok(());
+        }
+        let copied = async {
+            if !self.notes.are_stored.get() {
+                return Err(Failure::precondition("the target needs feature level 6"));
+            }
+            let moved = self.move_queues(group, reading, &latest, logs, is_final).await;
+            moved.and(self.copy_group_settings(group, reading).await)
+        };
+        copied.await.map_err(|failure| failure.about(&format!("share group {:?} is not copied", group.name)))
+    }
+
+    async fn move_queues(
+        &self,
+        group: &SourceGroup,
+        reading: &Reading,
+        latest: &Offsets,
+        logs: &Logs,
+        is_final: bool,
+    ) -> Result<()> {
+        let (name, mut changes, mut is_stale) = (&group.name, Vec::new(), false);
+        let local = reading.queues.iter().find(|it| it.name == *name && it.is_share_group);
+        if let Some(topic) =
+            local.and_then(|it| it.unreachable_topics.iter().find(|it| latest.contains_key(&(it.as_str().into(), 0))))
+        {
+            return Err(Failure::unavailable(format!("a partition of {topic} is unavailable in the target")));
+        }
+        let present = local
+            .iter()
+            .flat_map(|it| &it.queues)
+            .map(|it| ((it.topic.as_str().into(), it.partition as i32), it.start.0));
+        let present = BTreeMap::<Key, u64>::from_iter(present);
+        let mut followed = self.followed_queues.borrow().get(name).cloned().unwrap_or_default();
+        if !group.is_share && local.is_some() && !present.is_empty() && present == followed {
+            return Ok(self.target.delete_consumer_group(name).await?);
+        }
+        for (key, committed) in latest {
+            let (log, start) = (&logs[key], present.get(key).copied());
+            let copied = start.map(|offset| Committed { offset, metadata: String::new() });
+            if start.is_some() && log.offsets.is_none() {
+                continue;
+            }
+            let wanted =
+                self.checkpoints.borrow().wanted((name, key), committed, copied.as_ref(), log.offsets.as_ref());
+            if start > Some(wanted.offset) && start != followed.get(key).copied() {
+                is_stale = true;
+                continue;
+            }
+            followed.insert(key.clone(), wanted.offset);
+            changes.extend((start != Some(wanted.offset)).then(|| log.offset(key, wanted)));
+        }
+        for offsets in changes.chunks(OFFSETS_AT_ONCE) {
+            let request = CopyOffsetsRequest { group: name.clone(), offsets: offsets.into(), is_final, is_share: true };
+            is_stale |= self.target.copy_offsets(request).await? > 0;
+        }
+        followed.retain(|key, _| logs.contains_key(key));
+        self.followed_queues.borrow_mut().insert(name.clone(), followed);
+        is_stale |= present.keys().any(|key| logs.contains_key(key) && !latest.contains_key(key));
+        (!is_stale).then_some(()).ok_or_else(|| Failure::precondition(STALE))
+    }
+
+    /// Copies the settings that have changed in the source since the last time.
+    async fn copy_group_settings(&self, group: &SourceGroup, reading: &Reading) -> Result<()> {
+        let item = (group.name.clone(), String::new());
+        let noted = Items::from_iter(reading.queue_notes.get(&item).map(|value| (item.clone(), value.clone())));
+        if !group.is_share || group.offsets.is_empty() {
+            let is_gone = reading.queues.iter().all(|it| it.name != group.name || !it.is_share_group);
+            return if is_gone { self.notes.update(Kind::Queue, &noted, &Items::new()).await } else { Ok(()) };
+        }
+        let Some(now) = group.settings.as_ref() else {
+            return Err(Failure::denied("the source does not show its settings"));
+        };
+        let before: BTreeMap<String, String> =
+            noted.get(&item).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+        let names =
+            BTreeSet::from_iter(before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name)));
+        if !names.is_empty() {
+            let changes =
+                Vec::from_iter(names.into_iter().map(|name| (name.as_str(), now.get(name).map(String::as_str))));
+            self.target.configure_group(&group.name, &changes).await?;
+        }
+        self.notes.update(Kind::Queue, &noted, &[(item, serde_json::json!(now).to_string())].into()).await
+    }
+}
