@@ -73,7 +73,9 @@ pub fn same_life(one: &SimDisk, other: &SimDisk) -> bool {
     let incarnation = |disk: &SimDisk| {
         let content = disk.content(&identity())?;
         let text = std::str::from_utf8(&content).ok()?;
-        Some((text.lines().nth(2)?.to_owned(), text.contains("\njournal created\n")))
+        // A node that has asked for a new incarnation may have been given it.
+        let next = text.lines().find(|line| line.starts_with("next ")).map(String::from);
+        Some((text.lines().nth(2)?.to_owned(), next, text.contains("\njournal created\n")))
     };
     incarnation(one).is_some() && incarnation(one) == incarnation(other)
 }
