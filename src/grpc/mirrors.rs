@@ -7,6 +7,7 @@ use balsa_server::hop::{is_passed_on, LISTING_BYTES_MAX};
 use balsa_server::rpc::Reply;
 use balsa_server::service::mirrors::{CopiedBatch, CopiedPartition, WantedTopic};
 use balsa_server::service::{Cause, ServiceError, Target};
+use balsa_state::catalog::{MirrorNotes, NoteKey};
 use balsa_state::catalog::{MirrorStage, Topic};
 use balsa_state::consumers::OffsetCommit;
 use balsa_state::partition::{LastBatch, MirrorReport, MirrorSource};
@@ -75,16 +76,35 @@ impl wire::mirrors_server::Mirrors for GrpcService {
             };
             return hop.for_read().call(request.into_inner(), call).await?;
         }
-        Ok(Response::new(wire::CopiedOffsets { groups: self.service.consumer_groups().mirrored_offsets().await? }))
+        let offset = |OffsetCommit { topic, partition, offset, text, .. }| wire::copy_offsets_request::Offset {
+            topic_id: topic.0.to_vec().into(),
+            partition,
+            offset: offset.0,
+            metadata: text.to_string(),
+        };
+        let groups = self.service.consumer_groups().mirrored_offsets().await?.into_iter().map(|group| {
+            let [copied, own] = [group.copied, group.own].map(|all| all.into_iter().map(offset).collect());
+            wire::copied_offsets::Group { name: group.name, copied, own, is_unused: group.is_unused }
+        });
+        Ok(Response::new(wire::CopiedOffsets { groups: groups.collect() }))
     }
 
     async fn list_mirror_notes(&self, request: Request<wire::ListMirrorNotesRequest>) -> Reply<wire::MirrorNotes> {
         let notes = self.service.mirrors().notes(request.get_ref().kind()).await?;
-        Ok(Response::new(wire::MirrorNotes { are_supported: notes.is_some(), notes: notes.unwrap_or_default() }))
+        let are_supported = notes.is_some();
+        let notes = notes.unwrap_or_default().0.into_iter().map(|(NoteKey { kind, name, id }, value)| {
+            wire::MirrorNote { kind: kind.into(), name: name.to_string(), id: id.to_string(), value }
+        });
+        Ok(Response::new(wire::MirrorNotes { are_supported, notes: notes.collect() }))
     }
 
     async fn set_mirror_notes(&self, request: Request<wire::MirrorNotes>) -> Reply<wire::SetMirrorNotesResponse> {
-        self.service.mirrors().set_notes(request.into_inner().notes).await?;
+        let keyed =
+            |it: wire::MirrorNote| (NoteKey { kind: it.kind(), name: it.name.into(), id: it.id.into() }, it.value);
+        self.service
+            .mirrors()
+            .set_notes(MirrorNotes(request.into_inner().notes.into_iter().map(keyed).collect()))
+            .await?;
         Ok(Response::new(wire::SetMirrorNotesResponse {}))
     }
 }

@@ -1,10 +1,11 @@
 //! Copies ACLs. Kafka's protocol shows neither the members of roles nor the rules on subjects, so Balsa is asked through its own.
 
 use crate::decisions::acls::{plan, requests, AclChanges, Rule, Rules};
-use crate::decisions::report::{Finding, Weight, ACLS};
+use crate::decisions::report::{Finding, Weight, ACLS, OFFSETS, SCHEMAS};
 use crate::supervisor::Mirror;
 use crate::Result;
-use balsa_common::access::{AccessChange, Kind, Right, Subject, ROOT};
+use balsa_common::access::{AccessChange, Kind, Names, Operation, Right, Subject, ROOT};
+use balsa_common::telemetry::listed_up_to;
 use balsa_common::wire::{internal::mirror_note::Kind as NoteKind, AccessRules};
 use balsa_kafka::acls::{to_right, ANY, DENY};
 use balsa_kafka::messages::{AclCreation, AclEntry, AclFilter, DescribeAclsResponse};
@@ -12,9 +13,11 @@ use balsa_kafka::{apis, errors};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::counted;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Each may need a user and a role too.
 const CHANGES_AT_ONCE: usize = 150;
+const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct SourceAcls {
@@ -33,8 +36,15 @@ fn rules_of(access: &AccessRules) -> Rules {
     rights.map(Rule::Right).chain(members).filter(|rule| rule.role().is_none_or(|role| &**role != ROOT)).collect()
 }
 
-fn from_kafka(response: DescribeAclsResponse) -> SourceAcls {
+fn from_kafka(response: DescribeAclsResponse, target: &AccessRules) -> SourceAcls {
     let mut acls = SourceAcls::default();
+    if !target.is_on_for_rest {
+        acls.findings.push(Weight::Remark.finding(
+            ACLS,
+            "off",
+            "permissions are off in the target, so the ACLs have no effect yet",
+        ));
+    }
     for resource in response.resources {
         for AclEntry { principal, host, operation, permission_type } in resource.acls {
             let (name, about) = (
@@ -104,17 +114,46 @@ impl Mirror {
             let why = response.error_message.unwrap_or_default();
             return Err(Failure::failed(format!("cannot read the source's ACLs: {why}")));
         }
-        Ok(own.map_or_else(|| from_kafka(response), |own| from_balsa(&own, target)))
+        Ok(own.map_or_else(|| from_kafka(response, target), |own| from_balsa(&own, target)))
+    }
+
+    /// A source omits what the mirror may not describe. Balsa at least shows a user its own permissions.
+    async fn find_hidden(&self) -> Vec<Finding> {
+        let asked = async { self.source.is_balsa().then(|| self.source.balsa())?.ok()?.describe_access().await.ok() };
+        let access = tokio::time::timeout(PERMISSIONS_TIMEOUT, asked).await.ok().flatten().unwrap_or_default();
+        let roles = Vec::from_iter(access.users.iter().filter(|it| it.name == access.caller).flat_map(|it| &it.roles));
+        let applies = |subject: &Subject| match subject {
+            Subject::User(name) => **name == access.caller,
+            Subject::Role(name) => roles.iter().any(|role| **role == **name),
+            Subject::AllUsers => true,
+        };
+        let rights =
+            Vec::from_iter(access.rights.iter().cloned().flat_map(Right::try_from).filter(|it| applies(&it.subject)));
+        let is_restricted = access.is_on_for_rest && roles.iter().all(|role| *role != ROOT);
+        let kinds = [(Kind::Group, OFFSETS, "groups"), (Kind::Subject, SCHEMAS, "subjects")];
+        let hidden = kinds.into_iter().filter(|(kind, ..)| {
+            let of_kind = || rights.iter().filter(|it| it.permission.kind == *kind);
+            let is_denied = of_kind().any(|it| it.forbids(Operation::Describe));
+            is_restricted && (is_denied || !of_kind().any(|it| !it.denies && it.permission.names == Names::ALL))
+        });
+        let text = |what| format!("the source may hide some {what} from user {}; those are not copied", access.caller);
+        hidden.map(|(_, area, what)| Weight::Remark.finding(area, "", text(what))).collect()
     }
 
     pub(crate) async fn copy_acls(&self) -> Result<Vec<Finding>> {
         if !self.args.acls {
-            return Ok(Vec::new());
+            return Ok(self.find_hidden().await);
         }
         let (noted, present) = (self.notes.load(NoteKind::Acl).await?, self.target.describe_access().await?);
-        let SourceAcls { rules, is_incomplete, mut findings } = self.source_acls(&present).await?;
-        let AclChanges { steps, withheld, notes: [before, after] } =
-            plan(&rules, is_incomplete, &noted, &rules_of(&present), &self.notes.promoted().await?);
+        let SourceAcls { mut rules, is_incomplete, mut findings } = self.source_acls(&present).await?;
+        findings.extend(self.find_hidden().await);
+        // The mirror only reads the source, so its rules there would lock it out here.
+        let (own, mut in_target) = (Subject::User(present.caller.as_str().into()), rules_of(&present));
+        for side in [&mut rules, &mut in_target] {
+            side.retain(|rule| !matches!(rule, Rule::Right(right) if right.subject == own));
+        }
+        let AclChanges { steps, withheld, local, notes: [before, after] } =
+            plan(&rules, is_incomplete, &noted, &in_target, &self.notes.promoted().await?);
         self.notes.update(NoteKind::Acl, &noted, &before).await?;
         let mut users = BTreeSet::from_iter(present.users.into_iter().map(|user| user.name));
         let mut roles = BTreeSet::from_iter(present.roles);
@@ -135,16 +174,19 @@ impl Mirror {
                 let has_changed = self.target.describe_access().await?.revision != present.revision;
                 return Err(if has_changed { Failure::unavailable(error.to_string()) } else { error.into() });
             }
-            self.say(&format!("copied {} of ACLs", counted(steps.len() as u64, "change")));
+            let listed = listed_up_to(5, steps.iter().map(|(rule, is_added)| rule.change(*is_added)));
+            self.say(&format!("copied {} of ACLs: {listed}", counted(steps.len() as u64, "change")));
         }
         self.notes.update(NoteKind::Acl, &before, &after).await?;
         findings.extend(withheld.iter().map(|(rule, is_added)| {
-            let (change, effect) =
-                (rule.change(*is_added), if *is_added { ", and no grant is copied until you do" } else { "" });
-            let text =
-                format!("a change of ACLs could stop users of promoted topics, so make it yourself{effect}: {change}");
+let change = rule.change(*is_added);
+let text = format!("a change of ACLs affects promoted topics, or needs one that does; check it, and make it yourself: {change}");
             Weight::Acceptable.finding(ACLS, "promoted", text)
         }));
+        if !local.is_empty() {
+            let listed = listed_up_to(8, local.iter().map(|rule| rule.change(true)));
+            findings.push(Weight::Remark.finding(ACLS, "", format!("only the target has these ACLs: {listed}")));
+        }
         Ok(findings)
     }
 }

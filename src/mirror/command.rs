@@ -205,6 +205,15 @@ impl SourceArgs {
 }
 
 impl CopyArgs {
+    /// Whether an item is outside of these options, without being excluded by name.
+    pub fn overlooks(&self, area: &str, name: &str, has_registry: bool) -> bool {
+        match area {
+            OFFSETS => !name.is_empty() && !self.groups.whole.is_match(name),
+            SCHEMAS => !has_registry && self.from_registry.is_none(),
+            area => area == ACLS && !self.acls,
+        }
+    }
+
     async fn connect(mut self, target: Client) -> Result<Mirror> {
         let source = self.source.connect().await?;
         let notes = Rc::new(Notes::new(target.clone(), &source.cluster));

@@ -204,10 +204,7 @@ impl Mirror {
         let end = converted.batches.last().map_or(state.end, |last| last.end);
         let open = copy.transaction.get().filter(|(offset, _)| *offset == stable).unwrap_or((stable, when.end));
         copy.transaction.set((stable <= end && end < source_end).then_some(open));
-        copy.source_start.set(start);
-        let limit =
-            if self.follows.get() { self.checkpoints.borrow().trim_limit(&copy.source.key(), when.end) } else { start };
-        let start = start.min(limit);
+        let start = self.start_to_follow(copy, start);
         if converted.batches.is_empty() {
             let is_due =
                 !copy.has_reported.get() || start > state.start || copy.state.borrow().1.elapsed() >= REPORT_INTERVAL;
@@ -232,6 +229,14 @@ impl Mirror {
             Box::pin(self.note_gaps(&copy.source.key(), end, stable)).await?;
         }
         Box::pin(self.append(copy, converted.batches, start, (source_end, when.start))).await
+    }
+
+    fn start_to_follow(&self, copy: &Copy, source_start: u64) -> u64 {
+        copy.source_start.set(source_start);
+        match self.holds_trims.get() {
+            true => source_start.min(self.checkpoints.borrow().trim_limit(&copy.source.key(), Instant::now())),
+            false => source_start,
+        }
     }
 
     fn may_miss_deletes(&self, copy: &Copy, state: &CopyState, converted: &Converted) -> bool {
@@ -335,6 +340,7 @@ impl Mirror {
         }
         copy.is_verified.set(true);
         let skip = (start > end).then(|| CopiedBatch { skips: true, ..filler(start) });
+        let start = if skip.is_some() { start } else { self.start_to_follow(copy, start) };
         self.append(copy, Vec::from_iter(skip), start, (source_end, asked)).await
     }
 }

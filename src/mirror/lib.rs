@@ -8,7 +8,7 @@
 //! - `plan`, `settings`, `machines`: what is to be copied, and what cannot be.
 //! - `supervisor`: follows the source's topics, and checks each partition before it is copied.
 //! - `fetcher`, `batches`, `comparisons`: copy records.
-//! - `offsets`, `queues`, `schemas`, `acls`: copy the rest, as `decisions` says.
+//! - `offsets`, `drills`, `queues`, `schemas`, `acls`: copy the rest, as `decisions` says.
 //! - `report`: whether a promotion would be complete.
 //! - `run`, `promote`, `status`, `verify`: one command each.
 
@@ -20,6 +20,7 @@ mod batches;
 mod command;
 mod comparisons;
 mod decisions;
+mod drills;
 mod fetcher;
 pub mod machines;
 mod notes;

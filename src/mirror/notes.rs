@@ -36,7 +36,13 @@ impl Notes {
         let item = |MirrorNote { name, id, value, .. }| {
             Some(((name, id.strip_prefix(&self.prefix)?.to_owned()), String::from_utf8_lossy(&value).into_owned()))
         };
-        Ok(stored.into_iter().filter_map(item).collect())
+        let stored = Items::from_iter(stored.into_iter().filter_map(item));
+        // The target has just been upgraded.
+        let Some(mut all) = self.local.borrow().get(&kind).cloned() else { return Ok(stored) };
+        all.extend(stored.clone());
+        self.update(kind, &stored, &all).await?;
+        self.local.borrow_mut().remove(&kind);
+        Ok(all)
     }
 
     /// Stores only the differences.
@@ -65,6 +71,7 @@ impl Notes {
     /// A topic whose origin cannot be read counts too.
     pub(crate) async fn promoted(&self) -> Result<Promoted> {
         let mut topics = self.target.mirror_targets().await?;
+        let local = topics.iter().filter(|it| it.stage() == Stage::Local).map(|it| it.name.clone()).collect();
         topics.retain(|topic| topic.stage() == Stage::Promoted);
         let unknown = Vec::from_iter(topics.iter().filter(|it| !self.origins.borrow().contains_key(&it.id[..])));
         let lookups = stream::iter(unknown).for_each_concurrent(PARTITIONS_AT_ONCE, async |topic| {
@@ -75,6 +82,6 @@ impl Notes {
         });
         lookups.await;
         topics.retain(|topic| self.origins.borrow().get(&topic.id[..]) != Some(&false));
-        Ok(Promoted(topics.into_iter().map(|topic| topic.name).collect()))
+        Ok(Promoted { topics: topics.into_iter().map(|topic| topic.name).collect(), local })
     }
 }

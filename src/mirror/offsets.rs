@@ -1,7 +1,7 @@
 //! Copies committed offsets, as `decisions::offsets` allows. Each round compares both sides, so a restart loses nothing.
 
-use crate::decisions::copies::{digest, Items};
-use crate::decisions::offsets::{Checkpoint, Committed, Groups, Offsets};
+use crate::decisions::copies::Items;
+use crate::decisions::offsets::{Checkpoint, Checkpoints, Committed, Groups, Offsets};
 use crate::decisions::report::{Finding, Part, Weight, OFFSETS};
 use crate::plan::Action;
 use crate::source::{Bound, SourceGroup, SourceGroups, SourcePartition};
@@ -14,10 +14,12 @@ use balsa_pipe::exit::Failure;
 use balsa_server::service::consumers::check_name;
 use balsa_state::consumers::NO_OFFSET;
 use bytes::Bytes;
-use futures::{stream, StreamExt};
+use futures::{stream, FutureExt, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
 use std::ops::Range;
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,8 +35,8 @@ pub(crate) type Logs = BTreeMap<Key, Log>;
 /// The groups of both sides. The target is read first, so that another mirror's copies are never ahead of the source.
 pub(crate) struct Reading {
     began: Instant,
-    topics: Vec<TargetTopic>,
-    target: BTreeMap<String, TargetGroup>,
+    pub topics: Vec<TargetTopic>,
+    pub target: BTreeMap<String, TargetGroup>,
     pub queues: Vec<ConsumerGroup>,
     pub queue_notes: Items,
     pub source: SourceGroups,
@@ -61,12 +63,32 @@ pub(crate) fn obstacle(group: &SourceGroup) -> Option<Finding> {
 
 impl Mirror {
     pub(crate) async fn follow_offsets(&self) {
+        let mut ids = BTreeMap::new();
         loop {
-            let began = Instant::now();
+            let (began, plans) = (Instant::now(), self.plans.borrow().clone());
+            for topic in plans.iter().filter(|it| matches!(it.action, Action::Copy)).filter_map(|it| it.target.as_ref())
+            {
+                if ids.insert(topic.name.clone(), topic.id.clone()).is_some_and(|id| id != topic.id) {
+                    self.checkpoints.replace(Checkpoints::after_reset(began));
+                }
+            }
             let outcome = self.offsets_round().await;
             self.examined(Part::Offsets, OFFSETS, outcome).unwrap_or_else(|failure| self.warn(failure.message()));
             tokio::time::sleep(INTERVAL.saturating_sub(began.elapsed()).max(began.elapsed() / 4)).await;
         }
+    }
+
+    /// The source may die while a command waits, so each group needs some offset. No write is left in flight.
+    pub(crate) async fn with_safe_offsets<T>(&self, waiting: impl Future<Output = T>) -> T {
+        let ended = Notify::new();
+        let writing = async {
+            while tokio::time::timeout(INTERVAL, ended.notified()).await.is_err() {
+                if let Ok(reading) = self.read_groups(false).await {
+                    let _ = self.write_groups(&reading, &self.logs(&reading), false).await;
+                }
+            }
+        };
+        tokio::join!(waiting.inspect(|_| ended.notify_one()), Box::pin(writing)).0
     }
 
     async fn offsets_round(&self) -> Result<Vec<Finding>> {
@@ -103,10 +125,11 @@ impl Mirror {
         let queue_notes = self.notes.load(Kind::Queue).await?;
         let target = target::groups(&self.target, &topics, self.notes.are_stored.get()).await?;
         let mut queues = if queue_notes.is_empty() { Vec::new() } else { self.target.consumer_groups().await? };
-        let with_copies = target.iter().filter(|(_, it)| !it.copied.is_empty() || it.is_unused).map(|(name, _)| name);
+        let with_copies =
+            target.iter().filter(|(_, it)| it.copied.len() + it.own.len() > 0 || it.is_unused).map(|(name, _)| name);
         let expected = with_copies.chain(queue_notes.keys().map(|(name, _)| name)).cloned().collect();
         let source = self.source.groups(&self.args, expected, is_promotion).await?;
-        if queue_notes.is_empty() && source.groups.iter().any(|group| group.is_share && !group.offsets.is_empty()) {
+        if queue_notes.is_empty() && source.groups.iter().any(|group| group.is_share) {
             queues = self.target.consumer_groups().await?;
         }
         let reading = Reading { began, topics, target, queues, queue_notes, source };
@@ -177,7 +200,13 @@ impl Mirror {
             }
             changes.extend((is_final || copied != Some(&wanted)).then(|| log.offset(key, wanted)));
         }
-        for key in present.copied.keys().filter(|key| !latest.contains_key(key)) {
+        // A group that has moved needs its copied offsets until it has committed in each partition.
+        let mut gone =
+            Vec::from_iter(present.copied.keys().filter(|key| present.own.is_empty() && !latest.contains_key(key)));
+        if !gone.is_empty() && self.target.consumer_group(name).await?.is_some_and(|it| !it.members.is_empty()) {
+            gone.clear();
+        }
+        for key in gone {
             changes.extend(
                 logs.get(key).map(|log| log.offset(key, Committed { offset: NO_OFFSET.0, metadata: String::new() })),
             );
@@ -190,34 +219,5 @@ impl Mirror {
             self.warn(&format!("group {name:?} has committed offsets in the target, and keeps them"));
         }
         Ok(())
-    }
-
-    /// A group that has moved early no longer commits in the source. One that was only tried here does.
-    async fn find_own_offsets(&self, groups: &[&SourceGroup], reading: &Reading) -> Result<Vec<Finding>> {
-        let (noted, mut findings) = (self.notes.load(Kind::Group).await?, Vec::new());
-        let own_of = |name: &str| reading.target.get(name).into_iter().flat_map(|group| &group.own);
-        let mut notes = noted.clone();
-        notes.retain(|(name, topic), _| {
-            own_of(name).any(|(key, _)| *key.0 == **topic) || reading.topics.iter().all(|it| it.name != *topic)
-        });
-        for SourceGroup { name, offsets, .. } in groups {
-            let topics = BTreeSet::from_iter(own_of(name).map(|(key, _)| &key.0));
-            let mut is_stale = own_of(name).filter_map(|(key, own)| Some(offsets.get(key)?.offset > own.offset)).max();
-            for topic in topics.into_iter().filter(|topic| offsets.keys().any(|key| key.0 == **topic)) {
-                let of_topic = offsets.iter().filter(|(key, _)| key.0 == *topic);
-                let now = digest(&String::from_iter(of_topic.map(|(key, it)| format!("{}:{} ", key.1, it.offset))));
-                is_stale =
-                    is_stale.max(Some(*notes.entry((name.clone(), topic.to_string())).or_insert(now.clone()) != now));
-            }
-            findings.extend(is_stale.map(|is_stale| match is_stale {
-                true => Weight::Acceptable.finding(OFFSETS, name, format!(
-                    "group {name:?} has committed offsets in the target, but has continued in the source; delete it in the \
-                     target to get the source's"
-                )),
-                false => Weight::Remark.finding(OFFSETS, name, format!("group {name:?} has committed offsets in the target, and keeps them")),
-            }));
-        }
-        self.notes.update(Kind::Group, &noted, &notes).await.unwrap_or_else(|failure| self.warn(failure.message()));
-        Ok(findings)
     }
 }

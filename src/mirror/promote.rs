@@ -63,6 +63,9 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
 /// One topic that fails does not hold back the others. Only a planned promotion knows the source's `highest_id`.
 async fn promote_all(client: &Client, topics: Vec<TargetTopic>, highest_id: Option<u64>) -> Result<Vec<Described>> {
     if topics.iter().any(|topic| topic.stage() != Stage::Promoted) {
+        if let Err(failure) = report::hand_over(client, &topics).await {
+            eprintln!("warning: other topics may lose their report: {}", failure.message());
+        }
         if let Err(failure) = crate::schemas::skip_ids(client, highest_id.unwrap_or(0)).await {
             eprintln!("warning: new schemas may get ids that the source uses too: {}", failure.message());
         }
@@ -73,6 +76,9 @@ async fn promote_all(client: &Client, topics: Vec<TargetTopic>, highest_id: Opti
     let each: Vec<Result<_>> = stream::iter(each).buffered(TOPICS_AT_ONCE).collect().await;
     let raised = raise_offsets(client, &Vec::from_iter(each.iter().flatten()), highest_id.is_none()).await;
     raised.map_err(|it| it.advised("the topics take records, but keep the consumers stopped").advised(UNFINISHED))?;
+    if let Err(failure) = crate::queues::forget_deliveries(client, &logs_of(each.iter().flatten())).await {
+        eprintln!("warning: queues may skip jobs that were tried in this cluster: {}", failure.message());
+    }
     let each = each.into_iter().map(async |described| {
         let mut described: Described = described?;
         target::advance(client, &mut described.topic, Stage::Promoted).await.map(|()| described)
@@ -226,7 +232,7 @@ impl Mirror {
             if grown.is_some() {
                 (*earlier, *since) = (ends, looked);
             }
-            self.reach(&partitions, &stable).await?;
+            self.with_safe_offsets(self.reach(&partitions, &stable)).await?;
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + wait);
             match obstacle {
                 Some(why) if looked >= deadline => return Err(Failure::precondition(format!("in the source, {why}"))),
@@ -235,6 +241,7 @@ impl Mirror {
                     said = why;
                 }
                 None if looked - *since >= QUIET => {
+                    self.follow_trims(&partitions).await?;
                     retried(async || self.copy_last(&plans, &reading).await).await?;
                     return self.require_complete();
                 }
@@ -281,7 +288,10 @@ fn group_in_use(groups: &[SourceGroup], plans: &[TopicPlan]) -> Option<String> {
     groups.iter().find_map(|group| {
         let mut read = group.offsets.keys().map(|(topic, _)| &**topic).chain(group.assigned.iter().map(String::as_str));
         if group.has_members && read.any(|topic| topics.contains(topic)) {
-            return Some(format!("group {:?} has members", group.name));
+            return Some(format!(
+                "group {:?} has members; if it no longer reads these topics, use --exclude-groups",
+                group.name
+            ));
         }
         let is_unstable = group.unstable.iter().any(|topic| topics.contains(topic.as_str()));
         is_unstable.then(|| format!("group {:?} has an open transaction", group.name))

@@ -10,12 +10,32 @@ use crate::source::SourceGroup;
 use crate::supervisor::{Key, Mirror};
 use crate::target::OFFSETS_AT_ONCE;
 use crate::Result;
+use balsa_client::Client;
 use balsa_common::wire::internal::{mirror_note::Kind, CopyOffsetsRequest};
 use balsa_pipe::exit::Failure;
+use balsa_state::catalog::GROUP_SETTINGS;
 use std::collections::{BTreeMap, BTreeSet};
 
 const STALE: &str =
     "it has been used in the target, or reset or deleted in the source; delete it in the target to follow the source";
+
+/// A trial worker may have finished jobs without moving the queue's start. They are delivered again, unless workers are active.
+pub(crate) async fn forget_deliveries(client: &Client, logs: &Logs) -> Result<()> {
+    let notes = client.mirror_notes(Kind::Queue).await?.unwrap_or_default();
+    let groups = if notes.is_empty() { Vec::new() } else { client.consumer_groups().await? };
+    for group in groups.iter().filter(|it| it.members.is_empty() && notes.iter().any(|note| note.name == it.name)) {
+        let starts = group.queues.iter().filter_map(|queue| {
+            let key = (queue.topic.as_str().into(), queue.partition as i32);
+            let log = logs.get(&key).filter(|log| log.offsets.as_ref().is_some_and(|it| queue.start.0 < it.end))?;
+            Some(log.offset(&key, Committed { offset: queue.start.0, metadata: String::new() }))
+        });
+        for offsets in Vec::from_iter(starts).chunks(OFFSETS_AT_ONCE) {
+            let (group, offsets) = (group.name.clone(), offsets.into());
+            client.copy_offsets(CopyOffsetsRequest { group, offsets, is_final: true, is_share: true }).await?;
+        }
+    }
+    Ok(())
+}
 
 impl Mirror {
     pub(crate) async fn write_queues(
@@ -31,7 +51,10 @@ impl Mirror {
             BTreeSet::from_iter(topics).into_iter().flat_map(|it| logs.range((it.clone(), 0)..=(it.clone(), i32::MAX)));
         let latest =
             Offsets::from_iter(keys.map(|(key, _)| (key.clone(), group.offsets.get(key).cloned().unwrap_or_default())));
-        if latest.is_empty() && !reading.queue_notes.contains_key(&(group.name.clone(), String::new())) {
+        // Its settings decide where its first queue starts.
+        let has_settings = self.notes.are_stored.get() && group.settings.as_ref().is_some_and(|it| !it.is_empty());
+        if latest.is_empty() && !has_settings && !reading.queue_notes.contains_key(&(group.name.clone(), String::new()))
+        {
             return Ok(());
         }
         let copied = async {
@@ -97,8 +120,9 @@ impl Mirror {
     async fn copy_group_settings(&self, group: &SourceGroup, reading: &Reading) -> Result<()> {
         let item = (group.name.clone(), String::new());
         let noted = Items::from_iter(reading.queue_notes.get(&item).map(|value| (item.clone(), value.clone())));
-        if !group.is_share || group.offsets.is_empty() {
-            let is_gone = reading.queues.iter().all(|it| it.name != group.name || !it.is_share_group);
+        let is_gone = reading.queues.iter().all(|it| it.name != group.name || !it.is_share_group);
+        // Without a queue in these topics, a group that the target has belongs to another wave.
+        if !group.is_share || group.offsets.is_empty() && (!is_gone || group.settings.is_none()) {
             return if is_gone { self.notes.update(Kind::Queue, &noted, &Items::new()).await } else { Ok(()) };
         }
         let Some(now) = group.settings.as_ref() else {
@@ -106,11 +130,15 @@ impl Mirror {
         };
         let before: BTreeMap<String, String> =
             noted.get(&item).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
-        let names =
-            BTreeSet::from_iter(before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name)));
+        let mut names = BTreeSet::from_iter(
+            before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name)).map(String::as_str),
+        );
+        // A group's settings outlast its deletion, also those of a drill.
+        if is_gone && !noted.is_empty() && !group.offsets.is_empty() {
+            names.extend(GROUP_SETTINGS.map(|(name, _)| name));
+        }
         if !names.is_empty() {
-            let changes =
-                Vec::from_iter(names.into_iter().map(|name| (name.as_str(), now.get(name).map(String::as_str))));
+            let changes = Vec::from_iter(names.into_iter().map(|name| (name, now.get(name).map(String::as_str))));
             self.target.configure_group(&group.name, &changes).await?;
         }
         self.notes.update(Kind::Queue, &noted, &[(item, serde_json::json!(now).to_string())].into()).await

@@ -6,7 +6,9 @@ use crate::plan::{Action, TopicPlan};
 use crate::supervisor::Mirror;
 use crate::Result;
 use balsa_client::Client;
-use balsa_common::wire::internal::{mirror_note::Kind, mirror_report::Item, MirrorNote, MirrorReport};
+use balsa_common::wire::internal::{
+    mirror_note::Kind, mirror_report::Item, target_topic::Stage, MirrorNote, MirrorReport, TargetTopic,
+};
 use balsa_pipe::exit::Failure;
 use prost::Message;
 use std::collections::BTreeSet;
@@ -43,6 +45,32 @@ pub(crate) async fn items_for(target: &Client, topics: &[&str]) -> Result<Vec<It
     Ok(items)
 }
 
+/// Moves reports from topics that are about to be promoted to those that stay.
+pub(crate) async fn hand_over(target: &Client, leaving: &[TargetTopic]) -> Result<()> {
+    let (reports, mut staying) = (stored(target).await?.unwrap_or_default(), target.mirror_targets().await?);
+    let leaving = BTreeSet::from_iter(leaving.iter().map(|topic| &topic.name));
+    staying.retain(|topic| topic.stage() == Stage::Copying && !leaving.contains(&topic.name));
+    for (_, report) in reports.iter().filter(|(topic, _)| leaving.contains(topic)) {
+        let Ok(pattern) = Pattern::parse(&report.topics) else { continue };
+        let next = staying.iter().map(|topic| &topic.name).filter(|name| pattern.matches(name)).min();
+        if let Some(name) = next.filter(|name| reports.iter().all(|(topic, _)| topic != *name)).cloned() {
+            target
+                .set_mirror_notes(vec![MirrorNote {
+                    name,
+                    value: report.encode_to_vec().into(),
+                    ..MirrorNote::default()
+                }])
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn unfinished(topic: &TargetTopic) -> Option<String> {
+    let text = || format!("the promotion of {} is unfinished, so offsets are not copied; repeat it", topic.name);
+    (topic.stage() == Stage::Promoting).then(text)
+}
+
 pub(crate) fn line(item: &Item) -> String {
     format!("{}: {}", if item.is_missing { "missing" } else { "note" }, item.text)
 }
@@ -61,10 +89,18 @@ impl Mirror {
         outcome.inspect_err(|failure| self.found(part, failed(failure))).map(|findings| self.found(part, findings))
     }
 
+    pub(crate) fn inherit(&self, stored: &[Item]) {
+        let overlooked = stored.iter().filter(|it| self.args.overlooks(&it.area, &it.name, self.schemas.is_some()));
+        self.report.borrow_mut().inherit(overlooked, Instant::now());
+    }
+
     fn examine_topics(&self) {
         let (plans, mut findings, mut named) = (self.plans.borrow().clone(), Vec::new(), BTreeSet::new());
-        for TopicPlan { source, action, .. } in plans.iter() {
+        for TopicPlan { source, target, action, .. } in plans.iter() {
             let name = &source.name;
+            findings.extend(
+                target.as_ref().and_then(unfinished).map(|text| Weight::Passing(None).finding(TOPICS, name, text)),
+            );
             findings.extend(match action {
                 Action::Refuse(why) | Action::Stop(why) => {
                     Some(Weight::Blocking.finding(TOPICS, name, format!("{name} is not copied: {why}; {LEAVE_OUT}")))
@@ -115,6 +151,7 @@ impl Mirror {
         let copied = Vec::from_iter(copied.filter_map(|plan| Some(&plan.target.as_ref()?.name)));
         let earlier = Vec::from_iter(stored.iter().flatten().filter(|(topic, _)| copied.contains(&topic)));
         let before = Vec::from_iter(earlier.iter().flat_map(|(_, report)| report.items.clone()));
+        earlier.first().into_iter().for_each(|(_, report)| self.inherit(&report.items));
         let mut report = MirrorReport { topics, items: self.report.borrow().items(&before, Instant::now()) };
         if !self.report.borrow().has_all_parts() {
             report.items.extend(Vec::from_iter(before.into_iter().filter(|item| !report.items.contains(item))));

@@ -4,7 +4,7 @@ use crate::comparisons::notes_on;
 use crate::decisions::report::{Part, ACLS, SCHEMAS, TOPICS};
 use crate::fetcher::Copy;
 use crate::plan::{Action, TopicPlan};
-use crate::report::LEAVE_OUT;
+use crate::report::{items_for, LEAVE_OUT};
 use crate::source::{Bound, SourcePartition};
 use crate::supervisor::Mirror;
 use crate::Result;
@@ -73,6 +73,8 @@ impl Mirror {
         for plan in plans.iter().filter(|plan| matches!(plan.action, Action::Copy)) {
             plan.settings.refused.iter().for_each(|why| self.warn(&format!("{}: {why}", plan.source.name)));
         }
+        let copied = plans.iter().filter(|it| !matches!(it.action, Action::Promoted)).map(|it| it.source.name.as_str());
+        self.inherit(&items_for(&self.target, &Vec::from_iter(copied)).await?);
         Ok(plans)
     }
 
@@ -125,6 +127,7 @@ impl Mirror {
     pub async fn run(&self, once: bool) -> Result<()> {
         let plans = self.first_plan().await?;
         self.follows.set(!once);
+        self.leaves_baselines.set(once);
         let has_work = plans.iter().any(|plan| matches!(plan.action, Action::Copy | Action::Retry(_)));
         match self.check_promoted(&plans).await {
             Err(failure) if has_work && !once => self.warn(failure.message()),
@@ -184,7 +187,8 @@ impl Mirror {
             self.add_checkpoint(&reading, &partitions).await.map(|goals| (partitions, goals))
         })
         .await?;
-        self.reach(&partitions, &goals).await?;
+        self.with_safe_offsets(self.reach(&partitions, &goals)).await?;
+        self.follow_trims(&partitions).await?;
         retried(async || {
             self.plan().await?;
             let reading = self.read_groups(false).await?;
@@ -207,6 +211,13 @@ impl Mirror {
             !notes_on(&noted, &copy.source.key(), 0..=u64::MAX).into_keys().any(is_due)
         };
         self.await_all(partitions, is_checked).await
+    }
+
+    /// For a command that has reached its checkpoint.
+    pub async fn follow_trims(&self, partitions: &[SourcePartition]) -> Result<()> {
+        self.holds_trims.set(false);
+        let has_followed = |copy: &Copy| copy.state().start >= copy.source_start.get().min(copy.state().end);
+        self.await_all(partitions, has_followed).await
     }
 
     async fn await_all(&self, partitions: &[SourcePartition], is_done: impl Fn(&Copy) -> bool) -> Result<()> {

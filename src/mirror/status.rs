@@ -1,7 +1,7 @@
 //! `balsa mirror status` and `reset`, which need only the target.
 
 use crate::command::Pattern;
-use crate::decisions::report::{MISSING_AFTER, RECORDS};
+use crate::decisions::report::{MISSING_AFTER, RECORDS, TOPICS};
 use crate::report;
 use crate::target::{self, TOPICS_AT_ONCE};
 use crate::Result;
@@ -93,7 +93,18 @@ fn verdict(items: &[Item]) -> Result<&'static str> {
 async fn full_report(client: &Client, copies: &[Described]) -> Result<Vec<Item>> {
     let copies = Vec::from_iter(copies.iter().filter(|it| it.topic.stage() != Stage::Promoted));
     let mut items = report::items_for(client, &Vec::from_iter(copies.iter().map(|it| it.topic.name.as_str()))).await?;
+    if let Some((name, text)) =
+        copies.iter().find_map(|it| Some((it.topic.name.clone(), report::unfinished(&it.topic)?)))
+    {
+        items.retain(|item| item.text != text);
+        items.push(Item { area: TOPICS.into(), name, text, is_missing: true });
+    }
     let partitions = copies.iter().flat_map(|it| it.states.iter().enumerate().map(|state| (&it.topic.name, state)));
+    let missed = partitions.clone().filter(|(_, (_, state))| state.missed_offsets > 0);
+    if let Some((name, (number, state))) = missed.max_by_key(|(_, (_, state))| state.missed_offsets) {
+        let text = format!("{name}/{number}: {}", missed_text(state));
+        items.push(Item { area: RECORDS.into(), name: name.clone(), text, is_missing: false });
+    }
     let worst = partitions.max_by_key(|(_, (_, state))| (!state.problem.is_empty(), state.lag_ms));
     if let Some((name, (number, state))) =
         worst.filter(|(name, _)| !items.iter().any(|it| it.is_missing && it.name == **name))
@@ -191,5 +202,6 @@ pub(crate) async fn reset(common: &Common, client: &Client, pattern: &Pattern, f
         client.delete_topic(&topic.name).await?;
         common.print(json!({"topic": topic.name}), &format!("deleted the copy of {}", topic.name))?;
     }
+    eprintln!("unless a mirror is running now, a forced promotion before the new copy is complete makes the processors that write these topics skip input");
     Ok(())
 }

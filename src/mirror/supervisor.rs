@@ -25,6 +25,7 @@ use futures::channel::mpsc::{unbounded, UnboundedSender};
 use futures::{stream, StreamExt};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -49,6 +50,11 @@ pub(crate) struct Mirror {
     pub notes: Rc<Notes>,
     /// It runs until it is stopped.
     pub follows: Cell<bool>,
+    /// Trims wait for checkpoints.
+    pub holds_trims: Cell<bool>,
+    /// See `drills`.
+    pub leaves_baselines: Cell<bool>,
+    pub compared_groups_at: Cell<Option<Instant>>,
     /// The latest.
     pub plans: RefCell<Rc<[TopicPlan]>>,
     pub report: RefCell<Report>,
@@ -117,6 +123,12 @@ impl Halt {
     }
 }
 
+/// A partition without a majority must not hold up the round, which other topics wait for.
+async fn promptly(topic: &TargetTopic, state: impl Future<Output = Result<CopyState>>) -> Result<CopyState> {
+    let late = || Failure::unavailable(format!("a partition of {} is unavailable in the target", topic.name));
+    timeout(ROUND_MAX, state).await.map_err(|_| late())?
+}
+
 impl SourcePartition {
     pub fn key(&self) -> Key {
         (self.topic.clone(), self.number)
@@ -134,6 +146,9 @@ impl Mirror {
             args,
             notes,
             follows: Cell::default(),
+            holds_trims: true.into(),
+            leaves_baselines: Cell::default(),
+            compared_groups_at: Cell::default(),
             has_reported: Cell::default(),
             compared_bytes: Cell::default(),
             plans: RefCell::default(),
@@ -309,11 +324,11 @@ impl Mirror {
         let (name, partitions) = (plan.source.name.clone(), plan.source.partitions.len() as u32);
         let (present, values) = (plan.target.clone().unwrap_or_default(), &plan.settings.values);
         let is_same = present.partitions == partitions && self.sent_settings.borrow().get(&present.id) == Some(values);
-        if is_same || present.stage() == Stage::Promoting {
+        if is_same || present.stage() == Stage::Promoting && present.partitions == partitions {
             return Ok(present);
         }
         plan.settings.refused.iter().for_each(|why| self.warn(&format!("{name}: {why}")));
-        let (stage, replication) = (Stage::Copying.into(), self.args.replication.unwrap_or(0));
+        let (stage, replication) = (present.stage().max(Stage::Copying).into(), self.args.replication.unwrap_or(0));
         let wanted = TargetTopic { name, id: present.id, partitions, stage, replication, history: 0 };
         let topic = self.target.set_mirror_target(wanted, values.clone()).await?;
         if partitions != present.partitions {
@@ -363,7 +378,7 @@ impl Mirror {
     /// Loads a partition's state, and checks it against the source's leader.
     async fn open(&self, copy: &Copy) -> Result<(), Halt> {
         let (source, cluster) = (&copy.source, &self.source.cluster);
-        let mut state = copy.change(&self.target, None).await?;
+        let mut state = promptly(&copy.topic, copy.change(&self.target, None)).await?;
         if state.phase() == Phase::NotBegun {
             let (source_topic, source_start) =
                 (source.topic_id.to_vec().into(), self.source.bound(source, Bound::Start).await?);
@@ -431,7 +446,7 @@ impl Mirror {
         if let Some(copy) = next.filter(|copy| copy.topic.id == topic.id) {
             return Ok(copy.state());
         }
-        let first = self.target.change_copy(topic, 0, None).await?;
+        let first = promptly(topic, async { Ok(self.target.change_copy(topic, 0, None).await?) }).await?;
         if first.phase() != Phase::NotBegun {
             return Ok(first);
         }

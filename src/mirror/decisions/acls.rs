@@ -17,6 +17,8 @@ pub(crate) struct AclChanges {
     /// Each rule, and whether it is added.
     pub steps: Vec<(Rule, bool)>,
     pub withheld: Vec<(Rule, bool)>,
+    /// Rules of the target that are not known to be copies, and that the source lacks.
+    pub local: Vec<Rule>,
     /// The notes before the first step, and after the last.
     pub notes: [Items; 2],
 }
@@ -50,18 +52,34 @@ impl Rule {
         (String::new(), digest(&text))
     }
 
+    /// Whether both may decide the same request.
+    fn meets(&self, other: &Rule) -> bool {
+        let user = |rule: &Rule| match rule {
+            Rule::Member { user, .. } | Rule::Right(Right { subject: Subject::User(user), .. }) => Some(user.clone()),
+            Rule::Right(_) => None,
+        };
+        let is_same_user = user(self).zip(user(other)).is_none_or(|(one, other)| one == other);
+        let (Rule::Right(one), Rule::Right(other)) = (self, other) else { return is_same_user };
+        // A permission on topics or on the cluster can imply one on another kind of resource.
+        let overlaps =
+            one.permission.kind != other.permission.kind || one.permission.names.overlaps(&other.permission.names);
+        is_same_user && overlaps && (one.denies || other.denies)
+    }
+
     fn scope(&self, promoted: &Promoted) -> Scope {
         let Rule::Right(Right { permission, .. }) = self else { return promoted.scope_of(None) };
         match (permission.kind, &permission.names) {
             (Kind::Topic, Names::One(name)) => promoted.scope_of(Some(&String::from_utf8_lossy(name))),
             (Kind::Subject, Names::One(name)) => promoted.scope_of_subject(&String::from_utf8_lossy(name)),
-            (Kind::Topic, names) if !promoted.0.iter().any(|topic| names.contains(topic.as_bytes())) => Scope::Standby,
+            (Kind::Topic, names) if !promoted.topics.iter().any(|topic| names.contains(topic.as_bytes())) => {
+                Scope::Standby
+            }
             _ => promoted.scope_of(None),
         }
     }
 }
 
-/// If a restriction is withheld or `is_incomplete`, the target gets only the other restrictions.
+/// A step that allows more waits while the target lacks a restriction that it meets, or the source's rules are incomplete.
 pub(crate) fn plan(
     source: &Rules,
     is_incomplete: bool,
@@ -82,9 +100,22 @@ pub(crate) fn plan(
     let restricts = |item: &Item| denies(rules[item]) == wanted.contains_key(item);
     let is_member = |item: &Item| matches!(rules[item], Rule::Member { .. });
     let takes_away = |item: &Item| restricts(item) || is_member(item) && !wanted.contains_key(item);
-    let mut changes = changes(&wanted, noted, &present, |item| (rules[item].scope(promoted), takes_away(item)));
-    if is_incomplete || changes.withheld.iter().any(|item| wanted.contains_key(item)) {
-        changes.due.retain(|item| restricts(item) && !(is_member(item) && wanted.contains_key(item)));
+    // A shared rule on topics includes a promoted one.
+    let is_on_topics = |item: &Item| matches!(rules[item], Rule::Right(it) if it.permission.kind == Kind::Topic);
+    let classify = |item: &Item| (rules[item].scope(promoted), takes_away(item) || is_on_topics(item));
+    let mut changes = changes(&wanted, noted, &present, classify);
+    let is_local = |item: &Item| !wanted.contains_key(item) && !noted.contains_key(item);
+    let only_restricts = |item: &Item| restricts(item) && !(is_member(item) && wanted.contains_key(item));
+    changes.due.retain(|item| !is_incomplete || only_restricts(item));
+    let (due, differs) = (BTreeSet::from_iter(&changes.due), |item: &Item| wanted.get(item) != present.get(item));
+    let mut lacking =
+        Vec::from_iter(rules.keys().filter(|it| differs(it) && !is_local(it) && !due.contains(it)).cloned());
+    while let Some(lacked) = lacking.pop() {
+        let waits =
+            |item: &mut Item| takes_away(&lacked) && !only_restricts(item) && rules[&*item].meets(rules[&lacked]);
+        let waiting = Vec::from_iter(changes.due.extract_if(.., waits));
+        changes.withheld.extend(waiting.clone());
+        lacking.extend(waiting);
     }
     // A role both allows and denies, so its members change between the two kinds of rules.
     changes.due.sort_by_key(|item| match (is_member(item), restricts(item)) {
@@ -95,7 +126,8 @@ pub(crate) fn plan(
     let mut after = changes.notes.clone();
     changes.due.iter().for_each(|item| settle(&mut after, item, &wanted));
     let [steps, withheld] = [&changes.due, &changes.withheld].map(|items| items.iter().map(step).collect());
-    AclChanges { steps, withheld, notes: [changes.notes, after] }
+    let local = rules.keys().filter(|item| is_local(item)).map(|item| rules[item].clone()).collect();
+    AclChanges { steps, withheld, local, notes: [changes.notes, after] }
 }
 
 /// Divides steps into requests, each of which is atomic. A user's roles change in one request.

@@ -14,21 +14,25 @@ pub(crate) const PENDING: &str = " ?";
 pub(crate) enum Scope {
     /// No promoted topic. It follows the source.
     Standby,
-    /// Only promoted topics. It never changes.
+    /// Only promoted topics, or the target's own. It never changes.
     Promoted,
     /// Possibly both. It follows the source's later changes, except those that take something away.
     Shared,
 }
 
-/// The topics from this source that are promoted.
 #[derive(Default)]
-pub(crate) struct Promoted(pub BTreeSet<String>);
+pub(crate) struct Promoted {
+    /// Those from this source.
+    pub topics: BTreeSet<String>,
+    /// Created in the target, perhaps in place of a promoted one.
+    pub local: BTreeSet<String>,
+}
 
 impl Promoted {
     pub(crate) fn scope_of(&self, topic: Option<&str>) -> Scope {
         match topic {
-            Some(topic) if self.0.contains(topic) => Scope::Promoted,
-            None if !self.0.is_empty() => Scope::Shared,
+            Some(topic) if self.topics.contains(topic) || self.local.contains(topic) => Scope::Promoted,
+            None if !self.topics.is_empty() => Scope::Shared,
             _ => Scope::Standby,
         }
     }
@@ -65,6 +69,10 @@ pub(crate) fn changes(
         match classify(item) {
             (Scope::Promoted, _) => {}
             (Scope::Shared, _) if wanted == noted.get(item) => {}
+            // The target's own, or copied by a release that kept no notes.
+            (Scope::Shared, _) if target.contains_key(item) && !noted.contains_key(item) => {
+                changes.withheld.push(item.clone())
+            }
             (Scope::Shared, true) => changes.withheld.push(item.clone()),
             _ => {
                 changes.notes.entry(item.clone()).or_insert_with(|| wanted.cloned().unwrap_or_default() + PENDING);

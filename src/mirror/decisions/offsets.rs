@@ -44,11 +44,18 @@ pub(crate) struct Checkpoints {
     reached: Checkpoint,
     /// Oldest first.
     pending: VecDeque<Checkpoint>,
+    /// The results for the target's offsets are there.
+    trusts_target: bool,
 }
 
 impl Checkpoints {
     pub(crate) fn new(now: Instant) -> Checkpoints {
-        Checkpoints { reached: Checkpoint::empty(now), pending: VecDeque::new() }
+        Checkpoints { reached: Checkpoint::empty(now), pending: VecDeque::new(), trusts_target: true }
+    }
+
+    /// A copy begins again, so no offset is safe before the next checkpoint.
+    pub(crate) fn after_reset(now: Instant) -> Checkpoints {
+        Checkpoints { trusts_target: false, ..Checkpoints::new(now) }
     }
 
     /// A group that was reset or deleted does its work again, so its earlier progress no longer counts.
@@ -76,7 +83,7 @@ impl Checkpoints {
     pub(crate) fn advance(&mut self, end_of: impl Fn(&Key) -> Option<u64>) -> Option<Key> {
         let count = self.pending.iter().rposition(|it| it.first_behind(&end_of).is_none()).map_or(0, |at| at + 1);
         if let Some(newest) = self.pending.drain(..count).next_back() {
-            self.reached = newest;
+            (self.reached, self.trusts_target) = (newest, true);
         }
         self.pending.front()?.first_behind(end_of).cloned()
     }
@@ -103,7 +110,13 @@ impl Checkpoints {
         log: Option<&Range<u64>>,
     ) -> Committed {
         let reached = self.reached.groups.get(group).and_then(|offsets| offsets.get(key));
-        let safe = present.into_iter().chain(reached).max_by_key(|it| it.offset).cloned().unwrap_or_default();
+        let safe = present
+            .filter(|_| self.trusts_target)
+            .into_iter()
+            .chain(reached)
+            .max_by_key(|it| it.offset)
+            .cloned()
+            .unwrap_or_default();
         let Committed { offset, metadata } = if safe.offset < latest.offset { safe } else { latest.clone() };
         Committed { offset: log.map_or(offset, |log| offset.max(log.start).min(log.end)), metadata }
     }

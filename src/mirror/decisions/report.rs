@@ -2,7 +2,7 @@
 
 use balsa_common::wire::internal::mirror_report::Item;
 use balsa_pipe::exit::Failure;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 pub(crate) const RECORDS: &str = "records";
@@ -13,6 +13,7 @@ pub(crate) const ACLS: &str = "acls";
 /// How long something that should pass may last before it is shown, and before it counts as missing.
 const SHOWN_AFTER: Duration = Duration::from_secs(5);
 pub(crate) const MISSING_AFTER: Duration = Duration::from_secs(60);
+const ADVICE: &str = "; to do without, add --accept";
 const ITEMS_MAX: usize = 40;
 const TEXT_BYTES_MAX: usize = 512;
 
@@ -24,6 +25,8 @@ pub(crate) enum Part {
     Offsets,
     Schemas,
     Acls,
+    /// What another mirror has found, and this one does not examine.
+    Inherited,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,8 +72,8 @@ impl Finding {
         let is_plain = self.name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
         match self.weight {
             Weight::Acceptable if is_accepted => text += " (accepted)",
-            Weight::Acceptable if is_plain => text += &format!("; to do without, add --accept {}", cut(&option)),
-            Weight::Acceptable => text += &format!("; to do without, add --accept {}:NAME", self.area),
+            Weight::Acceptable if is_plain => text += &format!("{ADVICE} {}", cut(&option)),
+            Weight::Acceptable => text += &format!("{ADVICE} {}:NAME", self.area),
             _ => {}
         }
         let is_missing = self.weight == Weight::Blocking || self.weight == Weight::Acceptable && !is_accepted;
@@ -90,16 +93,30 @@ impl Report {
         Report { began: now, accepted, parts: BTreeMap::new() }
     }
 
-    pub(crate) fn set(&mut self, part: Part, findings: Vec<Finding>, now: Instant) {
+    /// If a part fails as a whole, as when the source dies, its earlier findings stay.
+    pub(crate) fn set(&mut self, part: Part, mut findings: Vec<Finding>, now: Instant) {
         let earlier = self.parts.remove(&part).unwrap_or_default();
+        if findings.iter().any(|it| it.name.is_empty() && matches!(it.weight, Weight::Passing(None) | Weight::Blocking))
+        {
+            let names = BTreeSet::from_iter(findings.iter().map(|it| it.name.clone()));
+            findings.extend(earlier.iter().map(|(it, _)| it.clone()).filter(|it| !names.contains(&it.name)));
+        }
         let since = BTreeMap::from_iter(earlier.into_iter().map(|(it, since)| ((it.area, it.name), since)));
         let timed = findings.into_iter().map(|it| (since.get(&(it.area, it.name.clone())).copied().unwrap_or(now), it));
         self.parts.insert(part, timed.map(|(since, finding)| (finding, since)).collect());
     }
 
+    pub(crate) fn inherit<'a>(&mut self, stored: impl Iterator<Item = &'a Item>, now: Instant) {
+        let findings = stored.filter(|item| item.is_missing).filter_map(|item| {
+            let area = [OFFSETS, SCHEMAS, ACLS].into_iter().find(|area| *area == item.area)?;
+            Some(Weight::Acceptable.finding(area, &item.name, item.text.split(ADVICE).next()?))
+        });
+        self.set(Part::Inherited, findings.collect(), now);
+    }
+
     /// Until then it must not replace the stored report.
     pub(crate) fn has_all_parts(&self) -> bool {
-        self.parts.len() == Part::Acls as usize + 1
+        self.parts.len() == Part::Inherited as usize + 1
     }
 
     /// For a command that has waited for whatever passes.

@@ -26,7 +26,8 @@ fn whenever_the_source_is_lost_the_copy_has_the_results_of_all_committed_or_trim
                 1 => checkpoints = Checkpoints::new(now),
                 2 => results.truncate(rng.gen_range(start..results.len()) + 1),
                 3 => start = results.len() - 1,
-                4..8 => copied = rng.gen_range(copied..=end),
+                4 => (copied, checkpoints, start) = (0, Checkpoints::after_reset(now), 0),
+                5..8 => copied = rng.gen_range(copied..=end),
                 _ => {
                     end += 1;
                     results.push(end);
@@ -64,8 +65,9 @@ fn right(subject: &str, names: Names, denies: bool) -> Rule {
     Rule::Right(Right { subject: subject.parse().unwrap(), permission, denies })
 }
 
-fn may_read(rules: &Rules) -> bool {
+fn may_read(rules: &Rules, topic: &str) -> bool {
     let verdicts = rules.iter().filter_map(|rule| match rule {
+        Rule::Right(right) if !right.permission.names.contains(topic.as_bytes()) => None,
         Rule::Right(Right { subject: Subject::Role(role), denies, .. }) => {
             rules.contains(&Rule::Member { user: "u".into(), role: role.clone() }).then_some(*denies)
         }
@@ -85,13 +87,13 @@ fn an_interrupted_copy_of_acls_allows_nothing_new_that_the_source_denies_and_a_l
     let (mut target, mut notes) = (own.clone(), Items::new());
     for round in 0..2_000 {
         let source = Rules::from_iter(all.choose_multiple(&mut rng, round % 7).cloned());
-        let (changes, could) = (plan(&source, false, &notes, &target, &Promoted::default()), may_read(&target));
+        let (changes, could) = (plan(&source, false, &notes, &target, &Promoted::default()), may_read(&target, "t"));
         let (requests, crashes_after) = (requests(changes.steps, 1), rng.gen_range(0..8));
         for request in requests.iter().take(crashes_after) {
             for (rule, is_added) in request {
                 assert!(if *is_added { target.insert(rule.clone()) } else { target.remove(rule) });
             }
-            assert!(!may_read(&target) || could || may_read(&source), "round {round}");
+            assert!(!may_read(&target, "t") || could || may_read(&source, "t"), "round {round}");
         }
         notes = changes.notes[usize::from(crashes_after > requests.len())].clone();
         assert!(crashes_after < requests.len() || target == &source | &own, "round {round}");
@@ -102,13 +104,55 @@ fn an_interrupted_copy_of_acls_allows_nothing_new_that_the_source_denies_and_a_l
 fn a_later_wave_neither_changes_a_promoted_topics_acls_nor_grants_past_a_deny_rule_that_it_withholds() {
     let [moved, later, any] =
         [Names::one("moved"), Names::one("later"), Names::ALL].map(|it| right("User:u", it, false));
-    let (first, promoted) = (Rules::from([moved, any.clone()]), Promoted(["moved".into()].into()));
+    let (first, promoted) =
+        (Rules::from([moved, any.clone()]), Promoted { topics: ["moved".into()].into(), ..Promoted::default() });
     let [_, notes] = plan(&first, false, &Items::new(), &Rules::new(), &Promoted::default()).notes;
     let wave = |source: &Rules, target: &Rules| plan(source, false, &notes, target, &promoted);
     assert_eq!(wave(&first, &Rules::new()).steps, [], "revoked in the target");
     let revoked = wave(&[later.clone()].into(), &first);
     assert_eq!((revoked.steps, revoked.withheld), (vec![(later.clone(), true)], vec![(any, false)]));
     assert_eq!(wave(&[later, right("User:u", Names::ALL, true)].into(), &first).steps, []);
+}
+
+#[test]
+fn no_later_wave_allows_what_the_source_denies() {
+    let mut all = vec![Rule::Member { user: "u".into(), role: "a".into() }];
+    for names in [Names::ALL, Names::one("moved"), Names::one("later")] {
+        for subject in ["User:u", "Role:a"] {
+            all.extend([false, true].map(|denies| right(subject, names.clone(), denies)));
+        }
+    }
+    let (mut rng, promoted) =
+        (StdRng::seed_from_u64(1), Promoted { topics: ["moved".into()].into(), ..Promoted::default() });
+    for _ in 0..3_000 {
+        let [first, source] = [(); 2].map(|()| Rules::from_iter(all.iter().filter(|_| rng.gen_bool(0.3)).cloned()));
+        let [_, notes] = plan(&first, false, &Items::new(), &Rules::new(), &Promoted::default()).notes;
+        let changed = plan(&source, false, &notes, &first, &promoted).steps.into_iter().map(|(rule, _)| rule);
+        let target = &first ^ &changed.collect();
+        for topic in ["moved", "later"] {
+            assert!(
+                !may_read(&target, topic) || may_read(&first, topic) || may_read(&source, topic),
+                "{first:?} {source:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn what_is_missing_stays_in_the_report_while_it_cannot_be_examined() {
+    let (now, tried) = (Instant::now(), Weight::Acceptable.finding(OFFSETS, "tried", ""));
+    let mut report = Report::new(Vec::new(), now);
+    report.set(Part::Offsets, vec![tried], now);
+    report.set(Part::Offsets, vec![Weight::Passing(None).finding(OFFSETS, "", "")], now);
+    let stored = report.items(&[], now);
+    assert!(stored[0].is_missing);
+    for (accepted, is_missing) in [("acls", true), ("offsets:tried", false)] {
+        let mut narrower = Report::new(vec![accepted.into()], now);
+        narrower.inherit(stored.iter(), now);
+        assert_eq!(narrower.lasting() == stored, is_missing);
+    }
+    report.set(Part::Offsets, Vec::new(), now);
+    assert_eq!(report.items(&stored, now), []);
 }
 
 #[test]

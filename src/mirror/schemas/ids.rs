@@ -1,6 +1,6 @@
 //! Keeps each schema id to one meaning, and copies the schemas that records use but the source does not list.
 
-use super::{names_of, Schemas};
+use super::{names_of, references, Schemas};
 use crate::decisions::copies::{Items, Scope};
 use crate::supervisor::Halt;
 use crate::Result;
@@ -129,16 +129,35 @@ impl Schemas {
             self.notes.promoted().await?,
         );
         let own = uses[0]["subject"].as_str().filter(|subject| promoted.scope_of_subject(subject) == Scope::Standby);
-        let mut imported = Ok(());
-        for (subject, version) in own.map(|it| (it, &uses[0]["version"])).into_iter().chain([(SPARE_SUBJECT, &id)]) {
-            schema["version"] = version.clone();
-            imported = self.import(subject, &schema).await;
-            if imported.is_ok() {
+        if let Some(subject) = own {
+            schema["version"] = uses[0]["version"].clone();
+            if self.import(subject, &schema).await.is_ok() {
                 self.names.borrow_mut().extend(names_of(&schema));
-                break;
+                return Ok(());
             }
         }
-        imported.map_err(|failure| failure.about(&format!("cannot copy schema {id}")))
+        self.import_unlisted(schema).await.map_err(|failure| failure.about(&format!("cannot copy schema {id}")))
+    }
+
+    pub(super) async fn import_unlisted(&self, mut schema: Value) -> Result<()> {
+        (schema["version"], schema["deleted"]) = (schema["id"].clone(), true.into());
+        self.import(SPARE_SUBJECT, &schema).await.map(|()| self.names.borrow_mut().extend(names_of(&schema)))
+    }
+
+    /// After a promotion, both sides may have given a subject's next version to different schemas.
+    pub(super) async fn check_references(&self, version: &Value) -> Result<()> {
+        for (subject, number) in references(version) {
+            let path = format!("/subjects/{}/versions/{number}?deleted=true", escaped(&subject));
+            let sides = self.source.get(&path).await?.zip(self.in_target(&path).await?);
+            let Some((theirs, ours)) = sides.filter(|(theirs, ours)| theirs["id"] != ours["id"]) else { continue };
+            if theirs["schema"] != ours["schema"] || references(&theirs).ne(references(&ours)) {
+                return Err(Failure::failed(format!(
+                    "it refers to version {number} of {subject}, which is another schema in the target"
+                )));
+            }
+            Box::pin(self.check_references(&theirs)).await?;
+        }
+        Ok(())
     }
 
     /// Both registries count from 1, and consumers would decode records with the wrong schema.

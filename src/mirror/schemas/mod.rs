@@ -42,6 +42,7 @@ pub(crate) struct Schemas {
     names: RefCell<BTreeSet<SchemaName>>,
     refused: RefCell<BTreeMap<SchemaName, Finding>>,
     refused_levels: RefCell<Vec<Finding>>,
+    withheld: RefCell<Vec<Finding>>,
     /// The source's versions as they were last copied: each one's id, and whether it is deleted.
     copied: RefCell<Items>,
     pub highest_id: Cell<u64>,
@@ -55,6 +56,11 @@ pub(crate) struct Schemas {
 fn names_of(version: &Value) -> impl Iterator<Item = SchemaName> {
     let guid = version["guid"].as_str().and_then(|guid| guid.parse().ok()).map(SchemaName::Guid);
     version["id"].as_u64().map(|id| SchemaName::Id(id as u32)).into_iter().chain(guid)
+}
+
+fn references(version: &Value) -> impl Iterator<Item = Item> + '_ {
+    let all = version["references"].as_array().into_iter().flatten();
+    all.filter_map(|it| Some((it["subject"].as_str()?.into(), it["version"].to_string())))
 }
 
 fn summaries(versions: &Versions) -> Items {
@@ -83,7 +89,13 @@ fn compared(source: &Versions, noted: &Items, target: &Versions, promoted: &Prom
             || is_same && promoted.scope_of_subject(&item.0) != Scope::Standby
     });
     let is_replaced = |item: &&Item| wanted.contains_key(item) && id_in(&wanted, item) != id_in(&present, item);
-    let reused = BTreeSet::from_iter(present.keys().filter(is_replaced).map(|(subject, _)| subject));
+    let mut reused = BTreeSet::from_iter(present.keys().filter(is_replaced).map(|(subject, _)| subject.clone()));
+    // A version cannot be replaced while another refers to it.
+    while let Some((subject, _)) = present.keys().find(|item| {
+        !reused.contains(&item.0) && references(&target[*item]).any(|(subject, _)| reused.contains(&subject))
+    }) {
+        reused.insert(subject.clone());
+    }
     for item in present.keys().filter(|(subject, _)| !reused.contains(subject)) {
         wanted.entry(item.clone()).or_insert_with(|| format!("{}{DELETED}", target[item]["id"]));
     }
@@ -100,6 +112,7 @@ impl Schemas {
             names: RefCell::default(),
             refused: RefCell::default(),
             refused_levels: RefCell::default(),
+            withheld: RefCell::default(),
             copied: RefCell::default(),
             highest_id: Cell::default(),
             lookups: RefCell::default(),
@@ -118,7 +131,11 @@ impl Schemas {
             self.refused_levels.replace(self.copy_levels().await?);
         }
         let refused = self.refused.borrow().clone().into_iter().filter(|(name, _)| matches!(name, SchemaName::Id(_)));
-        Ok(refused.map(|(_, finding)| finding).chain(self.refused_levels.borrow().clone()).collect())
+        Ok(refused
+            .map(|(_, finding)| finding)
+            .chain(self.refused_levels.borrow().clone())
+            .chain(self.withheld.borrow().clone())
+            .collect())
     }
 
     /// Copies all versions, unless that was begun after `time`. Fails with a precondition if an id has two meanings.
@@ -176,6 +193,9 @@ impl Schemas {
             BTreeMap::from_iter(unnoted.map(|it| (SchemaName::Id(0), Weight::Remark.finding(SCHEMAS, "", text(it)))));
         for (item @ (subject, number), failure) in refused.iter().filter(|(item, _)| source.contains_key(item)) {
             self.check_id(&source[item]).await?;
+            if promoted.scope_of_subject(subject) != Scope::Standby {
+                refusal(self.import_unlisted(source[item].clone()).await)?;
+            }
             let text = format!(
                 "cannot copy schema {} (version {number} of {subject}): {}",
                 source[item]["id"],
@@ -185,6 +205,13 @@ impl Schemas {
                 names_of(&source[item]).map(|name| (name, Weight::Acceptable.finding(SCHEMAS, subject, &text))),
             );
         }
+        let withheld = changes.withheld.iter().map(|item @ (subject, number)| {
+            let text = format!(
+                "version {number} of {subject} differs from the source's, and stays because promoted topics may use it"
+            );
+            if is_replaced(item) { Weight::Acceptable } else { Weight::Remark }.finding(SCHEMAS, subject, text)
+        });
+        self.withheld.replace(withheld.collect());
         self.refused.replace(findings);
         self.copied.replace(summaries(&source));
         Ok(())
@@ -209,6 +236,7 @@ impl Schemas {
     }
 
     async fn import(&self, subject: &str, version: &Value) -> Result<()> {
+        self.check_references(version).await?;
         let fields = IMPORTED_FIELDS.into_iter().filter_map(|name| Some((name, version.get(name)?.clone())));
         let path = format!("/subjects/{}/versions?import=true", escaped(subject));
         self.target.call::<Value>(RegistryVerb::Register, &path, Some(&Value::from_iter(fields))).await.map(drop)
@@ -244,7 +272,10 @@ impl Schemas {
         let promoted = self.notes.promoted().await?;
         let changes = changes(&wanted, &noted, &present, |(subject, _)| (promoted.scope_of_subject(subject), false));
         refusal(self.notes.update(Kind::Config, &noted, &changes.notes).await)?;
-        let (mut notes, mut findings) = (changes.notes.clone(), Vec::new());
+        let kept = |(subject, _): &Item| {
+            Weight::Remark.finding(SCHEMAS, subject, format!("{} differs from the source's, and stays", path(subject)))
+        };
+        let (mut notes, mut findings) = (changes.notes.clone(), Vec::from_iter(changes.withheld.iter().map(kept)));
         for item @ (subject, _) in &changes.due {
             let config: Option<Value> = wanted.get(item).and_then(|config| config.parse().ok());
             let verb = if config.is_some() { RegistryVerb::Put } else { RegistryVerb::Delete };

@@ -9,9 +9,13 @@ use balsa_kafka::{apis, errors};
 use balsa_pipe::exit::Failure;
 use balsa_server::service::consumers::assigned;
 use futures::future::{join_all, try_join_all};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 const GROUPS_AT_ONCE: usize = 100;
+const DESCRIBED_AT_ONCE: usize = 64;
+const ASSIGNMENT_KEPT: Duration = Duration::from_secs(30);
 const GROUP_RESOURCE: i8 = 32;
 const SET_ON_GROUP: i8 = 8;
 
@@ -139,10 +143,19 @@ impl Source {
         let names = Vec::from_iter(others.iter().map(|group| group.group_id.clone()));
         let mut groups = self.committed(broker, &names, topics, is_final).await?;
         groups.extend(join_all(share.iter().map(|group| self.share_group(broker, &group.group_id, topics))).await);
+        self.assignments.borrow_mut().retain(|_, (due, _)| due.elapsed() < 10 * ASSIGNMENT_KEPT);
+        let turns = Cell::new(DESCRIBED_AT_ONCE);
         let completed = groups.into_iter().zip(others.into_iter().chain(share)).map(async |(group, listed)| {
             let mut group = SourceGroup { has_members: !matches!(&*listed.group_state, "Empty" | "Dead"), ..group? };
             if group.has_members && is_final && group.problem.is_none() {
                 group.assigned = self.assigned(broker, listed).await?;
+            } else if group.has_members && !group.is_share && group.problem.is_none() {
+                // Without an offset it would start at the end. A forced promotion adds the other partitions.
+                for topic in self.lately_assigned(broker, listed, &turns).await.iter().filter(|it| topics.matches(it)) {
+                    if group.offsets.keys().all(|key| *key.0 != **topic) {
+                        group.offsets.insert((topic.as_str().into(), 0), Committed::default());
+                    }
+                }
             }
             Ok(group)
         });
@@ -167,13 +180,29 @@ impl Source {
             OffsetFetchedGroup { group_id, topics: topics.collect(), error_code }
         });
         let mut group = SourceGroup { is_share: true, ..SourceGroup::of(name, fetched, topics)? };
-        if !group.offsets.is_empty() {
+        if group.problem.is_none() {
             let described =
                 self.describe_configs(GROUP_RESOURCE, &[name]).await?.pop().filter(|it| it.error_code == errors::NONE);
             let own = |it: DescribedConfig| Some((it.name, it.value.filter(|_| it.config_source == SET_ON_GROUP)?));
             group.settings = described.map(|it| it.configs.into_iter().filter_map(own).collect());
         }
         Ok(group)
+    }
+
+    /// A round describes only a few groups, so that it stays short.
+    async fn lately_assigned(&self, broker: &str, group: &ListedGroup, turns: &Cell<usize>) -> Vec<String> {
+        let (due, known) =
+            self.assignments.borrow().get(&group.group_id).cloned().unwrap_or((Instant::now(), Vec::new()));
+        if Instant::now() < due || turns.replace(turns.get().saturating_sub(1)) == 0 {
+            return known;
+        }
+        // It has none during a rebalance.
+        let (kept, topics) = match self.assigned(broker, group).await {
+            Ok(topics) if !topics.is_empty() => (ASSIGNMENT_KEPT, Vec::from_iter(BTreeSet::from_iter(topics))),
+            _ => (ASSIGNMENT_KEPT / 10, known),
+        };
+        self.assignments.borrow_mut().insert(group.group_id.clone(), (Instant::now() + kept, topics.clone()));
+        topics
     }
 
     /// A member may not have committed yet.

@@ -13,6 +13,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{timeout, Instant};
 
 const CONNECTIONS_MAX: usize = 32;
+/// For some time after a broker has refused one of many, as with `max.connections.per.ip`.
+const FEW_CONNECTIONS: usize = 4;
+const FEW_FOR: Duration = Duration::from_secs(300);
 /// The first timeout. It doubles while requests time out, in case the broker is only slow.
 const PATIENCE_MIN: Duration = Duration::from_secs(5);
 const PATIENCE_MAX: Duration = Duration::from_secs(40);
@@ -23,6 +26,7 @@ const NEXT_SERVER_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct Link {
     turns: Semaphore,
+    few_until: Cell<Instant>,
     idle: RefCell<Vec<Connection>>,
     /// Requests that began before this time fail too, instead of timing out one after another.
     failed: RefCell<Option<(Instant, String)>>,
@@ -34,7 +38,13 @@ impl Source {
     fn link(&self, address: &str) -> Rc<Link> {
         let new = || {
             let (turns, patience) = (Semaphore::new(CONNECTIONS_MAX), Cell::new((PATIENCE_MIN, Instant::now())));
-            Rc::new(Link { turns, idle: RefCell::default(), failed: RefCell::default(), patience })
+            Rc::new(Link {
+                turns,
+                few_until: Cell::new(Instant::now()),
+                idle: RefCell::default(),
+                failed: RefCell::default(),
+                patience,
+            })
         };
         self.links.borrow_mut().entry(address.into()).or_insert_with(new).clone()
     }
@@ -46,7 +56,9 @@ impl Source {
 
     pub(super) async fn call<T: Field>(&self, address: &str, call: Call, request: &impl Field) -> Result<T> {
         let (link, began) = (self.link(address), Instant::now());
-        let _turn = link.turns.acquire().await;
+        let allowed = || if Instant::now() < link.few_until.get() { FEW_CONNECTIONS } else { CONNECTIONS_MAX };
+        let connections = allowed();
+        let turn = link.turns.acquire_many((CONNECTIONS_MAX / connections) as u32).await;
         if let Some((_, why)) = link.failed.borrow().as_ref().filter(|(at, _)| *at > began) {
             return Err(Failure::unavailable(why));
         }
@@ -59,14 +71,23 @@ impl Source {
                 }
             }
             let mut connection = Connection::open(address, &self.settings).await?;
-            Ok::<_, Failure>((connection.call(call, request).await?, connection))
+            Ok::<_, Failure>((connection.call(call.clone(), request).await?, connection))
         };
         let (raised, at) = link.patience.get();
         let patience = if at.elapsed() < 2 * PATIENCE_MAX { raised } else { PATIENCE_MIN };
         let (pause, failure) = match timeout(patience, exchange).await {
             Ok(Ok((response, connection))) => {
                 link.idle.borrow_mut().push(connection);
+                link.idle.borrow_mut().truncate(allowed());
                 return Ok(response);
+            }
+            Ok(Err(_))
+                if connections > allowed()
+                    || connections > FEW_CONNECTIONS && link.turns.available_permits() < CONNECTIONS_MAX / 4 * 3 =>
+            {
+                link.few_until.set(Instant::now() + FEW_FOR);
+                drop(turn);
+                return Box::pin(self.call(address, call, request)).await;
             }
             Ok(Err(failure)) => (Duration::ZERO, failure),
             Err(_) => {
@@ -83,7 +104,7 @@ impl Source {
         let ask = async |server: String| self.call::<T>(&server, call.clone(), request).await.map(|it| (server, it));
         let (mut servers, mut asked, mut first_failure) = (self.servers().into_iter(), FuturesUnordered::new(), None);
         loop {
-            asked.extend(servers.next().map(|server| ask(server)));
+            asked.extend(servers.next().map(&ask));
             match timeout(NEXT_SERVER_AFTER, asked.next()).await {
                 Ok(Some(Ok((server, response)))) => {
                     self.servers.borrow_mut().sort_by_key(|other| *other != server);

@@ -35,6 +35,8 @@ pub(crate) struct Source {
     servers: RefCell<Vec<String>>,
     /// For everything but fetches.
     links: RefCell<BTreeMap<String, Rc<links::Link>>>,
+    /// When to describe each group again, and the topics that its members read.
+    assignments: RefCell<BTreeMap<String, (std::time::Instant, Vec<String>)>>,
 }
 
 pub(crate) struct SourceTopic {
@@ -49,7 +51,13 @@ pub(crate) struct SourceTopic {
 impl Source {
     pub async fn connect(settings: ClientSettings) -> Result<Source> {
         let servers = RefCell::new(settings.servers.clone());
-        let source = Source { settings, cluster: String::new(), servers, links: RefCell::default() };
+        let source = Source {
+            settings,
+            cluster: String::new(),
+            servers,
+            links: RefCell::default(),
+            assignments: RefCell::default(),
+        };
         let metadata = source.metadata(Some(&[])).await;
         let metadata = metadata.map_err(|it| it.advised("check --from, and the security settings in --from-config"))?;
         Ok(Source { cluster: metadata.cluster_id.unwrap_or_default(), ..source })

@@ -11,8 +11,9 @@ use crate::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};
 use balsa_common::level::Level;
 use balsa_common::limits::MIRROR_NOTES_BYTES_MAX;
 use balsa_common::results::Rejection;
-use balsa_common::wire::internal::mirror_note::Kind;
+use balsa_common::wire::internal::{mirror_note::Kind, mirror_report::Item, MirrorReport};
 use bytes::{BufMut, Bytes, BytesMut};
+use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ pub(super) const LEN_MAX: usize = 5 + MIRROR_NOTES_BYTES_MAX;
 const NOTE_LEN_MIN: usize = 1 + 2 * text_len(0) + 4;
 /// The rest is reserved for notes on topics, so that a report can say that the others do not fit.
 const OTHERS_BYTES_MAX: usize = MIRROR_NOTES_BYTES_MAX / 4 * 3;
+
+pub type NoteKind = Kind;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct NoteKey {
@@ -81,6 +84,12 @@ impl Catalog {
         let first = NoteKey { kind, name: "".into(), id: "".into() };
         let of_kind = self.mirror_notes.0.range(first..).take_while(move |(key, _)| key.kind == kind);
         of_kind.filter(|(key, _)| self.is_current(key))
+    }
+
+    /// What a promotion would lack, by the stored reports.
+    pub fn missing_in_mirrors(&self) -> impl Iterator<Item = Item> + '_ {
+        let reports = self.mirror_notes(Kind::Report).flat_map(|(_, value)| MirrorReport::decode(&value[..]));
+        reports.flat_map(|report| report.items).filter(|item| item.is_missing)
     }
 
     /// A note on a topic ends with its promotion.

@@ -90,7 +90,9 @@ pub use demoted::SetDemoted;
 pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
-pub use mirror_notes::{MirrorNotes, NoteKey, BOUND_OF_MIRROR_NOTES, LEVEL_OF_MIRROR_NOTES, NOTE_NAME_BYTES_MAX};
+pub use mirror_notes::{
+    MirrorNotes, NoteKey, NoteKind, BOUND_OF_MIRROR_NOTES, LEVEL_OF_MIRROR_NOTES, NOTE_NAME_BYTES_MAX,
+};
 pub use mirrored::{MirrorStage, MIRROR_SETTING};
 pub use names::{validate_topic_name, TopicNameError};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};

@@ -115,7 +115,7 @@ async fn a_topic_is_rebuilt_from_the_bucket_alone_with_its_offsets_and_only_comm
     *store.objects() = before;
     let last = store.keys(".seg").pop().unwrap();
     store.objects().insert(last.clone(), vec![0; 100]);
-    expect(&new.output(&format!("{rebuild} t --as short")), 7, &[&last]);
+    expect(&new.output(&format!("{rebuild} t --as short")), 7, &[last.trim_start_matches("balsa/")]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -145,7 +145,7 @@ async fn play(seed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; run: BALSA_SEEDS=8 cargo test --test nodes mirror::seeded -- --ignored"]
+#[ignore = "slow; run: cargo test --test nodes mirror::seeded -- --ignored"]
 async fn no_work_is_skipped_and_the_report_is_true_whenever_the_source_is_destroyed() {
     for seed in 0..std::env::var("BALSA_SEEDS").map_or(8, |count| count.parse().unwrap()) {
         play(seed).await;

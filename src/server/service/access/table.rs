@@ -128,7 +128,7 @@ pub const TABLE: &[Row] = &[
     row(REST, "describe topic; for a change, write, delete and alter topic", &["/balsa.internal.Mirrors/Copy"]),
     row(REST, "write, delete and alter topic; also create or alter-configs topic", &["/balsa.internal.Mirrors/SetTarget"]),
     row(REST, "read group; write, delete and alter topic", &["/balsa.internal.Mirrors/CopyOffsets"]),
-    row(REST, "for each note, what a change of its topic, group, subject or ACL needs", &["/balsa.internal.Mirrors/SetMirrorNotes"]),
+    row(REST, "write, delete and alter on a topic; alter-configs on a group or all subjects; alter on the cluster for ACLs", &["/balsa.internal.Mirrors/SetMirrorNotes"]),
     row(REST, "read subject", &["/compatibility"]),
     row(REST, "describe-configs subject; to change them, alter-configs subject", &["/config", "/mode"]),
     row(REST, "a user, and is not served", &["/associations"]),

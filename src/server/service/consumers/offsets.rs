@@ -2,9 +2,8 @@
 
 use super::{shard, ConsumerGroups, GroupError, PartitionOffset};
 use balsa_common::access::{Kind, Operation};
-use balsa_common::wire::internal::{copied_offsets, copy_offsets_request};
 use balsa_state::catalog::Catalog;
-use balsa_state::consumers::{ConsumerGroup, NO_OFFSET};
+use balsa_state::consumers::{ConsumerGroup, OffsetCommit, NO_OFFSET};
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
@@ -27,12 +26,22 @@ pub(super) async fn named(
     Ok(offsets.collect())
 }
 
+#[derive(Default)]
+pub struct MirroredGroup {
+    pub name: String,
+    pub copied: Vec<OffsetCommit>,
+    /// Committed by consumers of this cluster.
+    pub own: Vec<OffsetCommit>,
+    /// It has no members, and all its offsets are removed copies.
+    pub is_unused: bool,
+}
+
 impl ConsumerGroups<'_> {
     /// The offsets in mirrored topics that the caller may describe.
     ///
     /// # Errors
     /// If this node does not coordinate consumers, or no majority answers.
-    pub async fn mirrored_offsets(self) -> Result<Vec<copied_offsets::Group>, GroupError> {
+    pub async fn mirrored_offsets(self) -> Result<Vec<MirroredGroup>, GroupError> {
         let (here, access) = (self.load_consumer_groups().await?, self.service.access());
         let consumers = self.newest_consumers(&here).await?;
         let catalog = self.service.newest_catalog().await.map_err(crate::service::ServiceError::from)?;
@@ -43,11 +52,10 @@ impl ConsumerGroups<'_> {
         let of_group = move |name: &str, group: &ConsumerGroup| {
             let is_unused =
                 group.member_count() == 0 && group.offsets().all(|(_, it)| it.is_copied() && it.offset == NO_OFFSET);
-            let mut found = copied_offsets::Group { name: name.into(), is_unused, ..Default::default() };
+            let mut found = MirroredGroup { name: name.into(), is_unused, ..Default::default() };
             for (&(topic, partition), entry) in group.offsets().filter(|((topic, _), _)| topics.contains(topic)) {
-                let (topic_id, metadata) = (topic.0.to_vec().into(), entry.text.to_string());
                 let list = if entry.is_copied() { &mut found.copied } else { &mut found.own };
-                list.push(copy_offsets_request::Offset { topic_id, partition, offset: entry.offset.0, metadata });
+                list.push(OffsetCommit { topic, partition, offset: entry.offset, epoch: -1, text: entry.text.clone() });
             }
             Some(found).filter(|it| it.copied.len() + it.own.len() > 0)
         };

@@ -95,7 +95,7 @@ impl<'a> Mirrors<'a> {
 
     pub(in crate::service) fn figures(self, catalog: &Catalog) -> MirrorFigures {
         let mut figures =
-            MirrorFigures { missing_items: super::notes::missing(catalog).len() as u64, ..MirrorFigures::default() };
+            MirrorFigures { missing_items: catalog.missing_in_mirrors().count() as u64, ..MirrorFigures::default() };
         for (_, mirror) in self.led(catalog) {
             figures.partitions += 1;
             figures.stopped += u64::from(!mirror.problem.is_empty());
@@ -120,7 +120,7 @@ impl<'a> Mirrors<'a> {
                 .push(Problem { age_ms: Some(lag_ms), ..Problem::of_partition(ProblemKind::MirrorLagging, partition) });
         }
         // The partitions speak for their own records.
-        for item in super::notes::missing(catalog).into_iter().filter(|item| item.area != "records").take(NAMED_MAX) {
+        for item in catalog.missing_in_mirrors().filter(|item| item.area != "records").take(NAMED_MAX) {
             problems.push(Problem { detail: item.text, ..Problem::new(ProblemKind::MirrorIncomplete) });
         }
         let names = Vec::from_iter(catalog.topics().filter(|it| catalog.is_mirrored(it.id)).map(|it| &it.name));

@@ -222,7 +222,7 @@ fn a_state_of_another_length_is_damage_that_says_what_is_wrong() {
         (63, "the snapshot's header does not match the WAL"),
         (64, "the snapshot's digest does not match"),
         (3_065, "the snapshot's digest does not match"),
-        (41 << 20, "the snapshot is too long"),
+        (47 << 20, "the snapshot is too long"),
     ] {
         let (disk, mut journal) = with_groups(0);
         commit(&mut journal, vec![large_state()]);

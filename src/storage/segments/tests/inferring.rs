@@ -155,7 +155,7 @@ fn the_index_of_the_active_segment_is_believed_to_the_last_byte_and_only_if_it_i
 fn a_damaged_header_says_what_is_wrong_with_it() {
     let whole = header::SegmentHeader { group: GroupId(3), starts_log: true, base: founding() }.encode();
     let with_len = |len: u32| [&whole[..24], &len.to_le_bytes(), &whole[28..]].concat();
-    let len_max = (20 << 20) + (64 << 10);
+    let len_max = (23 << 20) + (64 << 10);
     for (bytes, what) in [
         (whole[..31].to_vec(), "the file is shorter than a segment's header"),
         (whole[..32].to_vec(), "the segment header's checksum does not match"),
