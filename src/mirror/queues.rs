@@ -11,7 +11,7 @@ use crate::supervisor::{Key, Mirror};
 use crate::target::OFFSETS_AT_ONCE;
 use crate::Result;
 use balsa_client::Client;
-use balsa_common::wire::internal::{mirror_note::Kind, CopyOffsetsRequest};
+use balsa_common::wire::internal::{mirror_note::Kind, target_topic::Stage, CopyOffsetsRequest};
 use balsa_pipe::exit::Failure;
 use balsa_state::catalog::GROUP_SETTINGS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,7 +89,12 @@ impl Mirror {
         let present = BTreeMap::<Key, u64>::from_iter(present);
         let mut followed = self.followed_queues.borrow().get(name).cloned().unwrap_or_default();
         if !group.is_share && local.is_some() && !present.is_empty() && present == followed {
-            return Ok(self.target.delete_consumer_group(name).await?);
+            // Unlike a copy of offsets, this would also work after a promotion.
+            let topics = self.target.mirror_targets().await?;
+            let is_copy = |key: &Key| topics.iter().any(|it| *it.name == *key.0 && it.stage() == Stage::Copying);
+            if present.keys().all(is_copy) {
+                return Ok(self.target.delete_consumer_group(name).await?);
+            }
         }
         for (key, committed) in latest {
             let (log, start) = (&logs[key], present.get(key).copied());
