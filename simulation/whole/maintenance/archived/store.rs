@@ -34,6 +34,7 @@ pub struct State {
     pub delays_read_back: bool,
     /// The machine and the key of the last such read.
     pub delayed: Option<(u32, String)>,
+    last_upload: Option<(u32, String)>,
     pub reads: u64,
     /// The next puts and deletions report a failure, but take effect after these delays.
     pub next_writes_late_us: VecDeque<u64>,
@@ -79,6 +80,7 @@ impl SimStore {
                 lister: None,
                 delays_read_back: false,
                 delayed: None,
+                last_upload: None,
                 reads: 0,
                 next_writes_late_us: VecDeque::new(),
                 late,
@@ -149,6 +151,9 @@ impl SimStore {
 
 impl Store for SimStore {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> BoxFuture<Result<(), StoreError>> {
+        if key.ends_with(".seg") {
+            self.state().last_upload = Some((self.machine, key.to_owned()));
+        }
         self.write(key, Some(parts.concat()))
     }
 
@@ -159,7 +164,8 @@ impl Store for SimStore {
     fn get(&self, key: &str, Range { start, end }: Range<u64>) -> BoxFuture<Result<Bytes, StoreError>> {
         let (key, fault) = (key.to_owned(), self.state().read_fault());
         let (store, machine) = (self.clone(), self.machine);
-        let is_delayed = self.state().delays_read_back && start == 0 && key.ends_with(".seg");
+        let is_read_back = start == 0 && self.state().last_upload == Some((machine, key.clone()));
+        let is_delayed = is_read_back && self.state().delays_read_back;
         let response = self.respond(fault, move |state| {
             state.reads += 1;
             if is_delayed {
