@@ -6,13 +6,15 @@ use super::{outage, signals, Common};
 use balsa_client::{CatalogChange, Client, Leader, Topic};
 use balsa_common::ids::Revision;
 use clap::Args;
+use futures::future::OptionFuture;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Print the leader of each partition
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Prints one tab-separated line per partition: topic/partition, node, address.
+A partition without a leader has dashes; --follow prints it once it has one.
 
 Examples:
   balsa leaders
@@ -42,6 +44,11 @@ pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failur
 }
 
 async fn follow(common: &Common, client: &Client, args: &LeadersArgs, out: &mut Out) -> Result<(), Failure> {
+    // The watch has the last known leader of a partition that its node has no replica of.
+    let asked =
+        OptionFuture::from((!args.follow).then(|| tokio::time::timeout(common.timeout / 2, client.status(false))));
+    let partitions = asked.await.into_iter().flatten().flatten().flat_map(|status| status.partitions);
+    let unled = BTreeSet::from_iter(partitions.filter(|it| it.leader.is_none()).map(|it| (it.topic, it.partition)));
     let mut watch = client.watch_catalog(Revision::ZERO);
     let mut known: BTreeMap<(String, u32), Leader> = BTreeMap::new();
     let mut is_there = args.topic.is_none();
@@ -61,8 +68,15 @@ async fn follow(common: &Common, client: &Client, args: &LeadersArgs, out: &mut 
             CatalogChange::TopicSet(Topic { name, partitions, .. }) => {
                 is_there |= args.topic.as_ref() == Some(&name);
                 for partition in &partitions {
-                    if let Some(leader) = &partition.leader {
+                    if let Some(leader) =
+                        partition.leader.as_ref().filter(|_| !unled.contains(&(name.clone(), partition.partition)))
+                    {
                         print(out, &name, partition.partition, leader)?;
+                    } else if !args.follow && args.topic.as_ref().is_none_or(|wanted| *wanted == name) {
+                        let number = partition.partition;
+                        let json =
+                            json!({"topic": name, "partition": number, "leader": null, "term": null, "address": null});
+                        out.print(json, &format!("{name}/{number}\t-\t-"))?;
                     }
                 }
             }

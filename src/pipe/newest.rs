@@ -15,7 +15,7 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End {
     pub(super) partition: u32,
-    start: Offset,
+    pub(super) start: Offset,
     /// From here on, each offset has a record.
     dense_from: Offset,
     pub(super) stable: Offset,
@@ -52,7 +52,7 @@ impl End {
         Ok(from)
     }
 
-    async fn read(
+    pub(super) async fn read(
         &self,
         client: &Client,
         topic: &str,

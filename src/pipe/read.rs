@@ -14,6 +14,11 @@ use balsa_schema::{schema_headers, Displayed, Filter};
 use clap::Args;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// With --follow, a filter's warnings appear once no record has come for this long.
+const WARNS_AFTER: Duration = Duration::from_millis(500);
 
 /// Print a topic's records, one per line
 #[derive(Debug, Args)]
@@ -109,6 +114,35 @@ impl ReadArgs {
 /// Records as they come, of all partitions that are read.
 type Records = BoxStream<'static, Result<Chunk, ClientError>>;
 
+struct Selector {
+    decoder: Decoder,
+    filter: Option<Filter>,
+    warned: BTreeSet<String>,
+}
+
+impl Selector {
+    fn is_refused(&self) -> bool {
+        self.filter.as_ref().is_some_and(|filter| filter.check().is_err())
+    }
+
+    fn new_warnings(&self) -> Vec<String> {
+        self.filter.iter().flat_map(Filter::warnings).filter(|it| !self.warned.contains(it)).collect()
+    }
+
+    fn warn(&mut self) {
+        for warning in self.new_warnings() {
+            eprintln!("balsa: warning: {warning}");
+            self.warned.insert(warning);
+        }
+    }
+
+    fn finish(mut self) -> Result<(), Failure> {
+        self.filter.iter().try_for_each(Filter::check).map_err(|why| Failure::usage(why).about("--where"))?;
+        self.warn();
+        self.decoder.finish()
+    }
+}
+
 pub fn run(common: &Common, args: ReadArgs) -> crate::Running<'_> {
     Box::pin(execute(common, args))
 }
@@ -121,13 +155,19 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
         Some(group) => Some(Progress::of(&client, group, &args.topic, &partitions, from.at).await?),
         None => None,
     };
-    let mut decoder = (args.decode || args.filter.is_some()).then(|| Decoder::new(&client));
-    let reading = read(common, &client, &args, (&from, partitions), &mut progress, &mut decoder);
+    let mut selector = (args.decode || args.filter.is_some()).then(|| Selector {
+        decoder: Decoder::new(&client),
+        filter: args.filter.clone(),
+        warned: BTreeSet::new(),
+    });
+    let reading = read(common, &client, &args, (&from, partitions), &mut progress, &mut selector);
     let ended = signals::while_wanted(reading).await;
+    // The corrected filter must see the same records.
+    progress.take_if(|_| selector.as_ref().is_some_and(Selector::is_refused));
     if let Some(progress) = &mut progress {
         progress.commit(&client).await?;
     }
-    ended.and(decoder.map_or(Ok(()), Decoder::finish))
+    ended.and(selector.map_or(Ok(()), Selector::finish))
 }
 
 async fn read(
@@ -136,7 +176,7 @@ async fn read(
     args: &ReadArgs,
     (from, partitions): (&OffsetArgument, Vec<u32>),
     progress: &mut Option<Progress>,
-    decoder: &mut Option<Decoder>,
+    selector: &mut Option<Selector>,
 ) -> Result<(), Failure> {
     let mut records = match (args.last, &progress) {
         (Some(last), _) => open_last(client, args, &partitions, last).await?,
@@ -156,19 +196,30 @@ async fn read(
             Some(next) => next,
             None => {
                 out.flush()?;
-                match progress {
+                let is_refused = selector.as_ref().is_some_and(Selector::is_refused);
+                let next = async {
+                    if let Some(selector) = selector.as_mut().filter(|it| args.follow && !it.new_warnings().is_empty())
+                    {
+                        match tokio::time::timeout(WARNS_AFTER, records.next()).await {
+                            Ok(next) => return next,
+                            Err(_) => selector.warn(),
+                        }
+                    }
+                    records.next().await
+                };
+                match progress.as_mut().filter(|_| !is_refused) {
                     Some(progress) => {
                         progress.flushed();
-                        progress.keep_until(client, records.next()).await?
+                        progress.keep_until(client, next).await?
                     }
-                    None => records.next().await,
+                    None => next.await,
                 }
             }
         };
         match next {
             Some(Ok(mut chunk)) => {
-                match decoder {
-                    Some(decoder) => left -= print_matches(&mut out, args, &mut chunk, decoder, left).await?,
+                match selector {
+                    Some(selector) => left -= print_matches(&mut out, args, &mut chunk, selector, left).await?,
                     None => {
                         chunk.count = chunk.count.min(left);
                         left -= chunk.count;
@@ -246,15 +297,19 @@ async fn print_matches(
     out: &mut Out,
     args: &ReadArgs,
     chunk: &mut Chunk,
-    decoder: &mut Decoder,
+    Selector { decoder, filter, .. }: &mut Selector,
     count_max: u64,
 ) -> Result<u64, Failure> {
     let mut printed = 0;
     for (record, seen) in chunk.records().zip(1..) {
-        match &args.filter {
-            Some(filter) if !is_match(filter, &record, decoder).await? => continue,
-            _ if args.decode => print_decoded(out, args, chunk, &record, decoder).await?,
-            _ => print(out, args, chunk, &record)?,
+        if let Some(filter) = filter {
+            if !is_match(filter, &record, decoder).await? {
+                continue;
+            }
+        }
+        match args.decode {
+            true => print_decoded(out, args, chunk, &record, decoder).await?,
+            false => print(out, args, chunk, &record)?,
         }
         printed += 1;
         if printed == count_max {
@@ -265,12 +320,13 @@ async fn print_matches(
     Ok(printed)
 }
 
-async fn is_match(filter: &Filter, record: &Record, decoder: &mut Decoder) -> Result<bool, Failure> {
+async fn is_match(filter: &mut Filter, record: &Record, decoder: &mut Decoder) -> Result<bool, Failure> {
     let headers = Vec::from_iter(record.headers.clone());
     let schemas = schema_headers(headers.iter().map(|header| (&header.key, header.value.clone())));
     let decoded = decoder.decode_quietly(record.key.as_deref(), record.value.as_deref(), schemas).await?;
     let headers = headers.iter().map(|header| (&*header.key, header.value.as_deref())).collect();
-    Ok(filter.matches(&Displayed { key: decoded.key.bytes(), value: decoded.value.bytes(), headers }))
+    let types = [&decoded.key, &decoded.value].map(|part| decoder.declared(part));
+    Ok(filter.matches(&Displayed { key: decoded.key.bytes(), value: decoded.value.bytes(), types, headers }))
 }
 
 async fn print_decoded(

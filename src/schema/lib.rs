@@ -16,7 +16,7 @@ mod value;
 
 pub use avro::AvroOutline;
 pub use field_types::{FieldType, FieldTypes, TimeType};
-pub use filter::{Displayed, Filter, FilterError, FILTER_BYTES_MAX, FILTER_TERMS_MAX};
+pub use filter::{Declared, Displayed, Filter, FilterError, FILTER_BYTES_MAX, FILTER_TERMS_MAX};
 pub use framing::{find_schema, schema_headers, split_record, SchemaName, SCHEMA_HEADERS};
 pub use protobuf::{has_disputed_indexes, has_unknown_indexes, unmarked};
 pub use types::*;
@@ -111,6 +111,16 @@ impl Schema {
             Schema::Json(schema) => schema.decode(payload)?,
         };
         Ok(Decoded { json, ..Decoded::default() })
+    }
+
+    /// The type of what [`Schema::decode`] returns.
+    #[must_use]
+    pub fn declared(&self, message: Option<&str>) -> Declared<'_> {
+        match self {
+            Schema::Avro(schema) => schema.declared(),
+            Schema::Protobuf(schema) => schema.declared(message),
+            Schema::Json(_) => Declared::Unknown,
+        }
     }
 
     /// The JSON that [`Schema::encode`] expects in each field.

@@ -44,6 +44,7 @@ export function recordsCard(name, parameters) {
       read.found++;
     }
     if (event === "skipped") read.skipped += data.records;
+    if (event === "warnings") read.warnings = data.warnings;
     if (event === "unread") read.failure = data.error;
     read.id = id ?? read.id;
     read.hasEnded ||= event === "end";
@@ -77,7 +78,7 @@ export function recordsCard(name, parameters) {
     const passed = offsets(read.id) - offsets(read.start);
     const found = `${number(read.found)} found${read.found > RECORDS_MAX ? `, showing the newest ${RECORDS_MAX}` : ""}`;
     const stopped = query.records === false && [" Stopped.", h("a", { href: href("topics", name, { ...parameters, from: read.id }) }, "Search the rest")];
-    if (query.where) return [`Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "offset")}: ${found}.`, stopped];
+    if (query.where) return [`Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "offset")}: ${found}.`, ...(read.warnings ?? []).map((text) => ` Note: ${text}.`), stopped];
     const { as, partition } = parameters;
     const turn = (text, place) => h("a", { href: href("topics", name, { as, partition, paused: "1", ...place }) }, text);
     if (!read.hasEnded) return read.records.length || read.total ? null : "No records yet.";

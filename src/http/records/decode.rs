@@ -91,10 +91,14 @@ impl Decoder {
     }
 
     /// The key and the value, unless they are displayed as they are stored.
-    pub async fn schemas_to_search(&mut self, record: &Record) -> Result<[Option<Encoded>; 2], Status> {
+    pub async fn schemas_to_search(
+        &mut self,
+        record: &Record,
+        reads_key: bool,
+    ) -> Result<[Option<Encoded>; 2], Status> {
         let lookups = self.look_up(record).await;
-        // Not for keys, because big-endian numbers resemble schema ids.
-        if let [_, Some(Err((_, status)))] = &lookups {
+        // Only if it matters, because big-endian numbers in keys resemble schema ids.
+        for (_, status) in lookups.iter().skip(usize::from(!reads_key)).flatten().filter_map(|it| it.as_ref().err()) {
             if status.code() == tonic::Code::PermissionDenied {
                 return Err(status.clone());
             }

@@ -15,6 +15,7 @@ use crate::streams::{event, is_passing, Format, Sink};
 use balsa_batch::{self as batch, Record};
 use balsa_client::json_record::JsonRecord;
 use balsa_common::ids::{Offset, TimestampMs};
+use balsa_schema::Filter;
 use balsa_server::service::Service;
 use balsa_storage::segments::ReadBatch;
 use futures::future::{BoxFuture, FutureExt};
@@ -72,6 +73,7 @@ pub(crate) struct Reader {
     has_moved: bool,
     skipped: u64,
     progressed: Instant,
+    warnings: Vec<String>,
 }
 
 impl Reader {
@@ -93,6 +95,7 @@ impl Reader {
             has_moved,
             skipped,
             progressed,
+            warnings: Vec::new(),
         })
     }
 
@@ -103,7 +106,10 @@ impl Reader {
         self.tell("start", json!({"records": records}));
         self.flush(sink).await;
         let ended = self.read_all(sink).await;
+        let ended = ended
+            .and_then(|()| self.wanted.filter.iter().try_for_each(Filter::check).map_err(Status::invalid_argument));
         if ended.is_ok() {
+            self.warn();
             self.tell("end", json!({}));
         }
         self.flush(sink).await;
@@ -128,6 +134,9 @@ impl Reader {
                 self.read(place, (GLANCE_RECORDS / turns) as u64, sink).await?;
             }
             let is_due = looked.elapsed() >= LOOK_EVERY;
+            if self.follows() && self.ready.is_empty() {
+                self.warn();
+            }
             if is_due || self.ready.is_empty() || !self.chunk.is_empty() {
                 self.flush(sink).await;
             }
@@ -141,6 +150,19 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    /// Sends the filter's warnings if they have changed.
+    fn warn(&mut self) {
+        let warnings = Vec::from_iter(self.wanted.filter.iter().flat_map(Filter::warnings));
+        if warnings != self.warnings {
+            let json = json!({"warnings": warnings});
+            match self.wanted.format {
+                Format::Lines if self.wanted.warns => self.push(&json),
+                _ => self.tell("warnings", json),
+            }
+            self.warnings = warnings;
+        }
     }
 
     fn follows(&self) -> bool {
@@ -258,7 +280,7 @@ impl Reader {
         let mut unread = records_within(found.batches, next..end);
         loop {
             let (records, stamps): (Vec<Record>, Vec<Stamp>) = unread.by_ref().take(SEARCHED_AT_ONCE).unzip();
-            let matches = match &self.wanted.filter {
+            let matches = match &mut self.wanted.filter {
                 _ if records.is_empty() => break,
                 Some(filter) => search::matches(filter, &mut self.decoder, &records).await?,
                 None => vec![true; records.len()],

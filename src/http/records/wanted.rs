@@ -12,7 +12,6 @@ use balsa_common::moment::moment;
 use balsa_schema::Filter;
 use memchr::memmem::Finder;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use tonic::Status;
 
 const PARAMETERS: &str = "from, until, first, last, partition, key, contains, where, decode, follow, skip and stale";
@@ -31,9 +30,11 @@ pub(crate) struct Wanted {
     pub(super) key: Option<Vec<u8>>,
     /// Searches the value.
     pub(super) contains: Option<Finder<'static>>,
-    pub(super) filter: Option<Arc<Filter>>,
+    pub(super) filter: Option<Filter>,
     /// Adds the JSON form of keys and values that have a schema.
     pub(super) decodes: bool,
+    /// Lines have warnings only on request, because programs take each line for a record.
+    pub(super) warns: bool,
     /// Records that come faster than a person can look at them are left out.
     pub(super) skips: bool,
     pub(super) stale: bool,
@@ -79,7 +80,7 @@ impl Wanted {
             began = Some(std::mem::replace(&mut from, Place::parse("Last-Event-ID", id.to_str().unwrap_or_default())?));
             pick = pick.filter(|pick| matches!(pick, Pick::First(_)));
         }
-        let filter = query.text("where").map(|text| text.parse().map(Arc::new)).transpose();
+        let filter = query.text("where").map(|text| text.parse()).transpose();
         let wanted = Wanted {
             format,
             partitions: query.text("partition").map(|text| partitions(&text)).transpose()?,
@@ -90,6 +91,7 @@ impl Wanted {
             key: query.bytes("key"),
             contains: query.bytes("contains").map(|bytes| Finder::new(&bytes).into_owned()),
             filter: filter.map_err(|error| Status::invalid_argument(format!("invalid filter: {error}")))?,
+            warns: query.flag("warnings")?.unwrap_or(false),
             decodes: query.flag("decode")?.unwrap_or(false),
             skips: query.flag("skip")?.unwrap_or(false),
             stale: query.flag("stale")?.unwrap_or(false),

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 pub(super) type Properties = BTreeMap<String, String>;
 
+/// Only librdkafka has these, and its files have no escapes.
+const OF_LIBRDKAFKA: [&str; 4] = ["sasl.username", "sasl.password", "ssl.ca.location", "ssl.key.location"];
+
 /// Accepts UTF-8, UTF-16 with a byte order mark, and Java's own Latin-1.
 pub(super) fn parse(file: &[u8]) -> Properties {
     let text = match encoding_rs::UTF_8.decode(file) {
@@ -11,7 +14,18 @@ pub(super) fn parse(file: &[u8]) -> Properties {
         _ => String::from_iter(file.iter().copied().map(char::from)).replace("\r\n", "\n"),
     };
     let (mut lines, mut properties) = (text.split(['\n', '\r']).map(str::trim_ascii_start), Properties::new());
+    let is_literal = lines.clone().any(|line| OF_LIBRDKAFKA.iter().any(|name| line.starts_with(name)));
     while let Some(first) = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '!'])) {
+        let is_login =
+            |name: &str| ["password", "username", "user.info"].iter().any(|end| name.trim_end().ends_with(end));
+        // If all backslashes are doubled, the file was written for Java's rules.
+        let has_single = first.replace(r"\\", "").contains('\\');
+        if let Some((name, value)) =
+            first.split_once('=').filter(|(name, _)| is_literal && has_single && is_login(name))
+        {
+            properties.insert(name.trim_end().into(), value.trim_ascii().into());
+            continue;
+        }
         let mut line = first.to_owned();
         while line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
             line.pop();
@@ -77,6 +91,13 @@ pub(super) fn expanded(value: &str) -> Result<String, String> {
 mod tests {
     use super::*;
     use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
+
+    #[test]
+    fn a_backslash_in_a_password_of_librdkafka_stands_for_itself() {
+        for (written, meant) in [(r"a\nb\", r"a\nb\"), (r"a\\b", r"a\b")] {
+            assert_eq!(parse(format!("sasl.password={written}\nx=y").as_bytes())["sasl.password"], meant);
+        }
+    }
 
     #[test]
     fn a_password_survives_every_spelling_and_no_prefix_panics() {

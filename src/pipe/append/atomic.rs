@@ -1,5 +1,6 @@
 //! Appends standard input in one transaction. Receipts are printed only after the commit.
 
+use super::checks::Checks;
 use super::feed::Feed;
 use super::file_progress::FileProgress;
 use super::report::{End, Printer};
@@ -17,7 +18,8 @@ const NOTHING_APPENDED: &str = "nothing was appended";
 
 pub(super) async fn append_atomically(common: &Common, args: &AppendArgs, client: &Client) -> Result<(), Failure> {
     let started = Instant::now();
-    let partitions = client.describe_topic(&args.topic).await?.partitions.len() as u32;
+    let topic = client.describe_topic(&args.topic).await?;
+    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, Vec::new()));
     let (form, mut feed) = (args.form(partitions)?, Feed::new(args, partitions)?);
     let mut transaction = match &args.transactional_id {
         Some(id) => client.transactional_producer(id, args.transaction_timeout).await?.transaction().await?,
@@ -30,7 +32,7 @@ pub(super) async fn append_atomically(common: &Common, args: &AppendArgs, client
     let sent = tokio::select! {
         biased;
         () = &mut stop => Err(Failure::failed("interrupted")),
-        sent = send_all(&mut transaction, &args.topic, &mut feed, Input::open(form)) => sent,
+        sent = send_all(&mut transaction, &args.topic, &mut feed, Input::open(form, checks)) => sent,
     };
     feed.progress.finish();
     if let Err(failure) = sent {
@@ -69,9 +71,10 @@ async fn send_all(
 
 async fn add(transaction: &mut LogTransaction, topic: &str, feed: &mut Feed<'_>, item: &Item<'_>) -> Result<(), End> {
     let headers = feed.headers(item);
-    let record = Outgoing { partition: feed.named_partition(item), record: feed.record(item, &headers) };
-    let result = transaction.append(topic, record).await;
-    feed.count_result(item, result)?;
+    for partition in feed.partitions(item) {
+        let result = transaction.append(topic, Outgoing { partition, record: feed.record(item, &headers) }).await;
+        feed.count_result(item, result)?;
+    }
     if feed.sent.is_multiple_of(PROGRESS_RECORDS) {
         feed.progress.count_done(PROGRESS_RECORDS);
     }

@@ -20,6 +20,9 @@ pub(super) struct CsvArgs {
     /// By default, UTF-8, UTF-16 and Windows-1252 are detected.
     #[arg(long, value_name = "NAME", hide_short_help = true, value_parser = encoding)]
     encoding: Option<&'static Encoding>,
+    /// With --csv, treat quotes as ordinary characters
+    #[arg(long, hide_short_help = true)]
+    no_quotes: bool,
     /// With --csv, skip the first N lines, such as a title
     #[arg(long, value_name = "N", hide_short_help = true)]
     skip_lines: Option<u64>,
@@ -39,6 +42,7 @@ pub(super) fn rules(args: &AppendArgs) -> Result<CsvRules, Failure> {
         key: args.key_field.clone(),
         constant_key: args.key.clone(),
         delimiter: csv.delimiter,
+        no_quotes: csv.no_quotes,
         encoding: csv.encoding,
         decimal_mark: csv.decimal_mark.as_ref().and_then(|mark| mark.chars().next()),
         skip_lines: csv.skip_lines.unwrap_or(0),

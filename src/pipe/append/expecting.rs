@@ -1,5 +1,6 @@
 //! Appends records at an expected offset, one batch at a time. Each batch must directly follow the previous one.
 
+use super::checks::Checks;
 use super::feed::Feed;
 use super::file_progress::FileProgress;
 use super::report::{conclude, End, Printer, Tally};
@@ -20,11 +21,12 @@ pub(super) async fn append_expecting(
     first: Offset,
 ) -> Result<(), Failure> {
     let started = Instant::now();
-    let partitions = client.describe_topic(&args.topic).await?.partitions.len() as u32;
+    let topic = client.describe_topic(&args.topic).await?;
+    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, Vec::new()));
     args.check_expected_offset(partitions)?;
     let mut feed = Feed::new(args, partitions)?;
     feed.progress = FileProgress::new(common, args);
-    let input = Input::open(args.form(partitions)?);
+    let input = Input::open(args.form(partitions)?, checks);
     let (builder, tally, printer) = (BatchBuilder::new(), Tally::default(), Printer::new(common, args));
     let mut expecting =
         Expecting { client, args, next: first, builder, tally, printer, progress: feed.progress.clone() };

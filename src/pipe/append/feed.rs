@@ -1,15 +1,15 @@
-//! Routes input records to partitions, and skips those that an earlier run appended.
+//! Sends input records, and skips those that an earlier run appended.
 
 use super::file_progress::FileProgress;
 use super::report::End;
+use super::routing::Routing;
 use super::AppendArgs;
 use crate::exit::Failure;
 use crate::input::{Input, Item};
 use balsa_batch::RecordRef;
-use balsa_client::{check_partition, partition_of_key, Client, ClientError, Outgoing, Producer};
+use balsa_client::{check_partition, ClientError, Outgoing, Producer};
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
-use futures::future::join_all;
 use std::future::Future;
 
 /// A header, as a batch takes it.
@@ -21,11 +21,7 @@ pub(super) struct Feed<'a> {
     /// Added to every record.
     headers: Vec<HeaderRef<'a>>,
     header_bytes: usize,
-    /// The partition of every record. `None`: the one that the record names, by key, or else as `in_turn` says.
-    partition: Option<u32>,
-    partitions: u32,
-    /// Records without a key go to partitions by their number, so that another run makes the same choice.
-    in_turn: bool,
+    routing: Routing,
     clock: Clock,
     now: TimestampMs,
     /// The line of the latest record.
@@ -49,9 +45,7 @@ impl<'a> Feed<'a> {
             key: args.key.as_deref().map(str::as_bytes),
             headers: args.headers().collect(),
             header_bytes: args.headers.iter().map(|(name, value)| name.len() + value.len()).sum(),
-            partition: args.partition,
-            partitions,
-            in_turn: args.session.is_some(),
+            routing: Routing::new(args, partitions),
             clock: Clock::default(),
             now: TimestampMs(0),
             line: 0,
@@ -63,46 +57,6 @@ impl<'a> Feed<'a> {
             to_skip: Vec::new(),
             progress: FileProgress::default(),
         })
-    }
-
-    /// Learns how far an earlier run of the same session got in each partition.
-    pub(super) async fn skip_appended(
-        &mut self,
-        args: &AppendArgs,
-        client: &Client,
-        producer: &Producer,
-    ) -> Result<(), Failure> {
-        if args.session.is_none() {
-            return Ok(());
-        }
-        self.to_skip = vec![0; self.partitions as usize];
-        let wanted = args.partition.map_or(0..self.partitions, |partition| partition..partition + 1);
-        let opened = wanted.map(|partition| async move { (partition, producer.session(partition).await) });
-        let (mut created, mut failure) = (Vec::new(), None);
-        for (partition, session) in join_all(opened).await {
-            match session {
-                Ok(session) if session.records == 0 && session.epoch == 0 => created.push((partition, session)),
-                Ok(session) => self.to_skip[partition as usize] = session.records,
-                Err(error) => failure = failure.or(Some(error)),
-            }
-        }
-        let old = self.to_skip.iter().rposition(|records| *records > 0);
-        if old.is_some() || failure.is_some() {
-            // If they stayed, the next run would find the session in all partitions, and pass the check below.
-            join_all(created.iter().map(|(partition, session)| client.close_session(&args.topic, *partition, session)))
-                .await;
-        }
-        if let (Some((new, _)), Some(old)) = (created.last(), old) {
-            // Lines would go to other partitions than they did: some would be appended twice, others never.
-            let name = args.session.as_deref().unwrap_or_default();
-            return Err(Failure::precondition(format!(
-                "producer session {name:?} has appended to partition {old} of {}, but does not exist in partition {new}: \
-                 partitions were added, the session expired there, or an earlier run used --partition\n  append \
-                 the rest of the input under another --session name, from where that run ended",
-                args.topic
-            )));
-        }
-        failure.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Counts each record of the input and gives it to `send`, until the input or `send` ends that. If `failed` completes,
@@ -162,9 +116,9 @@ impl<'a> Feed<'a> {
         RecordRef { key: item.key.or(self.key), value: item.value, headers, timestamp }
     }
 
-    /// The partition that `--partition` or the item itself names.
-    pub(super) fn named_partition(&self, item: &Item<'_>) -> Option<u32> {
-        self.partition.or(item.extra.and_then(|extra| extra.partition_kept))
+    pub(super) fn partitions(&mut self, item: &Item<'_>) -> impl Iterator<Item = Option<u32>> + use<> {
+        self.routing.warn_of_tombstone(item);
+        self.routing.of(item, item.key.or(self.key), self.records - 1)
     }
 
     pub(super) fn count_sent(&mut self, item: &Item<'_>) {
@@ -175,20 +129,13 @@ impl<'a> Feed<'a> {
     pub(super) async fn send(&mut self, producer: &Producer, item: &Item<'_>) -> Result<(), End> {
         let headers = self.headers(item);
         let record = self.record(item, &headers);
-        let partition = self.named_partition(item).or_else(|| match record.key {
-            Some(key) => Some(partition_of_key(key, self.partitions)),
-            None if self.in_turn => Some(((self.records - 1) % u64::from(self.partitions.max(1))) as u32),
-            None => None,
-        });
-        if let Some(left) = partition.and_then(|partition| self.to_skip.get_mut(partition as usize)) {
-            if *left > 0 {
-                *left -= 1;
-                self.skipped += 1;
-                return Ok(());
+        for partition in self.partitions(item) {
+            match partition.and_then(|partition| self.to_skip.get_mut(partition as usize)) {
+                Some(left @ 1..) => (*left, self.skipped) = (*left - 1, self.skipped + 1),
+                _ => self.count_result(item, producer.send(Outgoing { partition, record }).await)?,
             }
         }
-        let result = producer.send(Outgoing { partition, record }).await;
-        self.count_result(item, result)
+        Ok(())
     }
 
     /// Counts an item that the client has accepted. Otherwise the input ends.

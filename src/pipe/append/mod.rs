@@ -7,11 +7,14 @@
 //! the n-th record routed to a partition is the n-th record of that partition's session.
 
 mod atomic;
+mod checks;
 mod csv;
 mod expecting;
 mod feed;
 mod file_progress;
 mod report;
+mod resume;
+mod routing;
 
 use super::exit::Failure;
 use super::fence::{self, Fence};
@@ -20,15 +23,17 @@ use super::schema::{Encoder, EncodingArgs};
 use super::{signals, values, Common};
 use balsa_batch::{BatchBuilder, RecordRef};
 use balsa_client::{
-    check_partition, partition_of_key, AppendConditions, Client, ClientError, Producer, ProducerOptions, SessionChoice,
+    check_partition, AppendConditions, Client, ClientError, Producer, ProducerOptions, Receipt, SessionChoice,
 };
 use balsa_common::clock::Clock;
 use balsa_common::ids::Offset;
+use checks::Checks;
 use clap::Args;
 use expecting::append_expecting;
 use feed::Feed;
 use file_progress::FileProgress;
 use report::{conclude, report, End, Printer, Tally};
+use routing::{Partitioner, Routing};
 use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -70,7 +75,7 @@ Examples:
                        encodes JSON lines; see `balsa schema`
   balsa read users -o json | balsa append copy --json --keep-partitions
                        copies a topic: keys, headers, nulls and all bytes
-  balsa append users --json '{\"key\":\"anna\",\"value\":null}'
+  balsa append users --json '{\"key\":\"anna\",\"value\":null}' --all-partitions
                        a tombstone
   balsa append jobs 'one record' --partition 0 --expected-offset 17")]
 pub struct AppendArgs {
@@ -81,6 +86,12 @@ pub struct AppendArgs {
     /// Target partition [default: by key, or rotating]
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
+    /// Append each record to every partition, to delete a key
+    #[arg(long, conflicts_with_all = ["partition", "partitioner", "keep_partitions", "expected_offset"])]
+    all_partitions: bool,
+    /// The hash that chooses a key's partition [default: murmur2]
+    #[arg(long, value_name = "HASH", hide_short_help = true, conflicts_with_all = ["partition", "keep_partitions"])]
+    partitioner: Option<Partitioner>,
     /// The key of every record
     #[arg(long, short, value_name = "K", conflicts_with_all = ["key_separator", "key_field"])]
     key: Option<String>,
@@ -145,6 +156,9 @@ pub struct AppendArgs {
     /// A second run with the same name and input skips the records that are already appended.
     #[arg(long, value_name = "NAME", conflicts_with = "record")]
     session: Option<String>,
+    /// With --session, skip records without comparing them
+    #[arg(long, requires = "session", hide_short_help = true)]
+    no_verify: bool,
     /// Append all lines or none, in one transaction
     ///
     /// It commits at the end of the input, even if the program that wrote the input has failed. A bad line or Ctrl-C
@@ -312,7 +326,11 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let (producer, deliveries) = Producer::open_fenced(client, &args.topic, options, args.fence.clone()).await?;
     let form = args.form(producer.partitions())?;
     let mut feed = Feed::new(args, producer.partitions())?;
-    feed.skip_appended(args, client, &producer).await?;
+    let appended = resume::appended(args, client, &producer).await?;
+    feed.to_skip = appended.iter().map(|it| it.records).collect();
+    let mut topic = client.describe_topic(&args.topic).await?;
+    topic.partitions.truncate(producer.partitions() as usize);
+    let checks = Checks::new(args, &topic, appended);
     feed.progress = FileProgress::new(common, args);
     let tally: Arc<Mutex<Tally>> = Arc::default();
     let failed = Arc::new(Notify::new());
@@ -327,7 +345,7 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let mut end = tokio::select! {
         biased;
         () = &mut stop => End::Interrupted,
-        end = feed.send_all(Input::open(form), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
+        end = feed.send_all(Input::open(form, checks), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
     };
     let is_interrupted = matches!(end, End::Interrupted);
     let expired = async {
@@ -385,12 +403,35 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
     let timestamp = extra.and_then(|extra| extra.timestamp).unwrap_or_else(|| Clock::default().now());
     let record = RecordRef { key, value: item.value, headers: &headers, timestamp };
     args.check_expected_offset(partitions)?;
-    let kept = extra.and_then(|extra| extra.partition_kept);
-    let partition = args.partition.or(kept).unwrap_or_else(|| match key {
-        Some(key) => partition_of_key(key, partitions),
-        None => (rand::random::<u32>()) % partitions.max(1),
-    });
-    check_partition(&args.topic, partition, partitions)?;
+    let (mut routing, mut printer) = (Routing::new(args, partitions), Printer::new(common, args));
+    let mut receipts = Vec::new();
+    for partition in routing.of(&item, key, 0) {
+        let partition = partition.unwrap_or_else(|| rand::random::<u32>() % routing.partitions);
+        check_partition(&args.topic, partition, partitions)?;
+        let partly = |failure: Failure| if receipts.is_empty() { failure } else { failure.turned_unknown() };
+        let receipt = append_to(args, client, partition, record).await.map_err(partly)?;
+        receipts.push(receipt);
+    }
+    routing.warn_of_tombstone(&item);
+    if text == "-" {
+        eprintln!("balsa: warning: appended a dash; to append standard input, leave it out");
+    }
+    if !args.json && Path::new(text).is_file() {
+        let topic = &args.topic;
+        eprintln!(
+            "appended the file name {text}, not the file's contents; to append its lines, run: balsa append \
+             {topic} < {text}"
+        );
+    }
+    Ok(receipts.iter().try_for_each(|receipt| printer.print(receipt))?)
+}
+
+async fn append_to(
+    args: &AppendArgs,
+    client: &Client,
+    partition: u32,
+    record: RecordRef<'_>,
+) -> Result<Receipt, Failure> {
     let mut builder = BatchBuilder::new();
     let mut session = None;
     if args.expected_offset.is_none() {
@@ -407,14 +448,7 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
         let _ = tokio::time::timeout(CLOSE, client.close_session(&args.topic, partition, &session)).await;
     }
     eprintln!("appended to {}/{partition} at offset {}", args.topic, receipt.offset);
-    if !args.json && Path::new(text).is_file() {
-        let topic = &args.topic;
-        eprintln!(
-            "appended the file name {text}, not the file's contents; to append its lines, run: balsa append \
-             {topic} < {text}"
-        );
-    }
-    Ok(Printer::new(common, args).print(&receipt)?)
+    Ok(receipt)
 }
 
 #[cfg(test)]

@@ -201,15 +201,6 @@ pub(super) fn conclude(
         End::Failed => return Err(Failure::failed("appending stopped")),
         End::AtEof => {}
     }
-    let missing: u64 = feed.to_skip.iter().sum();
-    if missing > 0 {
-        let name = args.session.as_deref().unwrap_or_default();
-        return Err(Failure::precondition(format!(
-            "producer session {name:?} had already appended {} more than this input contains: did the earlier run use \
-             different input?",
-            counted(missing, "record")
-        )));
-    }
     // The output comes last: that nobody reads it is no excuse for what went wrong before.
     tally.output.map_or(Ok(()), Err)
 }

@@ -16,6 +16,8 @@ pub(crate) struct Block {
     pub(super) places: Vec<RecordSpans>,
     /// What a record in JSON has besides key and value, one for each record; lines have none.
     pub(super) extras: Vec<Extra>,
+    /// See [`super::Check::is_pending`].
+    pub(super) is_pending: bool,
     /// Blank lines that were left out.
     pub(crate) blank: u64,
     /// Bytes of input up to the end of this block.

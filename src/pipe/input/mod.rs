@@ -57,6 +57,14 @@ pub(super) enum Form {
     Encoded(Box<Form>, Arc<Encoder>),
 }
 
+/// Further rules for the records. A file passes through two clones: once ahead, and once while it is appended.
+pub(super) trait Check: Clone + Send + 'static {
+    /// Whether later records may still show that the input is wrong. Meanwhile a pipe is held back, even if it pauses.
+    fn is_pending(&self) -> bool;
+    fn record(&mut self, item: &Item<'_>) -> Result<(), Failure>;
+    fn end(&self) -> Result<(), Failure>;
+}
+
 /// The value of `--key-field`.
 #[derive(Clone, Debug)]
 pub(super) enum KeyField {
@@ -81,6 +89,8 @@ fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
 /// Why the input can't be appended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InputError {
+    #[error("{}", .0.message())]
+    Refused(Failure),
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
     #[error("compressed with {format}, so it cannot be split into lines")]
@@ -123,6 +133,7 @@ impl InputError {
                 ),
             },
             InputError::Unreadable(_)
+            | InputError::Refused(_)
             | InputError::LineTooLong { .. }
             | InputError::KeyTooLong { .. }
             | InputError::Unfit { .. }
@@ -131,7 +142,10 @@ impl InputError {
         }
     }
 
-    fn to_failure(&self, name: &str, form: &Form) -> Failure {
+    fn into_failure(self, name: &str, form: &Form) -> Failure {
+        if let InputError::Refused(failure) = self {
+            return failure;
+        }
         let mut text = format!("{name}: {self}");
         if let Some(way_out) = self.way_out(form) {
             text.push_str(&format!("\n  {way_out}"));
@@ -148,6 +162,7 @@ impl InputError {
 pub(super) struct Input {
     name: String,
     is_file: bool,
+    may_be_refused: bool,
     form: Form,
     blocks: mpsc::Receiver<Result<Block, InputError>>,
     /// The first blocks of a pipe, or else what is wrong in them.
@@ -157,19 +172,22 @@ pub(super) struct Input {
 
 impl Input {
     /// Reads standard input on a thread of its own, since such reads cannot be called off.
-    pub(super) fn open(mut form: Form) -> Input {
+    pub(super) fn open(mut form: Form, rules: impl Check) -> Input {
         let Stdin { name, ahead } = Stdin::new();
         if let (Form::Json(rules), Some(_)) = (form.syntax(), &ahead) {
             rules.repeatable = false; // a file is the same at the next run
         }
-        let (is_file, ahead) = (ahead.is_some(), ahead.filter(|_| form.can_be_wrong()));
-        let blocks = blocks_of(ahead, io::stdin(), form.clone());
-        Input { name, is_file, form, blocks, held: VecDeque::new(), begun: false }
+        let (is_file, may_be_refused) = (ahead.is_some(), rules.is_pending());
+        let blocks = blocks_of(ahead, io::stdin(), form.clone(), rules);
+        Input { name, is_file, may_be_refused, form, blocks, held: VecDeque::new(), begun: false }
     }
 
     /// The next records; `None` at the end. Warns the user of what is odd about them.
     pub(super) async fn next(&mut self) -> Option<Result<Block, Failure>> {
-        if !std::mem::replace(&mut self.begun, true) && !self.is_file && self.form.can_be_wrong() {
+        if !std::mem::replace(&mut self.begun, true)
+            && !self.is_file
+            && (self.may_be_refused || self.form.can_be_wrong())
+        {
             self.hold().await;
         }
         let block = match self.held.pop_front() {
@@ -181,7 +199,7 @@ impl Input {
                 eprintln!("balsa: {} {warning}", self.name);
             }
         }
-        Some(block.map_err(|error| error.to_failure(&self.name, &self.form)))
+        Some(block.map_err(|error| error.into_failure(&self.name, &self.form)))
     }
 
     /// Takes in what a pipe gives at once. If any of it is wrong, nothing of it is appended.
@@ -199,6 +217,10 @@ impl Input {
                     self.held = [Err(error)].into();
                     return;
                 }
+            }
+            if weight <= HELD_BYTES_MAX && matches!(self.held.back(), Some(Ok(Block { is_pending: true, .. }))) {
+                next = self.blocks.recv().await;
+                continue;
             }
             if weight > HELD_BYTES_MAX || Instant::now() > until {
                 return;
@@ -242,16 +264,17 @@ fn blocks_of(
     ahead: Option<impl Read + Send + 'static>,
     mut input: impl Read + Send + 'static,
     form: Form,
+    mut rules: impl Check,
 ) -> mpsc::Receiver<Result<Block, InputError>> {
     let (out, blocks) = mpsc::channel(BLOCKS_AHEAD);
     tokio::task::spawn_blocking(move || {
-        if let Some(Err(error)) = ahead.map(|mut ahead| check(&mut ahead, &form)) {
+        if let Some(Err(error)) = ahead.map(|mut ahead| check(&mut ahead, &form, rules.clone())) {
             // The receiver is gone when the command ends; then this thread ends too.
             let _ = out.blocking_send(Err(error));
             return;
         }
         let mut reader = Reader::new(&form);
-        while let Some(next) = reader.next(&mut input).transpose() {
+        while let Some(next) = reader.next_checked(&mut input, &mut rules).transpose() {
             let last = next.is_err();
             if out.blocking_send(next).is_err() || last {
                 return;
@@ -262,9 +285,9 @@ fn blocks_of(
 }
 
 /// Reads an input to its end for what is wrong in it.
-fn check(input: &mut impl Read, form: &Form) -> Result<(), InputError> {
+fn check(input: &mut impl Read, form: &Form, mut rules: impl Check) -> Result<(), InputError> {
     let mut reader = Reader::new(form);
-    while reader.next(input)?.is_some() {}
+    while reader.next_checked(input, &mut rules)?.is_some() {}
     Ok(())
 }
 
@@ -277,7 +300,7 @@ impl Form {
         }
     }
 
-    /// Whether a record in the middle may be wrong. Plain lines are right as they are, and not read twice.
+    /// Whether a record in the middle may be wrong. Plain lines are right as they are.
     fn can_be_wrong(&self) -> bool {
         match self {
             Form::Lines(rules) => !matches!(rules.key, LineKey::None),
@@ -339,6 +362,15 @@ impl Reader {
             Parser::Json(json) => json.schemas = schemas,
         }
         Reader { encoder: Some(encoder.clone()), ..self }
+    }
+
+    fn next_checked(&mut self, input: &mut impl Read, rules: &mut impl Check) -> Result<Option<Block>, InputError> {
+        let block = self.next(input)?;
+        let checked = match &block {
+            Some(block) => block.items().try_for_each(|item| rules.record(&item)),
+            None => rules.end(),
+        };
+        checked.map(|()| block.map(|it| Block { is_pending: rules.is_pending(), ..it })).map_err(InputError::Refused)
     }
 
     /// The next whole records; `None` at the end.

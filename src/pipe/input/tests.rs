@@ -478,7 +478,7 @@ fn an_input_that_fails_is_not_taken_for_ended_and_one_that_is_interrupted_is_rea
             self.0.take().map_or(Ok(0), |kind| Err(kind.into()))
         }
     }
-    let checked = |kind| check(&mut FailsOnce(Some(kind)), &json());
+    let checked = |kind| check(&mut FailsOnce(Some(kind)), &json(), ());
     assert!(checked(io::ErrorKind::Interrupted).is_ok());
     assert!(matches!(checked(io::ErrorKind::Other), Err(InputError::Unreadable(_))));
 }
@@ -527,11 +527,31 @@ fn only_the_beginning_of_an_input_has_a_mark_and_only_a_single_line_is_of_an_old
     assert_eq!(pairs(&raw, "\na b\r\n"), [("b\r".to_owned(), "a b\r".to_owned())]);
 }
 
+impl Check for () {
+    fn is_pending(&self) -> bool {
+        false
+    }
+    fn record(&mut self, _: &Item<'_>) -> Result<(), Failure> {
+        Ok(())
+    }
+    fn end(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+}
+
 impl Input {
     /// A pipe that gives these bytes.
     pub(crate) fn of_pipe(bytes: impl Read + Send + 'static, form: Form) -> Input {
-        let blocks = blocks_of(None::<io::Empty>, bytes, form.clone());
-        Input { name: "pipe".into(), is_file: false, form, blocks, held: VecDeque::new(), begun: false }
+        let blocks = blocks_of(None::<io::Empty>, bytes, form.clone(), ());
+        Input {
+            name: "pipe".into(),
+            is_file: false,
+            may_be_refused: false,
+            form,
+            blocks,
+            held: VecDeque::new(),
+            begun: false,
+        }
     }
 }
 
@@ -540,7 +560,15 @@ async fn a_pipe_is_held_back_once_up_to_sixteen_mebibytes_if_its_records_can_be_
     let bytes = bytes::Bytes::from(vec![0; 8 << 20]);
     let held = async |form, is_file, sizes: &[usize]| {
         let (pipe, blocks) = mpsc::channel(8);
-        let mut input = Input { name: String::new(), is_file, form, blocks, held: VecDeque::new(), begun: false };
+        let mut input = Input {
+            name: String::new(),
+            is_file,
+            may_be_refused: false,
+            form,
+            blocks,
+            held: VecDeque::new(),
+            begun: false,
+        };
         sizes
             .iter()
             .for_each(|size| pipe.try_send(Ok(Block { bytes: bytes.slice(..*size), ..Block::default() })).unwrap());

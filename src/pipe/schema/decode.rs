@@ -8,7 +8,7 @@ use crate::exit::Failure;
 use crate::json_record::{texts, Encoding, JsonHeader, JsonRecord};
 use crate::output::counted;
 use balsa_client::Client;
-use balsa_schema::{find_schema, Schema, SchemaName};
+use balsa_schema::{find_schema, Declared, Schema, SchemaName};
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -39,6 +39,7 @@ pub type SchemaHeaders = [Option<Bytes>; 2];
 /// A key or a value.
 pub struct Part<'a> {
     stored: Option<&'a [u8]>,
+    schema: Option<SchemaName>,
     /// With the schema id.
     json: Option<(u32, Box<RawValue>)>,
     /// The Protobuf message that the JSON stands for.
@@ -91,8 +92,18 @@ impl Decoder {
         value: Option<&'a [u8]>,
         headers: SchemaHeaders,
     ) -> Result<Decoded<'a>, Failure> {
+        if self.schemas.len() + self.unknown.len() >= CACHED_IDS_MAX {
+            self.schemas.clear();
+            self.unknown.clear();
+        }
         let [of_key, of_value] = headers;
         Ok(Decoded { key: self.part(of_key, key).await?, value: self.part(of_value, value).await? })
+    }
+
+    /// The type of a part that was just decoded.
+    pub fn declared(&self, part: &Part<'_>) -> Declared<'_> {
+        let schema = part.schema.and_then(|name| self.schemas.get(&name));
+        schema.map(|(_, schema)| schema.declared(part.message.as_deref())).unwrap_or_default()
     }
 
     /// Fails if a value could not be decoded.
@@ -104,7 +115,7 @@ impl Decoder {
     }
 
     async fn part<'a>(&mut self, header: Option<Bytes>, stored: Option<&'a [u8]>) -> Result<Part<'a>, Failure> {
-        let mut part = Part { stored, json: None, message: None, other_message: None, error: None };
+        let mut part = Part { stored, schema: None, json: None, message: None, other_message: None, error: None };
         let Some((name, payload)) = stored.and_then(|bytes| find_schema(header.as_deref(), bytes)) else {
             return Ok(part);
         };
@@ -121,7 +132,7 @@ impl Decoder {
             RawValue::from_string(decoded.json).map_err(|error| error.to_string())
         });
         match json {
-            Ok(json) => part.json = Some((*id, json)),
+            Ok(json) => (part.schema, part.json) = (Some(name), Some((*id, json))),
             Err(error) => part.error = Some(error),
         }
         if let (Some(message), Some(other)) = (&part.message, &part.other_message) {
@@ -140,10 +151,6 @@ impl Decoder {
             || self.unknown.get(&id).is_some_and(|(at, _)| at.elapsed() < UNKNOWN_ID_EXPIRY)
         {
             return Ok(());
-        }
-        if self.schemas.len() + self.unknown.len() >= CACHED_IDS_MAX {
-            self.schemas.clear();
-            self.unknown.clear();
         }
         // Boxed, so that the future of each record stays small.
         let fetched = Box::pin(self.registry.find(id)).await;

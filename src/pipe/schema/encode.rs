@@ -70,8 +70,8 @@ pub(crate) struct Encoder {
 /// Encodes JSON with one version of a subject.
 pub(crate) struct Writer {
     name: String,
-    id: u32,
-    schema: Schema,
+    pub id: u32,
+    pub schema: Schema,
     message: Option<String>,
 }
 

@@ -8,7 +8,6 @@ use serde_json::Value;
 
 impl AvroSchema {
     pub(crate) fn field_types(&self) -> FieldTypes {
-        // The model omits the logical types of numbers, which do not affect the encoding.
         let json: Value = serde_json::from_str(&self.canonical).unwrap_or_default();
         let mut types = FieldTypes { root: self.field_type(self.root, &json), ..FieldTypes::default() };
         let mut branches = self.branches(self.root).into_iter().zip(declared_branches(&json));
@@ -54,7 +53,7 @@ fn declared_branches(json: &Value) -> &[Value] {
     json.as_array().map_or(std::slice::from_ref(json), Vec::as_slice)
 }
 
-fn time_type(json: &Value) -> Option<TimeType> {
+pub(super) fn time_type(json: &Value) -> Option<TimeType> {
     let name = json["logicalType"].as_str()?;
     let (kind, unit_ns) = match name.rsplit_once('-') {
         Some((kind, "millis")) => (kind, 1_000_000),

@@ -14,10 +14,12 @@ mod logical;
 mod model;
 mod outline;
 mod parse;
+mod part;
 #[cfg(test)]
 mod tests;
 
 pub use outline::AvroOutline;
+pub use part::AvroPart;
 
 use super::{
     check_limit, Interrupt, Referenced, Violation, DECODED_BYTES_MAX, NESTING_MAX, SCHEMA_BYTES_MAX, VIOLATIONS_MAX,

@@ -10,12 +10,16 @@ use std::ops::{Index, IndexMut};
 pub struct TypeId(usize);
 
 #[derive(Default)]
-pub struct Types(Vec<Type>);
+pub struct Types {
+    all: Vec<Type>,
+    /// The logical types of numbers, which do not affect the encoding.
+    pub times: BTreeMap<TypeId, crate::TimeType>,
+}
 
 impl Types {
     pub fn add(&mut self, new: Type) -> TypeId {
-        self.0.push(new);
-        TypeId(self.0.len() - 1)
+        self.all.push(new);
+        TypeId(self.all.len() - 1)
     }
 
     /// Whether the same bytes mean the same in both types. Named types within them are compared only by name.
@@ -43,13 +47,13 @@ impl Index<TypeId> for Types {
     type Output = Type;
 
     fn index(&self, id: TypeId) -> &Type {
-        &self.0[id.0]
+        &self.all[id.0]
     }
 }
 
 impl IndexMut<TypeId> for Types {
     fn index_mut(&mut self, id: TypeId) -> &mut Type {
-        &mut self.0[id.0]
+        &mut self.all[id.0]
     }
 }
 

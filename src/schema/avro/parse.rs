@@ -71,7 +71,11 @@ impl Parser {
                 "map" => Type::Map(self.parse(attribute(json, "values")?, namespace)?),
                 "bytes" => Type::Bytes(Logical::parse(json, None)),
                 "record" | "error" | "enum" | "fixed" => return self.define(json, namespace),
-                name => return self.resolve(name, namespace),
+                name => {
+                    let id = self.resolve(name, namespace)?;
+                    self.types.times.extend(super::field_types::time_type(json).map(|time| (id, time)));
+                    return Ok(id);
+                }
             },
             _ => return Err(refuse(format!("a type must be a string, an object or an array, not {json}"))),
         };

@@ -3,30 +3,36 @@
 //! The syntax is a subset of Google's list filters (AIP-160). It has no functions or patterns, so the work for a record is
 //! at most proportional to its size times the expression's length.
 
+mod compare;
+mod declared;
+mod field;
 mod parse;
 #[cfg(test)]
 mod tests;
 
-use crate::number::Decimal;
-use serde_json::value::RawValue;
-use std::borrow::Cow;
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use field::{Probe, Seen, Test};
 
+pub use declared::Declared;
+pub(crate) use declared::{Member, Scalar};
 pub use parse::{FilterError, FILTER_BYTES_MAX, FILTER_TERMS_MAX};
 
-/// Deeper fields are not found. Each level parses its part of the record again.
-const DEPTH_MAX: usize = 16;
-
-/// A parsed expression.
+/// A parsed expression, and what it has met in the records so far.
 #[derive(Clone, Debug)]
-pub struct Filter(Expression);
+pub struct Filter {
+    expression: Expression,
+    fields: Vec<FieldTerm>,
+    reads_key: bool,
+    has_scanned: bool,
+    has_matched: bool,
+}
 
 /// A record as it is displayed: the key and the value are JSON if they have a schema.
 #[derive(Default)]
 pub struct Displayed<'a> {
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
+    /// Of the key and the value.
+    pub types: [Declared<'a>; 2],
     pub headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
@@ -37,7 +43,18 @@ enum Expression {
     Not(Box<Expression>),
     /// Text in lower case, anywhere in the record.
     Mentions(String),
-    Field(Part, Vec<String>, Test),
+    /// An index into the filter's fields.
+    Field(usize),
+}
+
+#[derive(Clone, Debug)]
+struct FieldTerm {
+    /// As it was written.
+    name: String,
+    part: Part,
+    path: Vec<String>,
+    test: Test,
+    seen: Seen,
 }
 
 #[derive(Clone, Debug)]
@@ -47,92 +64,89 @@ enum Part {
     Header(String),
 }
 
-#[derive(Clone, Debug)]
-enum Test {
-    Exists,
-    /// Text in lower case.
-    Contains(String),
-    /// The field must compare to the literal in one of these ways. A number without quotes is compared by value.
-    Compares {
-        accepted: &'static [Ordering],
-        text: String,
-        number: Option<Decimal>,
-    },
-}
-
 impl Filter {
+    pub fn matches(&mut self, record: &Displayed<'_>) -> bool {
+        // A doubt is about all records, also those that another term decides.
+        let known = self.fields.iter_mut().map(|term| term.is_in_doubt().then(|| term.passes(record)));
+        let known = Vec::from_iter(known);
+        let is_match =
+            self.expression.matches(record, &mut |at| known[at].unwrap_or_else(|| self.fields[at].passes(record)));
+        (self.has_scanned, self.has_matched) = (true, self.has_matched || is_match);
+        is_match
+    }
+
     #[must_use]
-    pub fn matches(&self, record: &Displayed<'_>) -> bool {
-        self.0.matches(record)
+    pub fn reads_key(&self) -> bool {
+        self.reads_key
+    }
+
+    /// The fields that no record had, and the comparisons that did not fit a record.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings =
+            Vec::from_iter(self.fields.iter().filter(|_| self.has_scanned).filter_map(FieldTerm::warning));
+        warnings.dedup();
+        warnings
+    }
+
+    /// # Errors
+    /// If nothing has matched, and a comparison made sense for no record.
+    pub fn check(&self) -> Result<(), String> {
+        let is_senseless =
+            |term: &&FieldTerm| term.is_about_position() || term.seen.mismatch.is_some() && !term.seen.has_compared;
+        let term = self.fields.iter().find(is_senseless).filter(|_| self.has_scanned && !self.has_matched);
+        term.and_then(FieldTerm::warning).map_or(Ok(()), Err)
     }
 }
 
 impl Expression {
-    fn matches(&self, record: &Displayed<'_>) -> bool {
+    fn matches(&self, record: &Displayed<'_>, passes: &mut impl FnMut(usize) -> bool) -> bool {
         match self {
-            Expression::All(terms) => terms.iter().all(|term| term.matches(record)),
-            Expression::Any(terms) => terms.iter().any(|term| term.matches(record)),
-            Expression::Not(term) => !term.matches(record),
+            Expression::All(terms) => terms.iter().all(|term| term.matches(record, passes)),
+            Expression::Any(terms) => terms.iter().any(|term| term.matches(record, passes)),
+            Expression::Not(term) => !term.matches(record, passes),
             Expression::Mentions(text) => {
                 let headers = record.headers.iter().flat_map(|(name, value)| [Some(*name), *value]);
                 let mut parts = [record.value, record.key].into_iter().chain(headers).flatten();
                 parts.any(|part| contains(&String::from_utf8_lossy(part), text))
             }
-            Expression::Field(Part::Key, path, test) => test.passes_part(record.key, path),
-            Expression::Field(Part::Value, path, test) => test.passes_part(record.value, path),
-            Expression::Field(Part::Header(wanted), path, test) => {
-                record.headers.iter().any(|(name, value)| *name == wanted.as_bytes() && test.passes_part(*value, path))
-            }
+            Expression::Field(index) => passes(*index),
         }
     }
 }
 
-impl Test {
-    fn passes_part(&self, bytes: Option<&[u8]>, path: &[String]) -> bool {
-        let Some(text) = bytes.map(String::from_utf8_lossy) else { return false };
-        match serde_json::from_str(text.trim_start_matches('\u{feff}')) {
-            // A whole part also equals its text as it is displayed, with quotes or brackets.
-            Ok(json) => self.passes_json(json, path, 0) || (path.is_empty() && self.is_search() && self.passes(&text)),
-            Err(_) => path.is_empty() && self.passes(&text),
+impl FieldTerm {
+    fn passes(&mut self, record: &Displayed<'_>) -> bool {
+        let mut probe = Probe { test: &self.test, seen: &mut self.seen };
+        match &self.part {
+            Part::Key => probe.passes_part(record.key, &record.types[0], &self.path),
+            Part::Value => probe.passes_part(record.value, &record.types[1], &self.path),
+            Part::Header(wanted) => (record.headers.iter())
+                .any(|(name, value)| *name == wanted.as_bytes() && probe.passes_part(*value, &Declared::Unknown, &[])),
         }
     }
 
-    fn is_search(&self) -> bool {
-        matches!(self, Test::Contains(_) | Test::Compares { accepted: [Ordering::Equal], .. })
+    fn is_in_doubt(&self) -> bool {
+        !self.seen.has_field || matches!(self.test, Test::Compares(_)) && !self.seen.has_compared
     }
 
-    /// Raw values keep all digits of a number. An array passes if one of its items does.
-    fn passes_json(&self, json: &RawValue, path: &[String], depth: usize) -> bool {
-        let json = json.get();
-        match (json.as_bytes()[0], path) {
-            _ if depth > DEPTH_MAX || json == "null" => false,
-            (_, []) if matches!(self, Test::Exists) => true,
-            (b'[', _) => serde_json::from_str::<Vec<&RawValue>>(json)
-                .is_ok_and(|items| items.iter().any(|item| self.passes_json(item, path, depth + 1))),
-            (b'{', [name, rest @ ..]) => {
-                serde_json::from_str::<BTreeMap<Cow<'_, str>, &RawValue>>(json).is_ok_and(|fields| {
-                    fields
-                        .get(name.as_str())
-                        .or_else(|| fields.get(camel_case(name).as_str()))
-                        .is_some_and(|it| self.passes_json(it, rest, depth + 1))
-                })
-            }
-            (b'"', []) => serde_json::from_str::<String>(json).is_ok_and(|text| self.passes(&text)),
-            (_, []) => self.passes(json),
-            _ => false,
-        }
+    fn is_about_position(&self) -> bool {
+        let is_compared = matches!(self.test, Test::Compares(_));
+        is_compared
+            && !self.seen.has_field
+            && matches!(&*self.name, "offset" | "partition" | "timestamp" | "create_time")
     }
 
-    fn passes(&self, field: &str) -> bool {
-        match self {
-            Test::Exists => true,
-            Test::Contains(text) => contains(field, text),
-            Test::Compares { accepted, text, number: None } => accepted.contains(&field.cmp(text)),
-            Test::Compares { accepted, number: Some(number), .. } => match Decimal::parse(field) {
-                Some(field) => accepted.contains(&field.compare(number)),
-                None => *accepted == parse::UNEQUAL,
-            },
-        }
+    fn warning(&self) -> Option<String> {
+        let name = &self.name;
+        Some(match self.seen {
+            _ if self.is_about_position() => format!(
+                "no scanned value has a field {name}; select records by position or time with `from` and `partition`"
+            ),
+            Seen { has_field: false, .. } => format!("no scanned record has the field {name}"),
+            Seen { has_compared: true, mismatch, .. } => format!("in some records, {name} {}", mismatch?),
+            Seen { mismatch, .. } => format!("{name} {}", mismatch?),
+        })
     }
 }
 
@@ -145,10 +159,4 @@ fn contains(text: &str, lowercase: &str) -> bool {
         parser.next()?.ok().inspect(|_| rest = &rest[parser.byte_offset()..])
     });
     text.to_lowercase().contains(lowercase) || strings.any(|string| string.to_lowercase().contains(lowercase))
-}
-
-/// The name that Protobuf's JSON gives a field.
-fn camel_case(name: &str) -> String {
-    let pairs = std::iter::once(' ').chain(name.chars()).zip(name.chars()).filter(|(_, letter)| *letter != '_');
-    pairs.map(|(before, letter)| if before == '_' { letter.to_ascii_uppercase() } else { letter }).collect()
 }

@@ -8,8 +8,8 @@
 //!
 //! AIP-160 binds OR tighter than AND, and SQL does the opposite. So mixing them needs parentheses.
 
-use super::{Expression, Filter, Part, Test};
-use crate::number::Decimal;
+use super::compare::{Comparison, UNEQUAL};
+use super::{Expression, FieldTerm, Filter, Part, Seen, Test};
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 use std::str::FromStr;
 
@@ -17,7 +17,6 @@ pub const FILTER_BYTES_MAX: usize = 4 << 10;
 /// Each NOT and each pair of parentheses counts too.
 pub const FILTER_TERMS_MAX: usize = 32;
 
-pub(super) const UNEQUAL: &[Ordering] = &[Less, Greater];
 /// Longer operators come before their prefixes.
 const COMPARISONS: [(&str, &[Ordering]); 8] = [
     ("<=", &[Less, Equal]),
@@ -44,16 +43,19 @@ pub struct FilterError {
 
 type Parsed<T> = Result<T, String>;
 
+#[derive(Default)]
 struct Parser<'a> {
     rest: &'a str,
     terms: usize,
+    fields: Vec<FieldTerm>,
+    reads_key: bool,
 }
 
 impl FromStr for Filter {
     type Err = FilterError;
 
     fn from_str(text: &str) -> Result<Filter, FilterError> {
-        let mut parser = Parser { rest: text, terms: 0 };
+        let mut parser = Parser { rest: text, ..Parser::default() };
         parser.filter().map_err(|problem| FilterError {
             problem,
             position: text[..text.len() - parser.rest.len()].chars().count() + 1,
@@ -67,7 +69,9 @@ impl Parser<'_> {
             return Err(format!("the filter has {} bytes; at most {FILTER_BYTES_MAX} are allowed", self.rest.len()));
         }
         let expression = self.expression()?;
-        self.rest.is_empty().then_some(Filter(expression)).ok_or_else(|| "this parenthesis was never opened".into())
+        let (fields, reads_key) = (std::mem::take(&mut self.fields), self.reads_key);
+        let filter = Filter { expression, fields, reads_key, has_scanned: false, has_matched: false };
+        self.rest.is_empty().then_some(filter).ok_or_else(|| "this parenthesis was never opened".into())
     }
 
     fn expression(&mut self) -> Parsed<Expression> {
@@ -98,6 +102,12 @@ impl Parser<'_> {
             let inner = self.expression()?;
             return self.symbol(")").then_some(inner).ok_or_else(|| "a closing parenthesis is missing".into());
         }
+        if self.rest.starts_with("http://") || self.rest.starts_with("https://") {
+            let url =
+                self.rest.split(|letter: char| letter.is_whitespace() || letter == ')').next().unwrap_or_default();
+            (self.rest, self.reads_key) = (&self.rest[url.len()..], true);
+            return Ok(Expression::Mentions(url.to_lowercase()));
+        }
         let (is_quoted, mut path) = (self.closing_quote().is_some(), vec![self.text(".:")?]);
         let is_time = path[0].parse::<u8>().is_ok() && self.rest.starts_with(':');
         if !is_quoted && (path[0].starts_with('-') || path[0] == "$" || is_time) {
@@ -107,9 +117,12 @@ impl Parser<'_> {
             self.rest = rest;
             path.push(self.text(".:")?);
         }
+        if !is_quoted && self.rest.starts_with('(') {
+            return Err("there are no functions; name:text finds text in a field".into());
+        }
         if self.symbol(":") {
             let test = if self.symbol("*") { Test::Exists } else { Test::Contains(self.text("")?.to_lowercase()) };
-            return Ok(field(path, test));
+            return Ok(self.field(path, test));
         }
         if let Some((_, accepted)) = COMPARISONS.into_iter().find(|(operator, _)| self.symbol(operator)) {
             return self.comparison(path, accepted);
@@ -120,19 +133,34 @@ impl Parser<'_> {
                 "unexpected {text}: the operators are = != < <= > >= and : (contains); quote a word to search for it"
             ));
         }
+        self.reads_key = true;
         Ok(Expression::Mentions(text))
     }
 
     fn comparison(&mut self, path: Vec<String>, accepted: &'static [Ordering]) -> Parsed<Expression> {
         if self.keyword("null") {
             return match accepted {
-                [Equal] => Ok(Expression::Not(field(path, Test::Exists).into())),
-                UNEQUAL => Ok(field(path, Test::Exists)),
+                [Equal] => Ok(Expression::Not(self.field(path, Test::Exists).into())),
+                UNEQUAL => Ok(self.field(path, Test::Exists)),
                 _ => Err("null can only be compared with = or !=".into()),
             };
         }
         let (is_quoted, text) = (self.closing_quote().is_some(), self.text("")?);
-        Ok(field(path, Test::Compares { accepted, number: Decimal::parse(&text).filter(|_| !is_quoted), text }))
+        Ok(self.field(path, Test::Compares(Comparison::new(accepted, text, is_quoted))))
+    }
+
+    fn field(&mut self, mut path: Vec<String>, test: Test) -> Expression {
+        let name = path.join(".");
+        let (part, path) = match path[0].as_str() {
+            "key" => (Part::Key, path.split_off(1)),
+            "value" => (Part::Value, path.split_off(1)),
+            // Header names often contain dots.
+            "headers" if path.len() > 1 => (Part::Header(path[1..].join(".")), Vec::new()),
+            _ => (Part::Value, path),
+        };
+        self.reads_key |= matches!(part, Part::Key);
+        self.fields.push(FieldTerm { name, part, path, test, seen: Seen::default() });
+        Expression::Field(self.fields.len() - 1)
     }
 
     fn symbol(&mut self, symbol: &str) -> bool {
@@ -171,11 +199,7 @@ impl Parser<'_> {
         letters.next();
         loop {
             match letters.next().ok_or("this quote is never closed")? {
-                '\\' => text.extend(letters.next().map(|next| match next {
-                    'n' => '\n',
-                    't' => '\t',
-                    other => other,
-                })),
+                '\\' => text.push(escaped(&mut letters)),
                 letter if letter == closing => break,
                 letter => text.push(letter),
             }
@@ -185,12 +209,15 @@ impl Parser<'_> {
     }
 }
 
-fn field(mut path: Vec<String>, test: Test) -> Expression {
-    match path[0].as_str() {
-        "key" => Expression::Field(Part::Key, path.split_off(1), test),
-        "value" => Expression::Field(Part::Value, path.split_off(1), test),
-        // Header names often contain dots.
-        "headers" if path.len() > 1 => Expression::Field(Part::Header(path[1..].join(".")), Vec::new(), test),
-        _ => Expression::Field(Part::Value, path, test),
-    }
+/// Reads what follows a backslash. Before other letters and digits, as in a Windows path, the backslash stands for itself.
+fn escaped(letters: &mut std::str::Chars<'_>) -> char {
+    let rest = letters.as_str();
+    let as_json = |len: usize| Some((serde_json::from_str(&format!("\"\\{}\"", rest.get(..len)?)).ok()?, len));
+    let found = match rest.chars().next() {
+        Some('n' | 't' | 'r' | 'u') => [1, 5, 11].into_iter().find_map(as_json),
+        other => other.filter(|it| !it.is_alphanumeric()).map(|it| (it, it.len_utf8())),
+    };
+    let (letter, len) = found.unwrap_or(('\\', 0));
+    *letters = rest[len..].chars();
+    letter
 }

@@ -13,11 +13,13 @@ mod indexes;
 mod link;
 mod names;
 mod options;
+mod part;
 mod print;
 mod source;
 mod validate;
 
 pub use indexes::{has_disputed_indexes, has_unknown_indexes, unmarked};
+pub use part::ProtobufPart;
 pub(super) use source::string_length;
 
 use base64::prelude::{Engine, BASE64_STANDARD};

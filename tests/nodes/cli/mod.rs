@@ -338,6 +338,14 @@ async fn a_session_that_is_run_again_appends_each_line_exactly_once() {
     }
     // Less input than was appended is another input.
     expect(&cluster.balsa_fed(&command, b"line 0\n"), 4, &["19,999", "use different input?"]);
+    expect(&cluster.balsa_fed(&command, (input.replace("line 77\n", "other\n") + "new\n").as_bytes()), 4, &[]);
+
+    // A run was killed after it had opened the session in a new partition.
+    expect(&cluster.balsa(&["topic", "alter", "t", "--partitions", "4"]), 0, &[]);
+    let name = command[command.iter().position(|word| *word == "--session").expect("a session") + 1];
+    cluster.client().open_session("t", 3, name).await.expect("it opens");
+    expect(&cluster.balsa_fed(&[&command[..], &["--no-verify"]].concat(), input.as_bytes()), 4, &[]);
+    assert_eq!(printed(&cluster.balsa(&["read", "t"])).lines().count(), lines.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

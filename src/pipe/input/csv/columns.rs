@@ -11,11 +11,14 @@ use std::collections::BTreeSet;
 
 /// In `--columns`, the name of a column to leave out.
 const OMITTED: &str = "-";
+/// For the unnamed first column of pandas and R.
+const INDEX: &str = "index";
 const HEADER_ADVICE: &str = "--skip-lines N skips a title or header, and --columns A,B,C names the columns";
 
 pub(super) struct Columns {
     /// As in the header, without unnamed columns at the end.
     pub names: Vec<String>,
+    pub has_index: bool,
     header_cells: usize,
     fields: Vec<Field>,
     key: Option<Key>,
@@ -42,7 +45,14 @@ impl Columns {
         names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
         let is_kept = |name: &str| !name.is_empty() && (name != OMITTED || rules.columns.is_empty());
         let kept = (0..names.len()).filter(|column| is_kept(&names[*column]));
-        let fields = Vec::from_iter(kept.map(|column| Field::new(column, &names[column], rules.value_types.as_ref())));
+        let mut fields =
+            Vec::from_iter(kept.map(|column| Field::new(column, &names[column], rules.value_types.as_ref())));
+        let has_index = names.first().is_some_and(String::is_empty);
+        let index = Field::new(0, INDEX, rules.value_types.as_ref());
+        let is_wanted = rules.value_types.as_ref().is_none_or(|types| types.named.contains_key(&index.name));
+        if has_index && is_wanted && fields.iter().all(|field| field.name != index.name) {
+            fields.insert(0, index);
+        }
         let mut seen = BTreeSet::new();
         if let Some(field) = fields.iter().find(|field| !seen.insert(&field.name)) {
             return Err(format!("two columns are named {:?}\n  {HEADER_ADVICE}", beginning(field.name.as_bytes())));
@@ -55,13 +65,25 @@ impl Columns {
             }
             Some(types) => Key::Record(Field::new(column, &names[column], Some(types))),
         });
-        Ok(Columns { names, header_cells: header.len(), fields, key, mark: Cell::new(mark) })
+        Ok(Columns { names, has_index, header_cells: header.len(), fields, key, mark: Cell::new(mark) })
     }
 
     /// Whether a row repeats the header, as after `cat *.csv`.
-    pub fn is_header(&self, cells: &[Cow<'_, str>]) -> bool {
+    pub fn is_header(&self, cells: &[Cow<'_, str>], is_first: bool) -> bool {
         let cells = cells.iter().map(|cell| cell.trim_start_matches('\u{feff}').trim_matches('"').trim());
-        self.names.len() > 1 && cells.take(self.names.len()).eq(&self.names)
+        let is_named = |name: &String| name != OMITTED && !name.is_empty();
+        let equal = cells.zip(&self.names).take_while(|(cell, name)| cell == name || *name == OMITTED).count();
+        equal > 1
+            && equal == self.names.len()
+            && self.names.iter().filter(|name| is_named(name)).count() > usize::from(!is_first && !self.has_index)
+    }
+
+    pub fn index_warning(&self) -> String {
+        let fate = match self.fields.first().filter(|field| field.column == 0) {
+            Some(field) => format!("becomes the field {:?}", field.name),
+            None => "is left out".into(),
+        };
+        format!("has an unnamed first column, which {fate}; --skip-lines 1 --columns A,B,C names the columns")
     }
 
     /// Rejects a row that lacks cells, or has a value without a column name.
@@ -75,7 +97,9 @@ impl Columns {
                 cells.len()
             ));
         }
-        match (0..cells.len()).find(|at| !cells[*at].is_empty() && self.names.get(*at).is_none_or(String::is_empty)) {
+        match (usize::from(self.has_index)..cells.len())
+            .find(|at| !cells[*at].is_empty() && self.names.get(*at).is_none_or(String::is_empty))
+        {
             Some(column) => Err(format!("column {} has a value but no name\n  {HEADER_ADVICE}", column + 1)),
             None => Ok(()),
         }
@@ -90,24 +114,37 @@ impl Columns {
             _ if cells[*column].is_empty() => return Err(format!("the key column {:?} is empty", self.names[*column])),
             Key::Text(_) => bytes.extend(cells[*column].as_bytes()),
             Key::Scalar(field) => self.write_cell(field, cells, bytes)?,
-            Key::Record(field) => self.write_object(std::slice::from_ref(field), cells, bytes)?,
+            Key::Record(field) => self.write_object(std::slice::from_ref(field), cells, &[], bytes)?,
         }
         Ok(true)
     }
 
-    pub fn write_value(&self, cells: &[Cow<'_, str>], json: &mut Vec<u8>) -> Result<(), String> {
-        self.write_object(&self.fields, cells, json)
+    pub fn write_value(&self, cells: &[Cow<'_, str>], are_quoted: &[bool], json: &mut Vec<u8>) -> Result<(), String> {
+        self.write_object(&self.fields, cells, are_quoted, json)
     }
 
-    fn write_object(&self, fields: &[Field], cells: &[Cow<'_, str>], json: &mut Vec<u8>) -> Result<(), String> {
+    fn write_object(
+        &self,
+        fields: &[Field],
+        cells: &[Cow<'_, str>],
+        are_quoted: &[bool],
+        json: &mut Vec<u8>,
+    ) -> Result<(), String> {
         // An omitted field gets its default.
-        let is_present = |field: &&Field| !cells[field.column].is_empty() || field.accepts.null || field.accepts.text;
+        let is_present = |field: &&Field| {
+            !cells[field.column].is_empty()
+                || (field.accepts.null || field.accepts.text) && !self.names[field.column].is_empty()
+        };
         json.push(b'{');
         for (index, field) in fields.iter().filter(is_present).enumerate() {
             json.extend((index > 0).then_some(b','));
             cell::write_string(&field.name, json);
             json.push(b':');
-            self.write_cell(field, cells, json)?;
+            // PostgreSQL writes an empty string as "", and null as nothing.
+            match field.accepts.text && are_quoted.get(field.column) == Some(&true) {
+                true => cell::write_string(&cells[field.column], json),
+                false => self.write_cell(field, cells, json)?,
+            }
         }
         json.push(b'}');
         Ok(())

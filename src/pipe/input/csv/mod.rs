@@ -25,6 +25,7 @@ pub(crate) struct CsvRules {
     /// The value of `--key`, which is easily mistaken for `--key-field`.
     pub constant_key: Option<String>,
     pub delimiter: Option<u8>,
+    pub no_quotes: bool,
     pub encoding: Option<&'static Encoding>,
     pub decimal_mark: Option<char>,
     pub skip_lines: u64,
@@ -41,12 +42,27 @@ pub(super) struct Csv {
     columns: Option<Columns>,
     ended: bool,
     warned_of_header: bool,
+    warned_of_quotes: bool,
+    warned_of_index: bool,
+    /// Every cell so far is quoted. Such files write null as `""`.
+    quotes_all: bool,
 }
 
 impl Csv {
     pub fn new(rules: Arc<CsvRules>) -> Csv {
-        let rows = Rows::new(rules.delimiter, rules.skip_lines);
-        Csv { rules, charset: Charset::AsciiSoFar, rows, columns: None, ended: false, warned_of_header: false }
+        let mut rows = Rows::new(rules.delimiter, rules.skip_lines);
+        rows.no_quotes = rules.no_quotes;
+        Csv {
+            rules,
+            charset: Charset::AsciiSoFar,
+            rows,
+            columns: None,
+            ended: false,
+            warned_of_header: false,
+            warned_of_quotes: false,
+            warned_of_index: false,
+            quotes_all: true,
+        }
     }
 
     pub fn begin(&mut self, start: &mut BytesMut) -> Result<(), InputError> {
@@ -82,11 +98,18 @@ impl Csv {
             block.blank += 1;
             return Ok(());
         }
+        self.quotes_all &= !self.rows.row.are_quoted.contains(&false);
+        if self.rows.row.has_literal_quotes && !std::mem::replace(&mut self.warned_of_quotes, true) {
+            block
+                .warnings
+                .push(format!("has quotes as text in line {line}; --no-quotes also keeps those around a whole cell"));
+        }
         let mark = match (rules.decimal_mark, self.rows.delimiter) {
             (Some(mark), _) => DecimalMark::Known(mark),
             (None, Some(b',') | None) => DecimalMark::ProbablyPoint,
             (None, Some(_)) => DecimalMark::Unknown,
         };
+        let is_first = self.columns.is_none();
         let columns = match &self.columns {
             Some(columns) => columns,
             None if rules.columns.is_empty() => {
@@ -96,17 +119,21 @@ impl Csv {
             }
             None => self.columns.insert(Columns::new(&rules.columns, rules, mark).map_err(at_line)?),
         };
-        if columns.is_header(&cells) {
+        if columns.is_header(&cells, is_first) {
             if !std::mem::replace(&mut self.warned_of_header, true) {
                 block.warnings.push(format!("repeats the column names in line {line}; such rows are left out"));
             }
             return Ok(());
         }
         columns.check(&cells).map_err(at_line)?;
+        if columns.has_index && !cells[0].is_empty() && !std::mem::replace(&mut self.warned_of_index, true) {
+            block.warnings.push(columns.index_warning());
+        }
         let start = bytes.len();
         let key = columns.write_key(&cells, bytes).map_err(at_line)?.then_some(start..bytes.len());
         let start = bytes.len();
-        columns.write_value(&cells, bytes).map_err(at_line)?;
+        let are_quoted = if self.quotes_all { &[] } else { &self.rows.row.are_quoted[..] };
+        columns.write_value(&cells, are_quoted, bytes).map_err(at_line)?;
         block.push(line, key, start..bytes.len())
     }
 }

@@ -6,7 +6,7 @@ use super::invalid;
 use crate::input::InputError;
 use balsa_common::limits::BATCH_BYTES_MAX;
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
-use memchr::{memchr2, memchr2_iter, memchr_iter};
+use memchr::{memchr2, memchr2_iter, memchr3, memchr_iter};
 
 /// As many as a spreadsheet has.
 const COLUMNS_MAX: usize = 16_384;
@@ -18,6 +18,9 @@ pub(super) struct Row {
     pub line: u64,
     bytes: Vec<u8>,
     ends: Vec<usize>,
+    pub are_quoted: Vec<bool>,
+    /// A tab-separated cell only begins with a quotation.
+    pub has_literal_quotes: bool,
 }
 
 impl Row {
@@ -32,6 +35,7 @@ pub(super) struct Rows {
     pub delimiter: Option<u8>,
     /// Complete after `advance` has returned true.
     pub row: Row,
+    pub no_quotes: bool,
     skip_lines: u64,
     reader: Option<Reader>,
     text: Vec<u8>,
@@ -73,6 +77,7 @@ impl Rows {
                 self.row.line = self.lines + 1;
                 self.row.bytes.clear();
                 self.row.ends.clear();
+                self.row.are_quoted.clear();
             }
             let (result, read, written) = reader.read_field(unread, &mut buffer);
             self.cell_bytes += read;
@@ -89,7 +94,10 @@ impl Rows {
             }
         }
         match ended && self.position < self.text.len() {
-            true => Err(invalid(self.lines + 1, "a quote opens here and is never closed")),
+            true => Err(invalid(
+                self.lines + 1,
+                "a quote opens here and is never closed\n  --no-quotes takes quotes as text",
+            )),
             false => Ok(false),
         }
     }
@@ -97,14 +105,21 @@ impl Rows {
     fn finish_cell(&mut self) -> Result<(), InputError> {
         let len = std::mem::take(&mut self.cell_bytes);
         let padded = &self.text[self.position..self.position + len - 1];
-        let (source, Row { line, bytes, ends }) = (padded.trim_ascii_end(), &mut self.row);
+        let (source, Row { line, bytes, ends, are_quoted, has_literal_quotes }) =
+            (padded.trim_ascii_end(), &mut self.row);
         let quotes = |bytes: &[u8]| memchr_iter(b'"', bytes).count();
-        let cell = &bytes[ends.last().copied().unwrap_or(0)..];
-        if source.starts_with(b"\"") && !(source.ends_with(b"\"") && quotes(source) == 2 + 2 * quotes(cell)) {
-            let problem = "a quoted cell has text after its closing quote\n  add the missing quote, or write a quote \
-                           within a cell as \"\"";
-            return Err(invalid(self.lines + 1, problem));
+        let (start, is_quoted) = (ends.last().copied().unwrap_or(0), !self.no_quotes && source.starts_with(b"\""));
+        if is_quoted && !(source.ends_with(b"\"") && quotes(source) == 2 + 2 * quotes(&bytes[start..])) {
+            if self.delimiter != Some(b'\t') || memchr3(b'\t', b'\r', b'\n', source).is_some() {
+                let problem =
+                    "a quoted cell has text after its closing quote\n  add the missing quote, or write a quote \
+                               within a cell as \"\"; --no-quotes takes quotes as text";
+                return Err(invalid(self.lines + 1, problem));
+            }
+            bytes.splice(start.., padded.iter().copied());
+            *has_literal_quotes = true;
         }
+        are_quoted.push(is_quoted);
         if self.delimiter.is_none() && !source.starts_with(b"\"") && memchr2(b';', b'\t', source).is_some() {
             let problem = "the row has delimiters, but the first row has none\n  skip a title with --skip-lines N, or \
                            give the --delimiter";
@@ -137,10 +152,11 @@ impl Rows {
                 self.delimiter.get_or_insert(declared);
             } else if self.lines >= self.skip_lines && !text[..len].trim_ascii().is_empty() {
                 if self.delimiter.is_none() {
-                    let Some(counts) = count_delimiters(text) else { break };
+                    let Some(counts) = count_delimiters(text, self.no_quotes) else { break };
                     self.delimiter = choose_delimiter(counts).map_err(|problem| invalid(self.lines + 1, problem))?;
                 }
-                let mut reader = ReaderBuilder::new().delimiter(self.delimiter.unwrap_or(b',')).build();
+                let mut reader =
+                    ReaderBuilder::new().delimiter(self.delimiter.unwrap_or(b',')).quoting(!self.no_quotes).build();
                 // Its first call would drop a byte-order mark, but only if that arrives in one piece.
                 reader.read_field(b"\n", &mut [0]);
                 return Ok(Some(reader));
@@ -171,11 +187,11 @@ pub(crate) fn can_delimit(byte: u8) -> bool {
 }
 
 /// How often each of `DELIMITERS` occurs outside quotes in the first row; `None` if that is incomplete.
-fn count_delimiters(text: &[u8]) -> Option<[usize; 4]> {
+fn count_delimiters(text: &[u8], no_quotes: bool) -> Option<[usize; 4]> {
     let (mut counts, mut in_quotes, mut may_open) = ([0; 4], false, true);
     for byte in text {
         match byte {
-            b'"' if may_open => in_quotes = !in_quotes,
+            b'"' if may_open && !no_quotes => in_quotes = !in_quotes,
             _ if in_quotes => {}
             b'\r' | b'\n' => return Some(counts),
             b' ' => {}

@@ -114,6 +114,25 @@ fn titles_repeated_headers_empty_rows_and_omitted_columns_are_left_out() {
 }
 
 #[test]
+fn the_exports_of_pandas_postgresql_and_plain_tab_separated_files_are_read() {
+    let value = |rules, text: &str| parse(rules, text).unwrap().remove(0).1;
+    assert_eq!(value(keyed("a"), ",a\n0,1"), r#"{"index":"0","a":"1"}"#);
+    assert_eq!(value(keyed("a"), "a\tb\n1\t\"x\" y"), r#"{"a":"1","b":"\"x\" y"}"#);
+    assert_eq!(value(CsvRules { no_quotes: true, ..keyed("a") }, "a\tb\n1\t\"x"), r#"{"a":"1","b":"\"x"}"#);
+    assert_eq!(
+        value(CsvRules { columns: ["a", "-"].map(String::from).into(), ..keyed("a") }, "a,pin\n1,2"),
+        r#"{"a":"1"}"#
+    );
+    let schema =
+        r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"},{"name":"s","type":["null","string"]}]}"#;
+    for (text, expected) in
+        [("n,s\n1,\"\"", json!("")), (",n,s\n0,1,", json!(null)), ("\"n\",\"s\"\n\"1\",\"\"", json!(null))]
+    {
+        assert_eq!(typed(Format::Avro, schema, text, None).unwrap()["s"], expected, "{text}");
+    }
+}
+
+#[test]
 fn an_endless_row_is_rejected_after_a_bounded_read() {
     for (start, filler) in [("a\n\"", b'\n'), ("a,b\n", b',')] {
         let mut input = start.as_bytes().chain(std::io::repeat(filler)).take(20 << 20);
