@@ -249,7 +249,8 @@ fn messages(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<Bytes>, Status>
     let malformed = |error: serde_json::Error| Status::invalid_argument(error.to_string());
     let read = |object: Result<Box<RawValue>, _>| {
         let object = object.map_err(malformed)?;
-        let mut reader = serde_json::Deserializer::from_str(object.get());
+        let json = unwrapped(object.get());
+        let mut reader = serde_json::Deserializer::from_str(&json);
         DynamicMessage::deserialize_with_options(kind.clone(), &mut reader, &options).map_err(malformed)
     };
     let mut messages: Vec<DynamicMessage> = objects.map(read).collect::<Result<_, _>>()?;
@@ -257,6 +258,23 @@ fn messages(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<Bytes>, Status>
         messages.push(DynamicMessage::new(kind.clone()));
     }
     Ok(messages.iter().map(framed).collect())
+}
+
+/// Removes the line breaks that the `base64` command writes. Passwords and names keep theirs.
+fn unwrapped(mut rest: &str) -> String {
+    const OF_BYTES: [&str; 4] = ["key", "value", "range_end", "rangeEnd"];
+    let (mut json, mut previous) = (String::with_capacity(rest.len()), "");
+    while let Some(start) = rest.find('"') {
+        let strings = serde_json::Deserializer::from_str(&rest[start..]).into_iter::<&RawValue>();
+        let Some(text) = strings.map_while(Result::ok).map(RawValue::get).next() else { break };
+        json += &rest[..start];
+        match rest[..start].trim() == ":" && OF_BYTES.contains(&previous.trim_matches('"')) {
+            true => json += &text.replace(r"\n", "").replace(r"\r", ""),
+            false => json += text,
+        }
+        (previous, rest) = (text, &rest[start + text.len()..]);
+    }
+    json + rest
 }
 
 fn framed(message: &DynamicMessage) -> Bytes {
@@ -325,4 +343,13 @@ fn to_json(status: &Status) -> serde_json::Value {
 
 fn failed(status: &Status) -> Response {
     (http_status(status), axum::Json(to_json(status))).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn line_breaks_are_dropped_only_from_base64() {
+        let json = super::unwrapped(r#"{"name": "key", "password": "a\n\"", "put": {"value" : "YW\r\nJj\n"}}"#);
+        assert_eq!(json, r#"{"name": "key", "password": "a\n\"", "put": {"value" : "YWJj"}}"#);
+    }
 }

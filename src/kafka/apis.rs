@@ -78,6 +78,7 @@ pub const LIST_TRANSACTIONS: i16 = 66;
 pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 pub const CONSUMER_GROUP_DESCRIBE: i16 = 69;
 pub const LIST_CONFIG_RESOURCES: i16 = 74;
+pub const DESCRIBE_TOPIC_PARTITIONS: i16 = 75;
 pub const SHARE_GROUP_HEARTBEAT: i16 = 76;
 pub const SHARE_GROUP_DESCRIBE: i16 = 77;
 pub const SHARE_FETCH: i16 = 78;
@@ -125,7 +126,7 @@ pub const OF_TRANSACTIONS: [i16; 5] =
     [INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT];
 
 /// All that is served, by key.
-pub const SERVED: [Api; 59] = [
+pub const SERVED: [Api; 60] = [
     api(PRODUCE, 0, 9, 9).at_level_4(13),
     api(FETCH, 4, 12, 12).at_level_4(18),
     api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
@@ -178,6 +179,7 @@ pub const SERVED: [Api; 59] = [
     api(CONSUMER_GROUP_HEARTBEAT, 0, 1, 0).not_at_level_3(),
     api(CONSUMER_GROUP_DESCRIBE, 0, 1, 0).not_at_level_3(),
     api(LIST_CONFIG_RESOURCES, 0, 1, 0).not_at_level_3(),
+    api(DESCRIBE_TOPIC_PARTITIONS, 0, 0, 0).not_at_level_3(),
     api(SHARE_GROUP_HEARTBEAT, 1, 1, 0).not_at_level_3(),
     api(SHARE_GROUP_DESCRIBE, 1, 1, 0).not_at_level_3(),
     api(SHARE_FETCH, 1, 2, 0).not_at_level_3(),

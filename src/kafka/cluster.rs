@@ -12,6 +12,7 @@ use balsa_client::{Leader, Partition, Topic};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::NodeId;
 use balsa_server::service::{Cause, ServiceError};
+use balsa_state::catalog::validate_topic_name;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -90,7 +91,9 @@ impl Handlers {
                 each_topic(topics, |topic| self.metadata_of(header, topic, request.allow_auto_topic_creation)).await
             }
         };
-        for topic in topics.iter_mut().filter(|topic| topic.error_code == NONE) {
+        for topic in topics.iter_mut().filter(|topic| {
+            [NONE, errors::UNKNOWN_TOPIC_OR_PARTITION, errors::INVALID_TOPIC].contains(&topic.error_code)
+        }) {
             let (is_asked, name) =
                 (request.include_topic_authorized_operations, topic.name.as_deref().unwrap_or_default());
             topic.topic_authorized_operations = self.authorized_operations(is_asked, Kind::Topic, name);
@@ -141,6 +144,7 @@ impl Handlers {
             Err(error) => {
                 let error_code = match &error.cause {
                     Cause::Invalid(_) => errors::INVALID_TOPIC,
+                    Cause::UnknownTopic(_) if validate_topic_name(&name).is_err() => errors::INVALID_TOPIC,
                     // It may be there: clients give up on a topic that is not.
                     Cause::NoLeader { .. } | Cause::NoQuorum { .. } | Cause::Unknown { .. } => LEADER_NOT_AVAILABLE,
                     _ => code_of(&error),

@@ -3,14 +3,16 @@
 //! The tables of settings are `TOPIC_SETTINGS` and `GROUP_SETTINGS`. This module maps their types to Kafka's codes.
 
 use super::connection::Header;
-use super::errors::{self, to_fields, to_refusal, Refusal};
+use super::errors::{self, to_fields, to_refusal, to_refusal_of_topic, Refusal};
 use super::messages::*;
+use super::node_configs::broker_name;
 use super::Handlers;
 use balsa_common::access::Operation;
+use balsa_common::limits::BATCH_BYTES_DEFAULT;
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
-    check_in_sync_min, list_items, ConfigureTopic, KeptSettings, KeptType, SettingType, TopicSettingType,
-    GROUP_SETTINGS, IN_SYNC_MIN, TOPIC_SETTINGS,
+    check_in_sync_min, inherited_retention_ms, list_items, ConfigureTopic, KeptSettings, KeptType, SettingType,
+    TopicSettingType, TopicSettings, GROUP_SETTINGS, IN_SYNC_MIN, TOPIC_SETTINGS,
 };
 
 const OF_TOPIC: i8 = 2;
@@ -19,6 +21,7 @@ const OF_GROUP: i8 = 32;
 
 /// Where a value comes from.
 const SET: i8 = 1;
+const CLUSTER_DEFAULT: i8 = 3;
 const DEFAULT: i8 = 5;
 const SET_ON_GROUP: i8 = 8;
 
@@ -78,6 +81,28 @@ pub(super) fn type_code(kind: TopicSettingType) -> i8 {
     }
 }
 
+/// Each has its default as a synonym, under the broker's name for it.
+pub(super) fn topic_configs(
+    settings: TopicSettings,
+    batch_bytes_max: u32,
+    kept: &KeptSettings,
+) -> Vec<DescribedConfig> {
+    let defaults = TopicSettings { retention_ms: inherited_retention_ms(kept), ..TopicSettings::default() };
+    let configs = TOPIC_SETTINGS.map(|(name, kind)| {
+        let (value, is_set) = kind.value(name, settings, batch_bytes_max, kept);
+        let (default, is_of_cluster) = kind.value(name, defaults, BATCH_BYTES_DEFAULT as u32, &KeptSettings::new());
+        let source = if is_of_cluster { CLUSTER_DEFAULT } else { DEFAULT };
+        let synonyms =
+            Vec::from_iter(broker_name(name).map(|name| ConfigSynonym { name, value: Some(default), source }));
+        DescribedConfig {
+            synonyms,
+            config_source: if is_set { SET } else { source },
+            ..set(name, value, type_code(kind), is_set)
+        }
+    });
+    configs.into()
+}
+
 impl Handlers {
     pub(super) async fn describe_configs(
         &self,
@@ -90,12 +115,24 @@ impl Handlers {
                 configuration_keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.contains(&config.name))
             };
             let mut found = match resource_type {
-                OF_TOPIC => self.configs_of(&resource_name).await.map_err(to_refusal),
+                OF_TOPIC => self.configs_of(&resource_name).await.map_err(|it| to_refusal_of_topic(&resource_name, it)),
                 OF_GROUP => self.configs_of_group(&resource_name).await.map_err(to_refusal),
                 OF_BROKER => self.configs_of_node(&resource_name).map_err(to_refusal),
                 _ => Err((errors::INVALID_REQUEST, "only topics, groups and nodes have a configuration".into())),
             };
-            let configs = found.iter_mut().flat_map(std::mem::take).filter(is_wanted).collect();
+            let mut configs = Vec::from_iter(found.iter_mut().flat_map(std::mem::take).filter(is_wanted));
+            for config in &mut configs {
+                let own = ConfigSynonym {
+                    name: config.name.clone(),
+                    value: config.value.clone(),
+                    source: config.config_source,
+                };
+                if !request.include_synonyms {
+                    config.synonyms.clear();
+                } else if resource_type == OF_BROKER || matches!(own.source, SET | SET_ON_GROUP) {
+                    config.synonyms.insert(0, own);
+                }
+            }
             let (error_code, error_message) = to_fields(found.map(drop));
             results.push(DescribedConfigs { error_code, error_message, resource_type, resource_name, configs });
         }
@@ -105,12 +142,7 @@ impl Handlers {
     async fn configs_of(&self, topic: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
         let known = self.service.topics().topic_for(Operation::DescribeConfigs, topic).await?;
         let settings = self.service.topics().settings_of(topic).unwrap_or_default();
-        let kept = self.service.topics().kept_settings(topic);
-        let configs = TOPIC_SETTINGS.iter().map(|&(name, kind)| {
-            let (value, is_set) = kind.value(name, settings, known.batch_bytes_max, &kept);
-            set(name, value, type_code(kind), is_set)
-        });
-        Ok(configs.collect())
+        Ok(topic_configs(settings, known.batch_bytes_max, &self.service.topics().kept_settings(topic)))
     }
 
     async fn configs_of_group(&self, group: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
@@ -239,7 +271,12 @@ impl Handlers {
             return Err((errors::INVALID_REQUEST, text));
         }
         let configure = ConfigureTopic { name: name.into(), ..change? };
-        let topic = self.service.topics().topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
+        let topic = self
+            .service
+            .topics()
+            .topic_for(Operation::AlterConfigs, name)
+            .await
+            .map_err(|it| to_refusal_of_topic(name, it))?;
         self.check_settings(&self.service.topics().kept_settings(name), &configure, topic.replication).await?;
         if validate_only {
             return Ok(());

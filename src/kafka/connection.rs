@@ -480,6 +480,7 @@ impl Handlers {
             apis::CONSUMER_GROUP_HEARTBEAT => answer!(consumer_group_heartbeat),
             apis::CONSUMER_GROUP_DESCRIBE => answer!(consumer_group_describe),
             apis::LIST_CONFIG_RESOURCES => answer!(list_config_resources),
+            apis::DESCRIBE_TOPIC_PARTITIONS => answer!(describe_topic_partitions),
             apis::SHARE_GROUP_HEARTBEAT => answer!(share_group_heartbeat),
             apis::SHARE_GROUP_DESCRIBE => answer!(share_group_describe),
             apis::SHARE_ACKNOWLEDGE => answer!(share_acknowledge),

@@ -260,23 +260,33 @@ impl Handlers {
         reads_committed: bool,
     ) -> Result<ListedOffset, ServiceError> {
         let target = self.target(Operation::Describe, topic, partition).await?;
-        let leader_epoch = self.service.leader(&target).map_or(-1, |leader| leader.term.0.min(i32::MAX as u64) as i32);
-        let known = |offset: Offset| ListedOffset { offset: offset.0 as i64, leader_epoch, ..ListedOffset::default() };
+        let found = self.offset_in(&target, time, reads_committed).await?;
+        // With a later epoch than the record's, franz-go takes the following records for a step back, and commits none.
+        let term = match u64::try_from(found.offset) {
+            _ if time == LATEST => self.service.leader(&target).map(|leader| leader.term),
+            Ok(offset) => Box::pin(self.service.reads().term_at(&target, Offset(offset))).await,
+            Err(_) => None,
+        };
+        Ok(ListedOffset { leader_epoch: term.map_or(-1, |term| term.0.min(i32::MAX as u64) as i32), ..found })
+    }
+
+    async fn offset_in(&self, target: &Target, time: i64, reads_committed: bool) -> Result<ListedOffset, ServiceError> {
+        let known = |offset: Offset| ListedOffset { offset: offset.0 as i64, ..ListedOffset::default() };
         let mut found = match time {
-            LATEST if reads_committed => return Ok(known(self.last_stable_offset(&target).await?)),
-            LATEST => return Ok(known(self.service.reads().agreed_tail(&target).await?.tail)),
-            EARLIEST => return Ok(known(self.service.reads().agreed_tail(&target).await?.start)),
-            EARLIEST_LOCAL => return Ok(known(self.service.archives().led_state(&target).await?.local_start())),
+            LATEST if reads_committed => return Ok(known(self.last_stable_offset(target).await?)),
+            LATEST => return Ok(known(self.service.reads().agreed_tail(target).await?.tail)),
+            EARLIEST => return Ok(known(self.service.reads().agreed_tail(target).await?.start)),
+            EARLIEST_LOCAL => return Ok(known(self.service.archives().led_state(target).await?.local_start())),
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-                let view = self.service.archives().led_state(&target).await?;
+                let view = self.service.archives().led_state(target).await?;
                 let end = view.archive.map(|list| list.end().offset).filter(|end| *end > view.start);
                 return Ok(end.map(|end| known(Offset(end.0 - u64::from(time == LATEST_TIERED)))).unwrap_or_default());
             }
-            HIGHEST_TIME => self.service.reads().first_of_highest_time(&target).await?,
-            time => self.service.reads().first_of_time(&target, TimestampMs(time.max(0) as u64)).await?,
+            HIGHEST_TIME => self.service.reads().first_of_highest_time(target).await?,
+            time => self.service.reads().first_of_time(target, TimestampMs(time.max(0) as u64)).await?,
         };
         if reads_committed && found.is_some() {
-            let stable = self.last_stable_offset(&target).await?;
+            let stable = self.last_stable_offset(target).await?;
             found = found.filter(|(offset, _)| *offset < stable);
         }
         Ok(found.map_or_else(ListedOffset::default, |(offset, time)| ListedOffset {

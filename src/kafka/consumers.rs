@@ -9,9 +9,35 @@ use super::Handlers;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::Offset;
 use balsa_server::service::consumers::{
-    assigned, Claim, Committed, GroupDescription, GroupError, JoinRequest, Joined, PartitionOffset,
+    topics_read, Claim, Committed, GroupDescription, GroupError, JoinRequest, Joined, PartitionOffset,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+/// Stands for the empty group id, with which old consumers commit if they have none.
+const NAMELESS: &str = ":nameless";
+/// The lowest offset that is returned as it was committed. Lower epochs mark a mirror's copies.
+const NEGATIVE_OFFSET_MIN: i64 = -1_000_000_000;
+
+fn stored_name(group_id: &str) -> &str {
+    if group_id.is_empty() {
+        NAMELESS
+    } else {
+        group_id
+    }
+}
+
+fn group_id(name: &str) -> String {
+    if name == NAMELESS { "" } else { name }.into()
+}
+
+/// A negative offset, such as -2 for the log's start, has no epoch, and is stored in its place.
+pub(super) fn stored_epoch(offset: i64, epoch: i32) -> i32 {
+    if (NEGATIVE_OFFSET_MIN..-1).contains(&offset) {
+        offset as i32
+    } else {
+        epoch.max(-1)
+    }
+}
 
 fn milliseconds(time: i32) -> u32 {
     time.max(0) as u32
@@ -61,7 +87,8 @@ impl Handlers {
                     _ => member,
                 };
                 let error_code = self.refuse(header, code_of_group(&error), &error);
-                JoinGroupResponse { error_code, member_id, ..JoinGroupResponse::default() }
+                let protocol_name = (header.version < 7).then(String::new);
+                JoinGroupResponse { error_code, member_id, protocol_name, ..JoinGroupResponse::default() }
             }
         }
     }
@@ -102,7 +129,9 @@ impl Handlers {
             let instance = group_instance_id.as_deref().unwrap_or_default();
             let left = self.service.consumer_groups().leave_group(&request.group_id, &member_id, instance).await;
             let error_code = left.map_or_else(|error| code_of_group(&error), |()| NONE);
-            if header.version < 3 || [errors::NOT_COORDINATOR, errors::GROUP_AUTHORIZATION_FAILED].contains(&error_code)
+            if header.version < 3
+                || [errors::NOT_COORDINATOR, errors::INVALID_GROUP_ID, errors::GROUP_AUTHORIZATION_FAILED]
+                    .contains(&error_code)
             {
                 failed = error_code;
             }
@@ -121,12 +150,13 @@ impl Handlers {
                 topic: name.clone(),
                 partition: self::partition(partition.partition_index),
                 offset: u64::try_from(partition.committed_offset).ok().map(Offset),
-                epoch: partition.committed_leader_epoch,
+                epoch: stored_epoch(partition.committed_offset, partition.committed_leader_epoch),
                 text: partition.committed_metadata.as_deref().unwrap_or_default().into(),
             }));
         }
         let claim = member_of(&request.member_id, &request.group_instance_id, request.generation_id);
-        let committed = self.service.consumer_groups().commit_offsets(&request.group_id, claim, offsets).await;
+        let committed =
+            self.service.consumer_groups().commit_offsets(stored_name(&request.group_id), claim, offsets).await;
         let refuse = |error| self.refuse(header, code_of_commit(error), error);
         let failure = committed.as_ref().map_or_else(refuse, |_| errors::UNKNOWN_SERVER_ERROR);
         let mut codes = committed.unwrap_or_default().into_iter().map(|one| self.code_of_offset(header, one));
@@ -175,7 +205,7 @@ impl Handlers {
         require_stable: bool,
     ) -> (Vec<OffsetFetchedTopic>, i16) {
         let ((offsets, unstable), error_code) =
-            match self.service.consumer_groups().committed_and_unstable_offsets(group).await {
+            match self.service.consumer_groups().committed_and_unstable_offsets(stored_name(group)).await {
                 Ok(offsets) => (offsets, NONE),
                 Err(error) => (Default::default(), code_of_offset_fetch(&error)),
             };
@@ -184,8 +214,8 @@ impl Handlers {
             let partition_index = partition as i32;
             let told = OffsetFetchedPartition {
                 partition_index,
-                committed_offset: offset.map_or(-1, |offset| offset.0 as i64),
-                committed_leader_epoch: epoch,
+                committed_offset: offset.map_or(epoch.min(-1).into(), |offset| offset.0 as i64),
+                committed_leader_epoch: epoch.max(-1),
                 metadata: Some(text.to_string()),
                 error_code: NONE,
             };
@@ -236,7 +266,7 @@ impl Handlers {
     ) -> DescribeGroupsResponse {
         let mut groups = Vec::new();
         for group_id in request.groups {
-            groups.push(match self.service.consumer_groups().consumer_group(&group_id).await {
+            groups.push(match self.service.consumer_groups().consumer_group(stored_name(&group_id)).await {
                 Ok(Some(group)) if !group.is_share => {
                     let authorized_operations =
                         self.authorized_operations(request.include_authorized_operations, Kind::Group, &group_id);
@@ -270,7 +300,7 @@ impl Handlers {
             }
         };
         let groups = groups.into_iter().map(|group| ListedGroup {
-            group_id: group.name.to_string(),
+            group_id: group_id(&group.name),
             protocol_type: group.generation.kind.to_string(),
             group_state: if group.is_classic { group.state } else { state_name(group.state) }.into(),
             group_type: type_name(&group).into(),
@@ -287,7 +317,7 @@ impl Handlers {
     pub(super) async fn delete_groups(&self, _: &Header, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
         let mut results = Vec::new();
         for group_id in request.groups_names {
-            let error_code = match self.service.consumer_groups().delete_group(&group_id).await {
+            let error_code = match self.service.consumer_groups().delete_group(stored_name(&group_id)).await {
                 Ok(()) => NONE,
                 Err(GroupError::UnknownMember) => errors::GROUP_ID_NOT_FOUND,
                 Err(GroupError::OtherGeneration) => errors::NON_EMPTY_GROUP,
@@ -300,29 +330,45 @@ impl Handlers {
 
     pub(super) async fn offset_delete(&self, _: &Header, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
         // Active members would continue from their current positions, and commit those.
-        let members = self.service.consumer_groups().consumer_group(&request.group_id).await;
-        let members = members.ok().flatten().map_or(Vec::new(), |group| group.generation.members);
-        let read: BTreeSet<String> =
-            members.iter().flat_map(|member| assigned(&member.assignment)).map(|(topic, _)| topic).collect();
+        let group = self.service.consumer_groups().consumer_group(&request.group_id).await.ok().flatten();
+        let (exists, read) = (
+            group.as_ref().is_some_and(|it| !it.is_share),
+            group.and_then(|group| topics_read(&group.generation)).unwrap_or_default(),
+        );
         let unread = request.topics.iter().filter(|topic| !read.contains(&topic.name));
         let partitions: Vec<(String, u32)> = unread
             .flat_map(|topic| topic.partitions.iter().map(|one| (topic.name.clone(), partition(one.partition_index))))
             .collect();
         let error_code = match self.service.consumer_groups().delete_offsets(&request.group_id, &partitions).await {
             Ok(()) => NONE,
+            // Its first members are still joining.
+            Err(GroupError::UnknownMember) if exists => NONE,
             Err(GroupError::UnknownMember) => errors::GROUP_ID_NOT_FOUND,
             Err(error) => code_of_group(&error),
         };
         if error_code != NONE {
             return OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() };
         }
-        let topics = request.topics.into_iter().map(|topic| {
-            let error_code = if read.contains(&topic.name) { errors::GROUP_SUBSCRIBED_TO_TOPIC } else { NONE };
-            let told = |partition_index| PartitionError { partition_index, error_code };
-            let partitions = topic.partitions.into_iter().map(|one| told(one.partition_index)).collect();
-            OffsetCommittedTopic { name: topic.name.into(), partitions }
-        });
-        OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() }
+        let mut topics = Vec::new();
+        for topic in request.topics {
+            let known = self
+                .service
+                .topics()
+                .topic_for(Operation::Read, &topic.name)
+                .await
+                .map_or(0, |it| it.partitions.len() as i32);
+            let code = if read.contains(&topic.name) { errors::GROUP_SUBSCRIBED_TO_TOPIC } else { NONE };
+            let partitions = topic.partitions.into_iter().map(|one| PartitionError {
+                partition_index: one.partition_index,
+                error_code: if (0..known).contains(&one.partition_index) {
+                    code
+                } else {
+                    errors::UNKNOWN_TOPIC_OR_PARTITION
+                },
+            });
+            topics.push(OffsetCommittedTopic { name: topic.name.into(), partitions: partitions.collect() });
+        }
+        OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() }
     }
 }
 
@@ -363,7 +409,7 @@ fn to_description(group: GroupDescription) -> DescribedGroup {
         member_assignment: member.assignment,
     });
     DescribedGroup {
-        group_id: name.to_string(),
+        group_id: group_id(&name),
         group_state: state.into(),
         protocol_type: generation.kind.to_string(),
         protocol_data: generation.protocol.to_string(),

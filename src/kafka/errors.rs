@@ -125,7 +125,19 @@ pub(super) fn is_clients_fault(code: i16) -> bool {
 pub(super) type Refusal = (i16, String);
 
 pub(super) fn to_refusal(error: ServiceError) -> Refusal {
-    (code_of(&error), error.to_string())
+    match &error.cause {
+        // Programs look for Kafka's wording.
+        Cause::TopicExists(name) => (TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")),
+        _ => (code_of(&error), error.to_string()),
+    }
+}
+
+/// For a topic that was looked up by a name, which may be impossible.
+pub(super) fn to_refusal_of_topic(name: &str, error: ServiceError) -> Refusal {
+    match balsa_state::catalog::validate_topic_name(name) {
+        Err(why) if !error.is_denial() => (INVALID_TOPIC, why.to_string()),
+        _ => to_refusal(error),
+    }
 }
 
 /// The code and the message of an answer.

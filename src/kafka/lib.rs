@@ -34,6 +34,7 @@ mod retries;
 mod share_groups;
 mod subscribers;
 mod throttle;
+mod topic_partitions;
 mod topic_ref;
 mod topics;
 mod transaction_admin;

@@ -51,6 +51,21 @@ const CONSTANTS: [(&str, &str, i8); 15] = [
     ("unclean.leader.election.enable", "false", BOOL),
 ];
 
+/// The broker's setting that has the default for a topic's.
+pub(super) fn broker_name(setting: &str) -> Option<String> {
+    let listed = TOPIC_DEFAULTS.iter().find(|(_, of_topic)| *of_topic == setting).map(|(name, _)| *name);
+    let name = listed.or(match (setting, setting.split('.').next()?) {
+        ("file.delete.delay.ms", _) => Some("log.segment.delete.delay.ms"),
+        ("flush.messages", _) => Some("log.flush.interval.messages"),
+        ("segment.index.bytes", _) => Some("log.index.size.max.bytes"),
+        (_, "compression" | "max" | "min" | "unclean") => Some(setting),
+        _ => None,
+    });
+    let has_prefix =
+        ["index.", "local.", "message.", "preallocate", "remote.copy."].iter().any(|it| setting.starts_with(it));
+    name.map(String::from).or_else(|| has_prefix.then(|| format!("log.{setting}")))
+}
+
 fn fixed(name: &str, value: impl ToString, config_type: i8) -> DescribedConfig {
     DescribedConfig { read_only: true, ..set(name, value.to_string(), config_type, false) }
 }

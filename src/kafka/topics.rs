@@ -1,13 +1,13 @@
 //! Creates and deletes topics, and adds partitions.
 
-use super::configs::change_of;
+use super::configs::{change_of, topic_configs};
 use super::connection::Header;
 use super::errors::{self, code_of, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use balsa_client::{NewTopic, Topic};
-use balsa_common::access::Operation;
-use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
+use balsa_common::access::{Kind, Operation};
+use balsa_common::limits::{BATCH_BYTES_DEFAULT, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use balsa_server::service::{Cause, ServiceError, StoredTopic};
 use balsa_state::catalog::{validate_topic_name, ConfigureTopic, TopicDefaults, TopicSettings, REPLICATION_DEFAULT};
 use futures::future::join_all;
@@ -46,7 +46,7 @@ impl Handlers {
                 Ok(created) => created,
                 Err((error_code, text)) => {
                     let error_message = Some(text);
-                    CreatedTopic { name, error_code, error_message, configs: None, ..CreatedTopic::default() }
+                    CreatedTopic { name, error_code, error_message, ..CreatedTopic::default() }
                 }
             }
         });
@@ -64,7 +64,12 @@ impl Handlers {
         let new = NewTopic { partitions, ..NewTopic::default() };
         let mut configure = ConfigureTopic::default();
         self.service.topics().add_default_retention(name, &mut configure).await?;
-        match self.service.topics().create_topic(name, &new, TopicSettings::default().with(configure.change)).await {
+        match self
+            .service
+            .topics()
+            .create_configured_topic(name, &new, TopicSettings::default().with(configure.change), configure.kept)
+            .await
+        {
             Ok(_) | Err(ServiceError { cause: Cause::TopicExists(_), .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -102,24 +107,51 @@ impl Handlers {
         self.service.topics().add_default_retention(&name, &mut configure).await.map_err(to_refusal)?;
         let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
+        let settings = TopicSettings::default().with(change);
+        let configs =
+            Some(self.created_configs(&name, &new, self.service.topics().for_new_topic(&new, settings, kept.clone())));
         if validate_only {
             return match self.service.topics().topic_for(Operation::Create, &name).await {
-                Ok(_) => Err((errors::TOPIC_ALREADY_EXISTS, format!("topic {name:?} already exists"))),
-                Err(ServiceError { cause: Cause::UnknownTopic(_), .. }) => self.would_be(name, partitions, replication),
+                Ok(_) => Err(to_refusal(Cause::TopicExists(name).into())),
+                Err(ServiceError { cause: Cause::UnknownTopic(_), .. }) => {
+                    Ok(CreatedTopic { configs, ..self.would_be(name, partitions, replication)? })
+                }
                 Err(error) => Err(to_refusal(error)),
             };
         }
-        let settings = TopicSettings::default().with(change);
         let topic =
             self.service.topics().create_configured_topic(&name, &new, settings, kept).await.map_err(to_refusal)?;
         let Topic { id, partitions, replication, .. } = topic;
         Ok(CreatedTopic {
             name,
             topic_id: uuid::Uuid::parse_str(&id).map(|id| *id.as_bytes()).unwrap_or_default(),
+            configs,
             num_partitions: partitions.len() as i32,
             replication_factor: replication as i16,
             ..CreatedTopic::default()
         })
+    }
+
+    fn created_configs(
+        &self,
+        name: &str,
+        new: &NewTopic,
+        (settings, rest): (TopicSettings, ConfigureTopic),
+    ) -> Vec<CreatedConfig> {
+        if !self.service.access().may(Operation::DescribeConfigs, Kind::Topic, name) {
+            return Vec::new();
+        }
+        let kept = rest.kept.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let created = |DescribedConfig { name, value, config_source, .. }| CreatedConfig {
+            name,
+            value,
+            config_source,
+            ..CreatedConfig::default()
+        };
+        topic_configs(settings, new.batch_bytes_max.unwrap_or(BATCH_BYTES_DEFAULT as u32), &kept)
+            .into_iter()
+            .map(created)
+            .collect()
     }
 
     /// What a topic that could be created would be.
@@ -149,7 +181,9 @@ impl Handlers {
                 let error_code = errors::UNKNOWN_TOPIC_ID;
                 return DeletedTopic { topic_id, error_code, ..DeletedTopic::default() };
             };
+            let known_id = self.service.topics().id_of_topic(&name);
             let deleted = self.service.topics().delete_topic(&name, false).await;
+            let topic_id = known_id.filter(|_| deleted.is_ok()).unwrap_or(topic_id);
             let deleted = deleted.inspect_err(|error| _ = self.refuse(header, code_of(error), error));
             let (error_code, error_message) = to_fields(deleted.map_err(to_refusal));
             DeletedTopic { name: Some(name), topic_id, error_code, error_message }

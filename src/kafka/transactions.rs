@@ -141,7 +141,7 @@ impl Handlers {
                 topic: name.clone(),
                 partition: partition(it.partition_index),
                 offset: u64::try_from(it.committed_offset).ok().map(Offset),
-                epoch: it.committed_leader_epoch,
+                epoch: super::consumers::stored_epoch(it.committed_offset, it.committed_leader_epoch),
                 text: it.committed_metadata.as_deref().unwrap_or_default().into(),
             }));
         }

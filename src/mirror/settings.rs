@@ -5,6 +5,7 @@ use balsa_common::wire::internal::set_target_request::Setting;
 use balsa_kafka::messages::DescribedConfig;
 use balsa_state::catalog::{
     check_in_sync_min, Cleanup, ConfigureTopic, KeptSettings, Tiering, TopicSettingType, IN_SYNC_MIN,
+    KAFKAS_BATCH_BYTES,
 };
 
 const SET_ON_TOPIC: i8 = 1;
@@ -44,9 +45,10 @@ impl CopiedSettings {
             let kind = TopicSettingType::of(name);
             let default =
                 kind.map(|it| it.value(name, Default::default(), BATCH_BYTES_DEFAULT as u32, &KeptSettings::new()).0);
+            let is_default =
+                *value == default || name == "max.message.bytes" && *value == Some(KAFKAS_BATCH_BYTES.to_string());
             let is_set = *config_source == SET_ON_TOPIC && !name.ends_with(".throttled.replicas");
-            let mut value =
-                value.clone().filter(|_| is_set || (INHERITED.contains(&name.as_str()) && *value != default));
+            let mut value = value.clone().filter(|_| is_set || (INHERITED.contains(&name.as_str()) && !is_default));
             if let Some(Err(why)) = value.as_ref().map(|value| copied.check(name, value, replication)) {
                 copied.refused.push(format!("{name}={} is not copied: {why}", value.unwrap_or_default()));
                 value = (name == "max.message.bytes").then(|| BATCH_BYTES_MAX.to_string());

@@ -71,6 +71,9 @@ async fn administer(client: &mut Client) -> Option<()> {
     client.began("operation.administer-share-groups", &[raft_group]);
     let mut at = to_coordinator(client, GROUP).await?;
     at.ask(&ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] }).await?;
+    let topics = vec![PagedTopicName { name: topic.clone() }];
+    let cursor = Some(TopicCursor { topic_name: topic.clone(), partition_index: 1 });
+    at.ask(&DescribeTopicPartitionsRequest { topics, response_partition_limit: 1, cursor }).await?;
     at.ask(&ShareGroupDescribeRequest { group_ids: vec![GROUP.into()], include_authorized_operations: true }).await?;
     let topics = vec![DescribeShareOffsetsTopic { topic_name: topic.clone(), partitions: vec![partition as i32] }];
     let groups =

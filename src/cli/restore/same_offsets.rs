@@ -71,10 +71,16 @@ pub(super) async fn finish(
 ) -> Result<Vec<String>, Failure> {
     let (mut topic, mut notes) = (target_of(client, new).await?, Vec::new());
     target::advance(client, &mut topic, Stage::Promoting).await?;
+    let states = &target::states(client, &topic).await?;
     for (name, group) in source.consumer_groups.iter().flatten().filter(|_| commits) {
         let offsets = (0..).zip(&source.partitions).filter_map(|(partition, stored)| {
-            let committed = group.committed_offset(source.topic.id, partition).filter(|it| it.offset != NO_OFFSET)?;
-            let (offset, metadata) = (committed.offset.min(stored.ending.tail).0, committed.text.to_string());
+            let committed = group.committed_offset(source.topic.id, partition)?;
+            let offset = match committed.offset {
+                // Kafka's offset for the log's start is stored as the epoch.
+                NO_OFFSET => states.get(partition as usize).filter(|_| committed.epoch == -2)?.start,
+                offset => offset.min(stored.ending.tail).0,
+            };
+            let metadata = committed.text.to_string();
             Some(copy_offsets_request::Offset { topic_id: topic.id.clone(), partition, offset, metadata })
         });
         if target::commit(client, name, &Vec::from_iter(offsets), true).await? > 0 {

@@ -38,6 +38,42 @@ messages! {
         cluster_authorized_operations: i32 [8..=10] = i32::MIN,
         error_code: i16 [13..],
     }
+    DescribeTopicPartitionsRequest {
+        topics: Vec<PagedTopicName> [..],
+        response_partition_limit: i32 [..] = 2_000,
+        cursor: Option<TopicCursor> [..],
+    }
+    PagedTopicName {
+        name: String [..],
+    }
+    TopicCursor {
+        topic_name: String [..],
+        partition_index: i32 [..],
+    }
+    DescribeTopicPartitionsResponse {
+        throttle_time_ms: i32 [..],
+        topics: Vec<PagedTopic> [..],
+        next_cursor: Option<TopicCursor> [..],
+    }
+    PagedTopic {
+        error_code: i16 [..],
+        name: Option<String> [..],
+        topic_id: [u8; 16] [..],
+        is_internal: bool [..],
+        partitions: Vec<PagedPartition> [..],
+        topic_authorized_operations: i32 [..] = i32::MIN,
+    }
+    PagedPartition {
+        error_code: i16 [..],
+        partition_index: i32 [..],
+        leader_id: i32 [..],
+        leader_epoch: i32 [..],
+        replica_nodes: Vec<i32> [..],
+        isr_nodes: Vec<i32> [..],
+        eligible_leader_replicas: Option<Vec<i32>> [..] = Some(Vec::new()),
+        last_known_elr: Option<Vec<i32>> [..] = Some(Vec::new()),
+        offline_replicas: Vec<i32> [..],
+    }
     Broker {
         node_id: i32 [..],
         host: String [..],

@@ -76,16 +76,21 @@ macro_rules! or_default {
 use {messages, or_default};
 
 /// A nullable structure follows a byte that is negative for null.
-impl Field for Option<HeartbeatAssignment> {
+impl<T: Nullable> Field for Option<T> {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
-        (i8::read(from)? >= 0).then(|| HeartbeatAssignment::read(from)).transpose()
+        (i8::read(from)? >= 0).then(|| T::read(from)).transpose()
     }
 
     fn write(&self, into: &mut Writer) {
         self.as_ref().map_or(-1_i8, |_| 1).write(into);
-        self.iter().for_each(|assignment| assignment.write(into));
+        self.iter().for_each(|value| value.write(into));
     }
 }
+
+/// A structure that may be null.
+pub trait Nullable: Field {}
+impl Nullable for HeartbeatAssignment {}
+impl Nullable for TopicCursor {}
 
 /// Reads a message. What follows it is passed over, as Kafka does: librdkafka asks for all topics with some bytes too many.
 pub fn read<T: Field>(mut from: Reader) -> Result<T, Malformed> {

@@ -316,7 +316,10 @@ async fn offsets_are_deleted_in_the_topics_that_no_member_reads() {
     client.ask(commit("g", &[("t", 1, 1), ("u", 0, 2), ("u", 1, 3)])).await;
     member(&mut client, None).await;
     let deleted = client.ask(delete_offsets("g", &[("t", 1), ("u", 1), ("u", -1)])).await;
-    assert_eq!(codes(&deleted.topics), [("t", 1, GROUP_SUBSCRIBED_TO_TOPIC), ("u", 1, NONE), ("u", -1, NONE)]);
+    assert_eq!(
+        codes(&deleted.topics),
+        [("t", 1, GROUP_SUBSCRIBED_TO_TOPIC), ("u", 1, NONE), ("u", -1, UNKNOWN_TOPIC_OR_PARTITION)]
+    );
     assert_eq!(offsets(&client.ask_in(7, all_offsets()).await.topics), [("t", 1, 1, NONE), ("u", 0, 2, NONE)]);
     let refused = client.ask(delete_offsets("h", &[("t", 1)])).await;
     assert_eq!((refused.error_code, refused.topics), (GROUP_ID_NOT_FOUND, vec![]));
@@ -412,4 +415,17 @@ async fn a_commit_that_names_a_generation_is_not_that_of_an_outsider() {
     client.ask(commit("g", &[("t", 0, 1)])).await;
     client.ask(OffsetCommitRequest { generation_id: 3, ..commit("g", &[("t", 0, 9)]) }).await;
     assert_eq!(offsets(&client.ask_in(7, all_offsets()).await.topics), [("t", 0, 1, NONE)]);
+}
+
+#[tokio::test]
+async fn negative_offsets_come_back_as_committed_and_the_empty_group_id_is_one_group() {
+    let (_node, _, mut client) = coordinator().await;
+    for (group, offset) in [("g", -2), ("", 5)] {
+        client.ask_in(7, commit(group, &[("t", 0, offset), ("t", 1, -1)])).await;
+    }
+    assert_eq!(client.ask(delete_offsets("", &[("t", 0)])).await.error_code, INVALID_GROUP_ID);
+    for (group, offset) in [("g", -2), ("", 5)] {
+        let fetched = client.ask_in(7, OffsetFetchRequest { group_id: group.into(), ..all_offsets() }).await;
+        assert_eq!(offsets(&fetched.topics), [("t", 0, offset, NONE), ("t", 1, -1, NONE)]);
+    }
 }

@@ -107,7 +107,7 @@ async fn the_right_to_create_is_enough_to_create_a_topic_with_its_settings() {
     let created = ann.ask(CreateTopicsRequest { topics, ..Default::default() }).await.topics;
     let topic = node.catalog().topic("t").unwrap().clone();
     assert_eq!((created[0].error_code, created[0].topic_id), (NONE, topic.id.0));
-    assert_eq!((created[1].error_code, &created[1].configs), (TOPIC_AUTHORIZATION_FAILED, &None));
+    assert_eq!((created[1].error_code, &created[1].configs), (TOPIC_AUTHORIZATION_FAILED, &Some(Vec::new())));
     assert_eq!(topic.settings, TopicSettings { retention_ms: Some(5), retention_bytes: Some(6), has_log_time: true });
     assert_eq!(topic.batch_bytes_max, 700);
     assert_eq!(node.service.topics().kept_settings("t").get("segment.ms").map(|value| &**value), Some("8"));
@@ -165,7 +165,7 @@ async fn topics_are_deleted_by_name_or_id_and_those_of_balsa_itself_stay() {
     let topics = vec![by_id(b'a'), by_id(b'b'), DeletableTopic { name: Some("c".into()), ..Default::default() }];
     assert_eq!(
         outcomes(client.ask_in(6, DeleteTopicsRequest { topics, ..Default::default() }).await),
-        [(String::new(), b'a', UNKNOWN_TOPIC_ID), ("b".into(), b'b', NONE), ("c".into(), 0, NONE)]
+        [(String::new(), b'a', UNKNOWN_TOPIC_ID), ("b".into(), b'b', NONE), ("c".into(), b'c', NONE)]
     );
     assert_eq!(there(&node), ["d 1x1"]);
     assert!(node.catalog().partition(offsets).is_some());
@@ -213,7 +213,7 @@ async fn a_refused_number_is_told_with_its_bound() {
         "a topic can have at most 10000 partitions, not 10001",
         "a topic can have at most 9 replicas, not 10",
         "replication factor 9 exceeds the number of nodes; the cluster has 2",
-        "topic \"old\" already exists",
+        "Topic 'old' already exists.",
         "topic \"old\" has 3 partitions; the new count must be higher, not 2",
     ];
     assert_eq!(told.flatten().collect::<Vec<_>>(), expected);

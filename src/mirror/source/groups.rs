@@ -64,6 +64,8 @@ impl SourceGroup {
                         errors::UNSTABLE_OFFSET_COMMIT => group.unstable.push(topic.name.name().into()),
                         code => check(code, || format!("read the offsets of group {name:?}"))?,
                     }
+                    // KafkaJS resets a group to the log's start in this way.
+                    let committed_offset = if committed_offset == -2 { 0 } else { committed_offset };
                     let (key, metadata) = ((topic.name.name().into(), partition_index), metadata.unwrap_or_default());
                     group
                         .offsets

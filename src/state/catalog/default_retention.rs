@@ -1,6 +1,6 @@
 //! The cluster's default retention time for new topics.
 //!
-//! The node that creates a topic copies the value into the topic's own settings. So a change of the default never
+//! The node that creates a topic copies the value into it (see `origins`). So a change of the default never
 //! deletes records of an existing topic.
 //!
 //! ```text
@@ -38,12 +38,11 @@ fn read_ms(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
 }
 
 impl ConfigureTopic {
-    /// Whether a new topic with these settings gets the default. Tables and dead letters must not expire unasked.
+    /// Whether a new topic with these settings inherits the default. Tables and dead letters must not expire unasked.
     #[must_use]
     pub fn takes_default_retention(&self) -> bool {
         let value = |name: &str| self.kept.get(name).and_then(Option::as_deref);
-        self.change.retention_ms.is_none()
-            && value(Cleanup::POLICY).is_none_or(|policy| list_items(policy).eq(["delete"]))
+        value(Cleanup::POLICY).is_none_or(|policy| list_items(policy).eq(["delete"]))
             && value(TAKES_DEAD_LETTERS) != Some("true")
     }
 }
@@ -131,8 +130,6 @@ mod tests {
     fn only_a_plain_topic_without_a_retention_time_takes_the_default() {
         for (name, value, takes) in [
             ("retention.bytes", "5", true),
-            ("retention.ms", "5", false),
-            ("retention.ms", "-1", false),
             (Cleanup::POLICY, "delete", true),
             (Cleanup::POLICY, "compact", false),
             (Cleanup::POLICY, "delete,compact", false),

@@ -16,7 +16,7 @@ use super::command::CatalogCommand;
 use super::settings::SettingsChange;
 use super::state::batch_bytes;
 use super::view::{Catalog, Topic};
-use super::{LEVEL_OF_MIRROR_NOTES, MIRROR_SETTING};
+use super::{INHERITED_RETENTION, LEVEL_OF_MIRROR_NOTES, MIRROR_SETTING};
 use crate::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};
 use balsa_common::ids::{NodeId, TopicId};
 use balsa_common::level::Level;
@@ -33,7 +33,12 @@ pub const LEVEL_OF_CONFIGURED_CREATION: Level = Level(4);
 /// The command's kind, and the first byte of a snapshot that has some.
 pub(super) const KIND: u8 = 96;
 pub(super) const KIND_CREATE: u8 = 109;
-pub(super) const STAGE_LEN_MAX: usize = 16 + 4 + text_len(MIRROR_SETTING.len()) + text_len("promoting".len());
+pub(super) const UNCOUNTED_LEN_MAX: usize = 16
+    + 4
+    + text_len(MIRROR_SETTING.len())
+    + text_len("promoting".len())
+    + text_len(INHERITED_RETENTION.len())
+    + text_len(19);
 /// The largest batch stays.
 const STAYS: u32 = u32::MAX;
 
@@ -101,9 +106,10 @@ impl ConfigureTopic {
     }
 }
 
-/// From level 6 on, a mirror's stage is not counted, so that the limit cannot stop a promotion.
+/// From level 6 on, a mirror's stage is not counted, so that the limit cannot stop a promotion. Nor is an inherited retention.
 fn bytes_of(kept: &KeptSettings, counts_stage: bool) -> usize {
-    let counted = kept.iter().filter(|(name, _)| counts_stage || ***name != *MIRROR_SETTING);
+    let counted =
+        kept.iter().filter(|(name, _)| counts_stage || ![MIRROR_SETTING, INHERITED_RETENTION].contains(&&***name));
     match counted.map(|(name, value)| text_len(name.len()) + text_len(value.len())).sum::<usize>() {
         0 => 0,
         bytes => 16 + 4 + bytes,

@@ -54,6 +54,7 @@ mod mirrored;
 pub(crate) mod names;
 mod nodes;
 mod order;
+mod origins;
 pub(crate) mod placement;
 pub mod plan;
 mod proposals;
@@ -95,6 +96,7 @@ pub use mirror_notes::{
 };
 pub use mirrored::{MirrorStage, MIRROR_SETTING};
 pub use names::{validate_topic_name, TopicNameError};
+pub use origins::{inherited_retention_ms, INHERITED_RETENTION, LEVEL_OF_ORIGINS};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
 pub use quotas::{Quota, QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas, BOUND_OF_QUOTAS};
 pub use recovery::{Account, RecoveryCommand, Succession, LEVEL_OF_RECOVERY};
@@ -106,7 +108,8 @@ pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tiering::Tiering;
 pub use tls::LEVEL_OF_TLS;
 pub use topic_settings::{
-    check_in_sync_min, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, TOPIC_SETTINGS,
+    check_in_sync_min, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, KAFKAS_BATCH_BYTES,
+    TOPIC_SETTINGS,
 };
 pub use unreachable::avoids_nodes;
 pub use view::{

@@ -98,7 +98,7 @@ const LEN_MAX: usize = 1
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
     + super::mirror_notes::LEN_MAX
-    + TOPICS_MAX * super::kept::STAGE_LEN_MAX
+    + TOPICS_MAX * super::kept::UNCOUNTED_LEN_MAX
     + super::demoted::LEN_MAX
     + super::order::LEN_MAX
     + super::default_retention::LEN

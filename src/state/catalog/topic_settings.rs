@@ -6,6 +6,7 @@
 
 use super::cleanup::Cleanup;
 use super::kept::{ConfigureTopic, KeptSettings};
+use super::origins::inherited_retention_ms;
 use super::settings::{SettingsChange, TopicSettings};
 use super::tiering::Tiering;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
@@ -20,9 +21,9 @@ const IN_SYNC_MIN_DEFAULT: u32 = 2;
 pub(super) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
 /// Kafka's default for the largest batch, which includes the header that once preceded a message.
-const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_DEFAULT as i64 + 12;
+pub const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_DEFAULT as i64 + 12;
 
-/// Where a setting is stored. All but `Kept` are fields of the topic, and have the defaults of those fields.
+/// Where a setting is stored. All but `Kept` are fields of the topic, for which see `origins`.
 #[derive(Clone, Copy, Debug)]
 pub enum TopicSettingType {
     RetentionMs,
@@ -102,17 +103,16 @@ impl TopicSettingType {
         batch_bytes_max: u32,
         kept: &KeptSettings,
     ) -> (String, bool) {
-        let limit = |limit: Option<u64>| (limit.map_or("-1".into(), |limit| limit.to_string()), limit.is_some());
-        match self {
-            RetentionMs => limit(settings.retention_ms),
-            RetentionBytes => limit(settings.retention_bytes),
+        let limit = |limit: Option<u64>| limit.map_or("-1".into(), |limit| limit.to_string());
+        let (value, differs) = match self {
+            RetentionMs => (limit(settings.retention_ms), settings.retention_ms != inherited_retention_ms(kept)),
+            RetentionBytes => (limit(settings.retention_bytes), settings.retention_bytes.is_some()),
             BatchBytes => (batch_bytes_max.to_string(), batch_bytes_max as usize != BATCH_BYTES_DEFAULT),
             TimestampType if settings.has_log_time => ("LogAppendTime".into(), true),
             TimestampType => ("CreateTime".into(), false),
-            Kept(kind) => {
-                kept.get(name).map_or_else(|| (kind.default_text(), false), |value| (value.to_string(), true))
-            }
-        }
+            Kept(kind) => (kind.default_text(), false),
+        };
+        kept.get(name).filter(|_| !differs).map_or((value, differs), |value| (value.to_string(), true))
     }
 }
 
@@ -169,7 +169,7 @@ impl ConfigureTopic {
     /// A change that restores every default.
     #[must_use]
     pub fn restoring_defaults() -> ConfigureTopic {
-        let kept = TOPIC_SETTINGS.iter().filter(|(_, kind)| matches!(kind, Kept(_)));
+        let kept = TOPIC_SETTINGS.iter();
         ConfigureTopic {
             batch_bytes_max: Some(BATCH_BYTES_DEFAULT as u32),
             change: SettingsChange { retention_ms: Some(None), retention_bytes: Some(None), has_log_time: Some(false) },
@@ -210,10 +210,12 @@ impl ConfigureTopic {
             Some(Kept(kind)) => {
                 let value = value.map(|value| kind.normalize(name, value)).transpose()?;
                 self.kept.insert(name.into(), value.map(Into::into));
+                return Ok(());
             }
-            None if value.is_none() => {}
+            None if value.is_none() => return Ok(()),
             None => return Err(format!("there is no setting {name:?}")),
         }
+        self.kept.insert(name.into(), value.map(Into::into));
         Ok(())
     }
 }

@@ -200,7 +200,7 @@ async fn an_answer_has_no_more_bytes_than_were_wanted_or_one_batch() {
 /// kafka-python asks after each change of leader, and reads no more of a partition until it is told.
 #[tokio::test]
 async fn what_was_read_is_valid_under_every_leader() {
-    let cluster = Cluster::start("kafka-epochs", 1).await;
+    let mut cluster = Cluster::start("kafka-epochs", 1).await;
     let (client, anywhere) = (cluster.client(), AppendConditions::default());
     client.create_topic("read", &NewTopic::default()).await.expect("it is created");
     let leader_epoch = client.append("read", 0, batch(10), &anywhere).await.expect("it is taken").term.0 as i32;
@@ -210,6 +210,25 @@ async fn what_was_read_is_valid_under_every_leader() {
     let told: EpochEndsResponse = ask(&mut connect(cluster.nodes[0].client), OFFSET_FOR_LEADER_EPOCH, &request);
     let ends = told.topics[0].partitions.iter().map(|end| (end.error_code, end.leader_epoch, end.end_offset));
     assert_eq!(ends.collect::<Vec<_>>(), [(0, leader_epoch, 1), (3, -1, -1)]);
+
+    let mut terms = vec![leader_epoch];
+    for _ in 0..2 {
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start();
+        cluster.wait_until_up().await;
+        terms.push(cluster.client().append("read", 0, batch(10), &anywhere).await.expect("it is taken").term.0 as i32);
+    }
+    for (offset, term) in (0..).zip(terms) {
+        cluster.client().trim("read", 0, balsa::ids::Offset(offset)).await.expect("it is trimmed");
+        let partitions = [-2, 1_000].map(|timestamp| ListOffsetsPartition { timestamp, ..Default::default() }).into();
+        let request = ListOffsetsRequest {
+            topics: vec![ListOffsetsTopic { name: "read".into(), partitions }],
+            ..Default::default()
+        };
+        let listed: ListOffsetsResponse =
+            ask(&mut connect(cluster.nodes[0].client), balsa::kafka::apis::LIST_OFFSETS, &request);
+        assert_eq!(Vec::from_iter(listed.topics[0].partitions.iter().map(|it| it.leader_epoch)), [term; 2]);
+    }
 }
 
 /// Far more than a partition takes at a time, and none of it is refused: the producer would send it again, behind the rest.

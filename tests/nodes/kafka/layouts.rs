@@ -84,6 +84,7 @@ const MESSAGES: [(i16, Check, Check); SERVED.len()] = messages! {
     CONSUMER_GROUP_HEARTBEAT ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse,
     CONSUMER_GROUP_DESCRIBE ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse,
     LIST_CONFIG_RESOURCES ListConfigResourcesRequest ListConfigResourcesResponse,
+    DESCRIBE_TOPIC_PARTITIONS DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
     SHARE_GROUP_HEARTBEAT ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse,
     SHARE_GROUP_DESCRIBE ShareGroupDescribeRequest ShareGroupDescribeResponse,
     SHARE_FETCH ShareFetchRequest ShareFetchResponse,

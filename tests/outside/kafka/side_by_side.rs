@@ -74,6 +74,11 @@ async fn requests_have_the_outcome_that_they_have_with_kafka() {
         assert_eq!(theirs, ours);
     }
     assert_eq!(theirs.len(), ours.len());
+
+    let mut random = Command::new("python3");
+    random.arg("-B").arg(in_repository("tests/kafka/differences/run"));
+    random.arg(original.work.join("target/dependency/kafka-clients-4.4.0.jar"));
+    assert!(random.args([&address.to_string(), &cluster.servers()[0]]).status().expect("it runs").success());
 }
 
 #[test]

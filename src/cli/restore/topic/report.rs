@@ -8,6 +8,7 @@ use crate::Common;
 use balsa_common::moment::duration_text;
 use balsa_common::telemetry::listed;
 use balsa_node::backup::BackedUpTopic;
+use balsa_state::catalog::TopicSettingType;
 use balsa_state::catalog::{Cleanup, Tiering, MIRROR_SETTING};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -82,6 +83,7 @@ impl Restore<'_> {
                 .push(format!("retention is off, to keep the records; to turn it on: balsa topic alter {new}{limits}"));
         }
         let others = kept_settings.iter().map(|(name, value)| (&**name, &**value));
+        let others = others.filter(|(name, _)| matches!(TopicSettingType::of(name), Some(TopicSettingType::Kept(_))));
         let others = others.chain(old.settings.has_log_time.then_some(("message.timestamp.type", "LogAppendTime")));
         let others = others.filter(|(name, _)| !COMPACTION_SETTINGS.contains(name) && *name != MIRROR_SETTING);
         let others = others.filter(|(name, _)| !(self.is_archived && Tiering::is_setting(name)));

@@ -84,7 +84,7 @@ pub const TABLE: &[Row] = &[
             "/balsa.internal.Archives/DescribeTiers",
             "/balsa.v1.Log/Tail",
             "/balsa.v1.Log/OffsetForTime",
-            "Metadata",
+            "Metadata", "DescribeTopicPartitions",
             "ListOffsets",
             "OffsetForLeaderEpoch",
         ],

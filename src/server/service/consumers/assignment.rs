@@ -16,7 +16,8 @@ pub fn assigned(assignment: &Bytes) -> Vec<(String, u32)> {
 }
 
 /// The topics that a generation's members subscribe to or are assigned. `None` if their encoding is unknown.
-pub(super) fn topics_read(generation: &Generation) -> Option<BTreeSet<String>> {
+#[must_use]
+pub fn topics_read(generation: &Generation) -> Option<BTreeSet<String>> {
     let mut topics = BTreeSet::new();
     for member in &generation.members {
         if !member.assignment.is_empty() {

@@ -20,7 +20,7 @@ mod shard;
 mod share_groups;
 pub mod subscribers;
 
-pub use assignment::assigned;
+pub use assignment::{assigned, topics_read};
 pub use rebalance::{Claim, JoinRequest, Joined, JoinedMember, Synced};
 pub use subscribers::ShareHeartbeat;
 
@@ -130,7 +130,7 @@ pub struct PartitionOffset {
     pub partition: u32,
     /// Of the next record to be read; `None` if its consumer has read nothing yet, and says so.
     pub offset: Option<Offset>,
-    /// The leader's epoch at the last record read; -1 if that is not known.
+    /// The leader's epoch at the last record read; -1 if that is not known. A lower number is a negative offset of Kafka.
     pub epoch: i32,
     pub text: Arc<str>,
 }
@@ -237,6 +237,7 @@ impl ConsumerGroups<'_> {
         assignments: Vec<(Arc<str>, bytes::Bytes)>,
     ) -> Result<Synced, GroupError> {
         self.service.access().permit(Operation::Read, Kind::Group, name)?;
+        check_name(name)?;
         let here = self.load_consumer_groups().await?;
         self.await_group(&here, name, |group, now, reply| group.sync(now, claim, assignments, reply)).await
     }
@@ -247,6 +248,7 @@ impl ConsumerGroups<'_> {
     /// If it is none, or is to join again.
     pub async fn heartbeat(self, name: &str, claim: Claim<'_>) -> Result<(), GroupError> {
         self.service.access().permit(Operation::Read, Kind::Group, name)?;
+        check_name(name)?;
         let here = self.load_consumer_groups().await?;
         self.in_group(&here, name, |group, now| group.heartbeat(now, claim))?
     }
@@ -257,6 +259,7 @@ impl ConsumerGroups<'_> {
     /// If it is none.
     pub async fn leave_group(self, name: &str, member: &str, instance: &str) -> Result<(), GroupError> {
         self.service.access().permit(Operation::Read, Kind::Group, name)?;
+        check_name(name)?;
         let here = self.load_consumer_groups().await?;
         match self.in_group(&here, name, |group, now| group.leave(now, member, instance))? {
             Err(GroupError::UnknownMember) => self.remove_subscriber(&here, name, member, instance).await,
@@ -280,6 +283,10 @@ impl ConsumerGroups<'_> {
         let is_outsider = claim.is_some_and(|claim| claim.generation == Claim::NO_GENERATION)
             && self.in_group(&here, name, |group, _| group.is_empty())?;
         let claim = claim.filter(|_| !is_outsider);
+        // The log has a group's first members only once they have their assignments.
+        if claim.is_none() && self.in_shard(&here, |shard, _| shard.has_members(name))? {
+            return Err(GroupError::UnknownMember);
+        }
         let is_subscriber = ConsumerGroups::committing_subscriber(&here, name, claim)?.is_some();
         if let Some(claim) = claim.filter(|_| !is_subscriber) {
             self.in_group(&here, name, |group, now| group.commits(now, claim))??;
@@ -464,6 +471,7 @@ impl ConsumerGroups<'_> {
     /// If it has members, or there is none.
     pub async fn delete_group(self, name: &str) -> Result<(), GroupError> {
         self.service.access().permit(Operation::Delete, Kind::Group, name)?;
+        check_name(name)?;
         let here = self.load_consumer_groups().await?;
         let has_subscribers = here.state.group(name).is_some_and(|group| !group.subscribers.is_empty());
         if has_subscribers || self.in_shard(&here, |shard, _| shard.has_members(name))? {
@@ -485,6 +493,8 @@ impl ConsumerGroups<'_> {
     /// If there is no such group.
     pub async fn delete_offsets(self, name: &str, partitions: &[(String, u32)]) -> Result<(), GroupError> {
         self.service.access().permit(Operation::Delete, Kind::Group, name)?;
+        // To the command, an empty name means all groups.
+        check_name(name)?;
         partitions
             .iter()
             .try_for_each(|(topic, _)| self.service.access().permit(Operation::Read, Kind::Topic, topic))?;

@@ -28,10 +28,30 @@ impl Reads<'_> {
                 self.service.topics().compaction_of(target).map(|compaction| compaction.end_of_old_term(term));
             return Ok((term, compacted.unwrap_or_default().max(point.start)));
         };
-        let mut walk = Walk::new(group, LogIndex(first.0 - 1), *first, u64::MAX, None);
+        Ok((found, self.offset_of_entry(target, *first).await?))
+    }
+
+    /// The term in which the record at an offset was appended. `None` if it is compacted, only in the archive, or unreadable.
+    pub async fn term_at(self, target: &Target, offset: Offset) -> Option<Term> {
+        let runs = self.router.driver().term_runs(target.group()).await.ok()?;
+        let clean = self.service.topics().compaction_of(target).map(|compaction| compaction.clean);
+        if offset < self.router.partition(target.group())?.local_start().max(clean.unwrap_or_default()) {
+            return None;
+        }
+        let mut runs = &runs[..];
+        while runs.len() > 1 {
+            let (earlier, later) = runs.split_at(runs.len() / 2);
+            runs = if self.offset_of_entry(target, later[0].0).await.ok()? <= offset { later } else { earlier };
+        }
+        Some(runs.first()?.1)
+    }
+
+    async fn offset_of_entry(self, target: &Target, index: LogIndex) -> Result<Offset, ServiceError> {
+        let group = target.group();
+        let mut walk = Walk::new(group, LogIndex(index.0 - 1), index, u64::MAX, None);
         match self.service.verification().walked(group, &mut walk).await? {
             (_, Some(damage)) => Err(Cause::Storage { what: target.to_string(), source: damage.error }.into()),
-            (_, None) if walk.is_done() => Ok((found, walk.sum().from)),
+            (_, None) if walk.is_done() => Ok(walk.sum().from),
             (_, None) => Err(Cause::Overloaded(format!("{target} was trimmed during the request")).into()),
         }
     }

@@ -9,7 +9,7 @@ use balsa_common::limits::TOPIC_PARTITIONS_MAX;
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
     validate_zone, CatalogCommand, ConfigureTopic, SetDefaultRetention, SetLeaderZones, TopicDefaults,
-    LEVEL_OF_DEFAULT_RETENTION, LEVEL_OF_SECTIONS,
+    INHERITED_RETENTION, LEVEL_OF_DEFAULT_RETENTION, LEVEL_OF_ORIGINS, LEVEL_OF_SECTIONS,
 };
 
 /// What an operator knows the thing as.
@@ -89,7 +89,11 @@ impl Topics<'_> {
     pub async fn add_default_retention(self, name: &str, configure: &mut ConfigureTopic) -> Result<(), ServiceError> {
         self.service.access().permit_creation(name)?;
         if configure.takes_default_retention() {
-            configure.change.retention_ms = Some(self.service.newest_catalog().await?.default_retention_ms());
+            let catalog = self.service.newest_catalog().await?;
+            configure.change.retention_ms.get_or_insert(catalog.default_retention_ms());
+            if let Some(ms) = catalog.default_retention_ms().filter(|_| catalog.supports(LEVEL_OF_ORIGINS)) {
+                configure.kept.insert(INHERITED_RETENTION.into(), Some(ms.to_string().into()));
+            }
         }
         Ok(())
     }

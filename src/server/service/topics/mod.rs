@@ -113,6 +113,9 @@ impl Topics<'_> {
         at_most("the number of partitions", partitions as usize, TOPIC_PARTITIONS_MAX)?;
         at_most("the number of replicas", replication as usize, REPLICAS_MAX)?;
         self.check_batch_limit(new.batch_bytes_max).await?;
+        let given = ConfigureTopic { kept, ..ConfigureTopic::default() };
+        self.await_level_for(&given).await?;
+        let (settings, configure) = self.for_new_topic(new, settings, given.kept);
         let topic = TopicId(self.service.new_uuid());
         let command = CatalogCommand::CreateTopic {
             topic,
@@ -122,9 +125,8 @@ impl Topics<'_> {
             batch_bytes_max,
             settings,
         };
-        let configure = ConfigureTopic { name: name.into(), kept, ..ConfigureTopic::default() };
+        let configure = ConfigureTopic { name: name.into(), ..configure };
         self.check_cleanup(&KeptSettings::new(), &configure).await?;
-        self.await_level_for(&configure).await?;
         let (creation, afterwards) = match configure.kept.is_empty() {
             true => (command.change(), None),
             false if self.service.supports(LEVEL_OF_CONFIGURED_CREATION) => (configure.with_creation(&command), None),
@@ -374,13 +376,16 @@ impl Topics<'_> {
     ///
     /// # Errors
     /// As for [`Topics::set_topic`].
-    pub async fn configure_topic(self, configure: ConfigureTopic) -> Result<(), ServiceError> {
+    pub async fn configure_topic(self, mut configure: ConfigureTopic) -> Result<(), ServiceError> {
         self.service.access().permit(Operation::AlterConfigs, Kind::Topic, &configure.name)?;
         let name = configure.name.clone();
         check_length(&name)?;
         self.check_batch_limit(configure.batch_bytes_max).await?;
         self.check_cleanup(&self.kept_settings(&name), &configure).await?;
         self.await_level_for(&configure).await?;
+        let newest = self.service.newest_catalog().await?;
+        let inherited_ms = configure.lengthen_default(&self.kept_settings(&name), newest.default_retention_ms());
+        configure.resolve_origins(inherited_ms, newest.supports(catalog::LEVEL_OF_ORIGINS));
         if self.service.supports(LEVEL_OF_KEPT) {
             return self.change_settings(&name, configure.change, &configure.kept, configure.change()).await;
         }

@@ -2,10 +2,14 @@
 
 use super::Topics;
 use crate::service::{Cause, ServiceError};
+use balsa_client::NewTopic;
 use balsa_common::access::{Kind, Operation};
 use balsa_state::catalog::{
-    check_in_sync_min, ConfigureTopic, TopicSettingType, IN_SYNC_MIN, LEVEL_OF_CONFIGURED_CREATION, TOPIC_SETTINGS,
+    check_in_sync_min, ConfigureTopic, SettingsChange, TopicSettingType, TopicSettings, INHERITED_RETENTION,
+    IN_SYNC_MIN, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_ORIGINS, TOPIC_SETTINGS,
 };
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A setting's name and new value. `None` restores the default.
 pub type NamedSetting = (String, Option<String>);
@@ -24,6 +28,28 @@ impl Topics<'_> {
             is_set.then_some((setting, value))
         });
         Some(values.collect())
+    }
+
+    /// The settings and the command for a new topic.
+    #[must_use]
+    pub fn for_new_topic(
+        self,
+        new: &NewTopic,
+        settings: TopicSettings,
+        kept: BTreeMap<Arc<str>, Option<Arc<str>>>,
+    ) -> (TopicSettings, ConfigureTopic) {
+        let TopicSettings { retention_ms, retention_bytes, has_log_time } = settings;
+        let change = SettingsChange {
+            retention_ms: Some(retention_ms),
+            retention_bytes: Some(retention_bytes),
+            has_log_time: Some(has_log_time),
+        };
+        let inherited_ms = kept.get(INHERITED_RETENTION).and_then(|ms| ms.as_ref()?.parse().ok());
+        let mut all =
+            ConfigureTopic { change, batch_bytes_max: new.batch_bytes_max, kept, ..ConfigureTopic::default() };
+        all.resolve_origins(inherited_ms, self.service.supports(LEVEL_OF_ORIGINS));
+        all.kept.retain(|_, value| value.is_some());
+        (settings.with(all.change), ConfigureTopic { kept: all.kept, ..ConfigureTopic::default() })
     }
 
     /// Validates settings for a topic with this replication factor, and adds them to a change.

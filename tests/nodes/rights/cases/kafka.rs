@@ -106,6 +106,9 @@ fn beginning() -> Vec<Case> {
         log_in("SaslAuthenticate").needs(&[]),
         ask::<MetadataResponse>("Metadata", named).needs(DESCRIBE).shows("leader_id"),
         ask::<MetadataResponse>("Metadata", MetadataRequest::default()).needs(DESCRIBE).lists(TOPIC),
+        ask::<DescribeTopicPartitionsResponse>("DescribeTopicPartitions", DescribeTopicPartitionsRequest::default())
+            .needs(DESCRIBE)
+            .lists(TOPIC),
         ask::<DescribeClusterResponse>("DescribeCluster", DescribeClusterRequest::default()).needs(&[]),
         ask::<FindCoordinatorResponse>("FindCoordinator", coordinator).needs(DESCRIBE_GROUP),
     ]
