@@ -11,6 +11,7 @@ use balsa::kafka::{apis, errors};
 use rand::Rng;
 
 const OF_TOPIC: i8 = 2;
+const SET_ON_TOPIC: i8 = 1;
 const DELETE: i8 = 1;
 const RECORD_BYTES: usize = 3_000;
 
@@ -186,19 +187,20 @@ async fn configure(client: &Client, at: &mut Connection, name: &str) -> Option<(
     done(at.ask(&increment("retention.ms", Some("86400000"), false)).await?.responses[0].error_code)?;
     at.ask(&increment("retention.bytes", None, true)).await?;
     at.ask(&replace(Vec::new(), true)).await?;
-    expect_settings(client, at, name, ["86400000", "1000000"]).await?;
+    expect_settings(client, at, name, &["86400000", "1000000"]).await?;
     done(at.ask(&replace(vec![config("retention.bytes", 2_000_000)], false)).await?.responses[0].error_code)?;
-    expect_settings(client, at, name, ["-1", "2000000"]).await
+    expect_settings(client, at, name, &["2000000"]).await
 }
 
-async fn expect_settings(client: &Client, at: &mut Connection, name: &str, due: [&str; 2]) -> Option<()> {
+async fn expect_settings(client: &Client, at: &mut Connection, name: &str, due: &[&str]) -> Option<()> {
     let configuration_keys = Some(vec!["retention.ms".into(), "retention.bytes".into()]);
     let resources =
         vec![DescribeConfigsResource { resource_type: OF_TOPIC, resource_name: name.into(), configuration_keys }];
     let request = DescribeConfigsRequest { resources, include_synonyms: true, include_documentation: true };
     let described = at.ask(&request).await?.results.pop()?;
     done(described.error_code)?;
-    let values: Vec<_> = described.configs.iter().filter_map(|config| config.value.as_deref()).collect();
+    let own = described.configs.iter().filter(|config| config.config_source == SET_ON_TOPIC);
+    let values: Vec<_> = own.filter_map(|config| config.value.as_deref()).collect();
     client.expect(rule::AS_MODELLED, values == due, || format!("set the retention of {name} to {due:?}; {values:?}"));
     Some(())
 }
