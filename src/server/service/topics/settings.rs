@@ -25,7 +25,9 @@ impl Topics<'_> {
         let values = TOPIC_SETTINGS.into_iter().filter_map(|(setting, kind)| {
             let topic = catalog.topic(name)?;
             let (value, is_set) = kind.value(setting, topic.settings, topic.batch_bytes_max, &kept);
-            is_set.then_some((setting, value))
+            // This list has always had an inherited retention too.
+            let expires = matches!(kind, TopicSettingType::RetentionMs) && topic.settings.retention_ms.is_some();
+            (is_set || expires).then_some((setting, value))
         });
         Some(values.collect())
     }
