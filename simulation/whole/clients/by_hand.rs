@@ -252,6 +252,7 @@ async fn look_at_logs(client: &mut Client) {
         frames,
         time: client.rng.gen_bool(0.2),
         completed_ms: from % 3,
+        after: (from % 4 == 0).then_some(from),
         ..Default::default()
     };
     let _ = ask(client, cluster.copy_log(sent(copy))).await;
