@@ -48,6 +48,11 @@ impl Mirror {
         let own_of = |name: &str| reading.target.get(name).into_iter().flat_map(|group| &group.own);
         let has_own = |(name, topic): &(String, String)| own_of(name).any(|(key, _)| *key.0 == **topic);
         let (topics, mut notes) = (BTreeSet::from_iter(reading.topics.iter().map(|it| &it.name)), noted.clone());
+        // `mirror reset` leaves a note without a group's name for the mirror that copies the topic again.
+        notes.retain(|(name, topic), _| !name.is_empty() || !topics.contains(topic));
+        if notes.len() < noted.len() {
+            self.checkpoints.borrow_mut().distrust();
+        }
         notes.retain(|item, baseline| {
             let is_examined = topics.contains(&item.1) && self.args.groups.matches(&item.0);
             !is_examined || has_own(item) || now.get(item) == Some(baseline)

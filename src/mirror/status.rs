@@ -1,14 +1,16 @@
 //! `balsa mirror status` and `reset`, which need only the target.
 
 use crate::command::Pattern;
+use crate::decisions::copies::Items;
 use crate::decisions::report::{MISSING_AFTER, RECORDS, TOPICS};
+use crate::notes::Notes;
 use crate::report;
 use crate::target::{self, TOPICS_AT_ONCE};
 use crate::Result;
 use balsa_client::Client;
 use balsa_common::moment::duration_text;
 use balsa_common::wire::internal::{
-    copy_state::Phase, mirror_report::Item, target_topic::Stage, CopyState, TargetTopic,
+    copy_state::Phase, mirror_note::Kind, mirror_report::Item, target_topic::Stage, CopyState, TargetTopic,
 };
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::{counted, Table};
@@ -198,10 +200,16 @@ pub(crate) async fn reset(common: &Common, client: &Client, pattern: &Pattern, f
              add --force to delete them",
         ));
     }
-    for Described { topic, .. } in topics {
+    for Described { topic, states } in topics {
+        let notes =
+            Notes::new(client.clone(), states.iter().map(|it| it.source_cluster.as_str()).max().unwrap_or_default());
+        let reset = Items::from([((String::new(), topic.name.clone()), "reset".into())]);
+        notes.load(Kind::Group).await?;
         client.delete_topic(&topic.name).await?;
+        if notes.update(Kind::Group, &Items::new(), &reset).await.is_err() || !notes.are_stored.get() {
+            eprintln!("warning: until it is copied again, a forced promotion can make its writers skip input");
+        }
         common.print(json!({"topic": topic.name}), &format!("deleted the copy of {}", topic.name))?;
     }
-    eprintln!("unless a mirror is running now, a forced promotion before the new copy is complete makes the processors that write these topics skip input");
     Ok(())
 }

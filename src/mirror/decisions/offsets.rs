@@ -58,6 +58,11 @@ impl Checkpoints {
         Checkpoints { trusts_target: false, ..Checkpoints::new(now) }
     }
 
+    /// The same, but the pending checkpoints stay.
+    pub(crate) fn distrust(&mut self) {
+        (self.reached, self.trusts_target) = (Checkpoint::empty(self.reached.at), false);
+    }
+
     /// A group that was reset or deleted does its work again, so its earlier progress no longer counts.
     pub(crate) fn lower_to(&mut self, latest: &Groups) {
         for (name, offsets) in self.pending.iter_mut().chain([&mut self.reached]).flat_map(|it| &mut it.groups) {
