@@ -400,6 +400,12 @@ impl Opening<'_> {
             self.cut(&*file, path, summary.end).await?;
             summary.end
         };
+        // The header of a segment that has just begun may be only in the page cache. If its sync failed, a later one skips it.
+        if first_index > last && !summary.starts_log && self.before(last).is_some() {
+            let header =
+                file.read_at(0, summary.frames_at as usize).await.map_err(|error| SegmentsError::read(path, error))?;
+            file.write_at(0, vec![header]).await.map_err(|error| SegmentsError::write(path, error))?;
+        }
         Ok(Segment { indexed, allocated, ..Segment::written(path.into(), summary, Some(index)) })
     }
 

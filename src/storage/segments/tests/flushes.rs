@@ -332,3 +332,22 @@ fn a_snapshots_segment_without_records_stays_until_the_log_is_trimmed_to_its_off
     assert!(segments.drop_before(Offset(28)).is_none() && segments.starts_log());
     assert!(segments.drop_before(Offset(29)).is_some());
 }
+
+#[test]
+fn a_header_whose_sync_failed_is_durable_before_the_segment_before_it_goes() {
+    let (disk, mut segments) = new_log(options());
+    segments.append(one_record(2, 0));
+    flush(&mut segments, true).unwrap();
+    let base = base_at(&segments);
+    segments.roll(base.clone());
+    let effect = FaultEffect::Fail(io::ErrorKind::Other);
+    disk.inject(Fault { kind: OperationKind::Sync, path_contains: "03.seg".into(), skip: 0, effect });
+    flush(&mut segments, true).unwrap_err();
+
+    let disk = disk.restart();
+    let mut segments = open_with(&disk, options(), &base);
+    flush(&mut segments, true).unwrap();
+    now(segments.drop_before(Offset(1)).unwrap().run()).unwrap();
+    let header = disk.content(&segment(3)).unwrap()[..64].to_vec();
+    assert!(disk.crash_with(&mut |_| Survival::Lost).content(&segment(3)).unwrap().starts_with(&header));
+}
