@@ -29,7 +29,7 @@ pub struct Ending {
     pub lacking: Range<Offset>,
     /// The consumer groups that had read further.
     pub set_back: Vec<SetBack>,
-    /// The damage in a backup because of which the log ends here.
+    /// Why records of a backup or of the archive are left out.
     pub damage: Option<String>,
     /// The last stable offset, if transactions are open at the end, and may be aborted although they had committed.
     pub stable: Option<Offset>,
@@ -167,7 +167,7 @@ impl fmt::Display for Ending {
             write!(f, "; it lacks offsets {} to {}", lacking.start, lacking.end.0 - 1)?;
         }
         if let Some(damage) = damage {
-            write!(f, "; the backup had more, but is damaged ({damage})")?;
+            write!(f, "; some stored records cannot be used ({damage})")?;
         }
         for SetBack { group, was, .. } in set_back.iter().take(GROUPS_NAMED_MAX) {
             write!(f, "; consumer group {group:?} had read to {was}, and is rewound")?;

@@ -217,7 +217,7 @@ fn an_account_tells_certain_losses_first() {
         "t/2 has nothing left, and begins at offset 0 again",
         "t/3 ends at offset 9; it lacks offsets 2 to 4",
         "t/4 ends at offset 9; consumer group \"g\" had read to 12, and is rewound",
-        "t/5 ends at offset 9; the backup had more, but is damaged (a checksum)",
+        "t/5 ends at offset 9; some stored records cannot be used (a checksum)",
         "t/6 ends at offset 9; later records are omitted to keep transactions whole",
         "t/0 ends at offset 9",
         "t/1 ends at offset 9; from offset 7 on, different records may have been acknowledged",

@@ -353,8 +353,11 @@ pub async fn thin_out(
     if backups.is_empty() {
         return Ok(Thinned::default());
     }
-    // A restore needs the last backup before its time.
-    let floor = backups.partition_point(|backup| backup.time <= from).saturating_sub(1);
+    // A restore needs the last backup before its time. If that has a gap, an earlier one may have the only copy of it.
+    let mut floor = backups.partition_point(|backup| backup.time <= from).saturating_sub(1);
+    while floor > 0 && !backups[floor].list(disk).await?.gaps.is_empty() {
+        floor -= 1;
+    }
     // If that one was still copying a compacted log then, the restore may need its predecessor too.
     let ends_later = |log: &ListedLog| log.compaction.is_some() && log.ends.time_ms > from.0;
     let needs_earlier = backups[floor].list(disk).await?.logs.iter().any(ends_later);

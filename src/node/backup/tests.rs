@@ -239,6 +239,16 @@ async fn older_backups_go_with_the_files_that_only_they_need_and_the_newest_stay
 }
 
 #[tokio::test]
+async fn the_last_backup_without_a_gap_stays() {
+    let story = Story::of(&[(35, (1, 5)), (55, (1, 7)), (65, (6, 8))]).await;
+    let mut list = story.backups().await[2].list(&story.disk).await.unwrap();
+    list.gaps.push(Gap { group: 1, name: "orders/0".into(), start: 0, end: 3, reason: String::new() });
+    list.write(&story.disk, &folder().join(CLUSTER)).await.unwrap();
+    story.thin_out(99_000).await.unwrap();
+    assert_eq!(Vec::from_iter(story.backups().await.iter().map(|it| it.time.0)), [55_000, 65_000]);
+}
+
+#[tokio::test]
 async fn no_backup_goes_for_the_sake_of_one_that_a_power_failure_can_still_take() {
     let story = Story::of(&[(35, (1, 5)), (55, (1, 7))]).await;
     let list = story.backups().await.remove(1).path;

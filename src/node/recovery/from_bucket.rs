@@ -3,30 +3,25 @@
 use super::archiving::{Archiving, ListFate};
 use super::copy::{Layout, LogCopy};
 use super::{Copier, RecoveryError};
-use balsa_common::ids::{ClusterId, LogIndex, Term};
+use balsa_common::ids::ClusterId;
 use balsa_group::machine::StateMachine;
-use balsa_server::archive::{Bucket, Folder};
+use balsa_server::archive::{Bucket, Folder, Salvage};
 use balsa_state::catalog::{Catalog, CatalogPartition};
 use balsa_state::partition::{Archive, Row, Upload};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 impl Copier {
-    /// `None` unless the objects end after the `known` entry. New pages go to the folder of `cluster`.
+    /// `None` unless the recovery continues from the objects. New pages go to the folder of `cluster`.
     pub(crate) async fn of_bucket(
         &self,
         (bucket, catalog, partition): (Arc<Bucket>, &Catalog, &CatalogPartition),
-        known: (Term, LogIndex),
+        salvage: &Salvage,
         (cluster, dirs): (ClusterId, Vec<PathBuf>),
     ) -> Result<Option<LogCopy>, RecoveryError> {
         let (folder, group, clusters) = (Folder::of(partition), partition.group, catalog.archive_clusters());
-        bucket.check_any_marker(&clusters).await?;
-        let mut inventory = bucket.inventory(folder, &clusters).await?;
-        bucket.leave_out_damaged(folder, &mut inventory, false).await?;
-        if bucket.newest(folder, &inventory).await?.is_none_or(|row| (row.to.term, row.to.index) <= known) {
-            return Ok(None);
-        }
-        let rows = bucket.history(folder, &inventory).await?;
+        let Salvage { newest: Some(_), inventory, .. } = salvage else { return Ok(None) };
+        let rows = bucket.history(folder, inventory).await?;
         let Some(run) = rows.chunk_by(|one, next| one.to == next.from).next_back() else { return Ok(None) };
         let log = bucket.state_after(folder, &run[run.len() - 1]).await?;
         // The last state's own list also covers lost objects, so those before them stay readable.

@@ -17,7 +17,7 @@ use balsa_common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, Replica
 use balsa_common::level::{Level, Program};
 use balsa_group::host::dir_name;
 use balsa_group::machine::StateMachine;
-use balsa_server::archive::Folder;
+use balsa_server::archive::{Folder, Salvage};
 use balsa_state::catalog::{Catalog, CatalogPartition, Members, Restart};
 use balsa_state::consumers::Consumers;
 use balsa_state::loss::{account, with_absent, Absent, Ending};
@@ -242,19 +242,20 @@ impl ClusterWriter<'_> {
         let (group, voters) = (partition.group, &partition.members.voters);
         let nothing = StoredLog { base: Some(self.surviving_data.empty(partition)), ..StoredLog::default() };
         let stored = self.surviving_data.logs.get(&group);
-        let found = self.copy_from_bucket(partition, stored.unwrap_or(&nothing)).await?;
+        let (found, salvage) = self.copy_from_bucket(partition, stored.unwrap_or(&nothing)).await?;
         let is_found = found.is_some();
         let copy = match found {
             Some(copy) => copy,
             None => self.copy(partition, stored.unwrap_or(&nothing)).await?,
         };
         let tail: Offset = copy.at().tail;
-        let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
+        let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default()).max(salvage.term);
         let (is_cut, stable) = (copy.is_cut(), copy.machine().unstable_from());
         let mut absent_queues = stored.map(|stored| stored.queues.clone()).unwrap_or_default();
         absent_queues.retain(|group| copy.queue(group).is_none());
         let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
         let (time, lacking) = ((is_found || stored.is_some()).then_some(handed.base.timestamp), handed.lacking);
+        let ending = self.surviving_data.ending_of(partition);
         let agreed = stored.and_then(|stored| stored.agreed).filter(|_| !is_found).unwrap_or(tail);
         Ok((
             partition,
@@ -267,7 +268,8 @@ impl ClusterWriter<'_> {
                 stable,
                 is_cut,
                 absent_queues,
-                ..self.surviving_data.ending_of(partition)
+                damage: salvage.unused.or(ending.damage),
+                ..ending
             },
         ))
     }
@@ -276,13 +278,15 @@ impl ClusterWriter<'_> {
         &self,
         partition: &CatalogPartition,
         stored: &StoredLog,
-    ) -> Result<Option<LogCopy>, RecoveryError> {
+    ) -> Result<(Option<LogCopy>, Salvage), RecoveryError> {
         let (group, SurvivingData { catalog, gives_up, .. }) = (partition.group, self.surviving_data);
         let bucket = self.copier.archive.clone().filter(|_| *gives_up && catalog.is_archived(partition.topic));
-        let Some(bucket) = bucket else { return Ok(None) };
-        let Base { term, index, .. } = *self.copier.of_stored((group, Vec::new()), stored).await?.at();
+        let Some(bucket) = bucket else { return Ok(Default::default()) };
+        let end = self.copier.of_stored((group, Vec::new()), stored).await?.at().clone();
+        let (clusters, agreed) = (catalog.archive_clusters(), stored.agreed.unwrap_or(end.tail));
+        let salvage = bucket.salvage(Folder::of(partition), &clusters, &end, agreed).await?;
         let new = (self.cluster, self.dirs(group, &partition.members.voters));
-        self.copier.of_bucket((bucket, catalog, partition), (term, index), new).await
+        Ok((self.copier.of_bucket((bucket, catalog, partition), &salvage, new).await?, salvage))
     }
 
     async fn copy(&self, partition: &CatalogPartition, stored: &StoredLog) -> Result<LogCopy, RecoveryError> {

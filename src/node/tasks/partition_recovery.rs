@@ -13,7 +13,7 @@ use crate::recovery::state::for_new_history;
 use crate::recovery::{Copier, StoredLog, StoredState};
 use balsa_common::background;
 use balsa_common::backoff::Backoff;
-use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};
 use balsa_common::results::CommandResult;
 use balsa_common::telemetry::chain;
 use balsa_group::driver::{open_segments, Frames};
@@ -22,6 +22,7 @@ use balsa_group::leftover::{former_journal, LeftoverLog};
 use balsa_group::machine::StateMachine;
 use balsa_group::previous_log::PreviousLog;
 use balsa_group::snapshot_file::OpenedLog;
+use balsa_server::archive::Folder;
 use balsa_server::router::Router;
 use balsa_state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP, LEVEL_OF_ARCHIVE_SCANS};
 use balsa_state::consumers::{ConsumersCommand, CoordinatorCommand};
@@ -167,9 +168,11 @@ impl PartitionRecoverer {
         let Some(source) = succession.source else {
             let catalog = self.router.catalog();
             if catalog.is_archived(partition.topic) && catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
-                let (from, new) =
-                    ((self.router.bucket()?, &*catalog, partition), (catalog.archive_clusters()[0], to.2.clone()));
-                if let Some(copy) = Box::pin(self.copier.of_bucket(from, Default::default(), new)).await? {
+                let (bucket, clusters) = (self.router.bucket()?, catalog.archive_clusters());
+                let salvage =
+                    Box::pin(bucket.salvage(Folder::of(partition), &clusters, &Base::default(), Offset::ZERO)).await?;
+                let (from, new) = ((bucket, &*catalog, partition), (clusters[0], to.2.clone()));
+                if let Some(copy) = Box::pin(self.copier.of_bucket(from, &salvage, new)).await? {
                     return Ok(copy);
                 }
             }

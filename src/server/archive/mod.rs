@@ -8,6 +8,7 @@
 //! | `cache` | shares downloads among readers |
 //! | `window` | limits concurrent downloads |
 //! | `scan` | finds a log without its list |
+//! | `recovery` | chooses between the objects and a surviving replica |
 //! | `census` | compares a folder with its list |
 //! | `manifest` | stores a topic's name and settings |
 //! | `object` | builds and verifies one object |
@@ -21,6 +22,7 @@ pub mod keys;
 mod manifest;
 mod object;
 mod reader;
+mod recovery;
 mod scan;
 mod tiers;
 mod window;
@@ -31,6 +33,7 @@ pub use keys::Folder;
 pub use manifest::Manifest;
 pub use object::ObjectBuilder;
 pub use reader::{ArchiveReader, Wanted};
+pub use recovery::Salvage;
 pub use scan::Inventory;
 
 use balsa_state::partition::Upload;

@@ -7,7 +7,7 @@ use balsa_common::ids::{ClusterId, LogIndex, Offset};
 use balsa_group::rebuild::Rebuilding;
 use balsa_state::partition::{Block, Extent, Mark, Row, BLOCK_LEN};
 use balsa_state::Machine;
-use balsa_storage::segments::{SegmentHeader, SegmentsError, StoredFrame};
+use balsa_storage::segments::{Frame, SegmentHeader, SegmentsError, StoredFrame};
 use bytes::Bytes;
 use futures::future::try_join_all;
 
@@ -30,7 +30,7 @@ pub struct Inventory {
 impl Inventory {
     /// The objects with entries, newest first. A recovery gives a partition a higher term, and a higher Raft group or a new
     /// cluster. Within one of these, a deposed leader's upload has committed entries too.
-    fn newest_first(&self) -> Vec<StoredObject> {
+    pub(super) fn newest_first(&self) -> Vec<StoredObject> {
         let mut objects = Vec::from_iter(self.objects.iter().filter(|it| !it.is_page).copied());
         let mut last_terms = std::collections::BTreeMap::new();
         for StoredObject { upload, .. } in &objects {
@@ -238,12 +238,23 @@ impl Bucket {
 
     /// The partition's state at the end of an object.
     pub async fn state_after(&self, folder: Folder, row: &Row) -> Read<Rebuilding<Machine>> {
+        self.state_while(folder, row, |_| true).await
+    }
+
+    /// The same before the first entry that is not wanted.
+    pub(super) async fn state_while(
+        &self,
+        folder: Folder,
+        row: &Row,
+        is_wanted: impl Fn(&Frame) -> bool,
+    ) -> Read<Rebuilding<Machine>> {
         let (key, blocks) = (folder.key(row), self.blocks_of(folder, row).await?);
         let broken = || self.damaged(&key, blocks[0].extent, "its entries do not follow from its state");
         let header = SegmentHeader::decode(&self.fetch(&key, blocks[0].extent).await?).ok_or_else(broken)?;
         let mut log = Rebuilding::begin(&header.base).map_err(|_| broken())?;
-        for frame in self.frames_from(&key, &blocks, LogIndex::ZERO, usize::MAX).await? {
-            log.follow(&frame.frame()).map_err(|_| broken())?;
+        let frames = self.frames_from(&key, &blocks, LogIndex::ZERO, usize::MAX).await?;
+        for frame in frames.iter().map(StoredFrame::frame).take_while(is_wanted) {
+            log.follow(&frame).map_err(|_| broken())?;
         }
         Ok(log)
     }

@@ -180,6 +180,36 @@ async fn a_lost_page_is_rebuilt_and_a_lost_object_leaves_a_gap_in_backups_until_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; run: cargo test --test nodes archive:: -- --ignored"]
+async fn a_recovery_continues_from_the_objects_unless_they_contradict_the_survivor() {
+    let mut site = Site::with_topic(&Store::start()).await;
+    site.done("append t shared");
+    site.await_eviction();
+    let oldest = site.1.keys(".seg");
+    site.restart(r#"cp -R "$0" "$0.behind"; cp -R "$0" "$0.again"; cp -R "$0" "$0.copy""#);
+    site.0.wait_until_up().await;
+    site.done("archive pause t");
+    site.done("append t original");
+    site.done("append t original");
+    site.restart(r#"mv "$0" "$0.original"; mv "$0.copy" "$0""#);
+    site.0.wait_until_up().await;
+    site.restart(":");
+    site.0.wait_until_up().await;
+    (0..4).for_each(|_| drop(site.done("append t copy")));
+    site.await_eviction();
+    site.0.nodes[0].kill();
+    for (survivor, end, warning) in
+        [("behind", 5, ""), ("original", 3, "different records"), ("again", 5, "offsets 0 to 0")]
+    {
+        site.1.objects().retain(|key, _| survivor != "again" || !oldest.contains(key));
+        let dir = site.0.nodes[0].dir.display();
+        let report = site.done(&format!("recover apply {dir}.{survivor} --dir {survivor} --with-archive --force"));
+        assert!(report.contains(&format!("t/0 ends at offset {end}")), "{report}");
+        assert!(report.contains(warning) && report.contains("cannot be used") != warning.is_empty(), "{report}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; run: cargo test --test nodes archive:: -- --ignored"]
 async fn objects_of_another_history_are_recognized_even_below_a_trim() {
     let store = Store::start();
     let mut site = Site::with_topic(&store).await;

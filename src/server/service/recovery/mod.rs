@@ -8,7 +8,7 @@
 mod consumers_summary;
 
 use super::{Cause, Service, ServiceError};
-use crate::archive::Folder;
+use crate::archive::{Folder, Salvage};
 use crate::hop::ConsumersSummary;
 use crate::router::Router;
 use balsa_common::access::Operation;
@@ -89,15 +89,23 @@ impl Recovery<'_> {
         }
         let lost = self.lost_nodes(&catalog, &partition, &name)?;
         let best = self.best_survivor(&catalog, &partition, &name).await?;
-        let (archived, source) = match Box::pin(self.archived_ending(&catalog, &partition, best.as_ref())).await {
-            Ok(None) => (None, String::new()),
-            Ok(Some((found, words))) => (Some(found), words),
-            // The objects stay until an operator releases them.
-            Err(error) if best.is_some() => (None, format!(", although the archive may have more ({error})")),
-            Err(error) => return Err(Cause::of_read(name, error).into()),
-        };
-        let term =
-            best.as_ref().map(|best| best.term).max(archived.as_ref().map(|(_, term)| *term)).unwrap_or_default();
+        let (archived, uploaded_term, source) =
+            match Box::pin(self.archived_ending(&catalog, &partition, best.as_ref())).await {
+                Ok(found) => found,
+                Err(error) if best.is_some() && confirmed.is_some() && catalog.tiering(partition.topic).is_active => {
+                    let advice = format!("to recover without it, first run: balsa archive pause {topic}");
+                    return Err(
+                        Cause::Overloaded(format!("the archive may have more of {name} ({error}); {advice}")).into()
+                    );
+                }
+                // The objects stay until an operator releases them.
+                Err(error) if best.is_some() => {
+                    (None, Term::ZERO, format!(", although the archive may have more ({error})"))
+                }
+                Err(error) => return Err(Cause::of_read(name, error).into()),
+            };
+        // A later scan takes the objects with the highest term for the newest.
+        let term = best.as_ref().map_or(uploaded_term, |best| best.term.max(uploaded_term));
         let best = best.filter(|_| archived.is_none());
         let ending = match &best {
             Some(Survivor { end: end @ LogEnd { base, agreed, .. }, .. }) => Ending {
@@ -108,7 +116,7 @@ impl Recovery<'_> {
                 time: Some(base.timestamp),
                 ..Ending::of_nothing(&partition)
             },
-            None => archived.map_or_else(|| Ending::of_nothing(&partition), |(ending, _)| ending),
+            None => archived.unwrap_or_else(|| Ending::of_nothing(&partition)),
         };
         let consumers = self.affected_consumers(&catalog, (&partition, ending.tail), best.as_ref()).await;
         let set_back = consumers.as_ref().map(|consumers| {
@@ -155,33 +163,31 @@ impl Recovery<'_> {
         Ok(RecoveryPlan { group, survivor, account })
     }
 
-    /// Where the partition's objects end and the last term that they know, if they have more than the survivor. With words for
+    /// Where the partition's objects end, if the recovery continues there; the last term that they know; and words for
     /// the report.
     async fn archived_ending(
         self,
         catalog: &Catalog,
         partition: &CatalogPartition,
         best: Option<&Survivor>,
-    ) -> Result<Option<((Ending, Term), String)>, SegmentsError> {
+    ) -> Result<(Option<Ending>, Term, String), SegmentsError> {
         if !catalog.is_archived(partition.topic) || !catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
-            return Ok(None);
+            return Ok(Default::default());
         }
         let (bucket, folder, clusters) = (self.router.bucket()?, Folder::of(partition), catalog.archive_clusters());
-        bucket.check_any_marker(&clusters).await?;
-        let mut inventory = bucket.inventory(folder, &clusters).await?;
-        let term = inventory.objects.iter().map(|it| it.upload.term).max().unwrap_or_default();
-        let damage = bucket.leave_out_damaged(folder, &mut inventory, false).await?;
-        let (newest, known) =
-            (bucket.newest(folder, &inventory).await?, best.map(|it| (it.end.base.term, it.end.base.index)));
-        let Some(row) = newest.filter(|row| Some((row.to.term, row.to.index)) > known) else { return Ok(None) };
+        let (end, agreed) = best.map(|it| (it.end.base.clone(), it.end.agreed)).unwrap_or_default();
+        let Salvage { newest, inventory, term, unused } = bucket.salvage(folder, &clusters, &end, agreed).await?;
+        let Some(row) = newest else {
+            return Ok((None, term, unused.map(|why| format!(", although {why}")).unwrap_or_default()));
+        };
         let stable = bucket.state_after(folder, &row).await?.machine().unstable_from();
         let (tail, time) = (row.to.offset, Some(row.to.time));
         let trim = bucket
             .noted_trim(folder, &inventory)
             .await?
             .map(|offset| format!(" (repeat the trim before offset {offset} or later)"));
-        let ending = Ending { tail, agreed: tail, time, stable, damage, ..Ending::of_nothing(partition) };
-        Ok(Some(((ending, term.max(row.to.term)), format!(" from its archived objects{}", trim.unwrap_or_default()))))
+        let ending = Ending { tail, agreed: tail, time, stable, damage: unused, ..Ending::of_nothing(partition) };
+        Ok((Some(ending), term.max(row.to.term), format!(" from its archived objects{}", trim.unwrap_or_default())))
     }
 
     /// The partition's nodes that an operator has declared lost. They must be unreachable, and all its other nodes

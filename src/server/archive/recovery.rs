@@ -1,0 +1,102 @@
+//! Decides whether an unsafe recovery continues a partition from its objects, or from a surviving replica.
+//!
+//! A higher term does not prove that the objects have all that was committed: a cluster on copies of the disks elects its own
+//! leaders, and uploads to the same folder.
+
+use super::keys::{Note, StoredObject};
+use super::{Bucket, Folder, Inventory};
+use balsa_common::ids::{ClusterId, Offset, Term};
+use balsa_group::machine::StateMachine;
+use balsa_state::partition::Row;
+use balsa_storage::journal::base::Base;
+use balsa_storage::segments::SegmentsError;
+use std::ops::Range;
+
+type Read<T> = Result<T, SegmentsError>;
+
+/// What a partition's objects add to a recovery.
+#[derive(Default)]
+pub struct Salvage {
+    /// The last object, if the recovery continues after it.
+    pub newest: Option<Row>,
+    /// Without the damaged objects at the end.
+    pub inventory: Inventory,
+    /// The highest term in which any object was uploaded.
+    pub term: Term,
+    /// Why the recovery leaves out records that were archived.
+    pub unused: Option<String>,
+}
+
+impl Bucket {
+    /// `end` is that of the best survivor, which knows its records before `agreed` to be committed.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn salvage(&self, folder: Folder, clusters: &[ClusterId], end: &Base, agreed: Offset) -> Read<Salvage> {
+        self.check_any_marker(clusters).await?;
+        let mut inventory = self.inventory(folder, clusters).await?;
+        let term = inventory.objects.iter().map(|it| it.upload.term).max().unwrap_or_default();
+        let has_more = inventory.objects.iter().any(|it| it.last > end.index);
+        let mut unused = self.leave_out_damaged(folder, &mut inventory, false).await?.filter(|_| has_more);
+        let mut newest = self.newest(folder, &inventory).await?;
+        newest.take_if(|row| (row.to.term, row.to.index) <= (end.term, end.index));
+        if newest.is_some()
+            && (inventory.notes.contains(&Note::Forked)
+                || self.has_two_histories(folder, &inventory.objects).await?
+                || self.contradicts(folder, &inventory, end, agreed).await?)
+        {
+            unused = Some("the archive also has different records, from a copy of this cluster's disks".into());
+            newest.take_if(|_| end.tail > Offset::ZERO);
+        }
+        if let Some(row) = &newest {
+            let gap = self.first_gap(folder, &inventory, row).await?.map(|Range { start, end }| {
+                format!("no object has offsets {start} to {}; a survivor's files may", end.0 - 1)
+            });
+            unused = [gap, unused].into_iter().flatten().reduce(|gap, rest| gap + "; " + &rest);
+        }
+        Ok(Salvage { newest, inventory, term, unused })
+    }
+
+    /// The first offsets before the end of `newest` that are neither trimmed nor in an object. Names show where to look.
+    async fn first_gap(&self, folder: Folder, inventory: &Inventory, newest: &Row) -> Read<Option<Range<Offset>>> {
+        let view = self.state_after(folder, newest).await?.machine().view().partition();
+        let start = view.map_or(Offset::ZERO, |view| view.start);
+        let mut objects =
+            Vec::from_iter(inventory.objects.iter().filter(|it| !it.is_page && it.last <= newest.to.index));
+        objects.sort_by_key(|it| it.first);
+        let mut furthest: Option<&StoredObject> = None;
+        for object in objects {
+            if furthest.is_none_or(|it| it.last.next() < object.first) {
+                let rows = self.rows_of(folder, &Vec::from_iter(furthest.into_iter().chain([object]).copied())).await?;
+                let gap = match rows[..] {
+                    [before, after] => start.max(before.to.offset)..after.from.offset,
+                    [first] if furthest.is_none() => start..first.from.offset,
+                    _ => start..start,
+                };
+                if !gap.is_empty() {
+                    return Ok(Some(gap));
+                }
+            }
+            furthest = furthest.filter(|it| it.last > object.last).or(Some(object));
+        }
+        Ok(None)
+    }
+
+    /// A deposed leader's log differs from the objects too, but only after its committed records, and only in a later term.
+    async fn contradicts(&self, folder: Folder, inventory: &Inventory, end: &Base, agreed: Offset) -> Read<bool> {
+        for object in inventory.newest_first().into_iter().filter(|it| it.first <= end.index) {
+            let Some(row) = self.row_of(folder, object).await?.filter(|row| row.from.term <= end.term) else {
+                continue;
+            };
+            let log =
+                self.state_while(folder, &row, |frame| frame.index <= end.index && frame.term <= end.term).await?;
+            let at = log.at();
+            return Ok(match (at.term, at.index) == (end.term, end.index) {
+                true => at.chain != end.chain,
+                // The object that follows is lost if the whole of this one is earlier.
+                false => at.tail < agreed && (at.index < row.to.index || at.index == end.index),
+            });
+        }
+        Ok(false)
+    }
+}
