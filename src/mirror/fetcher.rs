@@ -340,7 +340,6 @@ impl Mirror {
         }
         copy.is_verified.set(true);
         let skip = (start > end).then(|| CopiedBatch { skips: true, ..filler(start) });
-        let start = if skip.is_some() { start } else { self.start_to_follow(copy, start) };
-        self.append(copy, Vec::from_iter(skip), start, (source_end, asked)).await
+        self.append(copy, Vec::from_iter(skip), self.start_to_follow(copy, start), (source_end, asked)).await
     }
 }

@@ -1,7 +1,7 @@
 //! Stores the report in the target, and prints it. It is a note on the mirror's first topic, so it ends with the promotion.
 
 use crate::command::Pattern;
-use crate::decisions::report::{Finding, Part, Weight, RECORDS, TOPICS};
+use crate::decisions::report::{Finding, Part, Weight, ACLS, RECORDS, SCHEMAS, TOPICS};
 use crate::plan::{Action, TopicPlan};
 use crate::supervisor::Mirror;
 use crate::Result;
@@ -141,6 +141,16 @@ impl Mirror {
         }
     }
 
+    /// So that nobody takes "complete" to cover these.
+    fn unexamined(&self) -> impl Iterator<Item = Item> {
+        let areas = [
+            (SCHEMAS, "schemas are neither copied nor checked without --from-registry", self.schemas.is_some()),
+            (ACLS, "ACLs are neither copied nor checked without --acls", self.args.acls),
+        ];
+        let unexamined = areas.into_iter().filter(|(.., is_examined)| !is_examined);
+        unexamined.map(|(area, text, _)| Item { area: area.into(), text: text.into(), ..Item::default() })
+    }
+
     /// A failure to store it is only a warning, because the copy matters more.
     pub(crate) async fn store_report(&self) -> Vec<Item> {
         let warn = |failure: &Failure| self.warn(&format!("cannot store the report: {}", failure.message()));
@@ -153,6 +163,7 @@ impl Mirror {
         let before = Vec::from_iter(earlier.iter().flat_map(|(_, report)| report.items.clone()));
         earlier.first().into_iter().for_each(|(_, report)| self.inherit(&report.items));
         let mut report = MirrorReport { topics, items: self.report.borrow().items(&before, Instant::now()) };
+        report.items.extend(self.unexamined());
         if !self.report.borrow().has_all_parts() {
             report.items.extend(Vec::from_iter(before.into_iter().filter(|item| !report.items.contains(item))));
         }

@@ -213,7 +213,13 @@ impl Mirror {
                     self.notice_restore(&plans).await;
                     let followed = stream::iter(&*plans).map(|plan| self.follow(plan, &new_lanes));
                     let alive: Vec<bool> = followed.buffer_unordered(TOPICS_AT_ONCE).collect().await;
-                    if plans.is_empty() || alive.contains(&true) {
+                    // Without any copy, the target has no place for the report.
+                    let is_refused = |plan: &TopicPlan| {
+                        let failure = self.topic_failures.borrow().get(&plan.source.name).map(|it| it.weight);
+                        plan.target.is_none() && failure.is_some_and(|it| !matches!(it, Weight::Passing(_)))
+                    };
+                    let has_copy = plans.iter().any(|it| !matches!(it.action, Action::Promoted) && !is_refused(it));
+                    if plans.is_empty() || alive.contains(&true) && has_copy {
                         last_alive = Some(Instant::now());
                     } else if last_alive.is_none_or(|at| at.elapsed() > STALE_MAX) {
                         let advice = "see the warnings above, and docs/mirror.md#when-a-mirror-stops";

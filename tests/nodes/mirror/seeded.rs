@@ -146,6 +146,27 @@ async fn play(seed: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; run: cargo test --test nodes mirror::seeded -- --ignored"]
+async fn missed_offsets_do_not_release_a_trim_that_waits_for_results() {
+    let pair = Pair::start("held-trim", 1).await;
+    for line in ["topic create t", "topic create t-out"] {
+        done(&pair.source, line);
+    }
+    append(&pair.source, 0..10);
+    pair.catch_up();
+    let mut story = Story { pair, mirror: None, open: None, processed: 14, schema: 0, grant: None };
+    story.hold_results().await;
+    append(&story.pair.source, 10..20);
+    story.process().await;
+    done(&story.pair.source, "topic trim t -p 0 --before 15");
+    story.mirror = Some(story.pair.spawn());
+    wait_for("the rest", || (story.pair.status()["end"] == 20).then_some(()));
+    assert_eq!(records(&story.pair.target, "t").len(), 15);
+    story.release_results().await;
+    wait_for("the trim", || (story.pair.status()["start"] == 15).then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; run: cargo test --test nodes mirror::seeded -- --ignored"]
 async fn no_work_is_skipped_and_the_report_is_true_whenever_the_source_is_destroyed() {
     for seed in 0..std::env::var("BALSA_SEEDS").map_or(8, |count| count.parse().unwrap()) {
         play(seed).await;

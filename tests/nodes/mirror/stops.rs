@@ -70,6 +70,8 @@ async fn missed_records_are_reported_and_missed_tombstones_stop_the_copy() {
     done(source, "topic trim t -p 0 --before 25");
     pair.catch_up();
     assert_eq!(pair.status()["last_missed"], json!([10, 25]));
+    let report = json_lines(&run(target, "mirror status --check -o json"));
+    assert_eq!(Vec::from_iter(report.iter().map(|it| it["area"].as_str().unwrap())), ["acls", "records"]);
 
     done(source, "topic alter t --compact --tombstone-retention 1ms");
     support::run(source, "append t --json", "{\"key\":\"3\",\"value\":null}\n");
