@@ -160,13 +160,19 @@ impl Client {
     /// # Errors
     /// If there is no such topic, or no server answers.
     pub async fn describe_topic(&self, name: &str) -> Result<Topic, ClientError> {
+        Ok(self.topic_and_compaction(name).await?.0)
+    }
+
+    /// Also returns whether it is compacted.
+    #[doc(hidden)]
+    pub async fn topic_and_compaction(&self, name: &str) -> Result<(Topic, bool), ClientError> {
         let request = wire::DescribeTopicRequest { name: name.to_string() };
         let call = |channel, request| async move { topics(channel).describe_topic(request).await };
         let answer = self.ask(None, request, call).await;
         if matches!(&answer, Err(error) if error.reason() == Some(Reason::UnknownTopic)) {
             self.shared.connections.forget_topic(name);
         }
-        self.remembered(answer?)
+        self.with_compaction(answer?)
     }
 
     /// Adds partitions to a topic, or changes its limits. Asking twice for the same is harmless.
@@ -193,7 +199,10 @@ impl Client {
         let name = name.to_string();
         let request = wire::AlterTopicRequest { name, partitions, batch_bytes_max, ..Default::default() };
         let call = |channel, request| async move { topics(channel).alter_topic(request).await };
-        let topic = self.call(None, Repeat::Harmless, request, call).await?;
+        self.with_compaction(self.call(None, Repeat::Harmless, request, call).await?)
+    }
+
+    fn with_compaction(&self, topic: wire::Topic) -> Result<(Topic, bool), ClientError> {
         let is_compacted = topic.compaction.is_some_and(|settings| settings.enabled == Some(true));
         Ok((self.remembered(topic)?, is_compacted))
     }

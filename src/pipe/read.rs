@@ -323,7 +323,8 @@ async fn print_matches(
 async fn is_match(filter: &mut Filter, record: &Record, decoder: &mut Decoder) -> Result<bool, Failure> {
     let headers = Vec::from_iter(record.headers.clone());
     let schemas = schema_headers(headers.iter().map(|header| (&header.key, header.value.clone())));
-    let decoded = decoder.decode_quietly(record.key.as_deref(), record.value.as_deref(), schemas).await?;
+    let key = record.key.as_deref().filter(|_| filter.reads_key());
+    let decoded = decoder.decode_quietly(key, record.value.as_deref(), schemas).await?;
     let headers = headers.iter().map(|header| (&*header.key, header.value.as_deref())).collect();
     let types = [&decoded.key, &decoded.value].map(|part| decoder.declared(part));
     Ok(filter.matches(&Displayed { key: decoded.key.bytes(), value: decoded.value.bytes(), types, headers }))

@@ -12,6 +12,7 @@ use balsa_common::access::Operation;
 use balsa_common::ids::NodeId;
 use balsa_common::metrics::Failure;
 use balsa_common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
+use balsa_state::consumers::AT_LOG_START;
 use std::sync::Arc;
 use std::sync::{Mutex, PoisonError};
 use tonic::Status;
@@ -205,7 +206,8 @@ fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -> wi
             .collect(),
     });
     let position = |one: PartitionOffset| {
-        let (topic, partition, offset) = (one.topic, one.partition, one.offset?.0);
+        let offset = one.offset.map(|it| it.0).or((one.epoch == AT_LOG_START).then_some(0))?;
+        let (topic, partition) = (one.topic, one.partition);
         Some(wire::GroupPosition { topic, partition, offset })
     };
     wire::ConsumerGroup {

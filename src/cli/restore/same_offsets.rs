@@ -11,7 +11,7 @@ use balsa_common::wire::internal::copy_request::{Append, Begin, Change};
 use balsa_common::wire::internal::{copy_offsets_request, target_topic::Stage, CopiedBatch, TargetTopic};
 use balsa_mirror::target;
 use balsa_node::backup::BackedUpTopic;
-use balsa_state::consumers::NO_OFFSET;
+use balsa_state::consumers::{AT_LOG_START, NO_OFFSET};
 use bytes::{Bytes, BytesMut};
 
 /// Appends to one partition. A compacted one has many small batches, so they are sent together.
@@ -77,7 +77,7 @@ pub(super) async fn finish(
             let committed = group.committed_offset(source.topic.id, partition)?;
             let offset = match committed.offset {
                 // Kafka's offset for the log's start is stored as the epoch.
-                NO_OFFSET => states.get(partition as usize).filter(|_| committed.epoch == -2)?.start,
+                NO_OFFSET => states.get(partition as usize).filter(|_| committed.epoch == AT_LOG_START)?.start,
                 offset => offset.min(stored.ending.tail).0,
             };
             let metadata = committed.text.to_string();

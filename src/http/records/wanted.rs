@@ -14,7 +14,8 @@ use memchr::memmem::Finder;
 use std::ops::RangeInclusive;
 use tonic::Status;
 
-const PARAMETERS: &str = "from, until, first, last, partition, key, contains, where, decode, follow, skip and stale";
+const PARAMETERS: &str =
+    "from, until, first, last, partition, key, contains, where, decode, follow, skip, stale and warnings";
 
 #[derive(Clone)]
 pub(crate) struct Wanted {

@@ -190,7 +190,7 @@ async fn a_request_that_makes_no_sense_is_told_what_would() {
         (
             "form=1",
             400,
-            "unknown parameter form; the parameters are from, until, first, last, partition, key, contains, where, decode, follow, skip and stale",
+            "unknown parameter form; the parameters are from, until, first, last, partition, key, contains, where, decode, follow, skip, stale and warnings",
         ),
         ("first=x", 400, "first must be a number"),
         ("stale=1", 400, "stale must be true or false"),

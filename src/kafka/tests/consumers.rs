@@ -419,7 +419,7 @@ async fn a_commit_that_names_a_generation_is_not_that_of_an_outsider() {
 
 #[tokio::test]
 async fn negative_offsets_come_back_as_committed_and_the_empty_group_id_is_one_group() {
-    let (_node, _, mut client) = coordinator().await;
+    let (node, _, mut client) = coordinator().await;
     for (group, offset) in [("g", -2), ("", 5)] {
         client.ask_in(7, commit(group, &[("t", 0, offset), ("t", 1, -1)])).await;
     }
@@ -428,4 +428,7 @@ async fn negative_offsets_come_back_as_committed_and_the_empty_group_id_is_one_g
         let fetched = client.ask_in(7, OffsetFetchRequest { group_id: group.into(), ..all_offsets() }).await;
         assert_eq!(offsets(&fetched.topics), [("t", 0, offset, NONE), ("t", 1, -1, NONE)]);
     }
+    let groups = balsa_server::survey::consumer_groups(&node.service).await.unwrap();
+    let positions = &groups.iter().find(|group| group.name == "g").unwrap().positions;
+    assert_eq!(Vec::from_iter(positions.iter().map(|it| (it.partition, it.offset))), [(0, 0)], "-2 is the start");
 }

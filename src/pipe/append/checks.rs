@@ -1,4 +1,4 @@
-//! Checks records against their topic before any is sent: their size, and whether a session has appended those that it skips.
+//! Checks records against their topic before any is sent: their size and key, and whether a session has appended those that it skips.
 
 use super::resume::Appended;
 use super::routing::Routing;
@@ -18,6 +18,7 @@ const ADVICE: &str =
 pub(super) struct Checks {
     topic: String,
     batch_bytes_max: usize,
+    needs_keys: bool,
     key: Option<String>,
     headers: Vec<(String, String)>,
     routing: Routing,
@@ -29,11 +30,12 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub fn new(args: &AppendArgs, topic: &Topic, appended: Vec<Appended>) -> Checks {
+    pub fn new(args: &AppendArgs, topic: &Topic, is_compacted: bool, appended: Vec<Appended>) -> Checks {
         Checks {
             topic: topic.name.clone(),
             // Of a pipe, the records before an oversized one are appended.
             batch_bytes_max: file_bytes().map_or(usize::MAX, |_| topic.batch_bytes_allowed()),
+            needs_keys: is_compacted && file_bytes().is_some(),
             key: args.key.clone(),
             headers: args.headers.clone(),
             routing: Routing::new(args, topic.partitions.len() as u32),
@@ -79,6 +81,10 @@ impl Check for Checks {
             return Ok(());
         }
         let (key, mut headers) = (item.key.or(self.key.as_deref().map(str::as_bytes)), item.headers());
+        if self.needs_keys && key.is_none() {
+            let why = format!("line {}: topic {:?} is compacted, so every record needs a key", item.line, self.topic);
+            return Err(Failure::usage(why));
+        }
         headers.extend(self.headers.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes()))));
         if headers.is_empty() && item.len() + key.map_or(0, <[u8]>::len) + 128 < self.batch_bytes_max {
             return Ok(());

@@ -9,6 +9,7 @@ use std::cmp::Ordering::{self, Equal, Greater, Less};
 
 const DAY_NS: i128 = 86_400_000_000_000;
 const DAYS_TO_1980: i128 = 3_652;
+const DAYS_TO_10000: i128 = 2_932_897;
 pub(super) const UNEQUAL: &[Ordering] = &[Less, Greater];
 const NOT_A_TIME: &str = "is a time; compare it with one such as 2026-12-21T19:35:43Z";
 
@@ -31,6 +32,12 @@ fn begins_with_year(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-' | b'/', ..])
 }
 
+/// As in 21.12.2026 or 12/21/2026, which sort wrongly as text.
+fn has_year_last(text: &str) -> bool {
+    let digits = text.split(['/', '.', '-']).map(|part| part.parse::<u16>().map_or(0, |_| part.len()));
+    matches!(Vec::from_iter(digits)[..], [1 | 2, 1 | 2, 4])
+}
+
 /// ISO 8601, also with spaces or slashes. Without a zone, it is in UTC.
 fn instant(text: &str) -> Option<i128> {
     if !begins_with_year(text) || text.len() > 80 {
@@ -38,7 +45,12 @@ fn instant(text: &str) -> Option<i128> {
     }
     let (date, time) = text.split_at_checked(10).unwrap_or((text, "-01"));
     let text = date.replace('/', "-")
-        + &time.replace("+0000 UTC", "+0000").replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+        + &time
+            .replace("+0000 UTC", "+0000")
+            .replace(" UTC", "Z")
+            .replace(" GMT", "Z")
+            .replace(" +", "+")
+            .replace(" -", "-");
     // The parser of civil times would ignore a zone in brackets.
     let civil = || text.parse::<DateTime>().ok().filter(|_| !text.contains('['));
     let since = text.parse().ok().map(Timestamp::as_duration);
@@ -114,17 +126,20 @@ impl Comparison {
         }
     }
 
-    /// Whether the literal seems to be a year, a date without separators, or in seconds.
+    /// Whether the literal seems to be a year, a date without separators, or in another unit.
     fn has_other_unit(&self, count: i128, kind: TimeType) -> bool {
         let plausible = match kind {
             TimeType::Date => DAYS_TO_1980..10_000_000,
             TimeType::Timestamp { unit_ns } | TimeType::LocalTimestamp { unit_ns } => {
-                DAYS_TO_1980 * DAY_NS / i128::from(unit_ns)..i128::MAX
+                DAYS_TO_1980 * DAY_NS / i128::from(unit_ns)..DAYS_TO_10000 * DAY_NS / i128::from(unit_ns)
             }
             _ => return false,
         };
         plausible.contains(&count)
-            && self.text.parse().is_ok_and(|literal| literal > 0 && !plausible.contains(&literal))
+            && self
+                .text
+                .parse()
+                .is_ok_and(|literal| (1..i64::MAX.into()).contains(&literal) && !plausible.contains(&literal))
     }
 
     /// As in SQL, a date stands for its midnight.
@@ -133,6 +148,16 @@ impl Comparison {
         match self.is_equality() && (self.text.len() < 10 || self.text.len() == 10 && field % DAY_NS != 0) {
             true => Err("is more precise than this date; select a range with >= and <"),
             false => Ok(Some(field.cmp(&literal))),
+        }
+    }
+
+    /// For text whose time of day is absent or cannot be read. Its date decides, unless the literal is within that day.
+    fn order_day(&self, field: &str) -> Order {
+        let day = instant(field.get(..10).unwrap_or(field)).zip(self.instant);
+        match day.filter(|(day, literal)| !(day + 1..day + DAY_NS).contains(literal)) {
+            Some((day, literal)) if day == literal && field.len() > 10 => Ok(Some(Greater)),
+            Some((day, literal)) => Ok(Some(day.cmp(&literal))),
+            None => Err("is not a time such as 2026-12-21T19:35:43Z"),
         }
     }
 
@@ -159,8 +184,9 @@ impl Comparison {
             Some(order) => Ok(Some(order)),
             _ if !self.is_quoted && (self.number.is_some() || !is_equality) && is_number() => self.order_number(field),
             _ if is_equality => Ok(Some(field.cmp(&self.text))),
-            _ if self.instant.is_some() && !begins_with_year(field) && (!self.is_quoted || self.text.len() >= 10) => {
-                Err("is not a time such as 2026-12-21T19:35:43Z")
+            _ if self.instant.is_some() && (!self.is_quoted || self.text.len() >= 10) => self.order_day(field),
+            _ if !self.is_quoted && has_year_last(&self.text) => {
+                Err("cannot be ordered by such a date; write it as 2026-12-21, or use quotes to compare text")
             }
             _ if self.number.is_some() && !self.is_quoted => Err("is not a number; use quotes to compare text"),
             _ => Ok(Some(field.cmp(&self.text))),

@@ -2,6 +2,7 @@
 
 use super::compare::{Comparison, Order};
 use super::{contains, Declared, Scalar};
+use crate::TimeType;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -115,7 +116,14 @@ impl Probe<'_> {
     fn passes(&mut self, field: &str, kind: impl FnOnce(&str) -> Scalar) -> bool {
         match self.test {
             Test::Exists => true,
-            Test::Contains(text) => contains(field, text),
+            Test::Contains(text) => {
+                if text.contains(['-', ':'])
+                    && matches!(kind(text), Scalar::Time(it) if !matches!(it, TimeType::Rfc3339))
+                {
+                    self.seen.mismatch = Some("is a time that is stored as a number; select a range with >= and <");
+                }
+                contains(field, text)
+            }
             Test::Compares(it) => self.note(it, it.order(field, kind(&it.text))),
         }
     }

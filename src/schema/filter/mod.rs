@@ -24,6 +24,8 @@ pub struct Filter {
     reads_key: bool,
     has_scanned: bool,
     has_matched: bool,
+    /// A value was not text, so its schema is unknown or does not fit it.
+    has_undecoded: bool,
 }
 
 /// A record as it is displayed: the key and the value are JSON if they have a schema.
@@ -72,6 +74,7 @@ impl Filter {
         let is_match =
             self.expression.matches(record, &mut |at| known[at].unwrap_or_else(|| self.fields[at].passes(record)));
         (self.has_scanned, self.has_matched) = (true, self.has_matched || is_match);
+        self.has_undecoded |= record.value.is_some_and(|value| value.iter().take(64).any(|byte| *byte < b'\t'));
         is_match
     }
 
@@ -86,6 +89,9 @@ impl Filter {
         let mut warnings =
             Vec::from_iter(self.fields.iter().filter(|_| self.has_scanned).filter_map(FieldTerm::warning));
         warnings.dedup();
+        if self.has_undecoded && self.fields.iter().any(|it| matches!(it.part, Part::Value) && !it.path.is_empty()) {
+            warnings.push("some values cannot be decoded, so their fields were not searched".into());
+        }
         warnings
     }
 

@@ -70,7 +70,8 @@ impl Parser<'_> {
         }
         let expression = self.expression()?;
         let (fields, reads_key) = (std::mem::take(&mut self.fields), self.reads_key);
-        let filter = Filter { expression, fields, reads_key, has_scanned: false, has_matched: false };
+        let filter =
+            Filter { expression, fields, reads_key, has_scanned: false, has_matched: false, has_undecoded: false };
         self.rest.is_empty().then_some(filter).ok_or_else(|| "this parenthesis was never opened".into())
     }
 

@@ -105,6 +105,22 @@ fn a_comparison_that_never_makes_sense_fails_and_a_missing_field_is_a_warning() 
 }
 
 #[test]
+fn a_record_that_cannot_be_judged_is_reported() {
+    for (text, value, expected) in [
+        ("value < 2026-12-21T10:00", "2026-12-21 19:35:43 GMT", (false, 0)),
+        ("value < 2026-12-21T10:00", "2026-12-21 07:35:43 PM", (false, 1)),
+        ("value >= 2026-12-21 value < 2026-12-22T10:00", "2026-12-21 07:35:43 PM", (true, 0)),
+        ("value > 2026-12-15", "2026/12/1", (false, 1)),
+        ("value > 06/01/2026", "12/21/2025", (false, 1)),
+        ("n = 1", "\0\0\0\0\x63\x02", (false, 2)),
+    ] {
+        let mut filter: Filter = text.parse().unwrap();
+        let is_match = filter.matches(&Displayed { value: Some(value.as_bytes()), ..Displayed::default() });
+        assert_eq!((is_match, filter.warnings().len()), expected, "{text} on {value}");
+    }
+}
+
+#[test]
 fn a_schema_gives_fields_their_types_and_defaults() {
     let avro = r#"{"type": "record", "name": "R", "fields": [
         {"name": "at", "type": ["null", {"type": "long", "logicalType": "timestamp-micros"}]},
@@ -136,6 +152,10 @@ fn a_schema_gives_fields_their_types_and_defaults() {
             ..Displayed::default()
         };
         assert_eq!([all, none].map(|text| text.parse::<Filter>().unwrap().matches(&record)), [true, false], "{json}");
+        for text in ["at:2026-12", "at > 1700000000000000000"].into_iter().filter(|_| format == crate::Format::Avro) {
+            let mut filter: Filter = text.parse().unwrap();
+            assert!(!filter.matches(&record) && filter.check().is_err(), "{text}");
+        }
     }
 }
 

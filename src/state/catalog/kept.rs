@@ -38,7 +38,11 @@ pub(super) const UNCOUNTED_LEN_MAX: usize = 16
     + text_len(MIRROR_SETTING.len())
     + text_len("promoting".len())
     + text_len(INHERITED_RETENTION.len())
-    + text_len(19);
+    + text_len(19)
+    + text_len(CREATE_TIME.0.len())
+    + text_len(CREATE_TIME.1.len());
+/// Kafka Streams sets this default on each of its topics. Before level 6 it was not stored, and took no room.
+const CREATE_TIME: (&str, &str) = ("message.timestamp.type", "CreateTime");
 /// The largest batch stays.
 const STAYS: u32 = u32::MAX;
 
@@ -108,8 +112,9 @@ impl ConfigureTopic {
 
 /// From level 6 on, a mirror's stage is not counted, so that the limit cannot stop a promotion. Nor is an inherited retention.
 fn bytes_of(kept: &KeptSettings, counts_stage: bool) -> usize {
-    let counted =
-        kept.iter().filter(|(name, _)| counts_stage || ![MIRROR_SETTING, INHERITED_RETENTION].contains(&&***name));
+    let is_free =
+        |name: &str, value: &str| [MIRROR_SETTING, INHERITED_RETENTION].contains(&name) || (name, value) == CREATE_TIME;
+    let counted = kept.iter().filter(|&(name, value)| counts_stage || !is_free(name, value));
     match counted.map(|(name, value)| text_len(name.len()) + text_len(value.len())).sum::<usize>() {
         0 => 0,
         bytes => 16 + 4 + bytes,

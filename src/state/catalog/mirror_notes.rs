@@ -208,6 +208,7 @@ mod tests {
             let longest = lengths.partition_point(|len| accepts(story, setting("a", "rest", &"x".repeat(*len)))) - 1;
             assert!(accepts(story, setting("a", "rest", &"x".repeat(longest))));
             assert_eq!(accepts(story, setting("a", MIRROR_SETTING, "promoting")), level == 6);
+            assert_eq!(accepts(story, setting("a", "message.timestamp.type", "CreateTime")), level == 6);
             if level == 6 {
                 mirror(story, "b");
             }

@@ -58,6 +58,8 @@ pub const LEVEL_OF_SUPERSEDING: Level = Level(5);
 
 /// The offset of a consumer that has read nothing yet, and says so.
 pub const NO_OFFSET: Offset = Offset(u64::MAX);
+/// The epoch of a [`NO_OFFSET`] that stands for the log's start, as Kafka's offset -2 does.
+pub const AT_LOG_START: i32 = -2;
 
 /// Stands for no generation, and for all partitions.
 const NONE: u32 = u32::MAX;

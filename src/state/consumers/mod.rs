@@ -25,8 +25,8 @@ mod transactions;
 mod tests;
 
 pub use command::{
-    ConsumersCommand, Generation, Member, OffsetCommit, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT, LEVEL_OF_SUPERSEDING,
-    NO_OFFSET,
+    ConsumersCommand, Generation, Member, OffsetCommit, AT_LOG_START, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT,
+    LEVEL_OF_SUPERSEDING, NO_OFFSET,
 };
 pub use machine::{CommittedOffset, ConsumerGroup, Consumers, ConsumersMachine};
 pub use recovery::SetBack;

@@ -138,4 +138,11 @@ async fn kafka_clients_get_the_default_retention_also_after_a_restart() {
     let request = DescribeConfigsRequest { resources: vec![broker], ..Default::default() };
     let described: DescribeConfigsResponse = ask(&mut connect(node.client), apis::DESCRIBE_CONFIGS, &request);
     assert_eq!(described.results[0].configs[0].value.as_deref(), Some("3600000"));
+
+    expect(&cluster.balsa(&["topic", "create", "kept", "--retention", "none"]), 0, &[]);
+    let configuration_keys = Some(vec!["retention.ms".into()]);
+    let topic = DescribeConfigsResource { resource_type: 2, resource_name: "kept".into(), configuration_keys };
+    let request = DescribeConfigsRequest { resources: vec![topic], ..Default::default() };
+    let described: DescribeConfigsResponse = ask(&mut connect(node.client), apis::DESCRIBE_CONFIGS, &request);
+    assert_eq!(described.results[0].configs[0].config_source, 1, "declining the default counts as setting it");
 }

@@ -162,6 +162,11 @@ async fn the_node_and_the_command_line_find_the_same_decoded_records() {
         assert_eq!(offsets(lines.collect()), expected, "{filter}");
         assert_eq!(offsets(json_lines(&cluster.balsa(&["read", "t", "-o", "json", "--where", filter]))), expected);
     }
+    // An empty result says why, if the filter cannot have been meant.
+    assert!(http::get(node, "/topics/t/records?where=totl=1&warnings").1.contains(r#"{"warnings":["#));
+    assert!(http::get(node, "/topics/t/records?where=total%3Emany").1.contains(r#""error":"#));
+    expect(&cluster.balsa(&["read", "t", "--where", "totl = 1"]), 0, &["totl"]);
+    expect(&cluster.balsa(&["read", "t", "--where", "total > many"]), 2, &["total"]);
     // The count is of matches, and the group resumes right after the last one.
     for number in [1_001, 1_002] {
         let read = cluster.balsa(&["read", "t", "--decode", "--as", "g", "--count", "1", "--where", "total > 1001"]);

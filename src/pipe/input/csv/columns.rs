@@ -78,6 +78,11 @@ impl Columns {
             && self.names.iter().filter(|name| is_named(name)).count() > usize::from(!is_first && !self.has_index)
     }
 
+    pub fn resembles_header(&self, cells: &[Cow<'_, str>]) -> bool {
+        let mut named = cells.iter().zip(&self.names).filter(|(_, name)| *name != OMITTED);
+        named.all(|(cell, name)| cell.eq_ignore_ascii_case(name))
+    }
+
     pub fn index_warning(&self) -> String {
         let fate = match self.fields.first().filter(|field| field.column == 0) {
             Some(field) => format!("becomes the field {:?}", field.name),

@@ -46,6 +46,8 @@ pub(super) struct Csv {
     warned_of_index: bool,
     /// Every cell so far is quoted. Such files write null as `""`.
     quotes_all: bool,
+    /// The first line in which `""` was taken for null.
+    quoted_null: Option<u64>,
 }
 
 impl Csv {
@@ -62,6 +64,7 @@ impl Csv {
             warned_of_quotes: false,
             warned_of_index: false,
             quotes_all: true,
+            quoted_null: None,
         }
     }
 
@@ -99,6 +102,21 @@ impl Csv {
             return Ok(());
         }
         self.quotes_all &= !self.rows.row.are_quoted.contains(&false);
+        if self.quotes_all && rules.value_types.is_some() && cells.iter().any(|cell| cell.is_empty()) {
+            self.quoted_null.get_or_insert(line);
+        }
+        if let Some(first) = self.quoted_null.take_if(|_| !self.quotes_all) {
+            block.warnings.push(format!(
+                "quotes every cell before line {line}, so \"\" counts as an empty cell from line {first} until there"
+            ));
+        }
+        let spans_rows =
+            self.rows.delimiter == Some(b'\t') && cells.iter().any(|it| it.contains('\t') && it.contains('\n'));
+        if spans_rows && !std::mem::replace(&mut self.warned_of_quotes, true) {
+            block
+                .warnings
+                .push(format!("has a quoted cell in line {line} that may span rows; --no-quotes takes quotes as text"));
+        }
         if self.rows.row.has_literal_quotes && !std::mem::replace(&mut self.warned_of_quotes, true) {
             block
                 .warnings
@@ -126,6 +144,11 @@ impl Csv {
             return Ok(());
         }
         columns.check(&cells).map_err(at_line)?;
+        if is_first && columns.resembles_header(&cells) {
+            block
+                .warnings
+                .push(format!("seems to have a header in line {line}, which is appended; --skip-lines 1 omits it"));
+        }
         if columns.has_index && !cells[0].is_empty() && !std::mem::replace(&mut self.warned_of_index, true) {
             block.warnings.push(columns.index_warning());
         }

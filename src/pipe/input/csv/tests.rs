@@ -133,6 +133,23 @@ fn the_exports_of_pandas_postgresql_and_plain_tab_separated_files_are_read() {
 }
 
 #[test]
+fn an_ambiguous_file_is_read_with_a_warning() {
+    let named = |names: &[&str]| CsvRules { columns: names.iter().map(|it| (*it).into()).collect(), ..keyed("a") };
+    for (rules, text, count) in [
+        (keyed("a"), "a\tb\n1\t\"open\n2\tdisk 5\"\n", 1),
+        (keyed("a"), "a\tb\n1\t\"two\nlines\"\n", 0),
+        (named(&["a", "b", "-"]), "A,B,x\n1,2,3\n", 1),
+        (named(&["a"]), "a\n1\n", 1),
+        (named(&["a"]), "1\na\n", 0),
+    ] {
+        let (form, mut input) = (form(rules), text.as_bytes());
+        let mut reader = Reader::new(&form);
+        let blocks = std::iter::from_fn(|| reader.next(&mut input).unwrap());
+        assert_eq!(blocks.flat_map(|block| block.warnings).count(), count, "{text}");
+    }
+}
+
+#[test]
 fn an_endless_row_is_rejected_after_a_bounded_read() {
     for (start, filler) in [("a\n\"", b'\n'), ("a,b\n", b',')] {
         let mut input = start.as_bytes().chain(std::io::repeat(filler)).take(20 << 20);

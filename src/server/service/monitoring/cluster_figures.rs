@@ -14,7 +14,7 @@ use balsa_common::background;
 use balsa_common::ids::{GroupId, NodeId, Offset, ReplicaId};
 use balsa_group::host::{ReplicaMetrics, Volume};
 use balsa_state::catalog::{Catalog, Topic, TopicKind};
-use balsa_state::consumers::{ConsumerGroup, NO_OFFSET};
+use balsa_state::consumers::{ConsumerGroup, AT_LOG_START, NO_OFFSET};
 use balsa_state::partition::{QueueCounts, Unaccepted};
 use balsa_state::stepped::SteppedSnapshot;
 use futures::future::join_all;
@@ -301,8 +301,11 @@ impl Monitoring<'_> {
         let given = given.map(|(topic, partition)| (catalog.topic(&topic), partition, Offset::ZERO));
         let owned = group.subscribers.iter().flat_map(|(_, member)| member.assigned());
         let given = given.chain(owned.map(|(topic, partition)| (catalog.topic_by_id(topic), partition, Offset::ZERO)));
-        let committed = group.offsets().filter(|(_, committed)| committed.offset != NO_OFFSET);
-        let committed = committed.map(|((topic, partition), at)| (catalog.topic_by_id(*topic), *partition, at.offset));
+        let committed = group.offsets().filter_map(|((topic, partition), at)| {
+            let offset =
+                if at.offset == NO_OFFSET { (at.epoch == AT_LOG_START).then_some(Offset::ZERO)? } else { at.offset };
+            Some((catalog.topic_by_id(*topic), *partition, offset))
+        });
         let seen = given.chain(committed).filter_map(|(topic, partition, offset)| {
             let topic =
                 topic.filter(|topic| self.service.access().may(Operation::Describe, Kind::Topic, &topic.name))?;

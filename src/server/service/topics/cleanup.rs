@@ -111,6 +111,12 @@ impl Topics<'_> {
         self.add_settings(&mut configure, settings, new.replication.unwrap_or(REPLICATION_DEFAULT)).await?;
         if uses_default_retention {
             self.add_default_retention(name, &mut configure).await?;
+        } else if configure.change.retention_ms.is_none()
+            && configure.takes_default_retention()
+            && self.default_retention_ms().is_some()
+        {
+            // A tool that copies only the settings that were set must not give the copy the default.
+            configure.set("retention.ms", Some("-1")).map_err(Cause::Invalid)?;
         }
         let new = NewTopic { batch_bytes_max: configure.batch_bytes_max.or(new.batch_bytes_max), ..*new };
         self.create_configured_topic(name, &new, TopicSettings::default().with(configure.change), configure.kept).await
