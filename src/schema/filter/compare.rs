@@ -178,9 +178,14 @@ impl Comparison {
         {
             return self.order_instant(field);
         }
+        // Such as a postal code, whose leading zero counts.
+        let is_code =
+            self.text.len() > 1 && self.text.starts_with('0') && self.text.bytes().all(|it| it.is_ascii_digit());
         let is_number = || Decimal::parse(field).is_some() || matches!(field, "NaN" | "Infinity" | "-Infinity");
         match self.time_of_day.and_then(|literal| Some(time_of_day(field)?.cmp(&literal))) {
-            _ if is_equality && (self.is_quoted || self.text.contains('_')) => Ok(Some(field.cmp(&self.text))),
+            _ if is_equality && (self.is_quoted || self.text.contains('_') || is_code) => {
+                Ok(Some(field.cmp(&self.text)))
+            }
             Some(order) => Ok(Some(order)),
             _ if !self.is_quoted && (self.number.is_some() || !is_equality) && is_number() => self.order_number(field),
             _ if is_equality => Ok(Some(field.cmp(&self.text))),
