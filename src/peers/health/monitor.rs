@@ -19,6 +19,8 @@ use tokio::time::{sleep, Instant};
 
 /// A node is busy if it moves this much in a period, or uses half a core.
 const BUSY_BYTES: u64 = 1 << 20;
+/// It serves bulk reads if clients read this much in a period.
+const READING_BYTES: u64 = 8 << 20;
 /// It stays busy for this many periods, until the samples from that time are gone.
 const BUSY_PERIODS: u32 = 16;
 /// A link is reported as down after this many periods, and its replicas' lag is known as many after its return.
@@ -30,6 +32,7 @@ struct Totals {
     syncs: u64,
     sync_seconds: f64,
     bytes: u64,
+    read_bytes: u64,
     processor: Duration,
 }
 
@@ -48,6 +51,7 @@ struct Monitor {
     /// How late this task's timer fired.
     stalls: Samples<16>,
     busy_periods: u32,
+    reading_periods: u32,
     outages: BTreeMap<NodeId, Outage>,
     assessment: Assessment,
 }
@@ -57,8 +61,8 @@ impl Peers {
     pub fn monitor_health(&self, metrics: Arc<Metrics>) -> impl Future<Output = ()> {
         let (shared, assessment) =
             (self.shared.clone(), Assessment::new(self.shared.me.node_id, self.timeout_factor()));
-        let (totals, syncs, stalls, busy_periods, outages) = Default::default();
-        Monitor { shared, metrics, totals, syncs, stalls, busy_periods, outages, assessment }.run()
+        let (totals, syncs, stalls, busy_periods, reading_periods, outages) = Default::default();
+        Monitor { shared, metrics, totals, syncs, stalls, busy_periods, reading_periods, outages, assessment }.run()
     }
 }
 
@@ -84,8 +88,9 @@ impl Monitor {
 
     fn sample(&mut self, elapsed: Duration) {
         let (sync_seconds, counts) = self.metrics.journal_syncs.get();
-        let bytes = self.shared.health.traffic_bytes.load(Relaxed) + self.metrics.reads.bytes.get();
-        let now = Totals { syncs: counts.iter().sum(), sync_seconds, bytes, processor: processor_time() };
+        let read_bytes = self.metrics.reads.bytes.get();
+        let bytes = self.shared.health.traffic_bytes.load(Relaxed) + read_bytes;
+        let now = Totals { syncs: counts.iter().sum(), sync_seconds, bytes, read_bytes, processor: processor_time() };
         if now.syncs > self.totals.syncs {
             let mean = (now.sync_seconds - self.totals.sync_seconds) / (now.syncs - self.totals.syncs) as f64;
             let mean = Duration::from_secs_f64(mean);
@@ -97,6 +102,9 @@ impl Monitor {
         let is_busy =
             now.bytes - self.totals.bytes >= BUSY_BYTES || now.processor >= self.totals.processor + elapsed / 2;
         self.busy_periods = if is_busy { BUSY_PERIODS } else { self.busy_periods.saturating_sub(1) };
+        let is_reading = now.read_bytes - self.totals.read_bytes >= READING_BYTES;
+        self.reading_periods = if is_reading { BUSY_PERIODS } else { self.reading_periods.saturating_sub(1) };
+        self.assessment.is_reading = self.reading_periods > 0;
         self.totals = now;
     }
 
