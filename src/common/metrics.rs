@@ -55,6 +55,8 @@ pub struct Metrics {
     pub leader_changes: Counter,
     /// Each write to the journal, with its sync.
     pub journal_syncs: Durations,
+    /// The entries in those writes.
+    pub journal_bytes: Counter,
     /// Milliseconds in which a loop of the driver had no turn, by [`Cause`]. Less than a tenth of a second counts for
     /// none.
     pub stood_still_ms: [Counter; Cause::ALL.len()],

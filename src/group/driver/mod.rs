@@ -527,11 +527,15 @@ impl<S: StateMachine> Driver<S> {
                 self.host.act(group, |hosted| hosted.replica.read_index(token));
             }
             DriverRequest::Read { group, from, bytes_max, reply } => match self.host.serving(group) {
-                Some(hosted) => reads::read(hosted, from, bytes_max, self.shell.damage_reports(), reply),
+                Some(hosted) => {
+                    reads::read(hosted, from, bytes_max, &self.shell.cold_reads, self.shell.damage_reports(), reply)
+                }
                 None => drop(reply.send(Err(CommandError::NotHosted(group)))),
             },
             DriverRequest::Entries { group, indexes, bytes, reply } => match self.host.serving(group) {
-                Some(hosted) => reads::entries(hosted, indexes, bytes, self.shell.damage_reports(), reply),
+                Some(hosted) => {
+                    reads::entries(hosted, indexes, bytes, &self.shell.cold_reads, self.shell.damage_reports(), reply)
+                }
                 None => drop(reply.send(Err(CommandError::NotHosted(group)))),
             },
             DriverRequest::HoldFiles { group } => self.host.hold_files(group),

@@ -11,13 +11,36 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 use std::future::Future;
 use std::ops::Range;
-use tokio::sync::oneshot;
+use std::sync::Arc;
+use tokio::sync::{oneshot, Semaphore};
+
+/// Enough to keep the disk's threads busy.
+const COLD_READS_MAX: usize = 6;
+
+/// Limits the reads that wait for the disk, or for the runtime to take their results. Segment writes queue behind the
+/// former, and the journal's syncs behind the latter, so a crowd of readers would slow down every append.
+#[derive(Clone)]
+pub(super) struct ColdReads(Arc<Semaphore>);
+
+impl Default for ColdReads {
+    fn default() -> ColdReads {
+        ColdReads(Arc::new(Semaphore::new(COLD_READS_MAX)))
+    }
+}
+
+impl ColdReads {
+    async fn run<T>(&self, read: impl Future<Output = T>) -> T {
+        let _turn = self.0.acquire().await;
+        read.await
+    }
+}
 
 /// Answers with batches from an offset on.
 pub(super) fn read<S: StateMachine>(
     hosted: &Hosted<S>,
     from: Offset,
     bytes_max: usize,
+    cold_reads: &ColdReads,
     damage: DamageReports,
     reply: oneshot::Sender<Result<ReadOutcome, CommandError>>,
 ) {
@@ -31,9 +54,9 @@ pub(super) fn read<S: StateMachine>(
         Located::AtTail => ReadOutcome::NotYet,
         Located::Trimmed { start } => ReadOutcome::Trimmed { start },
         Located::Cold(read) => {
-            let group = hosted.group;
+            let (group, cold_reads) = (hosted.group, cold_reads.clone());
             tokio::spawn(async move {
-                let outcome = match read.run().await {
+                let outcome = match cold_reads.run(read.run()).await {
                     Ok(batches) => ReadOutcome::Batches(batches),
                     Err(error) => failure(group, error, damage).await,
                 };
@@ -50,6 +73,7 @@ pub(super) fn entries<S: StateMachine>(
     hosted: &Hosted<S>,
     indexes: Range<LogIndex>,
     bytes: u64,
+    cold_reads: &ColdReads,
     damage: DamageReports,
     reply: oneshot::Sender<Result<Result<Vec<Bytes>, ReadOutcome>, CommandError>>,
 ) {
@@ -62,8 +86,9 @@ pub(super) fn entries<S: StateMachine>(
         LocatedEntries::Cached(entries) => data(entries),
         LocatedEntries::Compacted { .. } => data(Vec::new()),
         LocatedEntries::Cold(read) => {
+            let cold_reads = cold_reads.clone();
             tokio::spawn(async move {
-                let found = match read.run().await {
+                let found = match cold_reads.run(read.run()).await {
                     Ok(entries) => data(entries),
                     Err(error) => Err(failure(group, error, damage).await),
                 };

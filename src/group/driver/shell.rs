@@ -2,6 +2,7 @@
 //! callers, and publishes the groups' views to the rest of the node.
 
 use super::handle::{outcome_of, Directory, GroupView, Leadership, TailPoint, Waiter};
+use super::reads::ColdReads;
 use super::CommandError;
 use crate::commit_notices::COMMIT_NOTICE_DELAY;
 use crate::digests::StateDigest;
@@ -71,6 +72,7 @@ pub(super) struct LoopShell<S: StateMachine> {
     directory: Directory<S::View>,
     /// A group came or went since the directory was last taken.
     directory_changed: bool,
+    pub cold_reads: ColdReads,
     finished: mpsc::UnboundedSender<Finished>,
     led: mpsc::UnboundedSender<Leadership>,
     observer: Option<Observer>,
@@ -105,6 +107,7 @@ impl<S: StateMachine> LoopShell<S> {
             omitted: BTreeSet::new(),
             directory: Directory::default(),
             directory_changed: true,
+            cold_reads: ColdReads::default(),
             finished,
             led,
             observer,

@@ -89,8 +89,6 @@ impl LinkHistory {
 pub(super) struct Assessment {
     me: NodeId,
     timeout_factor: u32,
-    /// This node serves bulk reads. Its syncs then seem longer, in proportion to the number of readers.
-    pub is_reading: bool,
     alarm: Alarm,
     last_symptom: Slowness,
     links: BTreeMap<(NodeId, NodeId), LinkHistory>,
@@ -99,7 +97,7 @@ pub(super) struct Assessment {
 impl Assessment {
     pub fn new(me: NodeId, timeout_factor: u32) -> Assessment {
         let (alarm, last_symptom, links) = Default::default();
-        Assessment { me, timeout_factor, is_reading: false, alarm, last_symptom, links }
+        Assessment { me, timeout_factor, alarm, last_symptom, links }
     }
 
     /// Takes one period's reports, this node's among them. `stall_ms` is how late its timers fire.
@@ -135,8 +133,7 @@ impl Assessment {
             stands_out(ms, usual_ms, ms_min).then_some(slowness)
         };
         let cause = if stall_ms >= DELAY_MS_MIN / 2 { Cause::Cpu } else { Cause::Network };
-        let disk_factor = if self.is_reading { BUSY_FACTOR } else { BUSY_DISK_FACTOR };
-        let (factor, disk_factor) = if own.is_busy { (BUSY_FACTOR, disk_factor) } else { (1, 1) };
+        let (factor, disk_factor) = if own.is_busy { (BUSY_FACTOR, BUSY_DISK_FACTOR) } else { (1, 1) };
         compare(cause, DELAY_MS_MIN * factor, &|it| delays[&NodeId(it.node_id)])
             .or_else(|| compare(Cause::Disk, SYNC_MS_MIN * disk_factor, &|it| it.sync_ms))
     }

@@ -19,21 +19,30 @@ use tokio::time::{sleep, Instant};
 
 /// A node is busy if it moves this much in a period, or uses half a core.
 const BUSY_BYTES: u64 = 1 << 20;
-/// It serves bulk reads if clients read this much in a period.
-const READING_BYTES: u64 = 8 << 20;
 /// It stays busy for this many periods, until the samples from that time are gone.
 const BUSY_PERIODS: u32 = 16;
 /// A link is reported as down after this many periods, and its replicas' lag is known as many after its return.
 const SETTLING_PERIODS: u32 = 3;
+/// A sync is not charged for writing at this rate. Under load, one node's group commits can be ten times as large as another's.
+const WRITE_BYTES_PER_SECOND: f64 = 50e6;
 
 /// Counters since the node started.
 #[derive(Default)]
 struct Totals {
     syncs: u64,
     sync_seconds: f64,
+    synced_bytes: u64,
     bytes: u64,
-    read_bytes: u64,
     processor: Duration,
+}
+
+impl Totals {
+    /// How long the syncs since `before` took on average, beyond what their size explains.
+    fn mean_sync_since(&self, before: &Totals) -> Option<Duration> {
+        let syncs = (self.syncs > before.syncs).then(|| self.syncs - before.syncs)?;
+        let writing = (self.synced_bytes - before.synced_bytes) as f64 / WRITE_BYTES_PER_SECOND;
+        Some(Duration::from_secs_f64((self.sync_seconds - before.sync_seconds - writing).max(0.0) / syncs as f64))
+    }
 }
 
 /// In periods.
@@ -51,7 +60,6 @@ struct Monitor {
     /// How late this task's timer fired.
     stalls: Samples<16>,
     busy_periods: u32,
-    reading_periods: u32,
     outages: BTreeMap<NodeId, Outage>,
     assessment: Assessment,
 }
@@ -61,8 +69,8 @@ impl Peers {
     pub fn monitor_health(&self, metrics: Arc<Metrics>) -> impl Future<Output = ()> {
         let (shared, assessment) =
             (self.shared.clone(), Assessment::new(self.shared.me.node_id, self.timeout_factor()));
-        let (totals, syncs, stalls, busy_periods, reading_periods, outages) = Default::default();
-        Monitor { shared, metrics, totals, syncs, stalls, busy_periods, reading_periods, outages, assessment }.run()
+        let (totals, syncs, stalls, busy_periods, outages) = Default::default();
+        Monitor { shared, metrics, totals, syncs, stalls, busy_periods, outages, assessment }.run()
     }
 }
 
@@ -88,12 +96,10 @@ impl Monitor {
 
     fn sample(&mut self, elapsed: Duration) {
         let (sync_seconds, counts) = self.metrics.journal_syncs.get();
-        let read_bytes = self.metrics.reads.bytes.get();
-        let bytes = self.shared.health.traffic_bytes.load(Relaxed) + read_bytes;
-        let now = Totals { syncs: counts.iter().sum(), sync_seconds, bytes, read_bytes, processor: processor_time() };
-        if now.syncs > self.totals.syncs {
-            let mean = (now.sync_seconds - self.totals.sync_seconds) / (now.syncs - self.totals.syncs) as f64;
-            let mean = Duration::from_secs_f64(mean);
+        let (syncs, synced_bytes) = (counts.iter().sum(), self.metrics.journal_bytes.get());
+        let bytes = self.shared.health.traffic_bytes.load(Relaxed) + self.metrics.reads.bytes.get();
+        let now = Totals { syncs, sync_seconds, synced_bytes, bytes, processor: processor_time() };
+        if let Some(mean) = now.mean_sync_since(&self.totals) {
             self.syncs.add(mean);
             if mean > PERIOD * 3 / 2 {
                 self.syncs.add(mean); // it left the previous period without a sample
@@ -102,9 +108,6 @@ impl Monitor {
         let is_busy =
             now.bytes - self.totals.bytes >= BUSY_BYTES || now.processor >= self.totals.processor + elapsed / 2;
         self.busy_periods = if is_busy { BUSY_PERIODS } else { self.busy_periods.saturating_sub(1) };
-        let is_reading = now.read_bytes - self.totals.read_bytes >= READING_BYTES;
-        self.reading_periods = if is_reading { BUSY_PERIODS } else { self.reading_periods.saturating_sub(1) };
-        self.assessment.is_reading = self.reading_periods > 0;
         self.totals = now;
     }
 
@@ -174,5 +177,21 @@ impl Monitor {
                 "nodes" => format!("{one} and {other}"), "advice" => ADVICE);
         }
         *old = Arc::new(HealthTable { demoted: old.demoted.clone(), ..new });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_is_slow_only_by_what_its_size_does_not_explain() {
+        for (seconds, megabytes, mean_ms) in [(1.2, 0, 600), (1.2, 10, 500), (0.4, 20, 0), (0.1, 20, 0)] {
+            let now =
+                Totals { syncs: 2, sync_seconds: seconds, synced_bytes: megabytes * 1_000_000, ..Totals::default() };
+            let mean = now.mean_sync_since(&Totals::default()).unwrap();
+            assert!(mean.abs_diff(Duration::from_millis(mean_ms)) < Duration::from_millis(1), "{megabytes}: {mean:?}");
+            assert_eq!(now.mean_sync_since(&now), None);
+        }
     }
 }

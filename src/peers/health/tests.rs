@@ -58,15 +58,6 @@ fn a_disk_is_slow_only_absolutely_and_beside_a_majority() {
 }
 
 #[test]
-fn a_crowd_of_readers_does_not_make_a_disk_slow() {
-    for (sync_ms, is_slow) in [(300, false), (600, true)] {
-        let mut cluster = Cluster::with_syncs(&[sync_ms, 1, 1]);
-        (cluster.node(1).is_busy, cluster.assessment.is_reading) = (true, true);
-        assert_eq!(cluster.after(10).slow.contains_key(&ME), is_slow, "{sync_ms} ms");
-    }
-}
-
-#[test]
 fn a_node_returns_later_each_time_until_it_has_been_healthy_for_an_hour() {
     let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
     for (healthy_before, hold) in [(0, 30), (10, 60), (10, 120), (3_600, 30)] {

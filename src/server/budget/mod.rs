@@ -12,6 +12,7 @@ mod connections;
 pub mod resource;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod usage;
 
 pub use account::{Account, Awaited, ClientName, ClientWait, OpenCall, Watched};
@@ -27,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{timeout, Instant};
+use turns::Turns;
 use usage::Shortages;
 
 /// Memory is counted in these units, which bounds the number of reservations.
@@ -48,6 +50,7 @@ pub struct Budget(Arc<Shared>);
 struct Shared {
     resource: Resource,
     state: Mutex<State>,
+    turns: Turns,
 }
 
 #[derive(Default)]
@@ -108,7 +111,12 @@ pub struct Exhausted(Resource);
 impl Budget {
     #[must_use]
     pub fn new(resource: Resource) -> Budget {
-        Budget(Arc::new(Shared { resource, state: Mutex::default() }))
+        Budget(Arc::new(Shared { resource, state: Mutex::default(), turns: Turns::default() }))
+    }
+
+    /// Waits until a message of this size may be copied without holding up the node's own tasks.
+    pub async fn await_turn(&self, bytes: usize) {
+        self.0.turns.take(bytes).await;
     }
 
     /// Waits for a claim. One above the limit takes the whole budget.

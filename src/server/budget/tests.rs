@@ -103,3 +103,16 @@ fn no_crowd_keeps_out_claims_of_half_its_size() {
         assert!(budget.try_take(&client, bytes / 2).is_some(), "{bytes}");
     }
 }
+
+#[tokio::test]
+async fn other_tasks_run_between_the_large_messages_of_a_crowd_and_a_small_one_passes() {
+    let budget = budget();
+    let copy = |budget: Budget| tokio::spawn(async move { budget.await_turn(1 << 20).await });
+    let (crowd, mut done) = (Vec::from_iter((0..40).map(|_| copy(budget.clone()))), 0);
+    while done < crowd.len() {
+        tokio::task::yield_now().await;
+        assert!(budget.await_turn(1_000).now_or_never().is_some());
+        let before = std::mem::replace(&mut done, crowd.iter().filter(|it| it.is_finished()).count());
+        assert!(done - before <= 8, "{before}, then {done}");
+    }
+}

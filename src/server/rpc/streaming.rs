@@ -28,13 +28,10 @@ mod encoded {
     use http_body_util::StreamBody;
     use prost::Message;
     use std::sync::{Arc, Mutex};
-    use tokio::sync::Semaphore;
     use tonic::body::Body;
 
     /// Messages that are ready share a frame up to this size.
     const BATCH_BYTES: usize = 32 << 10;
-    /// The most bytes of large messages that are encoded in one round of the scheduler.
-    const ROUND_BYTES: usize = 2 << 20;
 
     /// Carries the messages past the generated code, among the response's extensions.
     #[derive(Clone)]
@@ -88,7 +85,7 @@ mod encoded {
                 while reserved.is_none() {
                     reserved = budget.take(account, len).await.ok();
                 }
-                await_turn(len).await;
+                budget.await_turn(len).await;
             }
             let mut frame = Vec::new();
             append(&first, &mut frame);
@@ -101,17 +98,6 @@ mod encoded {
             }
             (Ok(Frame::data(frame.into())), Some(self))
         }
-    }
-
-    /// One change can wake thousands of streams. If all copied it in one round, Raft's heartbeats would wait for seconds.
-    async fn await_turn(bytes: usize) {
-        static ROUND: Semaphore = Semaphore::const_new(ROUND_BYTES);
-        // In its own task, so that a stream which is no longer polled blocks no other.
-        let turn = tokio::spawn(async move {
-            let _share = ROUND.acquire_many(bytes.min(ROUND_BYTES) as u32).await;
-            tokio::task::yield_now().await;
-        });
-        let _ = turn.await;
     }
 
     fn append(message: &impl Message, frame: &mut Vec<u8>) {
@@ -144,23 +130,6 @@ mod encoded {
             let rest = body.collect().await.unwrap();
             assert_eq!(Status::from_header_map(rest.trailers().unwrap()).unwrap().code(), tonic::Code::Aborted);
             assert_eq!(rest.to_bytes().len(), 100_009);
-        }
-
-        #[tokio::test]
-        async fn other_tasks_run_while_many_streams_encode_a_large_message() {
-            let (budget, message) =
-                (Budget::new(crate::budget::resource::KEY_RESPONSES), Bytes::from(vec![0; 1 << 20]));
-            let streams = Vec::from_iter((0..40).map(|_| {
-                let (messages, memory) =
-                    (stream::iter([Ok(message.clone())]).boxed(), (budget.clone(), Account::default()));
-                tokio::spawn(Encoder { messages, peeked: None, memory: Some(memory) }.next_frame())
-            }));
-            let mut done = 0;
-            while done < streams.len() {
-                tokio::task::yield_now().await;
-                let before = std::mem::replace(&mut done, streams.iter().filter(|it| it.is_finished()).count());
-                assert!(done - before <= 8, "{before}, then {done}");
-            }
         }
     }
 }

@@ -75,7 +75,9 @@ impl<'a> Memory<'a> {
     /// # Errors
     /// If others hold all of it for too long.
     pub async fn room_for(self, traffic: Traffic, bytes: usize) -> Result<Reservation, ServiceError> {
-        Ok(self.of_request(traffic, bytes).take(self.account, bytes).await?)
+        let budget = self.of_request(traffic, bytes);
+        budget.await_turn(bytes).await;
+        Ok(budget.take(self.account, bytes).await?)
     }
 
     /// The same for a request that is refused instead of waiting.

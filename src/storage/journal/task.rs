@@ -209,6 +209,7 @@ impl Writer {
             let began = Instant::now();
             self.journal.write_group_commit(writes).await?;
             self.metrics.journal_syncs.add(began.elapsed(), 1);
+            self.metrics.journal_bytes.add(bytes);
         }
         self.reports.synced(&through);
         if let Some((groups, over_cap)) = self.journal.wanted_bases() {
