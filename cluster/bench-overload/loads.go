@@ -34,6 +34,8 @@ var (
 		{"subscriptions", crowd, subscribe},
 		{"watchers", crowd, watch},
 		{"ranges", crowd, list},
+		{"puts", crowd, put},
+		{"large-values", []int{2_800}, watchLargeValue},
 		{"producers", crowd, flood},
 		{"frozen-consumers", []int{40}, freezeConsumer},
 		{"frozen-subscriptions", []int{400}, freezeSubscription},
@@ -121,6 +123,27 @@ func watch(ctx context.Context, _ int, count func(int) bool) (err error) {
 func list(ctx context.Context, _ int, count func(int) bool) (err error) {
 	for connection := dialGRPC(ctx); err == nil; {
 		err = connection.call("/etcdserverpb.KV/Range", allKeys, count)
+	}
+	return err
+}
+
+func put(ctx context.Context, number int, count func(int) bool) (err error) {
+	request := field(1, fmt.Sprint("k/", number)) + field(2, strings.Repeat("v", valueBytes))
+	for connection := dialGRPC(ctx); err == nil; count(valueBytes) {
+		err = connection.call("/etcdserverpb.KV/Put", request, nil)
+	}
+	return err
+}
+
+// watchLargeValue has the first client change a value of 1 MB every five seconds, which all others watch.
+func watchLargeValue(ctx context.Context, number int, count func(int) bool) (err error) {
+	connection := dialGRPC(ctx)
+	if number > 0 {
+		return connection.call("/etcdserverpb.Watch/Watch", field(1, field(1, "large")), count)
+	}
+	for ; err == nil; count(1e6) {
+		time.Sleep(5 * time.Second)
+		err = connection.call("/etcdserverpb.KV/Put", field(1, "large")+field(2, strings.Repeat("v", 1e6)), nil)
 	}
 	return err
 }
