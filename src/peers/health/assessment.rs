@@ -61,17 +61,21 @@ impl Alarm {
 #[derive(Default)]
 struct LinkHistory {
     cut_periods: u32,
-    /// For how long both ends have reported it as down. A restart of one does not cause that.
+    /// For how long it has been down while both nodes ran.
     outage_periods: u32,
+    /// At some time since it went down, no third node reached both ends.
+    may_be_restart: bool,
     /// Counts down from the end of the last such outage.
     probation_periods: u32,
     slowness: Alarm,
 }
 
 impl LinkHistory {
-    fn update(&mut self, is_slow: bool, ends_down: usize) {
+    /// In a short outage, one end never gets the other's report, and needs a third node as its witness.
+    fn update(&mut self, is_slow: bool, ends_down: usize, has_witness: bool) {
         self.cut_periods = if ends_down > 0 { self.cut_periods.saturating_add(1) } else { 0 };
-        if ends_down == 2 {
+        self.may_be_restart = ends_down > 0 && (self.may_be_restart || !has_witness);
+        if ends_down == 2 || ends_down == 1 && !self.may_be_restart {
             self.outage_periods = self.outage_periods.saturating_add(1);
         } else if std::mem::take(&mut self.outage_periods) > 1 {
             self.probation_periods = FLAPPING_PERIODS;
@@ -153,7 +157,8 @@ impl Assessment {
             let usual_ms = delays[&one].max(delays[&other]);
             let is_slow =
                 !is_explained && stands_out(ms, usual_ms, LINK_DELAY_MS_MIN * if is_busy { BUSY_FACTOR } else { 1 });
-            history.update(is_slow, table.both_ways(one, other).filter(|link| !link.is_up).count());
+            let has_witness = delays.keys().any(|third| table.reaches(*third, one) && table.reaches(*third, other));
+            history.update(is_slow, table.both_ways(one, other).filter(|link| !link.is_up).count(), has_witness);
             if history.cut_periods >= CONFIRMING_PERIODS * self.timeout_factor {
                 bad.insert((one, other), LinkFault::Cut);
             } else if history.slowness.is_raised() && !is_explained {

@@ -9,6 +9,8 @@ use tokio::time::Instant;
 
 /// A peer that sends nothing for this many periods is lost. Periods, unlike a clock, stop while this node is paused.
 const UNHEARD_PERIODS_MAX: u32 = 6;
+/// More than a single stall of three seconds gives.
+const STALLED_PERIODS: usize = 7;
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(20);
 
 /// The last `N` measurements.
@@ -35,6 +37,25 @@ impl<const N: usize> Samples<N> {
         let mut sorted = Vec::from_iter(self.recent_ms());
         sorted.sort_unstable();
         sorted.into_iter().nth_back(count - 1).unwrap_or(0)
+    }
+}
+
+/// The mean time of the journal's syncs in each recent period.
+#[derive(Default)]
+pub(super) struct SyncTimes {
+    latest: Samples<9>,
+    longer: Samples<32>,
+}
+
+impl SyncTimes {
+    pub fn add(&mut self, mean: Duration) {
+        self.latest.add(mean);
+        self.longer.add(mean);
+    }
+
+    /// A disk that stalls again and again is slow too, unless the node's own bursts of writes may be the cause.
+    pub fn typical_ms(&self, is_busy: bool) -> u32 {
+        self.latest.median_ms().max(if is_busy { 0 } else { self.longer.reached_by(STALLED_PERIODS) })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The task that measures this node, sends its report to the peers, and publishes the health table.
 
 use super::assessment::Assessment;
-use super::meter::Samples;
+use super::meter::{Samples, SyncTimes};
 use super::{lock, HealthReport, HealthTable, LinkReport, AGE_MAX, LEVEL_OF_REPORTS, PERIOD};
 use crate::directory::Peer;
 use crate::{Peers, Shared};
@@ -56,7 +56,7 @@ struct Monitor {
     shared: Arc<Shared>,
     metrics: Arc<Metrics>,
     totals: Totals,
-    syncs: Samples<9>,
+    syncs: SyncTimes,
     /// How late this task's timer fired.
     stalls: Samples<16>,
     busy_periods: u32,
@@ -122,7 +122,7 @@ impl Monitor {
         let loops = lock(&self.shared.health.loops);
         HealthReport {
             node_id: self.shared.me.node_id.0,
-            sync_ms: self.syncs.median_ms(),
+            sync_ms: self.syncs.typical_ms(self.busy_periods > 0),
             write_ms: loops.values().map(|it| it.write_ms).max().unwrap_or(0),
             is_busy: self.busy_periods > 0,
             is_retired: loops.values().any(|it| it.is_retired),

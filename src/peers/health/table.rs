@@ -23,6 +23,8 @@ pub struct Rank {
     is_slow: bool,
     is_demoted: bool,
     slow_links: u8,
+    /// They were slow, and may be again.
+    recovering_links: u8,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -47,7 +49,8 @@ impl HealthTable {
             lacks_archive: false,
             is_demoted: self.demoted.contains(&node),
             is_slow: self.slow.contains_key(&node),
-            slow_links: faults().filter(|fault| *fault != LinkFault::Cut).count() as u8,
+            slow_links: faults().filter(|fault| *fault == LinkFault::Slow { is_over: false }).count() as u8,
+            recovering_links: faults().filter(|fault| *fault == LinkFault::Slow { is_over: true }).count() as u8,
         }
     }
 
@@ -65,6 +68,12 @@ impl HealthTable {
     pub fn running(&self) -> BTreeSet<NodeId> {
         let reached = self.reports.values().flat_map(|report| &report.links).filter(|link| link.is_up);
         reached.map(|link| NodeId(link.node_id)).chain(self.reports.keys().copied()).collect()
+    }
+
+    /// Whether `from` reports that it reaches `to`.
+    #[must_use]
+    pub fn reaches(&self, from: NodeId, to: NodeId) -> bool {
+        self.link(from, to).is_some_and(|link| link.is_up)
     }
 
     /// Whether either node reports that it does not reach the other.

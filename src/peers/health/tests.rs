@@ -124,7 +124,7 @@ fn a_link_that_breaks_twice_in_a_minute_stays_bad_but_restarts_do_not_count() {
     for (pause, is_restart, is_bad) in [(20, false, true), (70, false, false), (20, true, false)] {
         let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
         for (is_up, seconds) in [(false, 2), (true, pause), (false, 2), (true, 20)] {
-            (cluster.link(2, 3).is_up, cluster.link(3, 2).is_up) = (is_up, is_up || is_restart);
+            (cluster.link(2, 3).is_up, cluster.link(1, 3).is_up) = (is_up, is_up || !is_restart);
             cluster.after(seconds);
         }
         assert_eq!(!cluster.after(1).bad_links.is_empty(), is_bad, "{pause} s, restart: {is_restart}");
@@ -133,12 +133,29 @@ fn a_link_that_breaks_twice_in_a_minute_stays_bad_but_restarts_do_not_count() {
 
 #[test]
 fn three_rare_syncs_show_a_slow_disk() {
-    let mut syncs = meter::Samples::<9>::default();
+    let mut syncs = meter::SyncTimes::default();
     let medians = [1, 600, 600, 600].map(|ms| {
         syncs.add(Duration::from_millis(ms));
-        syncs.median_ms()
+        syncs.typical_ms(false)
     });
     assert_eq!(medians, [0, 0, 1, 600]);
+}
+
+#[test]
+fn repeated_stalls_show_a_slow_disk_but_a_single_one_does_not() {
+    let mut syncs = meter::SyncTimes::default();
+    let typical = [(); 3].map(|()| {
+        [600, 600, 600, 1, 1, 1, 1, 1, 1].into_iter().for_each(|ms| syncs.add(Duration::from_millis(ms)));
+        syncs.typical_ms(false)
+    });
+    assert_eq!((typical, syncs.typical_ms(true)), ([1, 1, 600], 1));
+}
+
+#[test]
+fn a_link_that_is_slow_counts_more_than_one_that_was() {
+    let slow = |one, other, is_over| ((NodeId(one), NodeId(other)), LinkFault::Slow { is_over });
+    let table = HealthTable { bad_links: [slow(1, 3, false), slow(2, 3, true)].into(), ..HealthTable::default() };
+    assert!(Rank::default() < table.rank(NodeId(2)) && table.rank(NodeId(2)) < table.rank(ME));
 }
 
 #[test]

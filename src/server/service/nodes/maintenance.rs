@@ -7,6 +7,10 @@ use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_peers::health::{HealthTable, LinkFault};
 use balsa_state::catalog::{Catalog, SetDemoted};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{sleep, Instant};
+
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How much the cluster depends on one node.
 #[derive(Default)]
@@ -20,6 +24,19 @@ pub struct Dependence {
 }
 
 impl Nodes<'_> {
+    /// Whether this node reaches it, or reaches one that does. The others' reports may take a moment to show a stop.
+    pub(super) async fn is_running(self, node: NodeId) -> bool {
+        let deadline = Instant::now() + REPORTS_TIMEOUT;
+        loop {
+            let (up, health) = (self.service.up(), self.service.health());
+            let is_reached = up.iter().any(|peer| *peer != self.service.node() && health.reaches(*peer, node));
+            if up.contains(&node) || !is_reached || Instant::now() >= deadline {
+                return up.contains(&node) || is_reached;
+            }
+            sleep(REPORTS_TIMEOUT / 30).await;
+        }
+    }
+
     /// # Errors
     /// Without the permission to alter the cluster, below feature level 6, or if the node is unknown or the last to lead.
     pub async fn set_demoted(self, node: NodeId, is_demoted: bool) -> Result<(), ServiceError> {

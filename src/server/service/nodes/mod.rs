@@ -249,7 +249,7 @@ impl Nodes<'_> {
             }
             NodeMark::Lost if catalog.is_lost(node) => {}
             NodeMark::Lost => {
-                if self.service.up().contains(&node) {
+                if self.is_running(node).await {
                     return Err(Cause::Invalid(format!(
                         "node {node} is still running; stop it before you declare its data directory lost"
                     ))

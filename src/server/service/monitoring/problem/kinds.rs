@@ -110,6 +110,9 @@ kinds! {
         text: "the link between nodes {node} and {peer} loses or delays packets; other nodes lead where they can",
         advice: DEGRADED,
     }
+    LinkRecovering = "link_recovering", NOTE.public() => {
+        text: "the link between nodes {node} and {peer} was bad; their leaders return if it stays healthy",
+    }
     NotBootstrapped = "not_bootstrapped", CRITICAL.public() => {
         text: "the cluster is not bootstrapped yet: a majority of its nodes is unreachable",
         advice: "Start the other initial members.",

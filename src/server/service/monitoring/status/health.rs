@@ -26,7 +26,7 @@ pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
             LinkFault::Cut if health.running().iter().any(reaches_both) => Kind::LinkCut,
             LinkFault::Cut => Kind::NodesSeparated,
             LinkFault::Slow { is_over: false } => Kind::LinkSlow,
-            LinkFault::Slow { is_over: true } => continue,
+            LinkFault::Slow { is_over: true } => Kind::LinkRecovering,
         };
         problems.push(Problem { peer: Some(other), ..Problem::of_node(kind, one) });
     }

@@ -44,7 +44,11 @@ impl Monitoring<'_> {
             ));
             problems.extend(catalog.catalog_group().plan.wanted.is_some().then(|| Problem::new(Kind::MetadataMoving)));
             problems.extend(catalog.moving().filter_map(|it| blocked_move(catalog, it, &down, full)).take(NAMED_MAX));
-            problems.extend(catalog.partitions().filter_map(|it| lost_majority(it, &down)).take(NAMED_MAX));
+            // A node behind a bad link still runs, and a recovery would discard its records.
+            let (health, here) = (self.service.health(), self.service.node());
+            let is_stopped = |node: &NodeId| !health.bad_links.contains_key(&(here.min(*node), here.max(*node)));
+            let stopped = Vec::from_iter(down.iter().copied().filter(is_stopped));
+            problems.extend(catalog.partitions().filter_map(|it| lost_majority(it, &stopped)).take(NAMED_MAX));
         }
         let unchecked = self.service.queues().groups_without_author();
         if !unchecked.is_empty() {
