@@ -192,7 +192,13 @@ async fn demote(client: &Client, node: u32, undo: bool) -> Result<(), Failure> {
 }
 
 async fn can_stop(common: &Common, client: &Client, node: u32) -> Result<(), Failure> {
-    let (objections, mut out) = (client.check_node(node).await?.objections, common.out());
+    // The first check makes the nodes write. This long after it, a disk that hangs is in their reports.
+    const PROBE_TIME: std::time::Duration = std::time::Duration::from_millis(2_500);
+    let (mut objections, mut out) = (client.check_node(node).await?.objections, common.out());
+    if objections.is_empty() {
+        tokio::time::sleep(PROBE_TIME).await;
+        objections = client.check_node(node).await?.objections;
+    }
     if out.is_json() {
         out.json(&json!({"node": node, "can_stop": objections.is_empty(), "reasons": objections}))?;
     } else if objections.is_empty() {

@@ -5,12 +5,13 @@ use crate::service::{Cause, Problem, ProblemKind, ServiceError};
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use balsa_peers::health::{HealthTable, LinkFault};
-use balsa_state::catalog::{Catalog, SetDemoted};
+use balsa_state::catalog::{Catalog, CatalogCommand, SetDemoted, SettingsChange};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, Instant};
 
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
+const STALLED_WRITE_MS: u32 = 1_000;
 
 /// How much the cluster depends on one node.
 #[derive(Default)]
@@ -62,6 +63,7 @@ impl Nodes<'_> {
         unreached: &[(NodeId, NodeId)],
     ) -> Result<Dependence, ServiceError> {
         self.service.access().permit_cluster(Operation::Describe)?;
+        self.probe_disks();
         let catalog = self.service.newest_catalog().await?;
         catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
         let health = HealthTable { demoted: catalog.demoted().clone(), ..(*self.service.health()).clone() };
@@ -103,6 +105,14 @@ impl Nodes<'_> {
         Ok(Dependence { objections: blocked.into_iter().map(describe).collect(), ..dependence })
     }
 
+    /// An idle disk reports no fault. So the replicas of the cluster metadata each sync a command that changes nothing, and a
+    /// later check sees whose write is stuck.
+    fn probe_disks(self) {
+        let nothing = CatalogCommand::SetTopic { name: "".into(), change: SettingsChange::default() };
+        let router = self.router.clone();
+        tokio::spawn(async move { router.propose(GroupId::CATALOG, nothing.encode()).await.is_ok() });
+    }
+
     /// Why nodes cannot be counted on for a majority. A status names only some of a node's bad replicas, so one taints all.
     fn defects(self, catalog: &Catalog, health: &HealthTable, problems: &[Problem]) -> BTreeMap<NodeId, &'static str> {
         use ProblemKind::*;
@@ -119,6 +129,9 @@ impl Nodes<'_> {
                 _ => None,
             })
         });
+        let fastest_ms = health.reports.values().map(|it| it.write_ms).min().unwrap_or(0);
+        let stalled = health.reports.iter().filter(|(_, it)| it.write_ms >= STALLED_WRITE_MS.max(5 * fastest_ms));
+        let reported = stalled.map(|(node, _)| (*node, "has a disk that stalls")).chain(reported);
         // The report of a node that has just stopped is still fresh, so only a confirmed cut explains its absence.
         let (up, me) = (self.service.up(), self.service.node());
         let is_down = |node: &NodeId| !up.contains(node) && !health.is_cut(me, *node);
