@@ -182,6 +182,21 @@ mod tests {
     }
 
     #[test]
+    fn only_missing_items_of_topics_that_are_still_mirrored_count_and_malformed_notes_are_rejected() {
+        let (story, item) = (&mut Story::of(1), |is_missing| Item { is_missing, ..Item::default() });
+        mirror(story, "a");
+        let report = MirrorReport { items: vec![item(false), item(true)], topics: String::new() }.encode_to_vec();
+        let key = NoteKey { kind: Kind::Report, name: "a".into(), id: "".into() };
+        assert!(accepts(story, MirrorNotes([(key, report.into())].into()).encode()));
+        assert_eq!(Vec::from_iter(story.machine.catalog().missing_in_mirrors()), [item(true)]);
+        assert!(accepts(story, setting("a", MIRROR_SETTING, "promoted")));
+        assert_eq!(story.machine.catalog().missing_in_mirrors().count(), 0);
+        let one = note(Kind::Queue, "a", 1);
+        let twice = [&[KIND, 2, 0, 0, 0], &one[5..], &one[5..]].concat();
+        assert!(!accepts(story, twice.into()) && !accepts(story, [&one[..], &[0]].concat().into()));
+    }
+
+    #[test]
     fn a_quarter_of_the_limit_is_reserved_for_topics() {
         let story = &mut Story::of(1);
         mirror(story, "a");

@@ -65,6 +65,9 @@ mod tests {
         assert_eq!([Some(5), Some(9), None].map(|ms| after_removal(&kept, ms)), [Some(7), Some(9), None]);
         assert_eq!(after_removal(&KeptSettings::new(), Some(5)), None);
         assert_eq!(ConfigureTopic::default().lengthen_default(&kept, None), Some(7));
+        let mut removal = ConfigureTopic::restoring_defaults();
+        removal.lengthen_default(&kept, Some(9));
+        assert_eq!(removal.kept[INHERITED_RETENTION].as_deref(), Some("9"));
     }
 
     #[test]

@@ -671,8 +671,9 @@ fn a_partition_moves_until_its_leader_reports_the_members_that_were_wanted() {
     let voters = vec![one, two, ReplicaId::founding(NodeId(4))];
     let members = Members { index: LogIndex(30), voters, ..Members::default() };
     story.done(CatalogCommand::ReportMembers { group: GroupId::CATALOG, members, as_of: None });
+    story.apply(&super::SetDemoted { node: NodeId(3), is_demoted: true }.encode());
     story.done(CatalogCommand::RemoveNode { node: NodeId(3) });
-    assert!(story.machine.catalog().node(NodeId(3)).is_none());
+    assert!(story.machine.catalog().node(NodeId(3)).is_none() && story.machine.catalog().demoted().is_empty());
     assert_eq!(ReplicaId(story.done(join(stranger(99), 0))).node(), NodeId(5));
 }
 

@@ -231,3 +231,11 @@ fn only_entries_that_append_count_as_records() {
         assert_eq!(Mark { bytes, record_bytes, ..mark(1) }.at(&base), after);
     }
 }
+
+#[test]
+fn a_lost_page_is_dropped_only_if_the_replicas_have_the_records_that_it_lists() {
+    let list =
+        Archive { first: mark(0), local: mark(1), held_until: TimestampMs::ZERO, rows: (0..3).map(row).collect() };
+    let kept = |lost, start| list.without(&row(lost), Offset(start)).map(|left| left.map_or(0, |it| it.rows.len()));
+    assert_eq!([kept(0, 9), kept(1, 9), kept(2, 9), kept(0, 10)], [None, Some(1), Some(2), Some(0)]);
+}
