@@ -21,7 +21,7 @@ pub(super) struct Contact {
     /// Its replica.
     pub(super) id: u64,
     pub(super) link: Link,
-    /// Its node's, as of the time when this replica had to stop leading.
+    /// Its node's, as of the last time that this replica looked for a successor.
     pub(super) rank: Rank,
     /// When it was last heard; followers listen to their leader alone.
     pub(super) heard: Option<u64>,

@@ -249,9 +249,15 @@ impl Router {
         peers.chain([self.node]).collect()
     }
 
-    /// Makes a proposal give each of its new partitions a majority on reachable nodes.
+    /// Makes a proposal give each of its new partitions a majority on nodes that reach each other.
     pub(crate) fn placed<R>(&self, proposal: Proposal<R>) -> Proposal<R> {
-        self.catalog().placed_among(&self.up(), proposal)
+        let (health, mut connected) = (self.peers.health(), BTreeSet::new());
+        for node in self.up() {
+            if connected.iter().all(|other| !health.is_cut(node, *other)) {
+                connected.insert(node);
+            }
+        }
+        self.catalog().placed_among(&connected, proposal)
     }
 
     /// Another reachable node that hosts the partition, preferably its leader.

@@ -591,7 +591,7 @@ impl<S: StateMachine> Driver<S> {
                     return waiter.answer(1, Err(error));
                 }
                 let token = self.shell.wait_for_commands(waiter, 1);
-                self.host.act(group, |hosted| hosted.replica.change_members(&changes, token));
+                self.host.change_members(group, &changes, token);
             }
             DriverRequest::Status { reply } => drop(reply.send(self.status())),
             DriverRequest::Figures { reply } => drop(reply.send(self.host.hosted().map(|it| it.figures()).collect())),

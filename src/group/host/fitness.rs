@@ -2,7 +2,9 @@
 //! stopping.
 
 use super::{CommandError, Common, Host, Shell};
+use crate::effects::Token;
 use crate::machine::StateMachine;
+use crate::membership::MemberChange;
 use balsa_common::ids::{GroupId, NodeId, ReplicaId};
 use slog::{info, warn};
 
@@ -76,12 +78,19 @@ impl<S: StateMachine> Host<S> {
 
     fn set_may_lead(&mut self, may_lead: bool) {
         for hosted in self.groups.values_mut() {
-            for contact in hosted.replica.contacts.iter_mut() {
-                contact.rank = self.node.conditions.health.rank(ReplicaId(contact.id).node());
-            }
+            hosted.replica.rank_contacts(&self.node.conditions.health);
             hosted.replica.set_may_lead(may_lead);
             self.node.dirty.push(hosted.group);
         }
+    }
+
+    /// Proposes a membership change. A leader that it removes first hands over to the healthiest voter.
+    pub(crate) fn change_members(&mut self, group: GroupId, changes: &[MemberChange], token: Token) {
+        let health = self.node.conditions.health.clone();
+        self.act(group, |hosted| {
+            hosted.replica.rank_contacts(&health);
+            hosted.replica.change_members(changes, token);
+        });
     }
 
     /// How many groups are led here.

@@ -140,6 +140,8 @@ impl Assessment {
         let (factor, disk_factor) = if own.is_busy { (BUSY_FACTOR, BUSY_DISK_FACTOR) } else { (1, 1) };
         compare(cause, DELAY_MS_MIN * factor, &|it| delays[&NodeId(it.node_id)])
             .or_else(|| compare(Cause::Disk, SYNC_MS_MIN * disk_factor, &|it| it.sync_ms))
+            // A sync that hangs gives no sample.
+            .or_else(|| compare(Cause::Disk, SYNC_MS_MIN, &|it| it.write_ms).filter(|_| own.is_retired))
     }
 
     fn bad_links(

@@ -58,6 +58,17 @@ fn a_disk_is_slow_only_absolutely_and_beside_a_majority() {
 }
 
 #[test]
+fn a_node_whose_disk_has_hung_for_seconds_does_not_lead_again_at_once() {
+    for is_retired in [false, true] {
+        let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+        (cluster.node(1).write_ms, cluster.node(1).is_retired) = (3_000, is_retired);
+        cluster.after(4);
+        (cluster.node(1).write_ms, cluster.node(1).is_retired) = (0, false);
+        assert_eq!(cluster.after(20).slow.contains_key(&ME), is_retired);
+    }
+}
+
+#[test]
 fn a_node_returns_later_each_time_until_it_has_been_healthy_for_an_hour() {
     let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
     for (healthy_before, hold) in [(0, 30), (10, 60), (10, 120), (3_600, 30)] {
