@@ -117,6 +117,8 @@ impl Strikes {
             .as_ref()
             .err()
             .map_or_else(|| "without an error".to_owned(), |error| balsa::common::telemetry::chain(error));
+        // A restart gets past an injected failure, whatever else is wrong with the node.
+        let is_refusal = !why.contains("injected into");
         match result {
             Ok(()) if self.stopping.remove(&(node, machine.life())) => self.stage.hit("stop.ended"),
             Err(error) if self.is_too_old(&machine, &error) => {}
@@ -132,7 +134,11 @@ impl Strikes {
             // Rot in the last group commit can pass for a torn write.
             Err(NodeError::MustRestart(_)) if damaged => self.stage.hit("ended.holds-less"),
             Err(_) if self.restored.contains(&node) => self.stage.hit("refused.for-now"),
-            Err(error) if damaged && !wiped && (self.options.over_budget || needs_an_operator(&machine, &error)) => {
+            Err(error)
+                if damaged
+                    && !wiped
+                    && (self.options.over_budget || is_refusal && needs_an_operator(&machine, &error)) =>
+            {
                 self.stage.hit(if error.is_corruption() { "refused.corruption" } else { "refused.other" });
                 self.give_up(&machine, why);
             }
