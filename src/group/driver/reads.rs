@@ -149,3 +149,20 @@ fn answer_later<S: StateMachine>(
         let _ = reply.send(Ok(found.map(|offset| offset.max(start))));
     });
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn a_read_beyond_the_limit_starts_only_when_another_ends() {
+        let reads = ColdReads::default();
+        let mut stuck = Vec::from_iter((0..COLD_READS_MAX).map(|_| Box::pin(reads.run(std::future::pending::<()>()))));
+        assert!(stuck.iter_mut().all(|read| read.now_or_never().is_none()));
+        let mut next = Box::pin(reads.run(async {}));
+        assert_eq!((&mut next).now_or_never(), None);
+        stuck.pop();
+        assert_eq!(next.now_or_never(), Some(()));
+    }
+}
