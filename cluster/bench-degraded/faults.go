@@ -18,6 +18,8 @@ const remedy = 15 * time.Second
 type fault struct {
 	name  string
 	apply func(context.Context, *cluster)
+	// In place of apply and the measurement. It panics if a command does the wrong thing.
+	operate func(*cluster)
 	// Zero for three.
 	nodes int
 	// After this time no request may fail, and no leader may change.

@@ -26,7 +26,7 @@ The exit code is 1 if Balsa breaks guarantee 16.
   elections           in that time, or since the fault began if it should cause none
 `
 
-const row = "%-18v %13v %13v %9v %9v  %v\n"
+const row = "%-20v %13v %13v %9v %9v  %v\n"
 
 var (
 	duration = flag.Duration("time", 20*time.Second, "for which each fault is measured")
@@ -130,8 +130,14 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
+	if !isEtcd() {
+		faults = append(faults, operations...)
+	}
 	if at := slices.IndexFunc(faults, func(it fault) bool { return it.name == os.Getenv("FAULT") }); at >= 0 && os.Getpid() == 1 {
-		if broken := measure(faults[at]); len(broken) > 0 && !isEtcd() {
+		if it := faults[at]; it.operate != nil {
+			it.operate(startCluster(it))
+			fmt.Printf(row, it.name, "-", "-", "-", "-", "")
+		} else if broken := measure(it); len(broken) > 0 && !isEtcd() {
 			fmt.Fprintln(os.Stderr, " ", strings.Join(broken, "\n  "))
 			os.Exit(1)
 		}

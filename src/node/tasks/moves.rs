@@ -7,12 +7,13 @@
 //! A node with a diverged or damaged replica asks for it to be removed from the partition. The partition is then
 //! under-replicated, and gets a new replica in the usual way.
 
-use balsa_common::ids::{GroupId, NodeId, Revision};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId, Revision};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::{DriverStatus, Leadership};
 use balsa_group::host::{DamagedReplica, Differing};
 use balsa_group::membership::MemberChange;
 use balsa_group::moving::{next_step, Membership, Step};
+use balsa_peers::health::HealthTable;
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::Router;
 use balsa_state::catalog::balance::{self, DiskSpace, Standing};
@@ -180,7 +181,10 @@ impl Moves {
         let Ok(catalog) = self.router.fresh_catalog().await else { return false };
         let Some((plan, known)) = plan_of(&catalog, leader.group) else { return false };
         match next_action(&catalog, (plan, known), &now, self.router.up()) {
-            Action::Change(changes) => self.change(leader, changes).await,
+            Action::Change(changes) => {
+                let promotion = early_promotion(&changes, &now, &self.router.peers().health());
+                self.change(leader, promotion.map_or(changes, |it| vec![it])).await
+            }
             Action::Wait => false,
             Action::Report => self.report(leader, &now, (plan, known), catalog.as_of()).await,
         }
@@ -270,6 +274,15 @@ fn next_action(
         Step::Wait(_) if is_known => Action::Wait,
         Step::Change(_) | Step::Wait(_) | Step::Done => Action::Report,
     }
+}
+
+/// A leader that is to leave first hands over to a voter that stays, and an unhealthy one would hand leadership straight
+/// back. So a newcomer that is healthier than all of those is promoted in a step of its own.
+fn early_promotion(changes: &[MemberChange], now: &Membership, health: &HealthTable) -> Option<MemberChange> {
+    let voters = now.conf.voters.iter().map(|id| ReplicaId(*id));
+    let staying = voters.filter(|voter| changes.iter().all(|change| change.replica() != *voter));
+    let best = staying.map(|voter| health.rank(voter.node())).min()?;
+    changes.iter().copied().find(|it| matches!(it, MemberChange::Promote(id) if health.rank(id.node()) < best))
 }
 
 /// The partition that a change brings to a node that has none of it.

@@ -1,7 +1,7 @@
 //! Who is away or gone, what is planned where there is room, which groups take a step, and when members are reported.
 
 use super::*;
-use balsa_common::ids::{Incarnation, LogIndex, ReplicaId, Term};
+use balsa_common::ids::{Incarnation, LogIndex, Term};
 use balsa_common::level::Level;
 use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
 use balsa_server::stub::{at_once, registration, replica, StubNode, ME};
