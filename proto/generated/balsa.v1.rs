@@ -2321,7 +2321,7 @@ pub struct Issuer {
     /// empty: found by OpenID Connect discovery
     #[prost(string, tag = "7")]
     pub keys_url: ::prost::alloc::string::String,
-    /// PEM; empty: the public CAs
+    /// PEM; empty: the public CAs and the system's
     #[prost(string, tag = "8")]
     pub ca: ::prost::alloc::string::String,
     /// empty: the web page has no single sign-on
@@ -2336,6 +2336,9 @@ pub struct Issuer {
     /// of the catalog, when it last changed
     #[prost(uint64, tag = "12")]
     pub revision: u64,
+    /// since 0.6.0; a replacement without them keeps the stored ones
+    #[prost(message, optional, tag = "13")]
+    pub options: ::core::option::Option<issuer::Options>,
 }
 /// Nested message and enum types in `Issuer`.
 pub mod issuer {
@@ -2357,6 +2360,25 @@ pub mod issuer {
         pub authorization_endpoint: ::prost::alloc::string::String,
         #[prost(string, tag = "3")]
         pub token_endpoint: ::prost::alloc::string::String,
+    }
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Options {
+        /// NAME=VALUE, where a final * matches any rest; one value of each name must match
+        #[prost(string, repeated, tag = "1")]
+        pub required_claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// values of the user claim whose tokens are refused
+        #[prost(string, repeated, tag = "2")]
+        pub locked_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// otherwise, a grant to all users gives such a token nothing that a role is denied
+        #[prost(bool, tag = "3")]
+        pub absent_groups_are_none: bool,
+        /// stands in for a missing `aud`
+        #[prost(string, tag = "4")]
+        pub audience_claim: ::prost::alloc::string::String,
+        /// the web page sends it, so it is public
+        #[prost(string, tag = "5")]
+        pub page_client_secret: ::prost::alloc::string::String,
     }
 }
 #[allow(clippy::all)]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(common: &Common, client: &Client, group: String, dry_run: bool) -> Result<(), Failure> {
-    let mut request = RequeueRequest { group, dry_run, remaining: Vec::new() };
+    let mut request = RequeueRequest { group, dry_run, ..RequeueRequest::default() };
     let ([mut requeued, mut repeated, mut gone, mut trimmed], mut reported) = ([0; 4], Instant::now());
     let topic = loop {
         let response = client.requeue(request.clone()).await.map_err(|error| match requeued {

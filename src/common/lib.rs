@@ -9,6 +9,8 @@ pub mod clock;
 pub mod dial;
 pub mod directories;
 pub mod file_lock;
+#[cfg(all(feature = "https", not(madsim)))]
+pub mod https;
 pub mod ids;
 #[cfg(not(madsim))]
 pub mod isolation;

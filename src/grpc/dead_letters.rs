@@ -23,7 +23,7 @@ const LETTERS_PER_CALL: u32 = 50;
 
 impl DeadLetters for GrpcService {
     async fn requeue(&self, request: Request<RequeueRequest>) -> Reply<RequeueResponse> {
-        let RequeueRequest { group, dry_run, mut remaining } = request.into_inner();
+        let RequeueRequest { group, dry_run, mut remaining, previewed } = request.into_inner();
         let settings = self.service.consumer_groups().group_settings(&group).await?;
         let (Some(topic), Some(group)) =
             (settings.dead_letter_topic().map(|topic| &**topic), self.group(&group).await?)
@@ -39,7 +39,17 @@ impl DeadLetters for GrpcService {
         }
         let mut response = RequeueResponse { dead_letter_topic: topic.into(), ..RequeueResponse::default() };
         if remaining.is_empty() {
-            (remaining, response.trimmed) = self.unsent_letters(topic, &progress).await?;
+            (response.all, response.trimmed) = self.unsent_letters(topic, &progress).await?;
+            remaining.clone_from(&response.all);
+            if let Some(first) = previewed.first() {
+                self.check_same_topic(topic, first).await?;
+                remaining.truncate(previewed.len());
+                remaining
+                    .iter_mut()
+                    .zip(previewed)
+                    .for_each(|(range, previewed)| range.end = range.end.min(previewed.end));
+            }
+            remaining.retain(|range| range.next < range.end);
         }
         if let Some(range) = remaining.first_mut() {
             let (partition, count_max) = (range.partition, if dry_run { 0 } else { LETTERS_PER_CALL });
@@ -111,7 +121,7 @@ impl GrpcService {
             let (next, end) = (sent.max(ends.start), ends.stable.unwrap_or(ends.tail));
             let range = LetterRange { partition, next, end, topic_id: first.topic_id().0.to_vec().into() };
             trimmed += range.next - sent;
-            ranges.extend((range.next < range.end).then_some(range));
+            ranges.push(range);
         }
         Ok((ranges, trimmed))
     }

@@ -9,7 +9,8 @@ impl Tokens for GrpcService {
     async fn check_token(&self, request: Request<CheckTokenRequest>) -> Reply<CheckTokenResponse> {
         Ok(Response::new(match self.service.access().explain_jwt(&request.get_ref().token).await? {
             Err(why) => CheckTokenResponse { refusal: why.to_string(), ..Default::default() },
-            Ok((token, own)) => CheckTokenResponse {
+            Ok((mut token, own)) => CheckTokenResponse {
+                are_groups_unknown: token.groups.remove(balsa_common::access::UNKNOWN_GROUPS),
                 refusal: String::new(),
                 user: token.user.to_string(),
                 groups: token.groups.into_iter().collect(),

@@ -68,6 +68,7 @@ impl Http {
             .layer(middleware::from_fn(last_on_its_connection))
             .route("/topics/{topic}/records", post(append::answer));
         let router = router.merge(schemas::router()).with_state(self.0.clone()).merge(others);
+        let router = router.layer(middleware::from_fn(super::challenge::add));
         Routes::from(router.layer(middleware::from_fn_with_state(self.0.clone(), origins::guard)))
     }
 }

@@ -26,7 +26,7 @@ const INDEX: &str = include_str!("page/index.html");
 const FILES: &[(&str, &str)] = files![
     "access.js" "actions.js" "cluster.js" "connection.js" "dialog.js" "diff.js" "dom.js" "entries.js" "group.js"
     "history.js" "icon.svg" "keys.js" "loaded.js" "main.js" "page.css" "parts.js" "records.js" "schemas.js"
-    "settings.js" "sign-on.js" "topic.js" "transactions.js"
+    "settings.js" "shell.js" "sign-on.js" "topic.js" "transactions.js"
 ];
 
 const _: () = {

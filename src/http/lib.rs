@@ -11,6 +11,8 @@ mod append;
 #[cfg(not(madsim))]
 mod body;
 #[cfg(not(madsim))]
+mod challenge;
+#[cfg(not(madsim))]
 mod console;
 #[cfg(not(madsim))]
 mod files;

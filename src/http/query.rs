@@ -6,20 +6,28 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use tonic::Status;
 
-pub(super) struct Query(BTreeMap<String, Vec<u8>>);
+#[derive(Default)]
+pub(super) struct Query {
+    values: BTreeMap<String, Vec<u8>>,
+    /// A parameter that has two different values.
+    ambiguous: Option<String>,
+}
 
 impl Query {
     pub fn of(uri: &Uri) -> Query {
-        let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-        let decoded = pairs.map(|pair| {
+        let mut query = Query::default();
+        for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
-            (name.to_owned(), percent_decode_str(&value.replace('+', " ")).collect())
-        });
-        Query(decoded.collect())
+            let value = Vec::from_iter(percent_decode_str(&value.replace('+', " ")));
+            if query.values.insert(name.to_owned(), value.clone()).is_some_and(|earlier| earlier != value) {
+                query.ambiguous = Some(name.to_owned());
+            }
+        }
+        query
     }
 
     pub fn bytes(&mut self, name: &str) -> Option<Vec<u8>> {
-        self.0.remove(name)
+        self.values.remove(name)
     }
 
     pub fn text(&mut self, name: &str) -> Option<String> {
@@ -38,7 +46,10 @@ impl Query {
 
     /// Refuses what is left, and names what is `known` instead.
     pub fn finish(self, known: &str) -> Result<(), Status> {
-        match self.0.into_keys().next() {
+        if let Some(name) = self.ambiguous {
+            return Err(Status::invalid_argument(format!("the parameter {name:.40} is given twice")));
+        }
+        match self.values.into_keys().next() {
             Some(name) => {
                 Err(Status::invalid_argument(format!("unknown parameter {name:.40}; the parameters are {known}")))
             }

@@ -4,7 +4,7 @@ use super::body::receive;
 use super::Shared;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{HeaderValue, ACCEPT, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -75,10 +75,5 @@ fn respond(head: &Parts, status: u16, body: Bytes) -> Response {
     let accepted = head.headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
     let content_type = CONTENT_TYPES.into_iter().find(|kind| accepted.contains(*kind)).unwrap_or(CONTENT_TYPES[0]);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = (status, [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store")], body).into_response();
-    if status == StatusCode::UNAUTHORIZED {
-        // Registry clients send their password unasked. A `Basic` challenge would make browsers store one.
-        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    }
-    response
+    (status, [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store")], body).into_response()
 }

@@ -23,6 +23,7 @@ pub(super) async fn answer(State(shared): State<Arc<Shared>>) -> impl IntoRespon
             "name": issuer.name,
             "url": issuer.url,
             "client_id": issuer.page_client_id,
+            "client_secret": issuer.options().page_client_secret,
             "parameters": Vec::from_iter(issuer.page_parameters.iter().filter_map(|it| it.split_once('='))),
             "authorization_endpoint": published.authorization_endpoint,
             "token_endpoint": published.token_endpoint,

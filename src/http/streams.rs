@@ -5,9 +5,7 @@
 
 use super::Shared;
 use axum::body::Body;
-use axum::http::header::{
-    HeaderName, HeaderValue, ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE,
-};
+use axum::http::header::{HeaderName, ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -157,12 +155,7 @@ impl Format {
             return (self.headers(), RETRY.to_owned() + &self.failure(status)).into_response();
         }
         let (code, text) = (status_of(status), Format::Lines.failure(status));
-        let mut answer = (code, [(CONTENT_TYPE, "application/json")], text).into_response();
-        if code == StatusCode::UNAUTHORIZED {
-            // With `Basic` a browser would ask for a password, and add it to the requests of other pages.
-            answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        answer
+        (code, [(CONTENT_TYPE, "application/json")], text).into_response()
     }
 }
 

@@ -113,8 +113,15 @@ async fn a_password_gets_a_token_that_is_not_stored_and_no_browser_is_made_to_as
     assert_eq!((issued["ends_ms"].as_u64().unwrap() - stub.clock.now().0).div_ceil(3_600_000), 24);
 
     for line in ["POST /token", "GET /overview", "GET /topics/t/records"] {
+        for (header, schemes) in [
+            (("sec-fetch-site", "same-origin"), &["Bearer"][..]),
+            (("authorization", "Bearer old"), &["Bearer error=\"invalid_token\""]),
+            (("user-agent", "wget"), &["Basic realm=\"balsa\", charset=\"UTF-8\"", "Bearer"]),
+        ] {
+            let refused = http.ask(Proof::Anonymous, line, &[header]).await;
+            assert_eq!(Vec::from_iter(refused.headers().get_all("www-authenticate")), schemes, "{line}");
+        }
         let refused = http.ask(Proof::Anonymous, line, &[("accept", "text/event-stream")]).await;
-        assert_eq!(refused.headers()["www-authenticate"], "Bearer");
         let error = json!({"error": "authentication is required, but the request has no credentials", "status": 401});
         assert_eq!(whole(refused).await, (401, format!("{error}\n")), "{line}");
     }

@@ -150,11 +150,18 @@ pub(super) async fn log_in_at_once(
 
 /// `n,[a=ACTS-AS], 1 auth=Bearer TOKEN 1 [NAME=VALUE 1]... 1` (RFC 7628). Only the token decides who the user is.
 async fn bearer(service: &Service, message: &str) -> Result<Service, ServiceError> {
-    match message.split('\u{1}').skip(1).find_map(|pair| pair.strip_prefix("auth=")?.split_once(' ')) {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
-            service.access().log_in_with_jwt(token.trim()).await
-        }
-        _ => Err(Cause::Invalid("the SASL OAUTHBEARER message has no bearer token".into()).into()),
+    let mut pairs = message.split('\u{1}');
+    let acts_as = pairs.next().and_then(|header| header.split(',').nth(1)?.strip_prefix("a=")).unwrap_or_default();
+    let acts_as = acts_as.replace("=2C", ",").replace("=3D", "=");
+    let token = pairs.find_map(|pair| pair.strip_prefix("auth=")?.split_once(' '));
+    let Some((_, token)) = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) else {
+        return Err(Cause::Invalid("the SASL OAUTHBEARER message has no bearer token".into()).into());
+    };
+    let service = service.access().log_in_with_jwt(token.trim()).await?;
+    let user = service.access().user().unwrap_or_default();
+    match ["", &user, user.split_once(':').unwrap_or_default().1].contains(&&*acts_as) {
+        true => Ok(service),
+        false => Err(Cause::Invalid("the authorization id names another user than the token".into()).into()),
     }
 }
 

@@ -1,13 +1,9 @@
 //! Requests JSON from a provider, over HTTPS or on loopback. It follows no redirects.
 
-use balsa_common::dial;
+use balsa_common::https;
 use balsa_common::telemetry::chain;
-use balsa_common::tls;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 use std::error::Error;
 use std::time::Duration;
@@ -68,25 +64,15 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
     })
 }
 
-/// Trusts the CAs in the PEM text `ca`, or the public ones if it is empty.
-fn tls_config(ca: &str) -> Result<rustls::ClientConfig, Box<dyn Error + Send + Sync>> {
-    let mut roots = rustls::RootCertStore::empty();
-    match ca {
-        "" => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
-        pem => _ = roots.add_parsable_certificates(tls::certificates(pem.as_bytes())?),
-    }
-    let builder = rustls::ClientConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions()?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
-/// A POST if there is a `form`, and otherwise a GET.
+/// A POST if there is a `form`, and otherwise a GET. Unless `ca` is empty, only its certificates are trusted.
 pub(crate) async fn request(
     url: &Url,
     ca: &str,
     authorization: Option<String>,
     form: Option<String>,
 ) -> Result<Value, FetchError> {
-    let tls = tls_config(ca).map_err(|error| FetchError::Invalid(format!("cannot use the provider's CA: {error}")))?;
+    let tls = https::trusting(Some(ca.as_bytes()).filter(|pem| !pem.is_empty()))
+        .map_err(|error| FetchError::Invalid(format!("cannot use the provider's CA: {error}")))?;
     let mut request = http::Request::get(url.as_str()).header(USER_AGENT, "balsa").header(ACCEPT, "*/*");
     if form.is_some() {
         request = request.method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -95,12 +81,7 @@ pub(crate) async fn request(
         request = request.header(AUTHORIZATION, authorization);
     }
     let request = request.body(form.unwrap_or_default()).map_err(|error| FetchError::of_transport(url, &error))?;
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(tls)
-        .https_or_http()
-        .enable_http1()
-        .wrap_connector(dial::tcp_connector());
-    let client = Client::builder(TokioExecutor::new()).build(connector);
+    let client = https::client(&tls).map_err(FetchError::Invalid)?;
     let exchange = async {
         let (head, body) =
             client.request(request).await.map_err(|error| FetchError::of_transport(url, &error))?.into_parts();

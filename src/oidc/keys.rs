@@ -18,6 +18,8 @@ pub(crate) struct Key {
     e: Option<String>,
     x: Option<String>,
     y: Option<String>,
+    #[serde(skip_serializing)]
+    key_ops: Option<Vec<String>>,
 }
 
 /// The asymmetric algorithm of this name. RFC 9864 gives EdDSA a second one.
@@ -37,6 +39,7 @@ impl Key {
         let [n, e, x, y] = [&self.n, &self.e, &self.x, &self.y].map(|it| Some(it.as_ref()?.trim_end_matches('=')));
         let (key, algorithms): (_, &[_]) = match (&*self.kty, self.crv.as_deref()) {
             _ if self.usage.as_ref().is_some_and(|usage| usage != "sig") => return None,
+            _ if self.key_ops.as_ref().is_some_and(|all| all.iter().all(|it| it != "verify")) => return None,
             ("RSA", _) => (
                 Ok(DecodingKey::from_rsa_raw_components(&number(n?)?, &number(e?)?)),
                 &[RS256, RS384, RS512, PS256, PS384, PS512],

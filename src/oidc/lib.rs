@@ -1,6 +1,7 @@
-//! Identity providers: verifies their tokens (`token`, `keys`), fetches their keys (`discovery`), and gets tokens for the
+//! Identity providers: verifies their tokens (`token`, `claims`, `keys`), fetches their keys (`discovery`), and gets tokens for the
 //! command line (`client_credentials`). It keeps no state, and no error contains a token.
 
+mod claims;
 #[cfg(not(madsim))]
 mod client_credentials;
 #[cfg(not(madsim))]

@@ -1,7 +1,7 @@
 //! Which tokens and URLs are accepted.
 
 use super::*;
-use balsa_common::access::{Issuer, Published};
+use balsa_common::access::{Issuer, IssuerOptions, Published, UNKNOWN_GROUPS};
 use balsa_common::ids::TimestampMs;
 use balsa_common::wire;
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD as BASE64};
@@ -17,8 +17,9 @@ fn key(seed: u8) -> Ed25519KeyPair {
 
 fn issuer(user_claim: &str, groups_claim: &str) -> Issuer {
     let public = |id, usage| json!({"kid": id, "use": usage, "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key(1).public_key())});
-    let set =
-        json!({"keys": [7, {"kid": "shared", "kty": "oct", "k": "AA"}, public("one", "sig"), public("enc", "enc")]});
+    let mut wrapping = public("wrap", "sig");
+    wrapping["key_ops"] = json!(["encrypt"]);
+    let set = json!({"keys": [7, wrapping, {"kid": "shared", "kty": "oct", "k": "AA"}, public("one", "sig"), public("enc", "enc")]});
     let published = Some(Published { keys: keys::supported(&set).unwrap(), ..Default::default() });
     let [name, url, user_claim, groups_claim] = ["corp", URL, user_claim, groups_claim].map(String::from);
     let audiences = vec!["other".into(), "balsa".into()];
@@ -48,6 +49,7 @@ fn the_known_variations_are_accepted() {
         ("realm_access.roles", json!({"realm_access": {"roles": ["g"]}, "aud": ["account", "balsa"]})),
         ("kubernetes.io.namespace", json!({"kubernetes": {}, "kubernetes.io": {"namespace": "g"}})),
         ("https://example.org/groups", json!({"https://example.org/groups": ["g"], "exp": 1e300})),
+        ("groups", json!({"groups": [{"value": "g", "display": "G"}, UNKNOWN_GROUPS]})),
     ] {
         let verified = verify(&token(json!({"kid": null}), claims, 1), &issuer("sub", claim)).unwrap();
         assert_eq!((&*verified.user, verified.groups), ("corp:ann", ["g".into()].into()), "{claim}");
@@ -64,6 +66,12 @@ fn each_fault_is_refused_with_its_reason() {
         (with_header(json!({"alg": "HS256", "kid": "shared"})), "Algorithm"),
         (with_header(json!({"alg": "RS256"})), "Signature"),
         (with_header(json!({"kid": "enc"})), "UnknownKey"),
+        (with_header(json!({"kid": "wrap"})), "UnknownKey"),
+        (with_header(json!({"typ": "application/Logout+JWT"})), "Type"),
+        (with(json!({"events": {"urn:logout": {}}})), "events"),
+        (with(json!({"cnf": {"jkt": "a"}})), "cnf"),
+        (with(json!({"aud": null, "client_id": "balsa"})), "--audience-claim"),
+        (with(json!({"sub": "s".repeat(256)})), "sub"),
         (with_header(json!({"crit": ["b64"]})), "Critical"),
         (token(own_key, json!({}), 2), "UnknownKey"),
         (token(json!({}), json!({"aud": "else"}), 2), "Signature"),
@@ -85,8 +93,42 @@ fn each_fault_is_refused_with_its_reason() {
         let error = verify(&token, &issuer("sub", "groups")).expect_err(reason);
         assert!(format!("{error:?}").contains(reason), "{reason}: {error}");
     }
-    let by_email = |is| verify(&with(json!({"email": "a@b", "email_verified": is})), &issuer("email", "")).is_ok();
-    assert_eq!([None, Some(true), Some(false)].map(by_email), [true, true, false]);
+    for mark in ["email_verified", "xms_edov"] {
+        let by_email = |is| verify(&with(json!({"email": "a@b", mark: is})), &issuer("email", "")).is_ok();
+        assert_eq!([None, Some(true), Some(false)].map(by_email), [true, true, false]);
+    }
+}
+
+#[test]
+fn absent_groups_are_unknown_and_only_scopes_are_split() {
+    let groups = |issuer: &Issuer, claims| verify(&token(json!({"typ": "at+jwt"}), claims, 1), issuer).unwrap().groups;
+    let (plain, none) = (issuer("sub", "groups"), IssuerOptions { absent_groups_are_none: true, ..Default::default() });
+    assert_eq!(groups(&plain, json!({})), [UNKNOWN_GROUPS.into()].into());
+    assert_eq!(groups(&plain, json!({"groups": "a b"})), ["a b".into()].into());
+    assert!(
+        groups(&plain, json!({"groups": []})).is_empty() && groups(&plain.with_options(none), json!({})).is_empty()
+    );
+    assert!(groups(&issuer("sub", "scp"), json!({"scp": "a b", "sub": "s".repeat(255)})).contains("b"));
+}
+
+#[test]
+fn an_issuer_can_require_claims_lock_users_out_and_take_a_client_for_the_audience() {
+    let issuer = issuer("sub", "groups").with_options(IssuerOptions {
+        required_claims: ["repo=a/*", "repo=b", "protected=true"].map(String::from).into(),
+        locked_users: vec!["eve".into()],
+        audience_claim: "client_id".into(),
+        ..Default::default()
+    });
+    for (claims, is_accepted) in [
+        (json!({"repo": "a/x", "protected": true}), true),
+        (json!({"repo": ["c", "b"], "protected": "true", "aud": null, "client_id": "balsa"}), true),
+        (json!({"repo": "b", "protected": true, "aud": "else", "client_id": "balsa"}), false),
+        (json!({"repo": "b", "protected": true, "sub": "eve"}), false),
+        (json!({"repo": "bb", "protected": true}), false),
+        (json!({"repo": "b"}), false),
+    ] {
+        assert_eq!(verify(&token(json!({}), claims.clone(), 1), &issuer).is_ok(), is_accepted, "{claims}");
+    }
 }
 
 #[test]

@@ -2,12 +2,12 @@
 //!
 //! Keys and URLs in a token's header are ignored. An error names a setting only once the signature is verified.
 
+use crate::claims::{bad_claim, Claims};
 use crate::keys::{algorithm, Key};
-use balsa_common::access::{check_name, Issuer};
+use balsa_common::access::Issuer;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_common::limits::JWT_BYTES_MAX;
-use balsa_common::telemetry::listed;
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -28,6 +28,8 @@ pub enum TokenError {
     Algorithm(String),
     #[error("the token's header has critical extensions, which are not supported")]
     Critical,
+    #[error("the token's type is {0:.60}, but it must be an access token or an ID token")]
+    Type(String),
     #[error("no issuer of this cluster has the URL {0:.200}")]
     UnknownIssuer(String),
     #[error("the token's key (kid {0:.100}) is not among the supported keys that its issuer publishes")]
@@ -49,13 +51,14 @@ pub struct Jwt<'a> {
     message: &'a str,
     signature: &'a str,
     header: Value,
-    claims: Value,
+    claims: Claims,
 }
 
 #[derive(PartialEq, Eq, Debug)]
 pub struct Verified {
     /// `ISSUER:USER`.
     pub user: Arc<str>,
+    /// Only `UNKNOWN_GROUPS` if the token does not say.
     pub groups: BTreeSet<String>,
     pub expires: TimestampMs,
 }
@@ -70,7 +73,7 @@ impl<'a> Jwt<'a> {
         let object = |part| serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok().map(Value::Object);
         let parsed = text.rsplit_once('.').and_then(|(message, signature)| {
             let (header, claims) = message.split_once('.')?;
-            Some(Jwt { message, signature, header: object(header)?, claims: object(claims)? })
+            Some(Jwt { message, signature, header: object(header)?, claims: Claims(object(claims)?) })
         });
         parsed.ok_or(TokenError::Malformed)
     }
@@ -80,23 +83,31 @@ impl<'a> Jwt<'a> {
     /// # Errors
     /// `UnknownIssuer`, or `Claim` if it names none.
     pub fn issuer_among<'i>(&self, mut issuers: impl Iterator<Item = &'i Issuer>) -> Result<&'i Issuer, TokenError> {
-        let url = self.text("iss")?;
+        let url = self.claims.text("iss")?;
         issuers.find(|issuer| issuer.has_url(url)).ok_or_else(|| TokenError::UnknownIssuer(format!("{url:?}")))
     }
 
     /// # Errors
-    /// Why it is refused. Only `UnknownKey` can change with newer keys.
+    /// Why it is refused. Only `UnknownKey` and `Signature` can change with newer keys.
     pub fn verify(&self, issuer: &Issuer, now: TimestampMs) -> Result<Verified, TokenError> {
         self.issuer_among([issuer].into_iter())?;
         // First, because an old token's key may be gone, which would cause a fetch.
         let expires = self.check_times(now)?;
         self.check_signature(issuer)?;
-        if !self.is_for(issuer) {
-            let accepted = listed(issuer.audiences.iter().map(|it| format!("{it:?}")));
-            let found = self.claims.get("aud").map_or("missing".into(), Value::to_string);
-            return Err(TokenError::Audience { found, accepted });
+        self.check_type()?;
+        self.claims.check_purpose()?;
+        self.claims.check_audience(issuer)?;
+        self.claims.check_required(issuer)?;
+        Ok(Verified { user: self.claims.user(issuer)?, groups: self.claims.groups(issuer)?, expires })
+    }
+
+    /// Most providers give no specific type. Okta's access tokens have a prefix before `at+jwt` (RFC 9068, 2.1).
+    fn check_type(&self) -> Result<(), TokenError> {
+        let kind = self.header["typ"].as_str().unwrap_or_default().to_lowercase();
+        match kind.strip_suffix("+jwt").and_then(|it| it.rsplit(['/', '-']).next()) {
+            None | Some("at" | "id" | "id_token") => Ok(()),
+            Some(_) => Err(TokenError::Type(self.header["typ"].to_string())),
         }
-        Ok(Verified { user: self.user(issuer)?, groups: self.groups(&issuer.groups_claim)?, expires })
     }
 
     fn check_times(&self, now: TimestampMs) -> Result<TimestampMs, TokenError> {
@@ -124,54 +135,9 @@ impl<'a> Jwt<'a> {
         }
     }
 
-    fn is_for(&self, issuer: &Issuer) -> bool {
-        texts(&self.claims["aud"]).is_some_and(|found| issuer.audiences.iter().any(|it| found.contains(it)))
-    }
-
-    fn user(&self, issuer: &Issuer) -> Result<Arc<str>, TokenError> {
-        let (claim, verified) = (&issuer.user_claim, &self.claims["email_verified"]);
-        let user = format!("{}:{}", issuer.name, self.text(claim)?);
-        if claim == "email" && !(verified.is_null() || verified == true || verified == "true") {
-            return Err(bad_claim(claim, "has an address that the provider has not verified"));
-        }
-        check_name(&user).map_err(|why| bad_claim(claim, &format!("is not a valid user name: {why}")))
-    }
-
-    fn groups(&self, claim: &str) -> Result<BTreeSet<String>, TokenError> {
-        // Entra leaves out long lists. The user would escape the deny rules of its groups.
-        if !self.claims["_claim_names"][claim].is_null() || (claim == "groups" && self.claims["hasgroups"] == true) {
-            return Err(bad_claim(claim, "was left out by the provider; have it send only the application's groups"));
-        }
-        texts(find(&self.claims, claim).unwrap_or(&Value::Null))
-            .ok_or_else(|| bad_claim(claim, "is neither text nor a list of texts"))
-    }
-
-    fn text(&self, claim: &str) -> Result<&str, TokenError> {
-        let value = find(&self.claims, claim).ok_or_else(|| bad_claim(claim, "is missing"))?;
-        value.as_str().filter(|text| !text.is_empty()).ok_or_else(|| bad_claim(claim, "is empty, or is not text"))
-    }
-
     fn time(&self, claim: &str) -> Result<Option<TimestampMs>, TokenError> {
-        let Some(value) = self.claims.get(claim) else { return Ok(None) };
+        let Some(value) = self.claims.0.get(claim) else { return Ok(None) };
         let seconds = value.as_f64().ok_or_else(|| bad_claim(claim, "is not a number"))?;
         Ok(Some(TimestampMs(((seconds * 1e3) as u64).min(TIME_MS_MAX))))
-    }
-}
-
-fn bad_claim(claim: &str, fault: &str) -> TokenError {
-    TokenError::Claim { claim: claim.into(), fault: fault.into() }
-}
-
-/// A dot separates nested claims, or is part of a name: `kubernetes.io.namespace` has one of each.
-fn find<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
-    let nested = |(dot, _)| find(claims.get(&path[..dot])?, &path[dot + 1..]);
-    claims.get(path).or_else(|| path.match_indices('.').find_map(nested))
-}
-
-fn texts(value: &Value) -> Option<BTreeSet<String>> {
-    match value {
-        Value::Null => Some(BTreeSet::new()),
-        Value::String(text) => Some([text.clone()].into()),
-        list => list.as_array()?.iter().map(|text| text.as_str().map(String::from)).collect(),
     }
 }

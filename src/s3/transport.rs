@@ -3,17 +3,13 @@
 //! Only the status and the code of an error response are reported, because S3 repeats session tokens in the rest.
 
 use super::settings::is_name;
+use balsa_common::https::{self, Client};
 use balsa_common::telemetry::chain;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::CertificateDer;
 use std::error::Error;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -41,30 +37,18 @@ pub(super) struct RequestError {
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
-    client: Client<HttpsConnector<balsa_common::dial::TcpConnector>, HttpRequestBody>,
+    client: Client<HttpRequestBody>,
     has_seen_delete_marker: Arc<AtomicBool>,
 }
 
 impl Transport {
-    /// Trusts the CAs in `ca_bundle`, or else the built-in public ones.
+    /// Trusts the CAs in `ca_bundle`, or else the default ones.
     pub fn new(ca_bundle: Option<&str>) -> Result<Transport, String> {
-        let mut roots = rustls::RootCertStore::empty();
-        if let Some(path) = ca_bundle {
-            let pem = std::fs::read(path).map_err(|error| format!("cannot read AWS_CA_BUNDLE {path}: {error}"))?;
-            if roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok)).0 == 0 {
-                return Err(format!("AWS_CA_BUNDLE {path} contains no PEM certificate"));
-            }
-        } else {
-            roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        }
-        let tls = rustls::ClientConfig::builder_with_provider(balsa_common::tls::provider());
-        let tls = tls.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-        let tls = tls.with_root_certificates(roots).with_no_client_auth();
-        let tcp = balsa_common::dial::tcp_connector();
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
-        let client = Client::builder(TokioExecutor::new()).build(connector);
-        Ok(Transport { client, has_seen_delete_marker: Arc::default() })
+        let path = ca_bundle.unwrap_or_default();
+        let pem = ca_bundle.map(std::fs::read).transpose();
+        let pem = pem.map_err(|error| format!("cannot read AWS_CA_BUNDLE {path}: {error}"))?;
+        let tls = https::trusting(pem.as_deref()).map_err(|why| format!("cannot use AWS_CA_BUNDLE {path}: {why}"))?;
+        Ok(Transport { client: https::client(&tls)?, has_seen_delete_marker: Arc::default() })
     }
 
     pub fn has_seen_delete_marker(&self) -> bool {

@@ -27,6 +27,9 @@ pub struct RequeueRequest {
     /// From the previous response; empty in the first request. Its ends are fixed, so jobs that fail again do not loop.
     #[prost(message, repeated, tag = "3")]
     pub remaining: ::prost::alloc::vec::Vec<LetterRange>,
+    /// From a dry run, for the first request: letters that have arrived since are not sent.
+    #[prost(message, repeated, tag = "4")]
+    pub previewed: ::prost::alloc::vec::Vec<LetterRange>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LetterRange {
@@ -57,6 +60,9 @@ pub struct RequeueResponse {
     /// Offsets of the dead-letter topic that were trimmed before a call read them.
     #[prost(uint64, tag = "6")]
     pub trimmed: u64,
+    /// In the first response: one for each partition.
+    #[prost(message, repeated, tag = "7")]
+    pub all: ::prost::alloc::vec::Vec<LetterRange>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckTokenRequest {
@@ -78,6 +84,9 @@ pub struct CheckTokenResponse {
     pub rights: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "6")]
     pub expires_ms: u64,
+    /// The token has no groups claim, which limits the grants to all users.
+    #[prost(bool, tag = "7")]
+    pub are_groups_unknown: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListCopiedOffsetsRequest {}

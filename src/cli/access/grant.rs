@@ -19,7 +19,7 @@ Examples:
   balsa grant monitoring describe cluster
   balsa grant --deny '*' delete topic orders")]
 pub struct GrantArgs {
-    /// A user, role:NAME, or '*' for all users
+    /// A user, role:NAME, or '*' for all users; with --deny also 'ISSUER:*'
     #[arg(value_parser = subject)]
     who: Subject,
     /// Comma-separated: read, write, create, delete, alter, describe, describe-configs, alter-configs, backup, all
@@ -59,6 +59,9 @@ pub(crate) async fn grant(common: &Common, args: GrantArgs) -> Result<(), Failur
     }
     let done: Vec<String> = rights.iter().map(ToString::to_string).collect();
     change(common, &client, &rights.into_iter().map(AccessChange::Grant).collect::<Vec<_>>(), &done.join("\n")).await?;
+    if let Some(note) = super::denied::limitation(&rules, &args.who, args.deny) {
+        eprintln!("balsa: {note}");
+    }
     if let Some(name) = stranger {
         eprintln!(
             "balsa: there is no user {name}; the permission applies to a certificate, or a later user, of that name"

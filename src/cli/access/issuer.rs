@@ -6,14 +6,21 @@ use crate::exit::Failure;
 use crate::output::Table;
 use crate::Common;
 use balsa_client::Client;
-use balsa_common::access::{AccessChange, GroupRole, Issuer, Subject, ROOT};
+use balsa_common::access::{AccessChange, GroupRole, Issuer, IssuerOptions, Subject, ROOT};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
+use balsa_common::telemetry::listed;
 use balsa_common::{tls, wire};
+use balsa_state::access::LEVEL_OF_ISSUER_OPTIONS;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use clap::{Args, Subcommand};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+
+/// Anybody can get a token from these, for any audience or client.
+const SHARED_PROVIDERS: [&str; 3] =
+    ["https://token.actions.githubusercontent.com", "https://gitlab.com", "https://accounts.google.com"];
 
 /// Accept the tokens of identity providers (OpenID Connect)
 #[derive(Debug, Args)]
@@ -38,13 +45,21 @@ enum IssuerCommand {
     #[command(mut_arg("url", |it| it.required(true)), mut_arg("audience", |it| it.required(true)))]
     Add(Settings),
     /// Change the given settings of an issuer. An empty value clears an optional one
-    #[command(after_help = "Example:\n  balsa issuer alter corp --role analysts=readers")]
+    #[command(
+        after_help = "Examples:\n  balsa issuer alter corp --role analysts=readers\n  balsa issuer alter corp --lock-out ann"
+    )]
     Alter {
         #[command(flatten)]
         settings: Settings,
         /// Take a role from a group
         #[arg(long, value_name = "GROUP=ROLE", value_parser = group_role)]
         remove_role: Vec<GroupRole>,
+        /// Accept this user's tokens again
+        #[arg(long, value_name = "USER")]
+        unlock: Vec<String>,
+        /// Change --user-claim even though deny rules or lock-outs use the old names
+        #[arg(long)]
+        force: bool,
     },
     /// Remove an issuer, with the roles and permissions of its users
     #[command(alias = "delete", after_help = "Example:\n  balsa issuer remove corp")]
@@ -83,15 +98,34 @@ struct Settings {
     /// Give a role to the members of a group; can be repeated
     #[arg(long, value_name = "GROUP=ROLE", value_parser = group_role)]
     role: Vec<GroupRole>,
+    /// Accept only tokens with this claim; repeat it for all that apply
+    ///
+    /// A final * matches any rest. Of several values for one claim, one must match.
+    #[arg(long, value_name = "CLAIM=VALUE")]
+    require: Vec<String>,
+    /// Refuse this user's tokens, and end its logins at once; can be repeated
+    #[arg(long, value_name = "USER")]
+    lock_out: Vec<String>,
+    /// What a token without the groups claim means [default: unknown]
+    ///
+    /// With unknown, grants to '*' give it nothing that one of the issuer's roles is denied.
+    #[arg(long, value_name = "MEANING", value_parser = ["unknown", "none"])]
+    absent_groups: Option<String>,
+    /// The claim that stands in for a missing aud, such as Cognito's client_id
+    #[arg(long, value_name = "CLAIM")]
+    audience_claim: Option<String>,
     /// Fetch the signing keys (JWKS) here [default: found by discovery]
     #[arg(long, value_name = "URL")]
     keys_url: Option<String>,
-    /// Verify the provider with this CA (PEM) [default: the public CAs]
+    /// Verify the provider with this CA (PEM) [default: the public CAs and the system's]
     #[arg(long, value_name = "FILE")]
     ca: Option<String>,
     /// Offer single sign-on in the web page, as this public client
     #[arg(long, value_name = "ID")]
     page_client_id: Option<String>,
+    /// For providers that want one from a public client, as Google does. Anybody can read it
+    #[arg(long, value_name = "SECRET")]
+    page_client_secret: Option<String>,
     /// A parameter of the page's login requests; repeat it for all that apply [default: scope=openid profile email]
     #[arg(long, value_name = "NAME=VALUE")]
     page_parameter: Vec<String>,
@@ -103,13 +137,27 @@ fn group_role(text: &str) -> Result<GroupRole, &'static str> {
     Ok(GroupRole { group: group.into(), role: role.into() })
 }
 
+fn without_issuer<'a>(issuer: &str, user: &'a str) -> &'a str {
+    user.strip_prefix(issuer).and_then(|rest| rest.strip_prefix(':')).unwrap_or(user)
+}
+
 impl Settings {
     fn applied_to(self, old: wire::Issuer) -> Result<Issuer, Failure> {
         let list = |new: Vec<String>, old| match new.is_empty() {
             true => old,
             false => new.into_iter().filter(|it| !it.is_empty()).collect(),
         };
+        let old_options = old.options.unwrap_or_default();
+        let locked = self.lock_out.iter().map(|user| without_issuer(&self.name, user).to_owned());
+        let options = IssuerOptions {
+            required_claims: list(self.require, old_options.required_claims),
+            locked_users: BTreeSet::from_iter(locked.chain(old_options.locked_users)).into_iter().collect(),
+            absent_groups_are_none: self.absent_groups.map_or(old_options.absent_groups_are_none, |it| it == "none"),
+            audience_claim: self.audience_claim.unwrap_or(old_options.audience_claim),
+            page_client_secret: self.page_client_secret.unwrap_or(old_options.page_client_secret),
+        };
         let new = wire::Issuer {
+            options: Some(options),
             name: self.name,
             url: self.url.unwrap_or(old.url),
             audiences: list(self.audience, old.audiences),
@@ -143,7 +191,9 @@ pub(crate) async fn run(common: &Common, args: IssuerArgs) -> Result<(), Failure
     let client = &common.client()?;
     match args.command {
         IssuerCommand::Add(settings) => add(common, client, settings).await,
-        IssuerCommand::Alter { settings, remove_role } => alter(common, client, settings, &remove_role).await,
+        IssuerCommand::Alter { settings, remove_role, unlock, force } => {
+            alter(common, client, settings, &remove_role, &unlock, force).await
+        }
         IssuerCommand::Remove { name } => {
             let done = format!("removed issuer {name}");
             change(common, client, &[AccessChange::RemoveIssuer(name.into())], &done).await
@@ -161,12 +211,25 @@ async fn change(common: &Common, client: &Client, changes: &[AccessChange], done
     })
 }
 
+/// An older node would drop the options silently.
+async fn check_level(client: &Client, issuer: &Issuer) -> Result<(), Failure> {
+    let has_options = *issuer.options() != IssuerOptions::default();
+    match has_options && crate::status::level(&client.status(false).await?) < LEVEL_OF_ISSUER_OPTIONS {
+        true => Err(Failure::failed("these options of an issuer need feature level 6: Balsa 0.6.0 on every node")),
+        false => Ok(()),
+    }
+}
+
 async fn add(common: &Common, client: &Client, settings: Settings) -> Result<(), Failure> {
     let defaults = wire::Issuer { user_claim: "sub".into(), groups_claim: "groups".into(), ..Default::default() };
     let (issuer, rules) = (settings.applied_to(defaults)?, client.describe_access().await?);
     let done =
         format!("added issuer {0}; its users are named {0}:USER, after the claim {1}", issuer.name, issuer.user_claim);
-    change(common, client, &[AccessChange::AddIssuer(issuer)], &done).await?;
+    check_level(client, &issuer).await?;
+    change(common, client, &[AccessChange::AddIssuer(issuer.clone())], &done).await?;
+    if SHARED_PROVIDERS.contains(&issuer.url.as_str()) && issuer.options().required_claims.is_empty() {
+        eprintln!("balsa: any account at this provider can log in; limit them with `balsa issuer alter --require`");
+    }
     if !(rules.is_on_for_keys && rules.is_on_for_rest) {
         eprintln!("balsa: clients need no login until you run `balsa rights on`");
     }
@@ -176,25 +239,62 @@ async fn add(common: &Common, client: &Client, settings: Settings) -> Result<(),
     Ok(())
 }
 
-async fn alter(common: &Common, client: &Client, settings: Settings, removed: &[GroupRole]) -> Result<(), Failure> {
-    let name = settings.name.clone();
-    let old = client.describe_access().await?.issuers.into_iter().find(|issuer| issuer.name == name);
+async fn alter(
+    common: &Common,
+    client: &Client,
+    settings: Settings,
+    removed: &[GroupRole],
+    unlocked: &[String],
+    force: bool,
+) -> Result<(), Failure> {
+    let (name, rules) = (settings.name.clone(), client.describe_access().await?);
+    let old = rules.issuers.iter().find(|issuer| issuer.name == name).cloned();
     let mut old = old.ok_or_else(|| Failure::not_found(format!("there is no issuer {name}, or you may not see it")))?;
     if let Some(GroupRole { group, role }) = removed.iter().find(|it| !old.roles.contains(it)) {
         return Err(Failure::not_found(format!("group {group} of issuer {name} does not have role {role}")));
     }
     old.roles.retain(|it| !removed.contains(it));
-    change(common, client, &[AccessChange::ReplaceIssuer(settings.applied_to(old)?)], &format!("changed issuer {name}"))
-        .await
+    let locked = &mut old.options.get_or_insert_default().locked_users;
+    for user in unlocked.iter().map(|user| without_issuer(&name, user)) {
+        let place = locked.iter().position(|it| it == user);
+        locked.remove(place.ok_or_else(|| Failure::not_found(format!("{name}:{user} is not locked out")))?);
+    }
+    let mut restricted = super::denied::users_of(&rules, &name);
+    restricted.extend(locked.iter().map(|user| format!("{name}:{user}")));
+    if settings.user_claim.as_ref().is_some_and(|new| *new != old.user_claim) && !restricted.is_empty() && !force {
+        return Err(Failure::precondition(format!(
+            "a new --user-claim renames all users, so these would escape their deny rules or lock-outs: {}; \
+             add the same for their new names, and repeat this with --force",
+            listed(restricted)
+        )));
+    }
+    let new = settings.applied_to(old)?;
+    check_level(client, &new).await?;
+    change(common, client, &[AccessChange::ReplaceIssuer(new)], &format!("changed issuer {name}")).await
 }
 
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
-    let mut table = Table::new(&["ISSUER", "URL", "AUDIENCES", "USER CLAIM", "GROUPS CLAIM", "ROLES"]);
+    let mut table =
+        Table::new(&["ISSUER", "URL", "AUDIENCES", "USER CLAIM", "GROUPS CLAIM", "ROLES", "REQUIRES", "LOCKED OUT"]);
     let mut issuers = Vec::new();
     for it in client.describe_access().await?.issuers {
         let roles = Vec::from_iter(it.roles.iter().map(|it| format!("{}={}", it.group, it.role)));
-        table.row(&[&it.name, &it.url, &or_dash(&it.audiences), &it.user_claim, &it.groups_claim, &or_dash(&roles)]);
+        let options = it.options.unwrap_or_default();
+        let (required, locked) = (or_dash(&options.required_claims), or_dash(&options.locked_users));
+        table.row(&[
+            &it.name,
+            &it.url,
+            &or_dash(&it.audiences),
+            &it.user_claim,
+            &it.groups_claim,
+            &or_dash(&roles),
+            &required,
+            &locked,
+        ]);
         issuers.push(json!({
+            "required_claims": options.required_claims, "locked_users": options.locked_users,
+            "absent_groups": if options.absent_groups_are_none { "none" } else { "unknown" },
+            "audience_claim": options.audience_claim,
             "name": it.name, "url": it.url, "audiences": it.audiences, "user_claim": it.user_claim,
             "groups_claim": it.groups_claim, "keys_url": it.keys_url, "ca": it.ca,
             "page_client_id": it.page_client_id, "page_parameters": it.page_parameters,
@@ -213,12 +313,22 @@ async fn check(common: &Common, client: &Client, file: &Path) -> Result<(), Fail
         return Err(Failure::denied(it.refusal));
     }
     let rights = match &it.rights[..] {
-        _ if it.roles.iter().any(|role| role == ROOT) => "it is an administrator, and may do everything".into(),
+        _ if it.roles.iter().any(|role| role == ROOT) => {
+            let own = |rule: &&String| {
+                rule.contains(" may not ") && rule.starts_with("User:") && !rule.starts_with("User:* ")
+            };
+            let denied = String::from_iter(it.rights.iter().filter(own).map(|rule| format!("\nbut {rule}")));
+            format!("it is an administrator, and may do everything{denied}")
+        }
         [] if it.groups.is_empty() => "it has no permissions, and no groups; check the issuer's --groups-claim".into(),
         [] => "it has no permissions; see `balsa issuer alter --role` and `balsa grant`".into(),
         rights => rights.join("\n"),
     };
     let groups = or_dash(&Vec::from_iter(it.groups.iter().map(|group| group.replace(char::is_control, "?"))));
+    let groups = match it.are_groups_unknown {
+        true => "unknown, so grants to '*' give nothing that a role is denied; see --absent-groups".into(),
+        false => groups,
+    };
     let (expires, roles) = (utc_text(TimestampMs(it.expires_ms)), or_dash(&it.roles));
     common.print(
         json!({"user": it.user, "expires_ms": it.expires_ms, "groups": it.groups, "roles": it.roles, "rights": it.rights}),

@@ -1,5 +1,6 @@
 //! `balsa user`, `role`, `issuer`, `grant`, `revoke` and `rights`.
 
+mod denied;
 pub(super) mod grant;
 pub(super) mod issuer;
 pub(super) mod rights;

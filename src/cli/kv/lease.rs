@@ -1,9 +1,9 @@
-//! `balsa kv put --lease`: a key that expires.
+//! `balsa kv put`, with its lease and its condition.
 
 use crate::exit::Failure;
 use crate::output::Out;
 use crate::values;
-use balsa_client::{Keys, Outcome};
+use balsa_client::{Condition, Is, Keys, Operation, Outcome, Transaction};
 use serde_json::json;
 use std::time::Duration;
 
@@ -29,23 +29,32 @@ pub(super) fn parse(text: &str) -> Result<LeaseArgument, String> {
 pub(super) async fn put(
     out: &mut Out,
     keys: &Keys,
-    key: Vec<u8>,
+    key: String,
     value: Vec<u8>,
-    lease: LeaseArgument,
+    lease: Option<LeaseArgument>,
+    if_revision: Option<i64>,
 ) -> Result<(), Failure> {
     let (id, granted) = match lease {
-        LeaseArgument::Existing(id) => (id, None),
-        LeaseArgument::New(ttl) => keys.lease(ttl).await.map(|lease| (lease.id(), Some(lease)))?,
+        None => (0, None),
+        Some(LeaseArgument::Existing(id)) => (id, None),
+        Some(LeaseArgument::New(ttl)) => keys.lease(ttl).await.map(|lease| (lease.id(), Some(lease)))?,
     };
-    if let Err(error) = keys.put(key, value, id).await {
-        if let Some(unused) = granted.filter(|_| error.outcome() == Outcome::DidNotHappen && !error.is_passing()) {
-            let _ = unused.revoke().await; // otherwise it expires
-        }
-        return Err(error.into());
+    let mut put = Transaction::new().then(Operation::Put { key: key.clone().into(), value: value.into(), lease: id });
+    if let Some(revision) = if_revision {
+        put = put.when(key.clone(), Is::Equal, Condition::Modified(revision));
     }
-    match out.is_json() {
-        true => out.json(&json!({ "lease": id }))?,
-        false => eprintln!("the key expires with lease {id:0ID_DIGITS$x}"),
+    let done = keys.transact(&put).await.map(|done| done.succeeded);
+    let is_refused =
+        done.as_ref().map_or_else(|it| it.outcome() == Outcome::DidNotHappen && !it.is_passing(), |done| !done);
+    if let Some(unused) = granted.filter(|_| is_refused) {
+        let _ = unused.revoke().await; // otherwise it expires
+    }
+    match (done?, if_revision) {
+        (false, Some(0)) => return Err(Failure::precondition(format!("the key {key:?} exists"))),
+        (false, _) => return Err(Failure::precondition(format!("the key {key:?} has another revision, or is absent"))),
+        _ if lease.is_none() => {}
+        _ if out.is_json() => out.json(&json!({ "lease": id }))?,
+        _ => eprintln!("the key expires with lease {id:0ID_DIGITS$x}"),
     }
     Ok(())
 }

@@ -64,6 +64,9 @@ Examples:
         /// Delete the key after this time, or with this lease of etcdctl
         #[arg(long, value_name = "TIME|ID", value_parser = lease::parse)]
         lease: Option<lease::LeaseArgument>,
+        /// Exit with 4 unless the key last changed at this revision; 0: unless it is absent
+        #[arg(long, value_name = "N", value_parser = values::between::<i64>(0, i64::MAX))]
+        if_revision: Option<i64>,
     },
     /// Delete a key, or all keys with a prefix
     #[command(after_help = "\
@@ -145,16 +148,13 @@ async fn execute(common: &Common, args: KvArgs) -> Result<(), Failure> {
             let entry = keys.read(&range(&key, false)?, revision, None).await?.keys.pop();
             print(&mut out, &entry.ok_or_else(|| Failure::not_found(format!("there is no key {key:?}")))?, false)?;
         }
-        Verb::Put { key, value, lease } => {
+        Verb::Put { key, value, lease, if_revision } => {
             let value = match value {
                 Some(value) => value.into_bytes(),
                 None => from_stdin()?,
             };
             range(&key, false)?;
-            match lease {
-                Some(lease) => lease::put(&mut out, &keys, key.into_bytes(), value, lease).await?,
-                None => drop(keys.put(key.into_bytes(), value, 0).await?),
-            }
+            lease::put(&mut out, &keys, key, value, lease, if_revision).await?;
         }
         Verb::Delete { key, prefix } => {
             let deleted = keys.delete_in_parts(&range(&key, prefix)?).await?;

@@ -5,13 +5,15 @@ use crate::ids::Revision;
 use crate::limits::ISSUER_GROUPS_BYTES_MAX;
 use crate::telemetry::listed;
 use crate::wire;
-pub use crate::wire::issuer::{GroupRole, Published};
+pub use crate::wire::issuer::{GroupRole, Options as IssuerOptions, Published};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 const NAME_BYTES_MAX: usize = 32;
+/// Stands for the groups of a token that does not say which it has. No group of this name can have a role.
+pub const UNKNOWN_GROUPS: &str = "*";
 
 /// Invariant: the settings are valid, and `roles` is sorted and has no duplicates.
 #[derive(Clone, PartialEq, Debug)]
@@ -34,6 +36,18 @@ impl Issuer {
             forms.into_iter().find_map(|(before, after)| url.strip_prefix(before)?.strip_suffix(after))
         }
         self.url == url || (tenant(url).is_some() && tenant(url) == tenant(&self.url))
+    }
+
+    #[must_use]
+    pub fn options(&self) -> &IssuerOptions {
+        static NONE: LazyLock<IssuerOptions> = LazyLock::new(IssuerOptions::default);
+        self.options.as_ref().unwrap_or(&NONE)
+    }
+
+    /// Default options are not stored, so that earlier releases can read the issuer.
+    #[must_use]
+    pub fn with_options(self, options: IssuerOptions) -> Issuer {
+        self.changed(|issuer| issuer.options = Some(options).filter(|it| *it != IssuerOptions::default()))
     }
 
     pub fn roles_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a str> + Clone {
@@ -94,6 +108,10 @@ impl TryFrom<wire::Issuer> for Issuer {
         if let Some(parameter) = issuer.page_parameters.iter().find(|it| !it.contains('=')) {
             return Err(format!("the page parameter {parameter:?} is not of the form NAME=VALUE"));
         }
+        let mut required = issuer.options.iter().flat_map(|options| &options.required_claims);
+        if let Some(claim) = required.find(|it| it.split_once('=').is_none_or(|(name, _)| name.is_empty())) {
+            return Err(format!("the required claim {claim:?} is not of the form NAME=VALUE"));
+        }
         for GroupRole { group, role } in &issuer.roles {
             check_name(group).map_err(|why| format!("invalid group: {why}"))?;
             check_name(role)?;
@@ -115,8 +133,18 @@ impl fmt::Display for Issuer {
         let wire::Issuer { name, url, keys_url, user_claim, groups_claim, .. } = &**self;
         let roles = listed(self.roles.iter().map(|it| format!("{}={}", it.group, it.role)));
         write!(f, "{name} ({url}; audiences {}; claims {user_claim}, {groups_claim}", listed(&self.audiences))?;
-        for (label, value) in [("keys at", keys_url), ("roles", &roles)].iter().filter(|(_, it)| !it.is_empty()) {
-            write!(f, "; {label} {value}")?;
+        let options = self.options();
+        for (label, value) in [
+            ("keys at", &**keys_url),
+            ("roles", &roles),
+            ("requires", &listed(&options.required_claims)),
+            ("locks out", &listed(&options.locked_users)),
+            ("audience claim", &options.audience_claim),
+            ("absent groups", if options.absent_groups_are_none { "none" } else { "" }),
+        ] {
+            if !value.is_empty() {
+                write!(f, "; {label} {value}")?;
+            }
         }
         f.write_str(if self.ca.is_empty() { ")" } else { "; private CA)" })
     }

@@ -10,7 +10,7 @@ mod right;
 mod verifier;
 
 pub use change::AccessChange;
-pub use issuer::{issuer_of, GroupRole, Issuer, Published};
+pub use issuer::{issuer_of, GroupRole, Issuer, IssuerOptions, Published, UNKNOWN_GROUPS};
 pub use names::{behind, Names};
 pub use right::{check_name, Kind, Operation, Permission, Refusal, Refusals, Right, Subject, ROOT};
 pub use verifier::{Mechanism, Verifier, ITERATIONS, ITERATIONS_ALLOWED};

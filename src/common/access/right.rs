@@ -10,7 +10,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The role of administrators, named as in etcd. It may do everything, and nothing can be denied to it.
+/// The role of administrators, named as in etcd. It may do everything, unless it is an issuer's user and is denied by name.
 pub const ROOT: &str = "root";
 
 /// Whose right it is.

@@ -1,9 +1,10 @@
 //! Turns the body of a request into records.
 
 use super::encode::Encoder;
+use super::headers::{self, Headers};
 use super::Failure;
 use crate::query::Query;
-use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::StatusCode;
 use balsa_client::json_record::{bytes_of, Encoding, JsonHeader};
@@ -23,6 +24,7 @@ const JSON_LINES: [&str; 5] = [
     "application/x-jsonlines",
 ];
 
+/// The numbers are part of stored fingerprints.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Format {
     /// The body is one value, byte for byte.
@@ -37,6 +39,10 @@ pub(super) struct Input {
     format: Format,
     /// For records without one.
     key: Option<Bytes>,
+    /// For every record.
+    headers: Headers,
+    /// With a schema, an envelope's null value is encoded instead of being a tombstone.
+    encodes_null: bool,
 }
 
 /// A record as `GET` returns it, except that its key and value may be any JSON.
@@ -70,9 +76,6 @@ pub(super) type Encoders = [Option<Encoder>; 2];
 
 impl Input {
     pub fn of(query: &mut Query, head: &Parts) -> Result<Input, Failure> {
-        if head.headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-            return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "compressed bodies are not supported"));
-        }
         let kind = head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next());
         let format = match query.text("format").as_deref() {
             None if kind.is_some_and(|kind| JSON_LINES.contains(&&*kind.trim().to_lowercase())) => Format::Lines,
@@ -81,7 +84,14 @@ impl Input {
             Some("records") => Format::Records,
             Some(_) => return Err(Failure::invalid("format must be value, lines or records")),
         };
-        Ok(Input { format, key: query.bytes("key").map(Bytes::from) })
+        let headers = headers::kept(&query.text("headers").unwrap_or_default(), &head.headers)?;
+        let encodes_null = query.flag("encode_null")?.unwrap_or(false);
+        Ok(Input { format, key: query.bytes("key").map(Bytes::from), headers, encodes_null })
+    }
+
+    /// What decides how the body is read.
+    pub fn format(&self) -> [u8; 2] {
+        [self.format as u8, self.encodes_null.into()]
     }
 
     pub fn has_lines(&self) -> bool {
@@ -102,14 +112,21 @@ impl Input {
     fn split(&self, body: &[u8], encoders: &Encoders) -> Result<Vec<PlainRecord>, Failure> {
         let text = std::str::from_utf8(body).ok().filter(|text| !text.contains('\0'));
         let text = text.ok_or_else(|| Failure::invalid("JSON lines must be in UTF-8"))?.trim_start_matches('\u{feff}');
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let (mut records, mut bytes, mut previous) = (Vec::new(), 0, None);
         for json in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
             let json =
                 json.map_err(|error| Failure::invalid(format!("record {} is not JSON: {error}", records.len() + 1)))?;
+            if previous.replace(json.get()).is_some_and(|previous| are_words_of_one_line(text, previous, json.get())) {
+                let why = format!(
+                    "record {} shares its line with other text; each line must be one JSON text",
+                    records.len()
+                );
+                return Err(Failure::invalid(why));
+            }
             let record = self.record(json.get().as_bytes(), encoders);
             let record = record.map_err(|why| Failure::invalid(format!("record {}: {why}", records.len() + 1)))?;
             // The shared key can make records much larger than the body. With a schema, the encoded size counts.
-            bytes += if encoders.iter().all(Option::is_none) { stored_bytes(&record) } else { 0 };
+            bytes += if encoders.iter().all(Option::is_none) { stored_bytes(&record) } else { header_bytes(&record) };
             if records.len() == HTTP_RECORDS_MAX || bytes > REQUEST_BYTES_MAX {
                 return Err(too_large());
             }
@@ -132,6 +149,10 @@ impl Input {
             },
         };
         record.key = record.key.or_else(|| self.key.clone());
+        record.headers.extend_from_slice(&self.headers);
+        if self.encodes_null && encoders[1].is_some() {
+            record.value.get_or_insert(Bytes::from_static(b"null"));
+        }
         Ok(record)
     }
 }
@@ -156,6 +177,14 @@ impl Envelope<'_> {
     }
 }
 
+/// Whether two consecutive texts of `body` look like columns or words, and not like lines that have lost their break.
+fn are_words_of_one_line(body: &str, first: &str, second: &str) -> bool {
+    let offset = |part: &str| part.as_ptr().addr() - body.as_ptr().addr();
+    let gap = &body[offset(first) + first.len()..offset(second)];
+    let delimiters: &[char] = if gap.is_empty() { &['{', '[', '"'] } else { &['{', '['] };
+    !(gap.contains(['\n', '\r']) || first.starts_with(delimiters) && second.starts_with(delimiters))
+}
+
 pub(super) fn too_large() -> Failure {
     let why = format!("a request may have at most {HTTP_RECORDS_MAX} records, of {REQUEST_BYTES_MAX} bytes in all");
     Failure::new(StatusCode::PAYLOAD_TOO_LARGE, why)
@@ -163,8 +192,13 @@ pub(super) fn too_large() -> Failure {
 
 /// About what a record takes in a batch.
 pub(super) fn stored_bytes(record: &PlainRecord) -> usize {
-    let len = |part: &Option<Bytes>| 4 + part.as_ref().map_or(0, Bytes::len);
-    len(&record.key)
-        + len(&record.value)
-        + record.headers.iter().map(|(name, value)| name.len() + len(value)).sum::<usize>()
+    part_bytes(&record.key) + part_bytes(&record.value) + header_bytes(record)
+}
+
+fn header_bytes(record: &PlainRecord) -> usize {
+    record.headers.iter().map(|(name, value)| name.len() + part_bytes(value)).sum()
+}
+
+fn part_bytes(part: &Option<Bytes>) -> usize {
+    4 + part.as_ref().map_or(0, Bytes::len)
 }

@@ -4,6 +4,8 @@
 //! Those of one partition form one batch; several partitions are not atomic.
 
 mod encode;
+mod gzip;
+mod headers;
 mod input;
 
 use super::body::{discard, receive, ReservedBody};
@@ -11,7 +13,7 @@ use super::query::Query;
 use super::Shared;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::header::{HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{HeaderValue, RETRY_AFTER};
 use axum::http::request::Parts;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -19,6 +21,7 @@ use axum::Json;
 use balsa_batch::BatchError;
 use balsa_client::partition_of_key;
 use balsa_common::access::Operation;
+use balsa_common::level::Level;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_registry::RegistryError;
 use balsa_server::arrival::Arrival;
@@ -26,7 +29,7 @@ use balsa_server::rpc::errors::http_status;
 use balsa_server::service::table::judged;
 use balsa_server::service::{Cause, PlainRecord, PreparedBatch, Service, ServiceError, Traffic};
 use balsa_state::catalog::QuotaKind;
-use balsa_state::partition::IdempotencyKey;
+use balsa_state::partition::{Claim, IdempotencyKey};
 use encode::Encoder;
 use futures::future::join_all;
 use input::{Encoders, Input};
@@ -38,7 +41,9 @@ use std::sync::Arc;
 use tonic::Status;
 
 const PARAMETERS: &str =
-    "key, partition, format, schema, schema_version, message, key_schema, key_schema_version and key_message";
+    "key, partition, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
+/// Older nodes would refuse the retry of a request whose fingerprint covers its format.
+const LEVEL_OF_FORMATS: Level = Level(6);
 /// A larger body is parsed off the network threads.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
@@ -89,24 +94,32 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     head.extensions.get::<Arrival>().inspect(|arrival| arrival.stay());
     shared.origins.permit_change(head)?;
     let service = shared.enter(head, const { judged("POST /topics/{topic}/records") }).await?;
-    let partitions = service.target_for(Operation::Write, &topic, 0).await?.topic_partitions();
+    let first = service.target_for(Operation::Write, &topic, 0).await?;
     let mut query = Query::of(&head.uri);
     let (input, partition) = (Input::of(&mut query, head)?, query.parsed::<u32>("partition", "a number")?);
     let encoders = [Encoder::of(&service, &mut query, "key_").await?, Encoder::of(&service, &mut query, "").await?];
     query.finish(PARAMETERS)?;
-    let key = idempotency_key(&service, head)?;
+    let (key, is_compressed, format) =
+        (idempotency_key(&service, head)?, gzip::is_used(&head.headers)?, input.format());
 
-    let body = Arc::new(receive(&service, Traffic::Records, body, REQUEST_BYTES_MAX).await?);
+    let body = receive(&service, Traffic::Records, body, REQUEST_BYTES_MAX).await?;
+    let body = Arc::new(if is_compressed { gzip::decompress(&service, body).await? } else { body });
     let records = parse(&service, input, body.clone(), &encoders).await?;
-    let fingerprint = key.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
+    let mut fingerprint = key.map_or(0, |_| fingerprint(&body.bytes, partition, &encoders, &records));
     service.quotas().await_quota_briefly(QuotaKind::Produce, records.iter().map(input::stored_bytes).sum()).await?;
 
-    let turn = key.map_or_else(|| shared.appends.fetch_add(1, Ordering::Relaxed), IdempotencyKey::to_number);
-    let routing = Routing { partition, partitions, turn };
+    // The retry of an idempotent request must find the same partition.
+    let any = || service.appends().available_partition(&first, shared.appends.fetch_add(1, Ordering::Relaxed)).into();
+    let routing = Routing {
+        partition,
+        partitions: first.topic_partitions(),
+        turn: key.map_or_else(any, IdempotencyKey::to_number),
+    };
     // Before the claim, so that a refused request does not use up its key.
     let mut plan = routing.plan(&service, &topic, &records).await?;
     if let Some(key) = key {
-        let partitions = claim(&service, &topic, key, fingerprint).await?;
+        let partitions;
+        Claim { fingerprint, partitions } = claim(&service, &topic, key, fingerprint, format).await?;
         if partitions != routing.partitions {
             plan = Routing { partitions, ..routing }.plan(&service, &topic, &records).await?;
         }
@@ -151,12 +164,21 @@ fn fingerprint(body: &[u8], partition: Option<u32>, encoders: &[Option<Encoder>]
     IdempotencyKey::of([body, &partition].into_iter().chain(subjects).chain(keys)).to_number()
 }
 
-/// Returns the topic's partition count at the key's first use.
-async fn claim(service: &Service, topic: &str, key: IdempotencyKey, fingerprint: u64) -> Result<u32, Failure> {
+/// Returns the key's first use, which may precede an upgrade.
+async fn claim(
+    service: &Service,
+    topic: &str,
+    key: IdempotencyKey,
+    content: u64,
+    format: [u8; 2],
+) -> Result<Claim, Failure> {
+    let with_format = IdempotencyKey::of([&content.to_le_bytes()[..], &format]).to_number();
+    let fingerprint = if service.supports(LEVEL_OF_FORMATS) { with_format } else { content };
     match service.appends().claim_key(topic, key, fingerprint).await {
-        Ok(first) if first.fingerprint == fingerprint => Ok(first.partitions),
+        Ok(first) if [content, with_format].contains(&first.fingerprint) => Ok(first),
         Ok(_) => {
-            let why = "this Idempotency-Key was already used with another body, partition, record key or schema";
+            let why =
+                "this Idempotency-Key was already used with another body, format, partition, record key or schema";
             Err(Failure::new(StatusCode::UNPROCESSABLE_ENTITY, why))
         }
         // A claim appends nothing, even if it took effect.
@@ -254,11 +276,7 @@ impl From<ServiceError> for Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let outcome = if self.may_have_happened { "may_have_happened" } else { "did_not_happen" };
-        let header = match self.status.as_u16() {
-            401 => Some([(WWW_AUTHENTICATE, "Bearer")]),
-            429 | 503 => Some([(RETRY_AFTER, "1")]),
-            _ => None,
-        };
+        let header = matches!(self.status.as_u16(), 429 | 503).then_some([(RETRY_AFTER, "1")]);
         let body =
             json!({"error": format!("{:.1000}", self.message), "status": self.status.as_u16(), "outcome": outcome});
         (self.status, header, Json(body)).into_response()

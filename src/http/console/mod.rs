@@ -3,12 +3,13 @@
 //! Most are calls of the gRPC API (`gateway`), so they are authorized, forwarded and audited like those of any client.
 
 mod gateway;
+mod preview;
 
 pub(super) use gateway::Gateway;
 
 use super::body::receive;
 use super::query::Query;
-use super::records::offsets_at;
+use super::records::{held_back, offsets_at};
 use super::streams::Format;
 use super::Shared;
 use axum::body::Body;
@@ -17,7 +18,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::Extension;
-use balsa_common::access::Operation;
+use balsa_common::access::{Kind, Operation};
 use balsa_server::arrival::Arrival;
 use balsa_server::service::Service;
 use balsa_server::service::Traffic;
@@ -51,6 +52,9 @@ async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut b
         "TopicSettings" => topic_settings(&service, &subject).await?,
         "GroupSettings" => group_settings(&service, &subject).await?,
         "FindOffsets" => offsets_at(&service, &subject, query, head).await?,
+        "HeldBack" => held_back(&service, &subject).await?.into(),
+        "MayWriteKey" => service.access().may(Operation::Write, Kind::Keys, &subject).into(),
+        "Preview" => preview::of(&service, &query.text("call").unwrap_or_default(), &subject, &mut query).await?.into(),
         _ => {
             let (method, is_change) =
                 gateway::method(name).ok_or_else(|| Status::not_found("there is no such call"))?;
@@ -58,6 +62,7 @@ async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut b
                 shared.origins.permit_page_change(head)?;
             }
             let body = receive(&service, Traffic::Coordination, &mut body, BODY_BYTES_MAX).await?;
+            preview::check(&service, name, &subject, query).await?;
             return gateway.call(&method, head, &body.bytes).await;
         }
     };

@@ -27,6 +27,27 @@ const IN_FLIGHT_ENTRIES: u64 = 8;
 pub(super) struct Focus {
     pub topic: Option<String>,
     pub group: Option<String>,
+    pub subject: Option<String>,
+}
+
+impl Focus {
+    /// Which of the page's actions the user may take, at least on some name.
+    pub fn permitted_actions(&self, service: &Service) -> Value {
+        let access = service.access();
+        let may = |operation, kind, name: &Option<String>| match name {
+            Some(name) => access.may(operation, kind, name),
+            None => access.may_some(operation, kind),
+        };
+        json!({
+            "create": access.may_on_cluster(Operation::Create) || access.may_some(Operation::Create, Kind::Topic),
+            "append": may(Operation::Write, Kind::Topic, &self.topic),
+            "configure": may(Operation::AlterConfigs, Kind::Topic, &self.topic),
+            "reset": may(Operation::Read, Kind::Group, &self.group),
+            "requeue": may(Operation::Read, Kind::Group, &self.group.as_ref().map(|name| format!("{name}.requeue"))),
+            "register": may(Operation::Write, Kind::Subject, &self.subject),
+            "put": access.may_some(Operation::Write, Kind::Keys),
+        })
+    }
 }
 
 pub(super) struct Look {

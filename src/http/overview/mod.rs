@@ -38,7 +38,7 @@ pub(super) async fn answer(State(shared): State<Arc<Shared>>, head: Parts) -> Re
 async fn begin(shared: Arc<Shared>, head: &Parts) -> Result<Response, Status> {
     let service = shared.enter(head, "/overview").await?;
     let mut query = Query::of(&head.uri);
-    let focus = Focus { topic: query.text("topic"), group: query.text("group") };
+    let focus = Focus { topic: query.text("topic"), group: query.text("group"), subject: query.text("subject") };
     let (read_only, has_records) = (shared.origins.why_read_only(head), query.flag("records")?.unwrap_or(true));
     let records =
         focus.topic.clone().filter(|_| has_records).map(|topic| (topic, Wanted::of(query, head, Format::Events)));
@@ -75,6 +75,7 @@ async fn watch(
         let (begun, version) = (Instant::now(), service.monitoring().placement_version());
         let look = Look::take(service, focus).await?;
         let mut json = look.to_json(service, focus, earlier.front().map(|(at, figures)| (begun - *at, &figures[..])));
+        json["may"] = focus.permitted_actions(service);
         json["read_only"] = read_only.into();
         json["has_idempotency"] = service.supports(LEVEL_OF_IDEMPOTENCY).into();
         json["has_coordinator"] = service.monitoring().has_coordinator().into();

@@ -1,11 +1,13 @@
 // The actions on topics, groups and keys. Each returns a description for `openAction`.
 
 import { call, json } from "./connection.js";
-import { area, checkedPairs, command, DIGITS, input, pairs, select } from "./dialog.js";
+import { area, checkedPairs, DIGITS, input, pairs, select } from "./dialog.js";
 import { diff } from "./diff.js";
-import { counted, h, href, link, parametersOf, table } from "./dom.js";
+import { counted, duration, h, href, link, parametersOf, sum, table } from "./dom.js";
 import { fromText, toBase64 } from "./entries.js";
 import { more, ROWS_MAX } from "./parts.js";
+import { readable } from "./settings.js";
+import { command } from "./shell.js";
 
 const repeated = (option, text) => pairs(text).map((pair) => [option, pair.join("=")]);
 
@@ -23,20 +25,28 @@ export const createTopic = () => ({
   async run({ topic, partitions, replication, settings }) {
     const named = checkedPairs(settings).map(([name, value]) => ({ name, value }));
     const use_default_retention = !named.some(({ name }) => name === "retention.ms");
-    const { name } = await call("CreateTopic", { name: topic.trim(), partitions: +partitions, replication: +replication, settings: named, use_default_retention });
-    return ["Created ", link("topics", name), "."];
+    const { name, retention } = await call("CreateTopic", { name: topic.trim(), partitions: +partitions, replication: +replication, settings: named, use_default_retention });
+    return ["Created ", link("topics", name), ".", retention?.age_ms && ` Its records are deleted after ${duration(+retention.age_ms)}.`];
   },
 });
 
+/** The node refuses the change if the topic's settings are no longer those of the preview. */
 export function changeSetting(topic, name, before) {
+  let previewed;
+  const shown = (value) => [value || "empty", readable({ name, value }) && `(${readable({ name, value })})`].filter(Boolean).join(" ");
   const deletes = /retention|cleanup|compaction/.test(name) && h("p.warn", "This setting decides which records are deleted. Deleted records cannot be brought back.");
   return {
-    title: `Change a setting of ${topic}`,
+    title: `Change ${name} of ${topic}`,
     label: "Change",
     fields: [input(name, "value", { value: before, placeholder: "empty restores the default" })],
     equivalent: ({ value }) => command("topic alter", [topic], value.trim() ? ["config", `${name}=${value.trim()}`] : ["delete-config", name]),
-    preview: ({ value }) => [h("p", `Change ${name} from ${before || "empty"} to ${value.trim() || "its default"}?`), deletes],
-    run: ({ value }) => call("AlterTopic", { name: topic, settings: [{ name, value: value.trim() || undefined }] }).then(() => "Changed."),
+    async preview({ value }) {
+      const asked = { name: topic, setting: name, value: value.trim() };
+      const { before, after, state } = await call(`Preview?${parametersOf({ ...asked, call: "AlterTopic" })}`);
+      previewed = parametersOf({ ...asked, state });
+      return [h("p", `Change ${name} from ${shown(before[name])} to ${asked.value ? "" : "its default, "}${shown(after[name])}?`), deletes];
+    },
+    run: ({ value }) => call(`AlterTopic?${previewed}`, { name: topic, settings: [{ name, value: value.trim() || undefined }] }).then(() => "Changed."),
   };
 }
 
@@ -67,7 +77,9 @@ export function appendRecord(topic, hasIdempotency) {
       const field = (name, text, subject) => `"${name}":${subject ? asJson(name, text) : JSON.stringify(text)}`;
       const listed = field("headers", checkedPairs(headers).map(([key, value]) => ({ key, value })));
       const body = `{${[field("value", value, schema), key && field("key", key, key_schema), listed].filter(Boolean)}}`;
-      const path = `topics/${encodeURIComponent(topic)}/records?${parametersOf({ format: "records", partition, schema, key_schema })}`;
+      // In the body, null would be no key, or a tombstone.
+      const nulls = { key: key_schema && key.trim() === "null" && key, encode_null: schema && value.trim() === "null" };
+      const path = `topics/${encodeURIComponent(topic)}/records?${parametersOf({ format: "records", partition, schema, key_schema, ...nulls })}`;
       if (!keys.has(path + body)) keys.set(path + body, crypto.getRandomValues(new Uint32Array(4)).join("-"));
       const [at] = (await json(path, body, hasIdempotency && { "idempotency-key": keys.get(path + body) })).records;
       return ["Appended at ", h("a", { href: href("topics", topic, { partition: `${at.partition}`, from: `${at.offset}` }) }, `partition ${at.partition}, offset ${at.offset}`), "."];
@@ -75,8 +87,9 @@ export function appendRecord(topic, hasIdempotency) {
   };
 }
 
+/** The node refuses the reset if the group has committed since the preview. */
 export function resetGroup(name, topics) {
-  let positions, isShare;
+  let positions, isShare, previewed;
   return {
     title: `Reset the offsets of ${name}`,
     label: "Reset",
@@ -87,31 +100,42 @@ export function resetGroup(name, topics) {
     ],
     equivalent: ({ topic, to, partition }) => command("consumers reset", [name, topic], ["to", to.trim()], ["partition", partition]),
     async preview({ topic, to, partition }) {
-      const { group } = await call("DescribeGroup", { name });
-      if (!group) throw new Error("The group no longer exists.");
-      if (group.members.length) throw new Error(`The group has ${counted(group.members.length, "active member")}. Stop them first.`);
-      positions = await call(`FindOffsets?${parametersOf({ name: topic, from: to.trim() || to, partition })}`);
-      isShare = group.is_share_group;
-      const committed = new Map(group.positions.filter((it) => it.topic === topic).map((it) => [it.partition, it.offset]));
-      const effect = (by) => (by > 0 ? h("span.warn", `skips ${counted(by, "offset")}`) : by < 0 ? `repeats ${counted(-by, "offset")}` : null);
-      const columns = [
-        ["Partition", (row) => row.partition],
-        ["Committed", (row) => committed.get(row.partition), "number"],
-        ["New", (row) => row.offset, "number"],
-        ["Effect", (row) => effect(row.offset - committed.get(row.partition))],
-      ];
-      return [table(positions.slice(0, ROWS_MAX), columns), more(positions.length, "partition")];
+      const group = await call(`Preview?${parametersOf({ call: "SetPositions", name: topic, group: name })}`);
+      if (group.members) throw new Error(`The group has ${counted(group.members, "active member")}. Stop them first.`);
+      const find = (from) => call(`FindOffsets?${parametersOf({ name: topic, from, partition })}`);
+      const [found, starts] = [await find(to.trim() || to), await find("earliest")];
+      [positions, isShare, previewed] = [found, group.is_share_group, parametersOf({ name: topic, group: name, state: group.state })];
+      return resetTable(positions, starts, new Map(group.committed));
     },
-    run: () => call("SetPositions", { name, positions, is_share_group: isShare }).then(() => `Reset ${counted(positions.length, "partition")}.`),
+    run: () => call(`SetPositions?${previewed}`, { name, positions, is_share_group: isShare }).then(() => `Reset ${counted(positions.length, "partition")}.`),
   };
 }
 
+/** The largest changes come first. Without a committed offset, the consumer's settings decide where it would have begun. */
+function resetTable(positions, starts, committed) {
+  const moved = ({ partition, offset }, place) => Number(BigInt(offset) - BigInt(committed.get(partition) ?? starts[place].offset));
+  const rows = positions.map((row, place) => ({ ...row, by: moved(row, place) })).sort((a, b) => Math.abs(b.by) - Math.abs(a.by));
+  const skips = ({ partition, by }) => h("span.warn", `${committed.has(partition) ? "skips" : "may skip"} ${counted(by, "offset")}`);
+  const columns = [
+    ["Partition", (row) => row.partition],
+    ["Committed", (row) => committed.get(row.partition), "number"],
+    ["New", (row) => row.offset, "number"],
+    ["Effect", (row) => (row.by > 0 ? skips(row) : row.by < 0 ? `repeats ${counted(-row.by, "offset")}` : null)],
+  ];
+  const total = (verb, sign) => rows.some((row) => sign * row.by > 0) && `${verb} ${counted(sum(rows.map((row) => Math.max(0, sign * row.by))), "offset")}`;
+  const totals = [total("skips up to", 1), total("repeats", -1)].filter(Boolean).join(", and ");
+  return [h("p", totals ? `In all, the group ${totals}.` : "The group stays where it is."), table(rows.slice(0, ROWS_MAX), columns), more(rows.length, "partition")];
+}
+
 export function requeue(group) {
+  /** The ends of the dead-letter topic in the preview. */
+  let previewed;
   async function send(dry_run, report) {
-    const [totals, request] = [{ requeued: 0, repeated: 0, gone: 0, trimmed: 0 }, { group, dry_run }];
+    const [totals, request] = [{ requeued: 0, repeated: 0, gone: 0, trimmed: 0 }, { group, dry_run, previewed: dry_run ? [] : previewed }];
     do {
       const step = await call("Requeue", request);
       for (const name in totals) totals[name] += +step[name];
+      if (dry_run && !request.remaining) previewed = step.all;
       request.remaining = step.remaining;
       report(`${counted(totals.requeued, "dead letter")} so far…`);
     } while (request.remaining.length);
@@ -134,7 +158,7 @@ export const putKey = (old) => ({
   title: old ? "Edit a key" : "Create a key",
   label: old ? "Overwrite" : "Create",
   fields: [input("Key", "key", { required: true, value: old?.key, disabled: !!old }), area("Value", "value", old?.value)],
-  equivalent: ({ key, value }) => command("kv put", [old?.key ?? key, value], ["lease", old?.lease && BigInt(old.lease).toString(16).padStart(16, "0")]),
+  equivalent: ({ key, value }) => command("kv put", [old?.key ?? key, value], ["lease", old?.lease && BigInt(old.lease).toString(16).padStart(16, "0")], ["if-revision", old?.mod_revision ?? "0"]),
   preview: old && (({ value }) => diff(old.value, value)),
   async run(values) {
     const [key, value] = [old?.key ?? values.key, values.value].map((text) => toBase64(fromText(text)));

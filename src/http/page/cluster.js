@@ -26,7 +26,7 @@ export function clusterView() {
     patch(recent, card("Events", h("span.dim", "UTC"), eventsList(look)));
   }
 
-  const tables = h("div.stack", nodes, card("Topics", [count, actionButton("Create topic", createTopic), filter], topics), consumers);
+  const tables = h("div.stack", nodes, card("Topics", [count, actionButton("Create topic", "create", createTopic), filter], topics), consumers);
   return { title: "Cluster", elements: [load, h("div.split", tables, recent)], show };
 }
 

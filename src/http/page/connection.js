@@ -18,7 +18,8 @@ export const token = {
 /** Sends a request with the user's token. If it fails, throws an error with the response's `status`. */
 export async function ask(path, options = {}) {
   const outage = await renew();
-  const headers = { ...(token.get() && { authorization: `Bearer ${token.get()}` }), ...options.headers };
+  // The node offers no Basic challenge to this page, because the browser would open its own dialog.
+  const headers = { "x-requested-with": "balsa", ...(token.get() && { authorization: `Bearer ${token.get()}` }), ...options.headers };
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
   if (outage && answer.status === 401) throw outage;
@@ -49,9 +50,9 @@ export async function logIn(user, password) {
 
 /**
  * Follows the overview until the returned function is called. `hear(name, data, id)` gets each event, and `lose(error)`
- * each disconnect. It then reconnects, unless the node requires a login.
+ * each disconnect. It then reconnects, unless the node requires a login. The function returns the `place` at which to resume.
  */
-export function follow(query, hear, lose) {
+export function follow(query, hear, lose, place = []) {
   let attempt, timer, isOver = false;
   const later = (work, ms) => {
     clearTimeout(timer);
@@ -59,7 +60,7 @@ export function follow(query, hear, lose) {
   };
   /** `position` is the id of the last event, if a stream is resumed. */
   async function connect(position, hasRecords = true) {
-    attempt = new AbortController();
+    [attempt, place] = [new AbortController(), [position, hasRecords]];
     const expectMore = () => later(() => attempt.abort(), SILENCE_MS);
     try {
       expectMore();
@@ -73,6 +74,7 @@ export function follow(query, hear, lose) {
         if (event === "failure") throw refusal(JSON.parse(data));
         position = id ?? position;
         hasRecords &&= event !== "end";
+        place = [position, hasRecords];
         if (!(isResumed && event === "start")) hear(event, data && JSON.parse(data), id);
       }
       throw new Error("the stream was closed");
@@ -83,11 +85,12 @@ export function follow(query, hear, lose) {
       lose(error);
     }
   }
-  connect();
+  connect(...place);
   return () => {
     isOver = true;
     clearTimeout(timer);
     attempt.abort();
+    return place;
   };
 }
 

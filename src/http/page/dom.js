@@ -11,7 +11,7 @@ export function h(selector, ...children) {
   for (const [name, value] of Object.entries({ class: classes.join(" ").trim() || null, ...attributes })) {
     if (value != null && value !== false) element.setAttribute(name, value);
   }
-  element.append(...present(children));
+  for (const child of present(children)) element.append(child); // there may be more than a call has room for
   return element;
 }
 
@@ -27,7 +27,7 @@ export function patch(parent, ...children) {
     if (old.nodeName !== next.nodeName || next instanceof Text) return old.replaceWith(next);
     for (const name of old.getAttributeNames()) if (!next.hasAttribute(name)) old.removeAttribute(name);
     for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-    patch(old, ...next.childNodes);
+    patch(old, [...next.childNodes]);
   });
   while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
 }
@@ -75,8 +75,8 @@ export const duration = known((ms) => {
   return `${THREE_DIGITS.format(Number((ms / scale).toFixed(2)))} ${unit}`;
 });
 
-/** Times are in UTC, as in the logs and in the `from` parameter. */
-export const moment = (ms) => new Date(ms).toISOString().replace("T", " ").slice(0, -1);
+/** Times are in UTC, as in the logs and in the `from` parameter. A producer's timestamp may be no date at all. */
+export const moment = (ms) => new Date(ms).toJSON()?.replace("T", " ").slice(0, -1) ?? `${ms}`;
 export const clock = (ms) => moment(ms).slice(11, 19);
 /** The time of day, with the date unless it is today. */
 export const when = (ms, now) => (moment(ms).slice(0, 10) === moment(now).slice(0, 10) ? clock(ms) : moment(ms).slice(0, 16));

@@ -15,7 +15,7 @@ export function groupView(name) {
   const [body, settings] = [h("div.stack"), settingsCard("Group", name)];
   const letterTopic = () => settings.valueOf("errors.deadletterqueue.topic.name");
   const letters = loaded(() => newestLetters(name, letterTopic()), lettersTable);
-  const [reset, sendBack] = [actionButton("Reset offsets", () => resetGroup(name, topics)), actionButton("Send back to the queue", () => requeue(name))];
+  const [reset, sendBack] = [actionButton("Reset offsets", "reset", () => resetGroup(name, topics)), actionButton("Send back to the queue", "requeue", () => requeue(name))];
   const failed = card("Failed records", sendBack, letters.element);
   let topics;
   reset.hidden = failed.hidden = true;

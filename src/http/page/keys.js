@@ -1,9 +1,9 @@
 // The key view. It reads through etcd's JSON API, and reloads only when the revision changes.
 
 import { putKey } from "./actions.js";
-import { ask } from "./connection.js";
+import { ask, call } from "./connection.js";
 import { actionButton } from "./dialog.js";
-import { card, counted, h, href, number, patch, remark, sentence, size } from "./dom.js";
+import { card, counted, h, href, number, parametersOf, patch, remark, sentence, size } from "./dom.js";
 import { arrange, brief, choice, controls, copyValueButton, entry, exactText, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
 import { changes } from "./loaded.js";
 
@@ -56,18 +56,29 @@ export function keysView(_, parameters) {
   const fields = [["Prefix", "prefix", "all keys"], ["At revision", "revision", "now"]];
   const form = controls("keys", null, parameters, fields, choice("Order", "order", parameters, [["", "by key"], ["newest", "last changed"]]));
   const columns = h("div.columns", ["Key", "Revision", "Version", "Value"].map((title) => h("span", title)));
-  return { title: "Keys", elements: [h("div.keys", card("Keys", [state, actionButton("Create key", putKey)], form, columns, list, foot, quota))], show };
+  return { title: "Keys", elements: [h("div.keys", card("Keys", [state, actionButton("Create key", "put", putKey)], form, columns, list, foot, quota))], show };
+}
+
+/** The permission depends on the key. If the node cannot be asked now, it still checks the change. */
+function editButton(old) {
+  const button = actionButton("Edit", "put", () => putKey(old));
+  const disable = () => {
+    delete button.dataset.needs;
+    button.disabled = true;
+  };
+  call(`MayWriteKey?${parametersOf({ name: old.key })}`).then((may) => may || disable(), () => {});
+  return button;
 }
 
 function line(kv, as, isFresh) {
   const [key, value] = [fromBase64(kv.key), fromBase64(kv.value ?? "")];
   const lease = kv.lease ? `, attached to lease ${BigInt(kv.lease).toString(16)}` : "";
-  const about = () => h("span.dim", whole(key, "text"), `\ncreated at revision ${kv.create_revision}${lease}\n`);
-  const cells = [brief(key), h("span.dim", kv.mod_revision), h("span.dim", kv.version), brief(value, as)];
+  const about = () => h("span.dim", whole(key, exactText(key) == null ? "bytes" : "text"), `\ncreated at revision ${kv.create_revision}${lease}\n`);
+  const cells = [brief(key, exactText(key) == null ? "bytes" : as), h("span.dim", kv.mod_revision), h("span.dim", kv.version), brief(value, as)];
   const old = () => ({ ...kv, key: exactText(key), value: exactText(value) });
   // A text area would replace carriage returns.
   const isEditable = ({ key, value }) => key != null && value != null && !value.includes("\r");
-  const edit = () => (isEditable(old()) ? actionButton("Edit", () => putKey(old())) : h("span.dim.change", sentence("Use `balsa kv put` for binary data or carriage returns.")));
+  const edit = () => (isEditable(old()) ? editButton(old()) : h("span.dim.change", sentence("Use `balsa kv put` for binary data or carriage returns.")));
   const element = entry(cells, () => [about(), whole(value, as)], () => [copyValueButton(value, kv.value), edit()]);
   element.classList.toggle("fresh", isFresh);
   return element;

@@ -6,6 +6,7 @@
 import { accessView } from "./access.js";
 import { clusterView } from "./cluster.js";
 import { follow, json, logIn, token } from "./connection.js";
+import { keepDraft, permit, resumeDraft } from "./dialog.js";
 import { clock, counted, h, patch, sentence, sum } from "./dom.js";
 import { groupView } from "./group.js";
 import { forget, remember } from "./history.js";
@@ -22,7 +23,7 @@ const REREAD_MS = 3000;
 const [main, healthBanner, source, user, login, loginNote] = ["main", "#health", "#source", "#user", "#login", "#login-note"].map((selector) =>
   document.querySelector(selector),
 );
-let view, look, hangUp, reread;
+let view, look, hangUp, reread, place;
 
 const closeDialog = () => document.querySelector("dialog")?.close();
 
@@ -31,6 +32,7 @@ function route() {
   const [, kind = "", name = "", query] = location.hash.match(/^#\/([^/?]*)\/?([^?]*)\??(.*)/) ?? [];
   const focused = main.contains(document.activeElement) && document.activeElement;
   const before = view?.title;
+  permit({});
   view = (VIEWS.get(kind) ?? clusterView)(new URLSearchParams(`name=${name}`).get("name"), Object.fromEntries(new URLSearchParams(query)));
   main.replaceChildren(...view.elements);
   if (before && before !== view.title) scrollTo(0, 0);
@@ -42,11 +44,12 @@ function route() {
   connect();
 }
 
-/** A hidden tab closes its stream. */
-function connect() {
-  hangUp?.();
+/** A hidden tab closes its stream. A search resumes afterwards, and a plain list skips to the newest records. */
+function connect({ type } = {}) {
+  place = hangUp?.() ?? place;
+  if (type !== "visibilitychange" || !view?.query?.where) place = undefined;
   clearTimeout(reread);
-  hangUp = document.hidden || !view ? null : follow(new URLSearchParams(view.query), hear, lose);
+  hangUp = document.hidden || !view ? null : follow(new URLSearchParams(view.query), hear, lose, place);
 }
 
 function hear(event, data, id) {
@@ -65,7 +68,9 @@ function hear(event, data, id) {
   user.disabled = !!look.user && !token.get();
   patch(user, user.disabled ? look.user : look.user ? `Log out ${look.user}` : "Log in");
   judge();
+  permit(look.may);
   view.show(look);
+  resumeDraft(look.user);
 }
 
 /** `lines` are `[problem, advice]`. */
@@ -105,6 +110,7 @@ function lose(error) {
 /** Clears the previous user's data and shows the login form. */
 function askWho(why) {
   token.forget();
+  keepDraft(look?.user);
   look = null;
   closeDialog();
   for (const element of [main, healthBanner, source]) element.replaceChildren();
@@ -142,7 +148,7 @@ login.onsubmit = async (event) => {
 
 user.onclick = () => {
   if (!look.user) return openLogin();
-  token.forget();
+  sessionStorage.clear();
   location.reload();
 };
 

@@ -1,7 +1,9 @@
 // A topic's records: the search form, the live list, and one record in detail.
 
-import { card, counted, h, href, moment, number, patch, remark, sum } from "./dom.js";
+import { call } from "./connection.js";
+import { card, counted, h, href, moment, number, parametersOf, patch, remark, sum } from "./dom.js";
 import { arrange, brief, controls, copyButton, copyValueButton, entry, fromBase64, fromText, isHeld, whole } from "./entries.js";
+import { poll } from "./loaded.js";
 
 /** A search stops at this many matches, until the user continues it. */
 const MATCHES_MAX = 10_000;
@@ -26,7 +28,10 @@ function queryOf(topic, { from, until, key, contains, where: filter, partition, 
 export function recordsCard(name, parameters) {
   const query = queryOf(name, parameters);
   const [list, state, foot] = [h("div.entries"), h("span.dim"), h("div")];
-  let read, timer;
+  let read, timer, heldBack;
+  // A list that has ended stays incomplete after the transaction commits.
+  const noteHeld = (offsets) => ((heldBack = query.follow ? offsets : heldBack || offsets), hear());
+  const checkTransactions = poll(() => call(`HeldBack?${parametersOf({ name })}`), noteHeld, () => {});
   const stop = h("button", { type: "button", hidden: true }, "Stop");
   stop.onclick = () => {
     Object.assign(query, { records: false, follow: false });
@@ -64,12 +69,12 @@ export function recordsCard(name, parameters) {
     read.isBusy = read.records.length > 1.2 * RECORDS_MAX;
     keepShown();
     const holds = query.follow && isHeld(list);
-    if (!holds) arrange(list, read.records.map((record) => (record.element ??= line(record, parameters.as))));
+    if (!holds) arrange(list, read.records.map((record) => (record.element ??= safeLine(record, parameters.as))));
     const order = query.first ? "oldest first" : "newest first";
     const live = holds ? "paused while you read" : query.follow && !read.failure && "live";
     patch(state, [order, live, read.skipped > 0 && `${number(read.skipped)} skipped: too fast to show`].filter(Boolean).join(" · "));
     stop.hidden = !query.where || query.records === false || read.hasEnded || !!read.failure;
-    patch(foot, read.failure ? h("p.remark.grave", read.failure) : remark(summary()));
+    patch(foot, read.failure ? h("p.remark.grave", read.failure) : remark(summary()), heldBack > 0 && h("p.remark.warn", `An open transaction hides the newest ${counted(heldBack, "offset")} of this topic.`));
   }
 
   function summary() {
@@ -78,21 +83,37 @@ export function recordsCard(name, parameters) {
     const passed = offsets(read.id) - offsets(read.start);
     const found = `${number(read.found)} found${read.found > RECORDS_MAX ? `, showing the newest ${RECORDS_MAX}` : ""}`;
     const stopped = query.records === false && [" Stopped.", h("a", { href: href("topics", name, { ...parameters, from: read.id }) }, "Search the rest")];
-    if (query.where) return [`Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "offset")}: ${found}.`, ...(read.warnings ?? []).map((text) => ` Note: ${text}.`), stopped];
+    if (query.where) return [`Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "offset")}: ${found}.`, ...(read.warnings ?? []).map((text) => ` Note: ${text}.`), stopped, read.found > RECORDS_MAX && older()];
     const { as, partition } = parameters;
     const turn = (text, place) => h("a", { href: href("topics", name, { as, partition, paused: "1", ...place }) }, text);
     if (!read.hasEnded) return read.records.length || read.total ? null : "No records yet.";
     return [`${counted(read.records.length, "record")}.`, turn("Earlier", { until: read.start }), turn("Later", { from: read.id })];
   }
 
+  /** A link to the same search, up to the oldest match that is shown in each partition. */
+  function older() {
+    const [ends, first] = [read.id.split("~")[0].split(",").map(Number), parseInt(parameters.partition || "0")];
+    for (const { partition, offset } of read.records) ends[partition - first] = Math.min(ends[partition - first], offset);
+    return h("a", { href: href("topics", name, { ...parameters, until: ends.join() }) }, "Older matches");
+  }
+
   const fields = [["From", "from", "10m, date, offset"], ["Key", "key", "any"], ["Contains", "contains", "text"], ["Partition", "partition", "all"], ["Where", "where", 'customer.country = "NO" AND total > 200']];
   const columns = h("div.columns", ["Time, UTC", "Partition/offset", "Key", "Value"].map((title) => h("span", title)));
-  return { element: card("Records", [state, stop], controls("topics", name, parameters, fields), columns, list, foot), query, hear };
+  return { element: card("Records", [state, stop], controls("topics", name, parameters, fields), columns, list, foot), query, hear, checkTransactions };
 }
 
 const schemaLink = (id) => (id ? h("a", { href: href("schemas", null, { id }) }, id) : "unknown");
 const schemaNote = (part, decoded) =>
   decoded && h("span.dim", `${part} schema: `, schemaLink(decoded.schema_id), `${decoded.error ? `, not decoded: ${decoded.error}` : ""}${decoded.doubt ? `, ${decoded.doubt}` : ""}\n`);
+
+/** One record must not hide the others. */
+function safeLine(record, as) {
+  try {
+    return line(record, as);
+  } catch (error) {
+    return entry(["", `${record.partition}/${record.offset}`, "", `cannot be shown: ${error.message}`], () => JSON.stringify(record), () => null);
+  }
+}
 
 function line(record, as) {
   const bytes = (text, encoding) => (text == null ? null : encoding ? fromBase64(text) : fromText(text));

@@ -1,14 +1,15 @@
 // The schema views: all subjects, the versions of one with their differences, and a schema by its id.
 
 import { json } from "./connection.js";
-import { actionButton, area, checkedPairs, command, input, pairs, select } from "./dialog.js";
+import { actionButton, area, checkedPairs, input, pairs, select } from "./dialog.js";
 import { diff } from "./diff.js";
 import { card, h, href, link, patch, remark } from "./dom.js";
 import { fromText, indented, whole } from "./entries.js";
 import { listCard, loaded, poll } from "./loaded.js";
 import { ROWS_MAX } from "./parts.js";
+import { command, quoted } from "./shell.js";
 
-const EXTENSIONS = { AVRO: "avsc", PROTOBUF: "proto", JSON: "json" };
+const FORMATS = ["AVRO", "PROTOBUF", "JSON"];
 
 const versionsOf = (subject) => `subjects/${encodeURIComponent(subject)}/versions`;
 const versionLink = ({ subject, version }) => h("a", { href: href("schemas", subject, { version }) }, `${subject}, version ${version}`);
@@ -26,7 +27,7 @@ export function schemasView(subject, parameters) {
   if (subject) return subjectView(subject, parameters);
   if (parameters.id) return idView(parameters.id);
   const none = "There are no schemas yet, or none that you have permission to see.";
-  const list = listCard("Subjects", [["Subject", ({ name }) => link("schemas", name), "long"]], none, actionButton("Register schema", () => register()));
+  const list = listCard("Subjects", [["Subject", ({ name }) => link("schemas", name), "long"]], none, actionButton("Register schema", "register", () => register()));
   return { title: "Schemas", elements: [list.element], show: poll(() => json("subjects"), (names) => list.show(names.map((name) => ({ name }))), list.fail) };
 }
 
@@ -64,12 +65,14 @@ function subjectView(subject, parameters) {
 
   version.onchange = () => (location.hash = href("schemas", subject, { version: version.value }));
   base.onchange = () => (location.hash = href("schemas", subject, { version: version.value, base: base.value }));
-  const heading = h("div.heading", h("h1", h("span.dim", "Subject "), subject), actionButton("New version", () => register(current ?? { subject })));
+  const heading = h("div.heading", h("h1", h("span.dim", "Subject "), subject), actionButton("New version", "register", () => register(current ?? { subject })));
   const elements = [heading, h("div.pair", card("Schema", [about, h("label.legend", "version", version)], body), comparison)];
-  return { title: subject, elements, show: poll(load, show, (failure) => patch(body, failure)) };
+  return { title: subject, elements, query: { subject }, show: poll(load, show, (failure) => patch(body, failure)) };
 }
 
 function register(start = {}) {
+  /** The one that the preview showed. The node refuses it if another schema has taken it. */
+  let version;
   function request({ schema, format, references }) {
     const reference = ([name, target]) => {
       const [, subject, version] = target.match(/^(.+):(\d+)$/s) ?? [];
@@ -84,22 +87,28 @@ function register(start = {}) {
     label: "Register",
     retry: "Repeating it is safe.",
     fields: [
-      h("div.pair", input("Subject", "subject", { required: true, value: start.subject, placeholder: "TOPIC-value" }), select("Format", "format", Object.keys(EXTENSIONS), formatOf(start))),
+      h("div.pair", input("Subject", "subject", { required: true, value: start.subject, placeholder: "TOPIC-value" }), select("Format", "format", FORMATS, formatOf(start))),
       area("Schema", "schema", start.schema && textOf(start), { required: true, rows: 12 }),
       area("References, one per line", "references", referencesOf(start), { rows: 1, placeholder: "NAME=SUBJECT:VERSION" }),
     ],
-    equivalent({ subject, format, references }) {
+    equivalent({ subject, schema, format, references }) {
       const options = [["format", format.toLowerCase()], ...pairs(references).map((pair) => ["reference", pair.join("=")])];
-      return ["check", "register"].map((verb) => command(`schema ${verb}`, [subject, `schema.${EXTENSIONS[format]}`], ...options)).join("\n");
+      return `printf %s ${quoted(schema)} | ${command("schema register", [subject], ...options)}`;
     },
     async preview(values) {
       const checked = await json(`compatibility/${versionsOf(values.subject)}?verbose=true`, JSON.stringify(request(values)));
       if (!checked.is_compatible) throw new Error(["The schema cannot be registered:", ...checked.messages].join("\n"));
-      const latest = await json(`${versionsOf(values.subject)}/latest`).catch(() => null);
-      return [h("p", `The schema is valid${latest ? " and compatible" : ""}.`), latest && changes(latest, request(values))];
+      const unlessAbsent = (path, body) => json(path, body).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+      const [numbers, latest] = [await unlessAbsent(`${versionsOf(values.subject)}?deleted=true`), await unlessAbsent(`${versionsOf(values.subject)}/latest`)];
+      const same = await unlessAbsent(`subjects/${encodeURIComponent(values.subject)}`, JSON.stringify(request(values)));
+      version = same?.version ?? (numbers?.at(-1) ?? 0) + 1;
+      if (same) return h("p", `The schema is already version ${version}. Registering it changes nothing.`);
+      return [h("p", `The schema is valid${latest ? " and compatible" : ""}, and becomes version ${version}.`), latest && changes(latest, request(values))];
     },
     async run(values) {
-      const { id } = await json(versionsOf(values.subject), JSON.stringify(request(values)));
+      // Another version may have come first, so a refusal calls for a new preview.
+      const outdated = (error) => Promise.reject(error.status === 422 ? Object.assign(error, { status: 409 }) : error);
+      const { id } = await json(versionsOf(values.subject), JSON.stringify({ ...request(values), version })).catch(outdated);
       return [`Registered with id ${id} in `, link("schemas", values.subject), "."];
     },
   };

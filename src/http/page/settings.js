@@ -1,12 +1,13 @@
 // The settings of a topic or group. Defaults are hidden at first, except for the main ones.
 
 import { call } from "./connection.js";
+import { needing } from "./dialog.js";
 import { card, duration, h, parametersOf, patch, remark, size, table } from "./dom.js";
 import { poll } from "./loaded.js";
 
 const MAIN = new Set(["retention.ms", "retention.bytes", "cleanup.policy", "max.message.bytes"]);
 
-function readable({ name, value }) {
+export function readable({ name, value }) {
   const unit = name.endsWith(".ms") ? duration : name.endsWith("bytes") && size;
   return unit && (value === "-1" || +value > 9e18 ? "no limit" : +value >= 1000 && unit(+value));
 }
@@ -19,7 +20,7 @@ export function settingsCard(kind, name, change) {
     ["Name", (row) => row.name, "long"],
     ["Value", (row) => [h(row.is_set ? "b" : "span", row.value), " ", h("span.dim", readable(row))], "long"],
     ["Source", (row) => (row.is_set ? "set" : h("span.dim", "default")), "wide"],
-    change && ["", (row) => h("button.change", { type: "button", value: row.name, "aria-label": `Change ${row.name}` }, "Change"), "number"],
+    change && ["", (row) => h("button.change", { ...needing("configure"), value: row.name, "aria-label": `Change ${row.name}` }, "Change"), "number"],
   ];
   function show(loaded) {
     rows = loaded;

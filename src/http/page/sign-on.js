@@ -1,6 +1,8 @@
 // Single sign-on, by authorization code with PKCE (RFC 7636), and the renewal of its tokens. All state is in the tab's
 // session storage: `attempt` while the user is at the provider, and then `token` and `renewal`.
 
+import { parametersOf } from "./dom.js";
+
 const PROVIDER_MS = 5000;
 const PAGE = location.origin + location.pathname;
 
@@ -16,6 +18,10 @@ export async function beginSignOn(issuer) {
   const challenge = base64url(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier)));
   const fixed = { response_type: "code", client_id: issuer.client_id, redirect_uri: PAGE, state, code_challenge: challenge, code_challenge_method: "S256" };
   for (const pair of [["scope", "openid profile email"], ...issuer.parameters, ...Object.entries(fixed)]) url.searchParams.set(...pair);
+  // OpenID Connect wants consent for a refresh token. Entra does not, and would ask an administrator each time.
+  const isOffline = url.searchParams.get("scope").split(" ").includes("offline_access") && !/\bmicrosoftonline\./.test(url.hostname);
+  if (isOffline && !url.searchParams.has("prompt")) url.searchParams.set("prompt", "consent");
+  if (!url.searchParams.get("prompt")) url.searchParams.delete("prompt");
   store("attempt", { issuer, state, verifier, hash: location.hash });
   location.assign(url);
 }
@@ -41,7 +47,8 @@ export async function finishSignOn() {
 }
 
 async function grant(issuer, fields) {
-  const request = { method: "POST", body: new URLSearchParams({ client_id: issuer.client_id, ...fields }), signal: AbortSignal.timeout(PROVIDER_MS) };
+  const client = { client_id: issuer.client_id, client_secret: issuer.client_secret, resource: Object.fromEntries(issuer.parameters).resource };
+  const request = { method: "POST", body: new URLSearchParams(parametersOf({ ...client, ...fields })), signal: AbortSignal.timeout(PROVIDER_MS) };
   const answer = await fetch(issuer.token_endpoint, request).catch(() => null);
   if (answer?.ok) return answer.json();
   if ([400, 401, 403].includes(answer?.status)) throw refusal(issuer, await answer.json());

@@ -11,7 +11,7 @@ export function topicView(name, parameters) {
   const [figures, below] = [h("div.tiles"), h("div.stack")];
   const records = recordsCard(name, parameters);
   const settings = settingsCard("Topic", name, (setting, value) => openAction(changeSetting(name, setting, value)));
-  const heading = h("div.heading", h("h1", name), actionButton("Append record", () => appendRecord(name, hasIdempotency)));
+  const heading = h("div.heading", h("h1", name), actionButton("Append record", "append", () => appendRecord(name, hasIdempotency)));
   let hasIdempotency;
 
   function show(look) {
@@ -22,6 +22,7 @@ export function topicView(name, parameters) {
     hasIdempotency = look.has_idempotency;
     settings.element.hidden = !topic;
     if (topic) settings.refresh();
+    if (topic) records.checkTransactions();
     records.hear();
   }
 

@@ -22,6 +22,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use balsa_common::access::{Kind, Operation};
 use balsa_server::service::Service;
+use futures::{stream, StreamExt};
 use serde_json::{json, Value};
 use std::sync::Arc;
 use tonic::Status;
@@ -48,4 +49,13 @@ pub(super) async fn offsets_at(service: &Service, topic: &str, query: Query, hea
         .iter()
         .map(|span| json!({"topic": topic, "partition": span.partition, "offset": span.next.to_string()}))
         .collect())
+}
+
+/// The number of offsets that readers cannot see until a transaction ends.
+pub(super) async fn held_back(service: &Service, topic: &str) -> Result<u64, Status> {
+    let partitions = partition::Partitions::of(service, topic).await?;
+    let all = stream::iter(0..partitions.count().await?).map(|number| partitions.offsets(number, true));
+    let held =
+        all.buffer_unordered(spans::ASKED_MAX).map(|it| it.map_or(0, |it| it.tail.0.saturating_sub(it.stable.0)));
+    Ok(held.collect::<Vec<u64>>().await.into_iter().sum())
 }

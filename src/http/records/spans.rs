@@ -12,7 +12,7 @@ use std::ops::Range;
 use tonic::Status;
 
 /// Partitions that are asked for their ends at a time.
-const ASKED_MAX: usize = 64;
+pub(super) const ASKED_MAX: usize = 64;
 /// Partitions that are read at a time, for the age of one record. Each takes room for a batch.
 const READ_MAX: usize = 16;
 

@@ -195,6 +195,7 @@ async fn a_request_that_makes_no_sense_is_told_what_would() {
         ("first=x", 400, "first must be a number"),
         ("stale=1", 400, "stale must be true or false"),
         ("last=1001", 400, "specify either first or last, with a number up to 1000"),
+        ("where=a&where=b", 400, "where is given twice"),
         ("first=1&follow", 400, "follow cannot be combined with until or first"),
         ("until=soon", 400, "until must be earliest, latest, an offset for each partition, or a time: "),
         ("from=1", 400, "each of the 2 partitions of t, but got 1; or select one partition"),

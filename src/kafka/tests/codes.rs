@@ -18,6 +18,7 @@ use balsa_storage::segments::SegmentsError;
 fn denied(kind: Kind) -> Cause {
     Cause::Denied {
         user: "ann".into(),
+        lacks_groups: false,
         wanted: Box::new(Permission { kind, names: Names::ALL, operation: Operation::Read }),
     }
 }

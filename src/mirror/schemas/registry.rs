@@ -2,15 +2,12 @@
 
 use crate::source::Source;
 use crate::Result;
-use balsa_common::dial;
+use balsa_common::https::{self, Client};
 use balsa_common::telemetry::chain;
 use balsa_pipe::exit::Failure;
 use balsa_pipe::schema::registry::escaped;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use http_body_util::{BodyExt, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -28,7 +25,7 @@ pub(super) struct SourceRegistry {
     /// The one that responded last.
     current: Cell<usize>,
     login: Option<String>,
-    http: Client<HttpsConnector<dial::TcpConnector>, String>,
+    http: Client<String>,
 }
 
 impl SourceRegistry {
@@ -51,18 +48,8 @@ impl SourceRegistry {
         if urls.iter().any(|url| url.contains('@') || !(url.starts_with("http://") || url.starts_with("https://"))) {
             return Err(Failure::usage("write the registry as http://HOST:PORT or https://HOST:PORT, and its login as basic.auth.user.info in --from-config"));
         }
-        let tls = settings.connector(prefix).map_err(Failure::usage)?.config();
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(dial::tcp_connector());
-        Ok(Some(SourceRegistry {
-            urls,
-            current: Cell::new(0),
-            login,
-            http: Client::builder(TokioExecutor::new()).build(connector),
-        }))
+        let http = settings.connector(prefix).and_then(|tls| https::client(&tls)).map_err(Failure::usage)?;
+        Ok(Some(SourceRegistry { urls, current: Cell::new(0), login, http }))
     }
 
     /// `None` if there is no such thing.

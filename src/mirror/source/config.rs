@@ -72,7 +72,7 @@ impl ClientSettings {
         Ok(Login { scram, user: get("username")?, password: get("password")? })
     }
 
-    /// TLS by the settings with this prefix. Without a truststore, it trusts the public CAs.
+    /// TLS by the settings with this prefix. Without a truststore, it trusts the default CAs.
     pub fn connector(&self, prefix: &str) -> Result<Connector, String> {
         let get = |name: &str| self.get(&format!("{prefix}.{name}"));
         let pem = |inline: &str, files: [&str; 2], password: &str, key_password: Option<&str>| {
@@ -84,7 +84,7 @@ impl ClientSettings {
         let trusted = pem("truststore.certificates", ["truststore.location", "ca.location"], password, None)?;
         let trusted =
             trusted.map(|pem| certificates(&pem)).transpose().map_err(|why| format!("the truststore {why}"))?;
-        let public = if trusted.is_none() { webpki_roots::TLS_SERVER_ROOTS } else { &[] };
+        let public = if trusted.is_none() { balsa_common::https::default_roots() } else { &[] };
 
         let password = get("keystore.password").unwrap_or_default();
         let key_password = get("key.password").or(Some(password));

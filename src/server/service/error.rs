@@ -16,6 +16,10 @@ use balsa_state::access::AccessFault;
 use balsa_storage::segments::SegmentsError;
 use std::sync::Arc;
 
+const LACKS_GROUPS: &str =
+    ", because its token has no groups claim, and a role of its issuer is denied this; have the provider \
+    send the claim, or run `balsa issuer alter --absent-groups none`";
+
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}")]
@@ -119,8 +123,8 @@ pub enum Cause {
     #[error(transparent)]
     Unauthenticated(Unproven),
     /// No right permits it.
-    #[error("user {user} may not {wanted}")]
-    Denied { user: Arc<str>, wanted: Box<Permission> },
+    #[error("user {user} may not {wanted}{}", if *lacks_groups { LACKS_GROUPS } else { "" })]
+    Denied { user: Arc<str>, wanted: Box<Permission>, lacks_groups: bool },
     /// A change of users, roles or rights is refused.
     #[error("cannot {change}: {fault}")]
     Access { change: String, fault: AccessFault },

@@ -12,7 +12,7 @@
 //! A permission on transactional ids or subjects needs level 4, in a command and in a snapshot, which then begins with 108.
 //! A permission for backups needs level 5, and so do issuers and a snapshot without the secret. See [`LEVEL_5_MARK`].
 
-use super::{Access, LEVEL_OF_ISSUERS};
+use super::{Access, LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
 use crate::codec::{put_bytes, DecodeError, Reader};
 use crate::partition::LEVEL_OF_TRANSACTIONS;
 use crate::proposal::Proposal;
@@ -38,6 +38,8 @@ pub const LEVEL_OF_BACKUPS: Level = Level(5);
 /// Precedes a catalog's snapshot that has such a permission or an issuer, or lacks the secret. An older program rejects it, where it
 /// would otherwise restore a cluster that signs tokens with zeros.
 pub const LEVEL_5_MARK: u8 = 120;
+/// Begins a catalog's snapshot in which an issuer has options. An older program would drop them silently.
+pub const LEVEL_6_MARK: u8 = 123;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessCommand {
@@ -61,6 +63,9 @@ impl AccessCommand {
         let changes = AccessCommand::decode(command).map(|command| command.changes).unwrap_or_default();
         let levels = changes.iter().filter_map(|change| match change {
             AccessChange::Grant(right) | AccessChange::Revoke(right) => Some(level_of(right)),
+            AccessChange::AddIssuer(issuer) | AccessChange::ReplaceIssuer(issuer) if issuer.options.is_some() => {
+                Some(LEVEL_OF_ISSUER_OPTIONS)
+            }
             AccessChange::AddIssuer(_) | AccessChange::ReplaceIssuer(_) | AccessChange::RemoveIssuer(_) => {
                 Some(LEVEL_OF_ISSUERS)
             }
@@ -136,6 +141,10 @@ impl Access {
 
     pub(crate) fn needs_level_5_mark(&self) -> bool {
         self.lacks_secret() || self.has_issuers() || self.rights().any(|right| level_of(right) == LEVEL_OF_BACKUPS)
+    }
+
+    pub(crate) fn needs_level_6_mark(&self) -> bool {
+        self.issuers().any(|issuer| issuer.options.is_some())
     }
 
     fn kind(&self) -> u8 {

@@ -2,12 +2,13 @@
 
 use super::apply::ensure;
 use super::{Access, AccessFault};
-use balsa_common::access::{issuer_of, GroupRole, Issuer, Subject, ROOT};
+use balsa_common::access::{issuer_of, GroupRole, Issuer, Kind, Right, Subject, ROOT, UNKNOWN_GROUPS};
 use balsa_common::ids::Revision;
 use balsa_common::level::Level;
 use balsa_common::limits::ISSUERS_MAX;
 
 pub const LEVEL_OF_ISSUERS: Level = Level(5);
+pub const LEVEL_OF_ISSUER_OPTIONS: Level = Level(6);
 
 fn is_user_of(issuer: &str, subject: &Subject) -> bool {
     matches!(subject, Subject::User(user) if issuer_of(user) == Some(issuer))
@@ -32,6 +33,25 @@ impl Access {
     #[must_use]
     pub fn issuer_of(&self, user: &str) -> Option<&Issuer> {
         self.issuer(issuer_of(user)?)
+    }
+
+    /// The deny rules for `ISSUER:*`. An allow rule for that name stays literal, or an upgrade would widen it.
+    pub(super) fn issuer_wide_denials<'a>(&'a self, user: &str) -> impl Iterator<Item = &'a Right> + Clone {
+        let all = self.issuer_of(user).map(|issuer| Subject::User(format!("{}:*", issuer.name).into()));
+        all.and_then(|all| self.rights.get(&all)).into_iter().flatten().filter(|right| right.denies)
+    }
+
+    /// If a user's groups are unknown: the deny rules of all roles that they might give it.
+    pub(super) fn possible_denials<'a>(
+        &'a self,
+        user: &str,
+        groups: &[String],
+        kind: Kind,
+    ) -> impl Iterator<Item = &'a Right> + Clone {
+        let issuer = self.issuer_of(user).filter(|_| groups == [UNKNOWN_GROUPS]);
+        let roles = issuer.into_iter().flat_map(|issuer| &issuer.roles).filter_map(|it| self.roles.get(&*it.role));
+        let rights = roles.filter_map(|role| self.rights.get(&Subject::Role(role.clone()))).flatten();
+        rights.filter(move |right| right.denies && right.permission.kind == kind)
     }
 
     /// An issuer from a snapshot keeps its revision.
@@ -79,7 +99,7 @@ mod tests {
     use super::super::AccessCommand;
     use super::*;
     use crate::codec::Reader;
-    use balsa_common::access::{AccessChange, AccessChange::*, Kind, Operation};
+    use balsa_common::access::{AccessChange, AccessChange::*, Names, Operation, Permission};
     use balsa_common::wire;
 
     fn issuer(name: &str, roles: &[(&str, &str)]) -> Issuer {
@@ -121,6 +141,61 @@ mod tests {
         assert_eq!(fault(access, &[RemoveRole("r".into()), AddRole("r".into()), grant("Role:r")]), None);
         assert_eq!(["devs", "ops"].map(|group| reads(access, "corp:a", group)), [false, true]);
         assert_eq!(Vec::from_iter(access.issuers().map(|it| it.revision)), [2, 1]);
+    }
+
+    fn deny(subject: &str, name: &str) -> AccessChange {
+        Grant(right(subject, topic(Operation::Read, name), true))
+    }
+
+    /// With permission to read only `t`, both questions have the same answer.
+    fn reads(access: &Access, user: &str, groups: &[&str]) -> bool {
+        let (user, groups) = (user.into(), Vec::from_iter(groups.iter().map(ToString::to_string)));
+        let reads = access.permits_member(&user, &groups, &topic(Operation::Read, "t"));
+        assert!(groups == ["ops"] || access.permits_some(&user, &groups, Operation::Read, Kind::Topic) == reads);
+        reads
+    }
+
+    #[test]
+    fn a_grant_to_all_gives_a_user_with_unknown_groups_nothing_that_a_role_of_its_issuer_is_denied() {
+        let (access, unknown) = (&mut Access::default(), &[UNKNOWN_GROUPS]);
+        let issuers = [issuer("corp", &[("g", "r")]), issuer("k8s", &[])].map(AddIssuer);
+        assert_eq!(
+            fault(access, &[&[AddRole("r".into())], &issuers[..], &[grant("User:*"), deny("Role:r", "u")]].concat()),
+            None
+        );
+        let of_group = Permission { kind: Kind::Group, ..topic(Operation::Read, "t") };
+        assert_eq!(fault(access, &[Grant(right("Role:r", of_group, true)), grant("Role:r")]), None);
+        assert!(reads(access, "corp:a", unknown));
+        assert_eq!(fault(access, &[deny("Role:r", "t"), grant("User:corp:own")]), None);
+        assert_eq!([&["g"][..], unknown, &[]].map(|groups| reads(access, "corp:a", groups)), [false, false, true]);
+        assert!(reads(access, "corp:own", unknown) && reads(access, "k8s:a", unknown));
+    }
+
+    #[test]
+    fn a_deny_rule_for_an_issuers_user_or_for_all_of_them_binds_its_administrators_too() {
+        let access = &mut Access::default();
+        let issuers = ["corp", "k8s"].map(|name| AddIssuer(issuer(name, &[("ops", ROOT)])));
+        assert_eq!(
+            fault(access, &[&issuers[..], &[grant("User:k8s:*"), AddUser("a".into()), assign("a", ROOT)]].concat()),
+            None
+        );
+        assert!(!reads(access, "k8s:a", &[]), "an allow rule has no wildcard");
+        assert_eq!(
+            fault(
+                access,
+                &[deny("User:*", "t"), deny("User:a", "t"), deny("User:k8s:a", "t"), deny("User:corp:*", "t")]
+            ),
+            None
+        );
+        assert_eq!(
+            ["corp:a", "k8s:a", "k8s:b", "a"].map(|user| reads(access, user, &["ops"])),
+            [false, false, true, true]
+        );
+        let reads_some =
+            |access: &Access| access.permits_some(&"k8s:a".into(), &["ops".into()], Operation::Read, Kind::Topic);
+        assert!(reads_some(access));
+        let all = Permission { names: Names::ALL, ..topic(Operation::All, "t") };
+        assert!(fault(access, &[Grant(right("User:k8s:a", all, true))]).is_none() && !reads_some(access));
     }
 
     #[test]

@@ -12,9 +12,9 @@ mod tests;
 
 pub use apply::AccessFault;
 pub use format::{
-    AccessCommand, KIND, KIND_WITH_ORDER, LEVEL_5_MARK, LEVEL_OF_ACCESS, LEVEL_OF_BACKUPS, LEVEL_OF_ORDER,
+    AccessCommand, KIND, KIND_WITH_ORDER, LEVEL_5_MARK, LEVEL_6_MARK, LEVEL_OF_ACCESS, LEVEL_OF_BACKUPS, LEVEL_OF_ORDER,
 };
-pub use issuers::LEVEL_OF_ISSUERS;
+pub use issuers::{LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
 
 use crate::catalog::validate_topic_name;
 use balsa_common::access::{Issuer, Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
@@ -146,11 +146,21 @@ impl Access {
     fn rights_of<'a>(&'a self, user: &Arc<str>, groups: &'a [String]) -> impl Iterator<Item = &'a Right> + Clone {
         let roles = self.roles_of(user, groups).filter_map(|role| self.roles.get(role)).cloned().map(Subject::Role);
         let subjects = [Subject::User(user.clone()), Subject::AllUsers].into_iter().chain(roles);
-        subjects.filter_map(|subject| self.rights.get(&subject)).flatten()
+        subjects.filter_map(|subject| self.rights.get(&subject)).flatten().chain(self.issuer_wide_denials(user))
     }
 
-    fn is_administrator(&self, user: &str, groups: &[String]) -> bool {
-        self.roles_of(user, groups).any(|role| role == ROOT)
+    /// Those that decide on one kind, and whether the user is an administrator. Only an issuer's administrator can be denied
+    /// anything, and only by name.
+    fn deciding<'a>(
+        &'a self,
+        user: &Arc<str>,
+        groups: &'a [String],
+        kind: Kind,
+    ) -> (impl Iterator<Item = &'a Right> + Clone, bool) {
+        let (is_root, is_external) =
+            (self.roles_of(user, groups).any(|role| role == ROOT), self.issuer_of(user).is_some());
+        let binds = move |right: &Right| !is_root || is_external && matches!(right.subject, Subject::User(_));
+        (self.rights_of(user, groups).filter(move |right| right.permission.kind == kind && binds(right)), is_root)
     }
 
     /// Whether a user may do something to every one of these names, were the rights on.
@@ -162,20 +172,26 @@ impl Access {
     /// The same for a member of its issuer's `groups`.
     #[must_use]
     pub fn permits_member(&self, user: &Arc<str>, groups: &[String], wanted: &Permission) -> bool {
-        let rights = self.rights_of(user, groups).filter(|right| right.permission.kind == wanted.kind);
+        let (rights, is_root) = self.deciding(user, groups, wanted.kind);
         let denies = |right: &Right| right.forbids(wanted.operation) && right.permission.names.overlaps(&wanted.names);
-        let allowing = rights.clone().filter(|right| right.allows(wanted.operation));
-        self.is_administrator(user, groups)
-            || (!rights.clone().any(denies) && wanted.names.is_covered_by(allowing.map(|one| &one.permission.names)))
+        let is_withheld = self.possible_denials(user, groups, wanted.kind).any(denies);
+        let counts =
+            |right: &&Right| right.allows(wanted.operation) && !(is_withheld && right.subject == Subject::AllUsers);
+        !rights.clone().any(denies)
+            && (is_root || wanted.names.is_covered_by(rights.filter(counts).map(|it| &it.permission.names)))
     }
 
     /// Whether some right allows a user an operation on a name of a kind that is not denied to it.
     #[must_use]
     pub fn permits_some(&self, user: &Arc<str>, groups: &[String], operation: Operation, kind: Kind) -> bool {
-        let mut rights = self.rights_of(user, groups).filter(|right| right.permission.kind == kind);
-        let denied = rights.clone().filter(|right| right.forbids(operation)).map(|right| &right.permission.names);
-        let is_left = |right: &Right| right.allows(operation) && !right.permission.names.is_covered_by(denied.clone());
-        self.is_administrator(user, groups) || rights.any(is_left)
+        let (rights, is_root) = self.deciding(user, groups, kind);
+        let is_left = |names: &Names, is_for_all: bool| {
+            let denied = rights.clone().chain(self.possible_denials(user, groups, kind).filter(move |_| is_for_all));
+            !names.is_covered_by(denied.filter(|it| it.forbids(operation)).map(|it| &it.permission.names))
+        };
+        let mut allowing = rights.clone().filter(|right| right.allows(operation));
+        is_root && is_left(&Names::ALL, false)
+            || allowing.any(|it| is_left(&it.permission.names, it.subject == Subject::AllUsers))
     }
 
     /// The part that concerns one user, who may always see it.

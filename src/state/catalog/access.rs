@@ -1,7 +1,7 @@
 //! Users and permissions in the catalog. The catalog's revision orders all changes to them.
 
 use super::view::{Catalog, Change};
-use crate::access::{Access, AccessCommand, LEVEL_5_MARK};
+use crate::access::{Access, AccessCommand, LEVEL_5_MARK, LEVEL_6_MARK};
 use crate::codec::{ensure, DecodeError, Reader};
 use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -37,6 +37,12 @@ impl Catalog {
         }
     }
 
+    pub(super) fn encode_level_6_mark(&self, into: &mut BytesMut) {
+        if self.access.needs_level_6_mark() {
+            into.put_u8(LEVEL_6_MARK);
+        }
+    }
+
     pub(super) fn encode_level_5_mark(&self, into: &mut BytesMut) {
         if self.access.needs_level_5_mark() {
             into.put_u8(LEVEL_5_MARK);
@@ -44,13 +50,15 @@ impl Catalog {
     }
 
     /// Returns whether the snapshot has the mark.
-    pub(super) fn decode_level_5_mark(reader: &mut Reader<'_>) -> bool {
-        reader.peek() == Some(LEVEL_5_MARK) && reader.u8("mark").is_ok()
+    pub(super) fn decode_mark(reader: &mut Reader<'_>, mark: u8) -> bool {
+        reader.peek() == Some(mark) && reader.u8("mark").is_ok()
     }
 
-    pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>, is_marked: bool) -> Result<(), DecodeError> {
+    /// `marks` are those of levels 5 and 6.
+    pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>, marks: [bool; 2]) -> Result<(), DecodeError> {
         self.access = Arc::new(Access::decode(reader)?);
-        ensure(self.access.needs_level_5_mark() == is_marked, || "the mark of level 5 is missing or needless".into())
+        let needed = [self.access.needs_level_5_mark(), self.access.needs_level_6_mark()];
+        ensure(marks == needed, || "the mark of a feature level is missing or needless".into())
     }
 }
 
@@ -59,7 +67,7 @@ mod tests {
     use super::super::tests::Story;
     use super::super::{CatalogCommand, CatalogMachine};
     use super::*;
-    use balsa_common::access::{AccessChange, Operation, Permission, Right, Subject};
+    use balsa_common::access::{AccessChange, Issuer, IssuerOptions, Operation, Permission, Right, Subject};
     use balsa_common::level::Level;
     use balsa_group::machine::{Command, StateMachine};
 
@@ -77,6 +85,21 @@ mod tests {
         let snapshot = story.machine.snapshot();
         assert!(snapshot.starts_with(&[&[120, 100][..], &[5; 32]].concat()));
         assert_eq!(CatalogMachine::level_of_snapshot(&snapshot), Level(5));
+        assert_eq!(CatalogMachine::restore(&snapshot).unwrap().snapshot(), snapshot);
+        assert!(CatalogMachine::restore(&snapshot.slice(1..)).is_err());
+    }
+
+    #[test]
+    fn an_issuers_options_have_their_golden_bytes_and_need_level_6() {
+        let (name, url, audiences, user_claim) = ("c".into(), "c".into(), vec!["a".into()], "s".into());
+        let issuer = balsa_common::wire::Issuer { name, url, audiences, user_claim, ..Default::default() };
+        let options = IssuerOptions { locked_users: vec!["u".into()], ..IssuerOptions::default() };
+        let changes = vec![AccessChange::AddIssuer(Issuer::try_from(issuer).unwrap().with_options(options))];
+        let (mut story, command) = (Story::of(1), AccessCommand { secret: [1; 32], changes }.change().command);
+        assert!(command.ends_with(b"\x6a\x03\x12\x01u") && AccessCommand::level(&command) == Level(6));
+        story.apply(&command);
+        let snapshot = story.machine.snapshot();
+        assert!(snapshot.starts_with(&[123, 120]) && CatalogMachine::level_of_snapshot(&snapshot) == Level(6));
         assert_eq!(CatalogMachine::restore(&snapshot).unwrap().snapshot(), snapshot);
         assert!(CatalogMachine::restore(&snapshot.slice(1..)).is_err());
     }

@@ -43,6 +43,7 @@ use super::placement;
 use super::plan::{ReplicaPlan, Wanted};
 use super::settings::TopicSettings;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Cluster, Leader, Members, Node, NodeMark, Topic};
+use crate::access::{LEVEL_5_MARK, LEVEL_6_MARK};
 use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use balsa_common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
@@ -94,7 +95,7 @@ const REVISIONS_LEN: usize = 3 * 8;
 const LEN_MAX: usize = 1
     + (1 + TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN))
     + ACCESS_BYTES_MAX
-    + 1 // the mark of level 5
+    + 2 // the marks of levels 5 and 6
     + super::recovery::LEN_MAX
     + super::sections::LEN_MAX
     + super::mirror_notes::LEN_MAX
@@ -127,6 +128,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_level_6_mark(into);
         self.encode_mirror_notes(into);
         self.encode_demoted(into);
         self.encode_archive(into);
@@ -368,14 +370,15 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        let has_level_6_mark = Catalog::decode_mark(&mut reader, LEVEL_6_MARK);
         catalog.decode_mirror_notes(&mut reader)?;
         catalog.decode_demoted(&mut reader)?;
         catalog.decode_archive(&mut reader)?;
         catalog.decode_default_retention(&mut reader)?;
         catalog.decode_orders(&mut reader)?;
-        let is_marked = Catalog::decode_level_5_mark(&mut reader);
+        let has_level_5_mark = Catalog::decode_mark(&mut reader, LEVEL_5_MARK);
         catalog.decode_sections(&mut reader)?;
-        catalog.decode_access(&mut reader, is_marked)?;
+        catalog.decode_access(&mut reader, [has_level_5_mark, has_level_6_mark])?;
         catalog.decode_defaults(&mut reader)?;
         catalog.decode_kept(&mut reader)?;
         catalog.decode_recreated_keys(&mut reader)?;

@@ -158,6 +158,7 @@ impl StateMachine for CatalogMachine {
             Some(&super::demoted::KIND) => super::demoted::LEVEL,
             Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
             Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
+            Some(&access::LEVEL_6_MARK) => access::LEVEL_OF_ISSUER_OPTIONS,
             Some(&access::LEVEL_5_MARK) => access::LEVEL_OF_BACKUPS,
             Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,
             Some(&access::KIND_WITH_ORDER) => access::LEVEL_OF_ORDER,

@@ -3,7 +3,8 @@
 use crate::support::{expect, http, json_lines, printed, run, wait_for, Cluster};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const LINES: &str = "content-type: application/x-ndjson; charset=utf-8\r\n";
@@ -13,6 +14,18 @@ fn post(node: SocketAddr, query: &str, headers: &str, body: &str) -> (u16, Value
     let path = format!("/topics/t/records?{query}");
     let (status, _, body) = http::whole_answer(node, "POST", &path, &headers, body).expect("an answer");
     (status, serde_json::from_str(&body).expect(&body))
+}
+
+/// Returns the status.
+fn post_gzip(node: SocketAddr, body: &[u8]) -> String {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    let body = encoder.write_all(body).and_then(|()| encoder.finish()).unwrap();
+    let headers =
+        format!("host: {node}\r\nconnection: close\r\ncontent-encoding: gzip\r\ncontent-length: {}", body.len());
+    let (mut stream, mut response) = (TcpStream::connect(node).unwrap(), String::new());
+    write!(stream, "POST /topics/t/records?partition=1 HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+    stream.write_all(&body).and_then(|()| stream.read_to_string(&mut response)).unwrap();
+    response[9..12].into()
 }
 
 fn stored(cluster: &Cluster) -> Vec<Value> {
@@ -54,7 +67,11 @@ async fn each_format_is_stored_as_sent_and_a_refused_request_stores_nothing() {
         ("partition=2", "", "1", 404),
         ("keys=1", "", "1", 400),
         ("schema=none", "", "1", 404),
-        ("", "content-encoding: gzip\r\n", "1", 415),
+        ("", LINES, "17 21.5\n18 21.6\n", 400),
+        ("", LINES, "\"a\" \"b\"", 400),
+        ("headers=Cookie", "", "1", 400),
+        ("", "content-encoding: gzip\r\n", "1", 400),
+        ("", "content-encoding: br\r\n", "1", 415),
         ("", "idempotency-key: \r\n", "1", 400),
     ] {
         let (got, error) = post(node, query, headers, body);
@@ -70,6 +87,17 @@ async fn each_format_is_stored_as_sent_and_a_refused_request_stores_nothing() {
     for (copied, original) in stored(&cluster)[6..].iter().zip(&records) {
         assert!(["key", "value", "headers", "create_time"].iter().all(|field| copied[field] == original[field]));
     }
+    assert_eq!(post(node, "format=lines&partition=1", "idempotency-key: k\r\n", &copy).0, 422);
+
+    let headers = "X-Event: push\r\nce-id: 7\r\nce-token: s\r\nce-authorization: s\r\nx-other: 1\r\n";
+    assert_eq!(post(node, "partition=1&headers=x-EVENT,ce-*", headers, "hook").0, 200);
+    assert_eq!(
+        stored(&cluster)[12]["headers"],
+        json!([{"key": "x-event", "value": "push"}, {"key": "ce-id", "value": "7"}])
+    );
+    assert_eq!([post_gzip(node, b"packed"), post_gzip(node, &vec![0; 5 << 20])], ["200", "413"]);
+    assert_eq!(stored(&cluster)[13]["value"], "packed");
+
     run(&cluster, "quota set --default-client --produce 1KiB", "");
     assert!((0..3).any(|_| post(node, "", "", &large).0 == 429), "the quota applies");
 }

@@ -124,6 +124,29 @@ async fn an_external_user_has_its_own_name_in_permissions_quotas_and_the_audit_l
     secure.administer("quota set corp:ann --produce 1KiB");
     let (ann, large) = (bearer(&secure, 0, &ann).await, json!("7".repeat(150 << 10)));
     wait_until("the quota", || async { (ann.http(RECORDS, Some(&large)).await.0 == 429).then_some(()) }).await;
+
+    let (bob, groupless) =
+        (provider.token(1, json!({"sub": "bob"})), provider.token(1, json!({"sub": "bob", "groups": null})));
+    secure.administer("grant * read topic new");
+    secure.administer("grant --deny role:apps read topic new");
+    expect(&with_token(&secure, &groupless, "read new"), super::changes::REFUSED, &["--absent-groups"]);
+    secure.administer("issuer alter corp --absent-groups none");
+    expect(&with_token(&secure, &groupless, "read new"), 0, &[]);
+    secure.administer("issuer alter corp --lock-out corp:bob");
+    // As a client of 0.5.0 would, which does not know the options.
+    let administrator = Caller::administrator(&secure).await;
+    let mut issuer =
+        administrator.call("/balsa.v1.Access/DescribeAccess", &json!({})).await.unwrap()["issuers"][0].take();
+    issuer.as_object_mut().unwrap().remove("options").unwrap();
+    administrator
+        .call("/balsa.v1.Access/ChangeAccess", &json!({"changes": [{"replace_issuer": issuer}]}))
+        .await
+        .unwrap();
+    assert_eq!(status(&secure, 0, &bob).await, 401);
+    expect(&secure.balsa_as(ADMINISTRATOR, "issuer alter corp --user-claim email"), 4, &["corp:bob"]);
+    secure.administer("issuer alter corp --unlock bob");
+    assert_eq!(status(&secure, 0, &bob).await, 200);
+
     secure.administer("issuer alter corp --remove-role devs=apps --role root=root");
     assert_eq!(ann.http(RECORDS, None).await.0, 403);
     assert!(secure.administer("rights").contains("group root of corp"), "it is listed among the administrators");

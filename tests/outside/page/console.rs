@@ -38,13 +38,18 @@ impl Browser {
         text
     }
 
-    /// Runs the command that the dialog shows.
     fn run_equivalent(&mut self, cluster: &Cluster) {
+        self.expect_of_equivalent(cluster, 0);
+    }
+
+    /// Runs the command that the dialog shows.
+    fn expect_of_equivalent(&mut self, cluster: &Cluster, code: i32) {
         let command = self.value("document.querySelector('dialog pre').textContent");
+        assert!(!command.as_str().expect("a command").contains(char::is_control), "{command}");
         let script = format!("balsa() {{ {BALSA} \"$@\"; }}; {}", command.as_str().expect("a command"));
         let shell =
-            Command::new("sh").args(["-ec", &script]).env("BALSA_SERVERS", cluster.servers().join(",")).output();
-        expect(&shell.expect("a shell"), 0, &[]);
+            Command::new("bash").args(["-ec", &script]).env("BALSA_SERVERS", cluster.servers().join(",")).output();
+        expect(&shell.expect("a shell"), code, &[]);
     }
 }
 
@@ -74,6 +79,9 @@ async fn topics_schemas_and_records_are_changed_by_keyboard_on_a_phone() {
     browser.fill(&[("value", "7200000")]);
     browser.step("Preview", &["cannot be brought back"]);
     assert_eq!(ask(&cluster, &["topic", "describe", "t"])[0]["config"]["retention.ms"], "86400000");
+    run(&cluster, "topic alter t --retention 365d", "");
+    browser.step("Change", &["out of date"]);
+    browser.step("Preview", &["(365 d) to 7200000"]);
     browser.step("Change", &["Changed.", "7200000 2 h"]);
     browser.run_equivalent(&cluster);
     browser.activate("Close");
@@ -94,6 +102,7 @@ async fn topics_schemas_and_records_are_changed_by_keyboard_on_a_phone() {
     browser.fill(&[("schema", &schema(json!([total, {"name": "note", "type": "string", "default": note}])))]);
     browser.step("Check", &["valid and compatible"]);
     browser.step("Register", &["AVRO · id 2"]);
+    browser.run_equivalent(&cluster);
     browser.step("Close", &[&format!(r#"+       "default": "{note}""#)]);
 
     run(&cluster, "append t", "plain\n");
@@ -166,6 +175,9 @@ async fn queues_keys_and_transactions_are_shown_and_destructive_actions_ask_firs
     browser.fill(&[("to", "1h")]);
     browser.step("Preview", &["repeats 2 offsets"]);
     assert_eq!(position(), 2);
+    expect(&cluster.balsa(&["consumers", "reset", &group, "t", "--to", "3"]), 0, &[]);
+    browser.step("Reset", &["out of date"]);
+    browser.step("Preview", &["repeats 3 offsets"]);
     browser.step("Reset", &["Reset 1 partition."]);
     assert_eq!(position(), 0);
     browser.run_equivalent(&cluster);
@@ -186,14 +198,22 @@ async fn queues_keys_and_transactions_are_shown_and_destructive_actions_ask_firs
         if is_overtaken {
             expect(&cluster.balsa(&["kv", "put", &key, "theirs", "--lease", "1h"]), 0, &[]);
             browser.step("Overwrite", &["has changed"]);
+            browser.expect_of_equivalent(&cluster, 4);
             browser.activate("Cancel");
             browser.activate("Show");
         }
     }
     browser.step("Overwrite", &["Saved at", "--lease"]);
     assert_eq!(printed(&cluster.balsa(&["kv", "get", &key])).trim(), "-ours");
-    browser.run_equivalent(&cluster);
     browser.activate("Close");
+    let value = "it's\u{15}\\n!\u{202e}7\n";
+    browser.activate("Create key");
+    browser.fill(&[("key", "=pasted"), ("value", value)]);
+    browser.run_equivalent(&cluster);
+    assert_eq!(ask(&cluster, &["kv", "get", "=pasted"])[0]["value"], value);
+    browser.step("Create", &["this key exists"]);
+    browser.expect_of_equivalent(&cluster, 4);
+    browser.activate("Cancel");
 
     expect(&cluster.balsa_fed(&["append", "t", "--atomic", "--transactional-id", &id], b"c\n"), 0, &[]);
     browser.step("Transactions", &[&id, "committed"]);
@@ -316,19 +336,16 @@ fn a_restricted_user_sees_and_changes_only_what_it_may_and_is_audited() {
     secure.administer("consumers reset g orders --to earliest --share-group");
     secure.administer("consumers alter g --dead-letters failed");
     expect(&secure.balsa_fed(&["append", "orders", "--atomic", "--transactional-id", "secret"], b"a\n"), 0, &[]);
-    for (opening, fields, submitting) in [
-        (&["orders", "Append record"][..], &[("value", "v")][..], &["Append"][..]),
-        (&["Change retention.ms"], &[("value", "1000")], &["Preview", "Change"]),
-        (&["g", "Reset offsets"], &[("to", "latest")], &["Preview", "Reset"]),
-        (&["Send back to the queue"], &[], &["Preview"]),
-        (&["Keys", "Create key"], &[("key", "k")], &["Create"]),
-        (&["Schemas", "Register schema"], &[("subject", "s"), ("schema", "\"int\"")], &["Check"]),
+    for (view, actions) in [
+        ("orders", &["Append record", "Change"][..]),
+        ("g", &["Reset offsets", "Send back to the queue"]),
+        ("Keys", &["Create key"]),
+        ("Schemas", &["Register schema"]),
     ] {
-        opening.iter().for_each(|label| browser.activate(label));
-        browser.fill(fields);
-        submitting.iter().for_each(|label| browser.activate(label));
-        browser.wait_until("/may not|denied/.test(document.querySelector('.outcome').innerText)");
-        browser.activate("Cancel");
+        browser.activate(view);
+        browser.wait_until(&format!(
+            "{actions:?}.every((label) => [...document.querySelectorAll('button:disabled')].some((it) => it.innerText === label))"
+        ));
     }
     for (view, shown) in [("Schemas", "no schemas"), ("Transactions", "no transactions"), ("Access", "User:ann")] {
         assert!(!browser.step(view, &[shown]).contains("secret"), "{view}");

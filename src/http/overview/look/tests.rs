@@ -24,7 +24,7 @@ async fn cluster() -> ServingNode {
 }
 
 fn focus() -> Focus {
-    Focus { topic: Some("t".into()), group: None }
+    Focus { topic: Some("t".into()), group: None, subject: None }
 }
 
 fn column(rows: &Value, field: &str) -> Value {

@@ -6,9 +6,17 @@
 use super::caller::Identity;
 use super::AccessControl;
 use crate::service::{Cause, ServiceError, Target};
-use balsa_common::access::{Kind, Names, Operation, Permission};
+use balsa_common::access::{Kind, Names, Operation, Permission, UNKNOWN_GROUPS};
 use balsa_state::access::Access;
 use std::sync::Arc;
+
+pub(super) fn check(access: &Access, user: &Arc<str>, groups: &[String], wanted: &Permission) -> Result<(), Cause> {
+    if access.permits_member(user, groups, wanted) {
+        return Ok(());
+    }
+    let lacks_groups = groups == [UNKNOWN_GROUPS] && access.permits(user, wanted);
+    Err(Cause::Denied { user: user.clone(), wanted: Box::new(wanted.clone()), lacks_groups })
+}
 
 impl AccessControl<'_> {
     /// What the rights say, whether they are on or not.
@@ -17,10 +25,7 @@ impl AccessControl<'_> {
             return Ok(());
         }
         let user = self.service.caller.user(access).map_err(Cause::Unauthenticated)?;
-        match access.permits_member(user, self.service.caller.groups(), wanted) {
-            true => Ok(()),
-            false => Err(Cause::Denied { user: user.clone(), wanted: Box::new(wanted.clone()) }),
-        }
+        check(access, user, self.service.caller.groups(), wanted)
     }
 
     /// Judges a request that has to pass if `is_on` says so.
@@ -153,6 +158,14 @@ impl AccessControl<'_> {
         !self.rights_are_on(kind) || self.has(&Permission { kind, names: Names::one(name), operation })
     }
 
+    /// Whether there is any name for which it would.
+    #[must_use]
+    pub fn may_some(self, operation: Operation, kind: Kind) -> bool {
+        let (access, caller) = (self.applied_access(), &self.service.caller);
+        !access.is_on_for(kind)
+            || caller.user(&access).is_ok_and(|user| access.permits_some(user, caller.groups(), operation, kind))
+    }
+
     /// Whether [`AccessControl::permit_subject`] would let it pass.
     #[must_use]
     pub fn may_on_subject(self, operation: Operation, subject: &str) -> bool {
@@ -166,7 +179,8 @@ impl AccessControl<'_> {
     }
 
     /// Whether [`AccessControl::permit_cluster`] would let it pass.
-    pub(in crate::service) fn may_on_cluster(self, operation: Operation) -> bool {
+    #[must_use]
+    pub fn may_on_cluster(self, operation: Operation) -> bool {
         !self.rights_are_on(Kind::Cluster) || self.has(&Permission::cluster(operation))
     }
 

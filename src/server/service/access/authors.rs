@@ -3,8 +3,8 @@
 //! An author is stored as `user:NAME`, or as `certificate:NAME` if a certificate proved a name that is no user's. An issuer's
 //! user is `external:NAME`, followed by a line for each group that it had.
 
+use super::authorize::check;
 use super::AccessControl;
-use crate::service::Cause;
 use balsa_common::access::{Kind, Names, Operation, Permission};
 use std::sync::Arc;
 
@@ -42,10 +42,8 @@ impl AccessControl<'_> {
             true if author.starts_with(EXTERNAL) != access.issuer_of(&user).is_some() => {
                 Err(format!("the issuer of {user} has changed"))
             }
-            true if !access.permits_member(&user, &groups, &wanted) => {
-                Err(Cause::Denied { user, wanted: Box::new(wanted) }.to_string())
-            }
-            _ => Ok(()),
+            true => check(&access, &user, &groups, &wanted).map_err(|cause| cause.to_string()),
+            false => Ok(()),
         }
     }
 }

@@ -7,7 +7,7 @@
 use super::caller::{Credential, Identity, Unproven};
 use super::AccessControl;
 use crate::service::{Cause, Service, ServiceError};
-use balsa_common::access::Issuer;
+use balsa_common::access::{Issuer, UNKNOWN_GROUPS};
 use balsa_common::ids::TimestampMs;
 use balsa_oidc::{Jwt, TokenError, Verified};
 use balsa_state::access::Access;
@@ -26,7 +26,7 @@ pub(super) struct Login {
     pub token: Box<str>,
     pub expires: TimestampMs,
     user: Arc<str>,
-    /// Those that have roles.
+    /// Those that have roles, or [`UNKNOWN_GROUPS`].
     groups: Arc<[String]>,
     /// The revision of the issuer that last confirmed all this.
     confirmed: AtomicU64,
@@ -40,7 +40,10 @@ impl fmt::Debug for Login {
 
 impl Login {
     fn new(token: &str, Verified { user, groups, expires }: Verified, issuer: &Issuer) -> Login {
-        let groups = groups.into_iter().filter(|group| issuer.roles_of(group).next().is_some()).collect();
+        let groups = groups
+            .into_iter()
+            .filter(|group| group == UNKNOWN_GROUPS || issuer.roles_of(group).next().is_some())
+            .collect();
         Login { token: token.into(), expires, user, groups, confirmed: issuer.revision.into() }
     }
 
@@ -104,6 +107,10 @@ impl AccessControl<'_> {
             Ok((jwt.verify(&issuer, self.service.clock().now()), issuer))
         };
         let mut outcome = verify();
+        if let Ok((Err(TokenError::Signature), issuer)) = &outcome {
+            Box::pin(self.fetch_replaced_key(&issuer.name)).await;
+            outcome = verify();
+        }
         if let Ok((Err(TokenError::UnknownKey(_)), issuer)) = &outcome {
             let refreshed = Box::pin(self.fetch_unknown_key(&issuer.name)).await;
             outcome = verify(); // another node may have fetched the key

@@ -8,7 +8,7 @@ use crate::service::{Cause, ServiceError};
 use balsa_common::access::{AccessChange, Issuer, Published};
 use balsa_common::ids::Revision;
 use balsa_oidc::TokenFiles;
-use balsa_state::access::{AccessFault, LEVEL_OF_ISSUERS};
+use balsa_state::access::{AccessFault, LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
 use futures::future::join_all;
 use slog::{info, warn};
 use std::collections::BTreeMap;
@@ -75,7 +75,15 @@ impl AccessControl<'_> {
         let (AccessChange::AddIssuer(issuer) | AccessChange::ReplaceIssuer(issuer)) = change else { return Ok(()) };
         let refusal = "issuers need feature level 5: Balsa 0.5.0 on every node, and no lower level_max";
         let catalog = self.service.catalog_supporting(LEVEL_OF_ISSUERS, refusal).await?;
-        let stored = catalog.access().issuer(&issuer.name).filter(|stored| stored.source() == issuer.source());
+        let stored = catalog.access().issuer(&issuer.name);
+        // A client of 0.5.0 drops the options that it has read, and would lift every restriction.
+        let options = issuer.options.as_ref().or(stored.map(Issuer::options)).cloned();
+        *issuer = issuer.clone().with_options(options.unwrap_or_default());
+        if issuer.options.is_some() {
+            let refusal = "these options of an issuer need feature level 6: Balsa 0.6.0 on every node";
+            self.service.catalog_supporting(LEVEL_OF_ISSUER_OPTIONS, refusal).await?;
+        }
+        let stored = stored.filter(|stored| stored.source() == issuer.source());
         let failed = |why| Cause::Invalid(format!("cannot get the keys of issuer {}: {why}", issuer.name));
         let published = match stored.and_then(|stored| stored.published.clone()) {
             Some(published) => published,
@@ -89,6 +97,14 @@ impl AccessControl<'_> {
     pub(super) async fn fetch_unknown_key(self, name: &str) -> Result<(), String> {
         self.guard.issuer_keys.failure(name).map_or(Ok(()), Err)?;
         self.refresh_keys(name).await
+    }
+
+    /// A provider may give a new key the id of the old one. Most wrong signatures are just wrong, so they wait for no rate limit.
+    pub(super) async fn fetch_replaced_key(self, name: &str) {
+        let began = self.guard.issuer_keys.fetches().entry(name.into()).or_default().began.clone();
+        if began.try_lock_owned().is_ok_and(|began| began.is_none_or(|began| began.elapsed() >= FETCH_SPACING)) {
+            let _ = self.fetch_unknown_key(name).await; // the stored keys then decide
+        }
     }
 
     /// Waits for a fetch that begins after this call, so that the rate limit delays a new key but never refuses it.

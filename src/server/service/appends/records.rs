@@ -4,11 +4,11 @@
 //! batch, so they are encoded before the first await.
 
 use super::Appends;
-use crate::service::{Acknowledgement, AppendRequest, Cause, ReadAnswer, ServiceError};
+use crate::service::{Acknowledgement, AppendRequest, Cause, ReadAnswer, ServiceError, Target};
 use balsa_batch::{self as batch, BatchBuilder, BatchError, Record, RecordRef};
 use balsa_client::{partition_of_key, AppendConditions};
 use balsa_common::access::Operation;
-use balsa_common::ids::{ProducerId, TimestampMs};
+use balsa_common::ids::{GroupId, ProducerId, TimestampMs};
 use balsa_common::limits::BATCH_BYTES_MAX;
 use bytes::Bytes;
 
@@ -56,7 +56,8 @@ impl Appends<'_> {
         let partition = match partition {
             Some(partition) => partition,
             None => {
-                let partitions = self.service.target_for(Operation::Write, &topic, 0).await?.topic.groups.len() as u32;
+                let first = self.service.target_for(Operation::Write, &topic, 0).await?;
+                let partitions = first.topic_partitions();
                 let tied = conditions.expected_offset.is_some() || conditions.fence.is_some() || session.is_some();
                 match partition_of_keys(&batch, partitions)? {
                     Some(partition) => partition,
@@ -65,11 +66,26 @@ impl Appends<'_> {
                             "an expected offset, a fencing token or an idempotent append applies to one partition: specify the partition";
                         return Err(Cause::Invalid(what.into()).into());
                     }
-                    None => self.service.any_below(partitions),
+                    None => self.available_partition(&first, self.service.any_below(u32::MAX).into()),
                 }
             }
         };
         self.append(AppendRequest { topic, partition, batch, conditions }).await
+    }
+
+    /// The partition of this one's topic for records that may go to any. Those without a reachable leader lose their `turn`.
+    #[must_use]
+    pub fn available_partition(self, of: &Target, turn: u64) -> u32 {
+        let (groups, up) = (&of.topic.groups, std::cell::LazyCell::new(|| self.router.up()));
+        let is_led = |group: GroupId| {
+            self.router.leader_node(group).is_some_and(|it| it == self.router.node() || up.contains(&it))
+        };
+        let (usual, round) = ((turn % groups.len() as u64) as usize, (turn / groups.len() as u64) as usize);
+        if is_led(groups[usual]) {
+            return usual as u32;
+        }
+        let led = Vec::from_iter((0..groups.len()).filter(|number| is_led(groups[*number])));
+        round.checked_rem(led.len()).map_or(usual, |place| led[place]) as u32
     }
 }
 

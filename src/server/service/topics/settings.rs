@@ -32,6 +32,33 @@ impl Topics<'_> {
         Some(values.collect())
     }
 
+    /// The values of all settings of a topic now, and after a change.
+    ///
+    /// # Errors
+    /// If the caller may not see them, the change is invalid, or the cluster metadata has no majority.
+    pub async fn preview_setting(
+        self,
+        name: &str,
+        setting: NamedSetting,
+    ) -> Result<[BTreeMap<&'static str, String>; 2], ServiceError> {
+        self.service.access().permit(Operation::DescribeConfigs, Kind::Topic, name)?;
+        let catalog = self.service.newest_catalog().await?;
+        let topic = catalog.topic(name).ok_or_else(|| Cause::UnknownTopic(name.into()))?;
+        let (mut change, kept) =
+            (ConfigureTopic::default(), catalog.kept_settings(topic.id).cloned().unwrap_or_default());
+        self.add_settings(&mut change, &[setting], topic.replication).await?;
+        let inherited_ms = change.lengthen_default(&kept, catalog.default_retention_ms());
+        change.resolve_origins(inherited_ms, catalog.supports(LEVEL_OF_ORIGINS));
+        Ok([ConfigureTopic::default(), change].map(|change| {
+            let mut kept = BTreeMap::clone(&kept);
+            kept.retain(|name, _| !change.kept.contains_key(name));
+            kept.extend(change.kept.into_iter().filter_map(|(name, value)| Some((name, value?))));
+            let (settings, limit) =
+                (topic.settings.with(change.change), change.batch_bytes_max.unwrap_or(topic.batch_bytes_max));
+            BTreeMap::from(TOPIC_SETTINGS.map(|(name, kind)| (name, kind.value(name, settings, limit, &kept).0)))
+        }))
+    }
+
     /// The settings and the command for a new topic.
     #[must_use]
     pub fn for_new_topic(
