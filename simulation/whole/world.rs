@@ -239,6 +239,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     let took_ms = now_us() / 1_000;
     end_all(&machines, &clients, &desk);
     if is_mixed {
+        machines.iter().for_each(|machine| machine.wipe());
         maintenance::run(&options, &stage, seed).await;
     }
     madsim::time::sleep(Duration::from_millis(5)).await;

@@ -163,6 +163,8 @@ impl Cluster {
     pub fn end(&self) {
         for machine in &self.machines {
             machine.end(End::Kill);
+            // The runtime keeps the machine, and its disk would count against the memory of later clusters.
+            machine.wipe();
         }
     }
 
