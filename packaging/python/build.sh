@@ -8,7 +8,7 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
 python3 -m venv "$scratch/venv"
-BALSA_PROGRAM=$program PYTHONDONTWRITEBYTECODE=1 "$scratch/venv/bin/pip" wheel --quiet --disable-pip-version-check \
+BALSA_WHEEL_PROGRAM=$program PYTHONDONTWRITEBYTECODE=1 "$scratch/venv/bin/pip" wheel --quiet --disable-pip-version-check \
     --no-deps --wheel-dir "$scratch" "$(realpath "$(dirname "$0")")" >&2
 wheel=$(basename "$scratch"/*.whl)
 install -D -m 644 "$scratch/$wheel" "$out/$wheel"

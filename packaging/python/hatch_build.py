@@ -1,4 +1,7 @@
-"""Adds the program in BALSA_PROGRAM to the wheel, and tags the wheel with its architecture."""
+"""Adds the program in BALSA_WHEEL_PROGRAM to the wheel, and tags the wheel with its architecture.
+
+Without that variable the wheel has no program, and uses the `balsa` on the path.
+"""
 
 import os
 import subprocess
@@ -10,9 +13,10 @@ MACHINES = {"X86-64": "x86_64", "AArch64": "aarch64"}
 
 class ProgramHook(BuildHookInterface):
     def initialize(self, version, build_data):
-        program = os.environ.get("BALSA_PROGRAM")
+        build_data["extra_metadata"][os.path.join(self.root, "../../LICENSE")] = "LICENSE"
+        program = os.environ.get("BALSA_WHEEL_PROGRAM")
         if not program:
-            raise SystemExit("build the wheel with packaging/release.sh")
+            return
         headers = subprocess.check_output(["readelf", "--file-header", "--program-headers", program], text=True)
         machine = next((tag for name, tag in MACHINES.items() if name in headers), None)
         if machine is None or "INTERP" in headers:
@@ -21,4 +25,3 @@ class ProgramHook(BuildHookInterface):
         build_data["tag"] = f"py3-none-manylinux_2_17_{machine}.musllinux_1_1_{machine}"
         build_data["pure_python"] = False
         build_data["shared_scripts"][program] = "balsa"
-        build_data["extra_metadata"][os.path.join(self.root, "../../LICENSE")] = "LICENSE"

@@ -29,7 +29,7 @@ const LOOK: Duration = Duration::from_millis(100);
 Node K listens on 127.0.0.1, at PORT+(K-1)*10 for clients and at the next port
 for peers. DIR/nodeK contains its configuration, data and log. Ctrl-C stops the
 cluster cleanly. Running the command again reuses the data and any nodes that
-are still running. `balsa fault` kills, freezes or isolates a node.
+are still running. `balsa fault` injects faults.
 
 Examples:
   balsa up
@@ -64,6 +64,12 @@ pub(super) struct UpArgs {
     /// TMPDIR, and is removed when this command or its parent process exits.
     #[arg(long, conflicts_with = "dir")]
     temporary: bool,
+    /// Spread the leaders over the nodes
+    ///
+    /// Otherwise one node leads everything, which is faster on one machine. Node K listens for its peers on 127.0.0.K; on
+    /// macOS, add those addresses to lo0 first.
+    #[arg(long, requires = "temporary", conflicts_with = "port")]
+    spread_leaders: bool,
     #[command(flatten)]
     faults: FaultArgs,
 }

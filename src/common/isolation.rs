@@ -1,30 +1,44 @@
-//! Cuts this process off from the other nodes, for `balsa fault isolate`.
+//! Cuts this process off from other nodes, for `balsa fault isolate` and `balsa fault cut`.
 //!
 //! While it is isolated, its connections with other nodes stay open and carry nothing, as in a network partition.
-//! Clients still reach it. Only a child of `balsa up` calls [`set_isolated`]: no request or setting leads there.
+//! Clients still reach it. Only a child of `balsa up` calls [`set_cuts`]: no request or setting leads there.
 
 use futures::future::{BoxFuture, FutureExt};
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::task::{ready, Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-static IS_ISOLATED: AtomicBool = AtomicBool::new(false);
+static HAS_CUTS: AtomicBool = AtomicBool::new(false);
+/// Whether it is isolated, and the addresses that it does not reach otherwise.
+static CUTS: Mutex<(bool, Vec<SocketAddr>)> = Mutex::new((false, Vec::new()));
 static CHANGED: Notify = Notify::const_new();
 
-/// Applies to every read and write that begins afterwards.
-pub fn set_isolated(is_isolated: bool) {
-    IS_ISOLATED.store(is_isolated, Ordering::SeqCst);
+/// Applies to every read and write that begins afterwards. `addresses` affects the connections that this node has opened, so a
+/// link is cut once both of its ends name each other.
+pub fn set_cuts(is_isolated: bool, addresses: Vec<SocketAddr>) {
+    let has_cuts = is_isolated || !addresses.is_empty();
+    *CUTS.lock().unwrap_or_else(PoisonError::into_inner) = (is_isolated, addresses);
+    HAS_CUTS.store(has_cuts, Ordering::SeqCst);
     CHANGED.notify_waiters();
 }
 
-async fn reconnected() {
+fn is_cut(node: &SocketAddr) -> bool {
+    HAS_CUTS.load(Ordering::SeqCst) && {
+        let (is_isolated, addresses) = &*CUTS.lock().unwrap_or_else(PoisonError::into_inner);
+        *is_isolated || addresses.contains(node)
+    }
+}
+
+async fn reconnected(node: SocketAddr) {
     loop {
         let changed = CHANGED.notified();
-        if !IS_ISOLATED.load(Ordering::SeqCst) {
+        if !is_cut(&node) {
             return;
         }
         changed.await;
@@ -33,14 +47,15 @@ async fn reconnected() {
 
 /// One direction of a socket. Each has its own waker, because different tasks may read and write.
 struct Gate {
-    is_with_node: bool,
+    /// `None` if the other end is a client.
+    node: Option<SocketAddr>,
     waiting: Option<BoxFuture<'static, ()>>,
 }
 
 impl Gate {
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.is_with_node && IS_ISOLATED.load(Ordering::SeqCst) {
-            ready!(self.waiting.get_or_insert_with(|| reconnected().boxed()).poll_unpin(context));
+        if let Some(node) = self.node.filter(is_cut) {
+            ready!(self.waiting.get_or_insert_with(|| reconnected(node).boxed()).poll_unpin(context));
             self.waiting = None;
         }
         Poll::Ready(())
@@ -58,7 +73,8 @@ impl Socket {
     /// Isolation affects it only if the other end is a node.
     #[must_use]
     pub fn new(tcp: TcpStream, is_with_node: bool) -> Socket {
-        let gate = || Gate { is_with_node, waiting: None };
+        let node = is_with_node.then(|| tcp.peer_addr().ok()).flatten();
+        let gate = || Gate { node, waiting: None };
         Socket { tcp, reads: gate(), writes: gate() }
     }
 }

@@ -12,6 +12,7 @@ pub mod file_lock;
 #[cfg(all(feature = "https", not(madsim)))]
 pub mod https;
 pub mod ids;
+pub mod injected;
 #[cfg(not(madsim))]
 pub mod isolation;
 pub mod kept_bytes;

@@ -21,6 +21,7 @@ use super::retries::{FirstBatches, Retries};
 use super::{ConnectionSessions, Handlers, Kafka, KafkaOptions};
 use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Term};
+use balsa_common::injected;
 use balsa_common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use balsa_server::arrival::Arrival;
 use balsa_server::budget::{Account, Awaited, OpenCall, SMALL_CLAIM_BYTES};
@@ -124,6 +125,8 @@ pub(super) enum End {
     /// This is routine, and is not logged.
     #[error("another connection has used the transactional id since this one did")]
     Overtaken,
+    #[error("`balsa fault` has taken the response")]
+    ResponseLost,
 }
 
 /// A request of a kind or in a version that is not offered.
@@ -203,7 +206,7 @@ impl Kafka {
         let writing = async {
             while let Some(answer) = answers_end.recv().await {
                 let answer = match answer.await {
-                    Err(End::Overtaken | End::Isolated) => break,
+                    Err(End::Overtaken | End::Isolated | End::ResponseLost) => break,
                     answer => answer.map_err(to_io)?,
                 };
                 if let Some((parts, mut rooms)) = answer {
@@ -337,6 +340,10 @@ impl Header {
     pub(super) fn produced(&self, mut response: ProduceResponse, wants_answer: bool) -> Answer {
         self.caller.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
         response.throttle_time_ms = self.produce_throttle_ms();
+        let is_committed = || !self.caller.others.is_forwarded() && produce::refusal(&response).is_none();
+        if injected::is_losing_responses() && wants_answer && is_committed() && injected::takes_response() {
+            return Err(End::ResponseLost);
+        }
         match produce::refusal(&response).filter(|_| !wants_answer) {
             Some(refused) => Err(End::Unheard(refused.error_message.clone().unwrap_or_default())),
             None if wants_answer => self.answer(&response, Vec::new()),

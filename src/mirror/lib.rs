@@ -21,6 +21,7 @@ mod command;
 mod comparisons;
 mod decisions;
 mod drills;
+mod eviction;
 mod fetcher;
 pub mod machines;
 mod notes;
@@ -39,5 +40,6 @@ pub mod target;
 mod verify;
 
 pub use command::{run, MirrorArgs};
+pub use eviction::remove_members;
 
 type Result<T, E = balsa_pipe::exit::Failure> = std::result::Result<T, E>;

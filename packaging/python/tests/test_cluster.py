@@ -1,12 +1,16 @@
 """Tests of the installed wheel; test.sh runs them."""
 
+import json
+import re
+import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from balsa_cluster import BalsaError, Cluster
+from balsa_cluster import BalsaError, Cluster, find_program
 
 
 def send(producer, value):
@@ -72,8 +76,50 @@ def test_a_failed_start_names_its_cause():
     assert refused.value.exit_code == 2
 
 
-def test_a_failed_test_shows_the_logs(pytester):
-    pytester.makepyfile("def test_it(balsa_cluster): assert not balsa_cluster.nodes")
-    result = pytester.runpytest_subprocess()
+def test_a_failed_test_shows_its_logs_and_faults_and_keeps_its_data(pytester):
+    pytester.makepyfile("""
+        import pytest, time
+
+        @pytest.mark.balsa(faults=["cut"], seed=7)
+        def test_it(balsa_cluster):
+            balsa_cluster.run("kv", "put", "drink", "tea")
+            while not balsa_cluster.faults:
+                time.sleep(0.05)
+            balsa_cluster.lose_responses(2)
+            assert not balsa_cluster.nodes
+    """)
+    result = pytester.runpytest_subprocess("--balsa-keep")
     result.assert_outcomes(failed=1)
-    result.stdout.fnmatch_lines(["*log of node 3*"])
+    result.stdout.fnmatch_lines(["*log of node 3*", "* s  cut ? ? (random)", "* s  lose-responses 2", "*seed=7*"])
+    kept = re.search(r"balsa up --dir (.*)", result.stdout.str())[1]
+    with subprocess.Popen([find_program(), "up", "--dir", kept, "-o", "json"], stdout=subprocess.PIPE) as up:
+        try:
+            server = json.loads(up.stdout.readline())["nodes"][0]["address"]
+            assert subprocess.check_output([find_program(), "--servers", server, "kv", "get", "drink"]) == b"tea\n"
+        finally:
+            up.terminate()
+
+
+@pytest.mark.balsa(spread_leaders=True, secure=True)
+def test_leaders_can_be_spread(balsa_cluster):
+    balsa_cluster.create_topic("orders", partitions=6)
+    assert {balsa_cluster.leader("orders", partition) for partition in range(6)} == {1, 2, 3}
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.balsa(secure=True)
+def test_a_rebalance_takes_the_partitions_away_and_assigns_them_again(balsa_cluster, protocol):
+    balsa_cluster.create_topic("orders")
+    events = []
+    with closing(Consumer({**balsa_cluster.kafka_config, "group.id": "shop", "group.protocol": protocol})) as consumer:
+        consumer.subscribe(["orders"], on_assign=lambda *_: events.append("assigned"), on_lost=lambda *_: events.append("lost"))
+
+        def poll_until(count):
+            deadline = time.monotonic() + 60
+            while len(events) < count and time.monotonic() < deadline:
+                consumer.poll(0.1)
+
+        poll_until(1)
+        balsa_cluster.rebalance("shop")
+        poll_until(3)
+        assert events == ["assigned", "lost", "assigned"]

@@ -1,23 +1,25 @@
-//! `balsa fault`: kills, freezes, isolates and restores the nodes of a running `balsa up`.
+//! `balsa fault`: injects faults into the cluster of a running `balsa up`, and ends them.
 //!
 //! `balsa up` applies the fault (`local::control`). This command finds the node, and waits for the cluster's reaction.
 
 mod observer;
+mod sessions;
 
 use super::exit::Failure;
-use super::local::control::{Request, State};
-use super::local::{folder, ClusterDir};
-use super::output::{cell, Table};
-use super::Common;
+use super::local::control::{Process, Request, State};
+use super::local::{folder, ClusterDir, LostResponses};
+use super::output::{cell, counted, Table};
+use super::{values, Common};
 use balsa_common::telemetry::listed;
 use clap::{Args, Subcommand};
 use observer::Observer;
 use serde_json::json;
 use std::path::PathBuf;
+use std::time::Duration;
 
 pub(super) const DIR_ENV: &str = "BALSA_CLUSTER_DIR";
 
-/// Kill, freeze, isolate or restore a node of `balsa up`
+/// Inject a fault into the cluster of `balsa up`
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
@@ -27,7 +29,7 @@ is restored. Only the user who runs `balsa up` can request one.
 
 Examples:
   balsa fault kill --leader orders
-  balsa fault isolate 2
+  balsa fault lose-responses
   balsa fault restore")]
 pub(super) struct FaultArgs {
     #[command(subcommand)]
@@ -52,7 +54,53 @@ enum Verb {
     /// Cut a node off from the other nodes; clients still reach it
     #[command(after_help = "Example:\n  balsa fault isolate --leader :keys")]
     Isolate(Target),
-    /// Restart, resume or reconnect a node
+    /// Cut the link between two nodes
+    #[command(after_help = "Example:\n  balsa fault cut 1 2")]
+    Cut {
+        /// The id of one node
+        node: u32,
+        /// The id of the other
+        peer: u32,
+    },
+    /// Delay each sync of a node's disk
+    #[command(after_help = "Example:\n  balsa fault slow-disk --leader orders --delay 2s")]
+    SlowDisk {
+        #[command(flatten)]
+        target: Target,
+        /// What each sync takes longer; after 30s the node exits
+        #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = values::duration)]
+        delay: Duration,
+    },
+    /// Commit the next writes, and lose their responses
+    #[command(after_help = "\
+A write is an append, or a put, delete or transaction of keys, by any client
+through any node. The node closes the connection instead of responding.
+
+Example:
+  balsa fault lose-responses 3")]
+    LoseResponses {
+        /// The number of writes; 0 ends the fault
+        #[arg(default_value = "1", value_parser = values::between::<u32>(0, 1_000))]
+        count: u32,
+    },
+    /// Expire the lease of a key, a lock or an election
+    #[command(after_help = "Example:\n  balsa fault expire-lease nightly-report")]
+    ExpireLease {
+        /// The key, or the name of the lock or election
+        name: String,
+    },
+    /// Make a consumer group rebalance
+    #[command(after_help = "\
+All members lose their partitions and must join again, as if their sessions
+had timed out. They notice at their next heartbeat.
+
+Example:
+  balsa fault rebalance billing")]
+    Rebalance {
+        /// The group
+        group: String,
+    },
+    /// End the faults of one node, or all faults
     #[command(aliases = ["heal", "unfreeze", "unpause"], after_help = "Example:\n  balsa fault restore")]
     Restore {
         /// The node's id [default: all nodes]
@@ -75,32 +123,103 @@ struct Target {
     partition: Option<u32>,
 }
 
+impl Target {
+    fn of(node: Option<u32>) -> Target {
+        Target { node, leader: None, partition: None }
+    }
+}
+
 pub(super) async fn run(common: &Common, args: FaultArgs) -> Result<(), Failure> {
-    let (request, wanted, target) = match args.verb {
-        Verb::Kill(target) => (Request::Kill, Some(State::Down), target),
-        Verb::Freeze(target) => (Request::Freeze, Some(State::Frozen), target),
-        Verb::Isolate(target) => (Request::Isolate, Some(State::Isolated), target),
-        Verb::Restore { node } => (Request::Restore, None, Target { node, leader: None, partition: None }),
-        Verb::List(target) => (Request::Describe, None, target),
-    };
-    if wanted.is_some() && target.node.is_none() && target.leader.is_none() {
-        return Err(Failure::usage("name the node by its id, or with --leader TOPIC"));
+    match &args.verb {
+        Verb::Kill(it) | Verb::Freeze(it) | Verb::Isolate(it) | Verb::SlowDisk { target: it, .. }
+            if it.node.is_none() && it.leader.is_none() =>
+        {
+            return Err(Failure::usage("name the node by its id, or with --leader TOPIC"));
+        }
+        Verb::Cut { node, peer } if node == peer => return Err(Failure::usage("name two different nodes")),
+        _ => {}
     }
     let cluster = ClusterDir::existing(&args.dir)?;
-    let observer = Observer::connect(&cluster, common).await?;
-    let ids = select(&cluster, &observer, target).await?;
-    let (mut lines, mut table) = (Vec::new(), Table::new(&["NODE", "ADDRESS", "STATE", "PID"]));
-    for &id in &ids {
-        let (process, address) = (observer.request(id, request).await?, cluster.client_address(id));
-        if wanted.is_some_and(|wanted| wanted != process.state) {
-            return Err(refusal(id, process.state));
+    let (observer, lost) = (Observer::connect(&cluster, common).await?, LostResponses::of(cluster.dir()));
+    let (request, target) = match args.verb {
+        Verb::Kill(target) => (Request::Kill, target),
+        Verb::Freeze(target) => (Request::Freeze, target),
+        Verb::Isolate(target) => (Request::Isolate, target),
+        Verb::SlowDisk { target, delay } => (Request::SlowDisk { delay_ms: delay.as_millis() as u64 }, target),
+        Verb::Cut { node, peer } => (Request::Cut(peer), Target::of(Some(node))),
+        Verb::Restore { node } => (Request::Restore, Target::of(node)),
+        Verb::List(target) => (Request::Describe, target),
+        Verb::ExpireLease { name } => return sessions::expire_lease(&cluster, common, &name).await,
+        Verb::Rebalance { group } => return sessions::rebalance(&cluster, &observer, common, &group).await,
+        Verb::LoseResponses { count } => {
+            lost.set(count)?;
+            for id in cluster.ids() {
+                observer.request(id, Request::LoseResponses).await?;
+            }
+            let text = format!("the cluster will lose the responses to the next {}", counted(count.into(), "write"));
+            return common.print(json!({ "responses_to_lose": count }), &text);
         }
-        table.row(&[&id, &address, &process.state, &cell(process.pid, "-")]);
-        lines.push(json!({"node": id, "address": address, "state": process.state, "pid": process.pid}));
+    };
+    if request == Request::Restore && target.node.is_none() {
+        lost.clear();
+    }
+    let mut requests = Vec::from_iter(select(&cluster, &observer, target).await?.into_iter().map(|id| (id, request)));
+    if let (node, Request::Cut(peer)) = requests[0] {
+        select(&cluster, &observer, Target::of(Some(peer))).await?;
+        requests.push((peer, Request::Cut(node)));
+        // Half a cut must not remain.
+        check(peer, Request::Cut(node), &observer.request(peer, Request::Describe).await?)?;
+    }
+    let mut processes = Vec::new();
+    for (id, request) in requests {
+        let process = observer.request(id, request).await?;
+        check(id, request, &process)?;
+        processes.push((id, process));
+        for other in cluster.ids().filter(|other| request == Request::Restore && *other != id) {
+            observer.request(other, Request::Repair(id)).await?;
+        }
     }
     if request != Request::Describe && !args.no_wait {
-        observer.wait_until_settled(if request == Request::Restore { &ids } else { &[] }).await?;
+        let restored = processes.iter().map(|(id, _)| *id).filter(|_| request == Request::Restore);
+        observer.wait_until_settled(&Vec::from_iter(restored)).await?;
     }
+    print(common, &cluster, &processes, lost.left())
+}
+
+/// Fails if the node's state rules the request out.
+fn check(id: u32, request: Request, process: &Process) -> Result<(), Failure> {
+    let is_possible = match request {
+        Request::Kill => process.state == State::Down,
+        Request::Freeze => process.state == State::Frozen,
+        Request::Isolate | Request::Cut(_) | Request::SlowDisk { .. } => {
+            matches!(process.state, State::Running | State::Isolated)
+        }
+        Request::Describe | Request::Restore | Request::Repair(_) | Request::LoseResponses => true,
+    };
+    is_possible.then_some(()).ok_or_else(|| refusal(id, process.state))
+}
+
+fn print(common: &Common, cluster: &ClusterDir, processes: &[(u32, Process)], to_lose: usize) -> Result<(), Failure> {
+    let (mut lines, mut table, mut others) = (Vec::new(), Table::new(&["NODE", "ADDRESS", "STATE", "PID"]), Vec::new());
+    for (id, Process { state, pid, faults }) in processes {
+        let address = cluster.client_address(*id);
+        table.row(&[id, &address, state, &cell(*pid, "-")]);
+        let mut line = json!({"node": id, "address": address, "state": state, "pid": pid});
+        let mut texts = Vec::new();
+        for (applies, key, value, text) in [
+            (!faults.cut_from.is_empty(), "cut_from", json!(faults.cut_from), format!("cut from {}", listed(&faults.cut_from))),
+            (faults.sync_delay_ms > 0, "sync_delay_ms", json!(faults.sync_delay_ms), format!("syncs delayed by {} ms", faults.sync_delay_ms)),
+            (to_lose > 0, "responses_to_lose", json!(to_lose), format!("{} to lose", counted(to_lose as u64, "response"))),
+        ] {
+            if applies {
+                line[key] = value;
+                texts.push(text);
+            }
+        }
+        lines.push(line);
+        others.push((!texts.is_empty()).then(|| texts.join("; ")));
+    }
+    table.optional_column(4, "OTHER FAULTS", others);
     common.print_list(lines, &table)
 }
 

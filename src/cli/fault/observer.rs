@@ -10,7 +10,7 @@ use balsa_client::{ClusterStatus, NodeState, PartitionStatus};
 use balsa_common::ids::NodeId;
 use balsa_common::wire::{StatusRequest, StatusResponse};
 use futures::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
@@ -27,6 +27,8 @@ pub(super) struct Observer<'a> {
 /// The state of each node, and the view of each one that has no fault.
 struct Observation {
     states: BTreeMap<u32, State>,
+    /// Each cut link, in both orders.
+    cuts: BTreeSet<(u32, u32)>,
     views: BTreeMap<u32, Result<ClusterStatus, Failure>>,
 }
 
@@ -100,7 +102,7 @@ impl<'a> Observer<'a> {
             }
             let cause = match (observation.unsettled(), restored.first()) {
                 // Another node's fault could block a move for ever.
-                (None, Some(&id)) if observation.states.values().copied().all(is_healthy) => self.rejoining(id).await,
+                (None, Some(&id)) if observation.states.values().copied().all(is_healthy) && observation.cuts.is_empty() => self.rejoining(id).await,
                 (cause, _) => cause,
             };
             let Some(cause) = cause else { return Ok(()) };
@@ -121,14 +123,16 @@ impl<'a> Observer<'a> {
     }
 
     async fn observe(&self) -> Result<Observation, Failure> {
-        let mut states = BTreeMap::new();
+        let (mut states, mut cuts) = (BTreeMap::new(), BTreeSet::new());
         for id in self.cluster.ids() {
-            states.insert(id, self.request(id, Request::Describe).await?.state);
+            let process = self.request(id, Request::Describe).await?;
+            states.insert(id, process.state);
+            cuts.extend(process.faults.cut_from.iter().flat_map(|other| [(id, *other), (*other, id)]));
         }
         let healthy = self.cluster.ids().filter(|id| is_healthy(states[id]));
         let views =
             join_all(healthy.map(|id| async move { (id, self.status(id, true).await.map(ClusterStatus::from)) })).await;
-        Ok(Observation { states, views: views.into_iter().collect() })
+        Ok(Observation { states, cuts, views: views.into_iter().collect() })
     }
 
     /// Asks with the directory's credentials, and then as the user. Each client is new, so that it knows no other node.
@@ -190,8 +194,10 @@ impl Observation {
     fn outdated(&self, view: &ClusterStatus) -> Option<String> {
         let is_up = |id: NodeId| view.nodes.iter().any(|node| node.id == id && node.state == NodeState::Up);
         let mut local = view.nodes.iter().map(|node| node.id).filter(|id| self.states.contains_key(&id.0));
-        if let Some(id) = local.find(|id| is_up(*id) == self.has_fault(*id)) {
-            return Some(format!("has not noticed that node {id} is {}", self.states[&id.0]));
+        let is_cut = |id: NodeId| self.cuts.contains(&(view.answered_by.0, id.0));
+        if let Some(id) = local.find(|id| is_up(*id) == (self.has_fault(*id) || is_cut(*id))) {
+            let state = if is_cut(id) { "cut off".to_owned() } else { self.states[&id.0].to_string() };
+            return Some(format!("has not noticed that node {id} is {state}"));
         }
         let lacks_leader = |it: &&PartitionStatus| is_hosted(it) && it.leader.is_none() && has_majority(it, is_up);
         view.partitions.iter().find(lacks_leader).map(|it| format!("knows no leader of {}/{}", it.topic, it.partition))

@@ -6,6 +6,7 @@
 use rustix::process::geteuid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 use std::os::unix::net::SocketAddr;
@@ -28,6 +29,12 @@ pub(crate) enum Request {
     Kill,
     Freeze,
     Isolate,
+    /// Its end of the link to this node.
+    Cut(u32),
+    Repair(u32),
+    SlowDisk { delay_ms: u64 },
+    /// Tells it that [`super::LostResponses`] has been set.
+    LoseResponses,
     Restore,
 }
 
@@ -49,10 +56,20 @@ impl fmt::Display for State {
 }
 
 /// A node's process after a request.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Process {
     pub state: State,
     pub pid: Option<u32>,
+    #[serde(default)]
+    pub faults: NodeFaults,
+}
+
+/// The faults that a node's process applies to itself.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct NodeFaults {
+    pub is_isolated: bool,
+    pub cut_from: BTreeSet<u32>,
+    pub sync_delay_ms: u64,
 }
 
 pub(crate) type Response = Result<Process, String>;

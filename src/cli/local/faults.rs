@@ -4,7 +4,7 @@
 //! keeps its majority. A fault may be delayed but is never skipped, so the order does not depend on the machine's
 //! speed.
 
-use super::Nodes;
+use super::{LostResponses, Nodes};
 use crate::exit::Failure;
 use crate::{values, Common};
 use balsa_common::clock::Clock;
@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 /// Fewer nodes have no majority without one of them.
 const NODES_MIN: u32 = 3;
+const SYNC_DELAY_MS: u64 = 500;
 const LOOK: Duration = Duration::from_millis(100);
 /// A fault that has waited so long says for whom.
 const WAIT_TOLD_AFTER: Duration = Duration::from_secs(10);
@@ -42,7 +43,7 @@ pub(crate) struct FaultArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 enum Kind {
     /// SIGKILL, as in a crash
     Kill,
@@ -50,6 +51,14 @@ enum Kind {
     Freeze,
     /// SIGTERM, as in an upgrade
     Stop,
+    /// No link to any other node
+    Isolate,
+    /// No link to the next node
+    Cut,
+    /// Each sync takes 500 ms longer
+    SlowDisk,
+    /// The next write commits, and its response is lost
+    LoseResponses,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -66,6 +75,8 @@ struct Fault {
     number: u64,
     kind: Kind,
     node: u32,
+    /// The other end of a cut link.
+    peer: u32,
     /// The quiet time before it.
     after: Duration,
     lasts: Duration,
@@ -117,8 +128,18 @@ impl Faults {
                 Kind::Kill => nodes.kill(fault.node),
                 Kind::Freeze => nodes.freeze(fault.node),
                 Kind::Stop => nodes.ask_to_stop(fault.node),
+                Kind::Isolate => nodes.change_faults(fault.node, |it| it.is_isolated = true).await?,
+                Kind::Cut => {
+                    nodes.change_faults(fault.node, |it| _ = it.cut_from.insert(fault.peer)).await?;
+                    nodes.change_faults(fault.peer, |it| _ = it.cut_from.insert(fault.node)).await?;
+                }
+                Kind::SlowDisk => nodes.change_faults(fault.node, |it| it.sync_delay_ms = SYNC_DELAY_MS).await?,
+                Kind::LoseResponses => lose_response(nodes).await?,
             }
             fault.tell(Event::Struck, common)?;
+            if fault.kind == Kind::LoseResponses {
+                continue; // the next write ends it
+            }
             if fault.kind == Kind::Stop {
                 nodes.await_end(fault.node).await;
             }
@@ -127,6 +148,9 @@ impl Faults {
                 nodes.supervise(LOOK).await;
             }
             nodes.restore(fault.node).await?;
+            if fault.kind == Kind::Cut {
+                nodes.change_faults(fault.peer, |it| _ = it.cut_from.remove(&fault.node)).await?;
+            }
             fault.tell(Event::Back, common)?;
         }
     }
@@ -136,8 +160,20 @@ impl Faults {
         let mut below = |bound: usize| (self.random.draw() % bound as u64) as usize;
         let (kind, node) = (self.kinds[below(self.kinds.len())], nodes.start + below(nodes.len()) as u32);
         let [after, lasts] = [self.every, self.lasts].map(|time| time * (50 + below(101) as u32) / 100);
-        Fault { number: self.drawn, kind, node, after, lasts }
+        let peer = if node + 1 < nodes.end { node + 1 } else { nodes.start };
+        Fault { number: self.drawn, kind, node, peer, after, lasts }
     }
+}
+
+async fn lose_response(nodes: &mut Nodes<'_>) -> Result<(), Failure> {
+    let lost = LostResponses::of(nodes.cluster().dir());
+    if lost.left() == 0 {
+        lost.set(1)?;
+    }
+    for id in nodes.cluster().ids() {
+        nodes.change_faults(id, |_| {}).await?;
+    }
+    Ok(())
 }
 
 /// Waits until all nodes serve, then for the quiet time, and until they all serve still. False if all are gone.
@@ -190,18 +226,26 @@ impl Fault {
     }
 
     fn report(&self, event: Event, now: TimestampMs) -> (Value, String) {
-        let Fault { number, kind, node, lasts, .. } = self;
+        let Fault { number, kind, node, peer, lasts, .. } = self;
         let (for_ms, seconds) = (lasts.as_millis() as u64, lasts.as_secs_f64());
         let what = match (event, kind) {
             (Event::Struck, Kind::Kill) => format!("is killed for {seconds:.1} s"),
             (Event::Struck, Kind::Freeze) => format!("is frozen for {seconds:.1} s"),
             (Event::Struck, Kind::Stop) => format!("is stopped for {seconds:.1} s"),
+            (Event::Struck, Kind::Isolate) => format!("is isolated for {seconds:.1} s"),
+            (Event::Struck, Kind::Cut) => format!("is cut off from node {peer} for {seconds:.1} s"),
+            (Event::Struck, Kind::SlowDisk) => format!("has a slow disk for {seconds:.1} s"),
+            (Event::Struck, Kind::LoseResponses) => "or another loses its next response to a write".to_owned(),
+            (Event::Back, Kind::Isolate | Kind::Cut | Kind::SlowDisk | Kind::LoseResponses) => "is restored".to_owned(),
             (Event::Back, Kind::Kill | Kind::Stop) => "is started again".to_owned(),
             (Event::Back, Kind::Freeze) => "is resumed".to_owned(),
             (Event::Spared, _) => "is skipped: another command started it".to_owned(),
         };
-        let json =
+        let mut json =
             json!({"fault": number, "kind": kind, "node": node, "event": event, "for_ms": for_ms, "time_ms": now.0});
+        if *kind == Kind::Cut {
+            json["peer"] = json!(peer);
+        }
         (json, format!("{:24}  fault {number}: node {node} {what}", moment_text(now).unwrap_or_default()))
     }
 }
@@ -260,7 +304,7 @@ mod tests {
             let json =
                 json!({"fault": 4, "kind": names[0], "node": 2, "event": names[1], "for_ms": 1_500, "time_ms": now});
             let text = format!("2023-11-14T22:13:20.25Z   fault 4: node 2 {what}");
-            assert_eq!(Fault { number: 4, kind, node: 2, after, lasts }.report(event, TimestampMs(now)), (json, text));
+            assert_eq!(Fault { number: 4, kind, node: 2, peer: 3, after, lasts }.report(event, TimestampMs(now)), (json, text));
         }
     }
 }

@@ -6,12 +6,14 @@
 pub(super) mod control;
 mod faults;
 pub(super) mod joined;
+mod lost_responses;
 mod nodes;
 mod parent;
 mod secure;
 pub(super) mod temporary;
 
 pub(super) use faults::{FaultArgs, Faults};
+pub(super) use lost_responses::LostResponses;
 pub(super) use nodes::{probe_options, Nodes};
 pub(super) use parent::Parent;
 pub(super) use secure::{administrator, make_certificates, ADMINISTRATOR};
@@ -28,7 +30,7 @@ use balsa_node::identity::LOCK;
 use balsa_server::tls::TlsOptions;
 use balsa_state::catalog::SMALL_LEAP;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use control::{Process, State};
+use control::{NodeFaults, Process, State};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -117,8 +119,7 @@ impl ClusterDir {
                 "--zones {zones} needs at least {zones} nodes, not {nodes}: raise --nodes"
             )));
         }
-        let servers = Vec::from_iter(members.iter().map(|node| node.client.clone()));
-        let tls = secure.then(|| secure::make_files(dir, &servers)).transpose()?;
+        let tls = secure.then(|| secure::make_files(dir, members)).transpose()?;
         for NodeSection { id, client, peer } in members.iter().cloned() {
             let zone = zones.map(|zones| format!("z{}", (id - 1) % zones + 1));
             let (listen, usual) = (ListenSection { client, peer }, ConfigFile::on_loopback(id, nodes, PORT_DEFAULT));
@@ -273,7 +274,7 @@ impl ClusterDir {
     /// The state of a node that is no child of `balsa up`.
     pub(crate) fn without_parent(&self, id: u32) -> Process {
         let is_running = is_locked(&self.config(id).data_dir.join(LOCK));
-        Process { state: if is_running { State::Unmanaged } else { State::Down }, pid: None }
+        Process { state: if is_running { State::Unmanaged } else { State::Down }, pid: None, faults: NodeFaults::default() }
     }
 
     /// The nodes that run already, before anything is started. At least one does not, and its ports are free.

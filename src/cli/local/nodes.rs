@@ -5,7 +5,7 @@ mod requests;
 use super::control::ControlSocket;
 use super::parent::ChildLink;
 use super::temporary::TemporaryDir;
-use super::ClusterDir;
+use super::{ClusterDir, LostResponses};
 use crate::exit::Failure;
 use crate::node_tls;
 use crate::start::ZONE_ENV;
@@ -72,6 +72,9 @@ impl<'a> Nodes<'a> {
 
     /// Starts each one but these, which run already.
     pub(crate) fn start_all_but(&mut self, running: &[u32]) -> Result<(), Failure> {
+        if running.is_empty() {
+            LostResponses::of(self.cluster.dir()).clear();
+        }
         self.cluster.ids().filter(|id| !running.contains(id)).try_for_each(|id| self.start(id))
     }
 
@@ -152,7 +155,7 @@ impl<'a> Nodes<'a> {
         command.arg("start").arg("--config").arg(self.cluster.config_file(id));
         command.env_remove(ZONE_ENV).stdout(out).stderr(err);
         let failed = |error| Failure::failed(format!("cannot start node {id}: {error}"));
-        let link = ChildLink::attach(&mut command, self.temporary.is_some()).map_err(failed)?;
+        let link = ChildLink::attach(&mut command, self.cluster, self.temporary.is_some()).map_err(failed)?;
         if let Some(dir) = self.temporary {
             command.stdout(dir.in_use.try_clone().map_err(failed)?);
         }

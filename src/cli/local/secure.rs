@@ -16,6 +16,7 @@ use crate::exit::Failure;
 use crate::tls::TlsArgs;
 use balsa_client::{Client, ClientOptions};
 use balsa_common::access::{AccessChange, ROOT};
+use balsa_node::config::NodeSection;
 use balsa_server::tls::{TlsMode, TlsOptions};
 use rand::distributions::{Alphanumeric, DistString};
 use std::fs;
@@ -33,8 +34,10 @@ const REGISTERED_WITHIN: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Makes the files of a cluster that is yet to be laid out, and returns its nodes' settings.
-pub(super) fn make_files(dir: &Path, servers: &[String]) -> Result<TlsOptions, Failure> {
-    let tls = make_certificates(dir)?;
+pub(super) fn make_files(dir: &Path, members: &[NodeSection]) -> Result<TlsOptions, Failure> {
+    let servers = Vec::from_iter(members.iter().map(|node| &node.client));
+    let hosts = members.iter().filter_map(|node| Some(node.peer.rsplit_once(':')?.0));
+    let tls = make_certificates_with(dir, hosts.filter(|host| !NAMES.contains(host)))?;
     let password = Alphanumeric.sample_string(&mut rand::thread_rng(), PASSWORD_CHARACTERS);
     let text =
         format!("servers = {servers:?}\ntls_ca = \"ca.pem\"\nuser = \"{ADMINISTRATOR}\"\npassword = \"{password}\"\n");
@@ -44,11 +47,15 @@ pub(super) fn make_files(dir: &Path, servers: &[String]) -> Result<TlsOptions, F
 
 /// The same without an administrator.
 pub(crate) fn make_certificates(dir: &Path) -> Result<TlsOptions, Failure> {
+    make_certificates_with(dir, std::iter::empty())
+}
+
+fn make_certificates_with<'a>(dir: &Path, hosts: impl Iterator<Item = &'a str>) -> Result<TlsOptions, Failure> {
     let folder = Folder::new(dir);
     if !folder.has_authority() {
         folder.make_authority(None)?;
     }
-    folder.make_node(&NAMES.map(String::from))?;
+    folder.make_node(&Vec::from_iter(NAMES.into_iter().chain(hosts).map(String::from)))?;
     let above = |name: &str| Path::new("..").join(name);
     Ok(TlsOptions {
         clients: TlsMode::Only,

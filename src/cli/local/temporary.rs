@@ -119,18 +119,25 @@ fn remove_if_abandoned(dir: &Path) {
 pub(crate) struct ReservedPorts(Vec<TcpSocket>);
 
 impl ReservedPorts {
-    pub(crate) fn reserve(&mut self, nodes: u32) -> Result<Vec<NodeSection>, Failure> {
-        let section = |id| Ok(NodeSection { id, client: self.reserve_one()?, peer: self.reserve_one()? });
-        let sections: io::Result<Vec<NodeSection>> = (1..=nodes).map(section).collect();
+    /// With `own_hosts`, node K listens for its peers on 127.0.0.K. The cluster then takes each node for a machine.
+    pub(crate) fn reserve(&mut self, nodes: u32, own_hosts: bool) -> Result<Vec<NodeSection>, Failure> {
+        let section = |id| {
+            let peer_host = Ipv4Addr::new(127, 0, 0, if own_hosts { id as u8 } else { 1 });
+            let mut reserve = |host| {
+                self.reserve_one(host).map_err(|error| Failure::failed(format!("cannot find a free port on {host}: {error}")))
+            };
+            Ok(NodeSection { id, client: reserve(Ipv4Addr::LOCALHOST)?, peer: reserve(peer_host)? })
+        };
+        let sections = (1..=nodes).map(section).collect();
         if cfg!(not(target_os = "linux")) {
             self.0.clear();
         }
-        sections.map_err(|error| Failure::failed(format!("cannot find free ports on 127.0.0.1: {error}")))
+        sections
     }
 
-    fn reserve_one(&mut self) -> io::Result<String> {
+    fn reserve_one(&mut self, host: Ipv4Addr) -> io::Result<String> {
         let socket = TcpSocket::new_v4()?;
-        socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+        socket.bind((host, 0).into())?;
         socket.set_reuseaddr(true)?; // only now, so that the port is not another cluster's
         let address = socket.local_addr()?;
         self.0.push(socket);

@@ -19,7 +19,7 @@ pub(super) async fn run(common: &Common, args: &UpArgs) -> Result<(), Failure> {
     args.faults.hold_nodes(count)?;
     let (dir, mut ports) = (TemporaryDir::create(count)?, ReservedPorts::default());
     let cluster = match args.port {
-        None => ClusterDir::create(&dir.path, &ports.reserve(count)?, args.secure, args.zones)?,
+        None => ClusterDir::create(&dir.path, &ports.reserve(count, args.spread_leaders)?, args.secure, args.zones)?,
         port => {
             check_ports_of_new(&dir.path, count, port, "omit --port to use free ports")?;
             ClusterDir::open_in_zones(&dir.path, None, port, count, args.secure, args.zones)?

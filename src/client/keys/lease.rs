@@ -112,7 +112,17 @@ impl Lease {
     /// Whatever the server refuses. It ends by itself then.
     pub async fn revoke(self) -> Result<(), ClientError> {
         self.renewing.abort();
-        let request = LeaseRevokeRequest { id: self.id };
+        self.client.keys().revoke_lease(self.id).await
+    }
+}
+
+impl Keys {
+    /// Ends the lease with this id now, and with it its keys. A lease that has ended is no error.
+    ///
+    /// # Errors
+    /// Whatever the server refuses.
+    pub async fn revoke_lease(&self, id: i64) -> Result<(), ClientError> {
+        let request = LeaseRevokeRequest { id };
         let call = |channel, request| async move { LeaseClient::new(channel).lease_revoke(request).await };
         match self.client.call(None, Repeat::Harmless, request, call).await {
             // It has ended, maybe by an earlier try of the same call.

@@ -33,7 +33,7 @@ impl ClientSettings {
         ClientSettings::of(properties).map_err(Failure::usage)
     }
 
-    fn of(mut properties: Properties) -> Result<ClientSettings, String> {
+    pub fn of(mut properties: Properties) -> Result<ClientSettings, String> {
         for value in properties.values_mut() {
             *value = properties::expanded(value)?;
         }

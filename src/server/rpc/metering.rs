@@ -4,6 +4,7 @@
 //! slices, and each request for the next one counts as progress.
 
 use super::errors::CallError;
+use super::lost_responses::Write;
 use super::transport::{header, Answer, Failure, Receiving, Request};
 use super::Entrance;
 use crate::arrival::Arrival;
@@ -12,6 +13,7 @@ use crate::service::Traffic;
 use balsa_client::connections::CLIENT_ID_HEADER;
 use balsa_common::limits::HTTP2_FRAME_BYTES_MAX;
 use bytes::Bytes;
+use futures::future::Either;
 use futures::FutureExt;
 use http::header::{CONNECTION, RETRY_AFTER};
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -73,7 +75,11 @@ impl Service<Request> for Metering {
         let traffic =
             (!is_any(&[PEER_CALLS])).then_some(if has_records { Traffic::Records } else { Traffic::Coordination });
         let entrance = self.entrance.clone();
-        Box::pin(self.routes.call(request).map(move |Ok(mut answer)| {
+        let answer = match Write::of(&request) {
+            Some(write) => Either::Left(write.unless_lost(self.routes.call(request), account.clone()).boxed()),
+            None => Either::Right(self.routes.call(request)),
+        };
+        Box::pin(answer.map(move |Ok(mut answer)| {
             let reserved = answer.extensions_mut().remove::<ReservedResponse>().map(|it| it.0);
             let (rest, wait) = Default::default();
             Ok(answer.map(|body| {

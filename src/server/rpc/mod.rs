@@ -7,6 +7,8 @@ pub mod errors;
 #[cfg(not(madsim))]
 mod login_end;
 #[cfg(not(madsim))]
+mod lost_responses;
+#[cfg(not(madsim))]
 pub mod metering;
 #[cfg(not(madsim))]
 pub mod request_size;

@@ -243,6 +243,11 @@ impl RealFile {
     }
 }
 
+fn sync(file: &File) -> io::Result<()> {
+    super::threads::wait(balsa_common::injected::sync_delay());
+    file.sync_data()
+}
+
 impl DiskFile for RealFile {
     fn len(&self) -> BoxFuture<io::Result<u64>> {
         self.run(|opened| Ok(opened.file.metadata()?.len()))
@@ -258,13 +263,13 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&self) -> BoxFuture<io::Result<()>> {
-        self.run(|opened| opened.file.sync_data())
+        self.run(|opened| sync(&opened.file))
     }
 
     fn write_and_sync(&self, position: u64, parts: Vec<Bytes>) -> BoxFuture<io::Result<()>> {
         self.run(move |opened| {
             opened.write(position, parts, Pace::none())?;
-            opened.file.sync_data()
+            sync(&opened.file)
         })
     }
 

@@ -170,3 +170,10 @@ impl<'a> Pace<'a> {
         }
     }
 }
+
+/// Blocks one of the disk's threads.
+pub(super) fn wait(time: std::time::Duration) {
+    if !time.is_zero() {
+        std::thread::sleep(time);
+    }
+}

@@ -15,6 +15,9 @@ import os
 import shutil
 import subprocess
 import tempfile
+import threading
+import time
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
@@ -22,6 +25,7 @@ from pathlib import Path
 __all__ = ["BalsaError", "Cluster", "find_program"]
 
 _STOP_SECONDS = 30
+_ALL_FAULTS = "kill,freeze,stop,isolate,cut,slow-disk,lose-responses"
 
 
 class BalsaError(Exception):
@@ -41,6 +45,10 @@ def find_program() -> str:
     raise BalsaError(f"cannot find the program {chosen or 'balsa'}; set BALSA_PROGRAM to its path")
 
 
+def _ms(seconds: float) -> str:
+    return f"{round(seconds * 1000)}ms"
+
+
 def _installed_programs() -> list[str]:
     paths = [str(Path(__file__).parent.parent / "bin" / "balsa")]  # after `pip install --target`
     with suppress(metadata.PackageNotFoundError):
@@ -53,15 +61,39 @@ class Cluster:
 
     `stop`, the end of a `with` block, or the end of this process removes it with its data. `secure` turns on TLS and
     access control. `timeout` limits each operation, in seconds, and the start, which gets at least 30.
+
+    `faults` runs random faults: True for all kinds, or those of `balsa up --faults`. `seed` determines their order. On
+    average one begins after `fault_every` seconds, and lasts `fault_for`. `spread_leaders` gives every node some leaders.
     """
 
-    def __init__(self, nodes: int = 3, *, secure: bool = False, zones: int | None = None, timeout: float = 60):
+    def __init__(
+        self,
+        nodes: int = 3,
+        *,
+        secure: bool = False,
+        zones: int | None = None,
+        timeout: float = 60,
+        faults: bool | str | Iterable[str] = False,
+        seed: int | None = None,
+        fault_every: float = 1,
+        fault_for: float = 1.5,
+        spread_leaders: bool = False,
+    ):
         self._program = find_program()
-        self._timeout = f"--timeout={round(timeout * 1000)}ms"
+        self._timeout = f"--timeout={_ms(timeout)}"
         # The developer's own variables may point to a real cluster.
         self._environment = {name: value for name, value in os.environ.items() if not name.startswith("BALSA_")}
         options = [f"--nodes={nodes}", *(["--secure"] if secure else []), *([f"--zones={zones}"] if zones else [])]
+        options += ["--spread-leaders"] if spread_leaders else []
+        options += [] if seed is None else [f"--seed={seed}"]
+        if faults:
+            kinds = _ALL_FAULTS if faults in (True, "all") else faults if isinstance(faults, str) else ",".join(faults)
+            options += [f"--faults={kinds}", f"--fault-every={_ms(fault_every)}", f"--fault-for={_ms(fault_for)}"]
+        self._faults: list[tuple[float, str]] = []
+        self._reader: threading.Thread | None = None
         started = self._start(options)
+        self._began = time.time()
+        self.seed: int | None = started.get("seed")
 
         self.bootstrap_servers: str = started["bootstrap_servers"]
         self.schema_registry_url: str = started["schema_registry_url"]
@@ -88,9 +120,9 @@ class Cluster:
                 start_new_session=True,
             )
             try:
-                with self._process.stdout as output:
-                    line = output.readline()
-                if line:
+                if line := self._process.stdout.readline():
+                    self._reader = threading.Thread(target=self._read_faults, daemon=True)
+                    self._reader.start()
                     return json.loads(line)
                 exit_code = self._process.wait()
                 errors.seek(0)
@@ -100,6 +132,27 @@ class Cluster:
                 self.stop()
                 raise
 
+    def _read_faults(self) -> None:
+        for event in map(json.loads, self._process.stdout):
+            target = "" if event["kind"] == "lose-responses" else f" {event['node']} {event.get('peer', '')}".rstrip()
+            if verb := {"struck": event["kind"], "back": "restore"}.get(event["event"]):
+                self._faults.append((event["time_ms"] / 1000, f"{verb}{target} (random)"))
+
+    @property
+    def faults(self) -> list[tuple[float, str]]:
+        """The requested and random faults so far, each with its time in seconds since the cluster started."""
+        return [(at - self._began, text) for at, text in sorted(self._faults)]
+
+    def save(self, directory: str | os.PathLike[str]) -> None:
+        """Stops the cluster, and keeps its data and logs in `directory`. `balsa up --dir` starts it again."""
+        try:
+            for node in self.nodes:
+                self.run("fault", "kill", node, "--no-wait")
+            omitted = shutil.ignore_patterns("control", "TEMPORARY", "responses-to-lose")
+            shutil.copytree(self.dir, directory, ignore=omitted, dirs_exist_ok=True)
+        finally:
+            self.stop()
+
     def stop(self) -> None:
         """Stops the nodes and removes their data. It can be called again."""
         self._process.terminate()
@@ -108,6 +161,9 @@ class Cluster:
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
+        if self._reader:
+            self._reader.join()
+        self._process.stdout.close()
 
     def __enter__(self) -> Cluster:
         return self
@@ -165,6 +221,26 @@ class Cluster:
         """Cuts a node off from the other nodes. Clients still reach it."""
         self._fault("isolate", node, wait=wait)
 
+    def cut(self, node: int, peer: int, *, wait: bool = True) -> None:
+        """Cuts the link between two nodes."""
+        self._fault("cut", node, peer, wait=wait)
+
+    def slow_disk(self, node: int, delay: float = 0.5, *, wait: bool = True) -> None:
+        """Makes each sync of a node's disk take `delay` seconds longer."""
+        self._fault("slow-disk", node, f"--delay={_ms(delay)}", wait=wait)
+
+    def lose_responses(self, count: int = 1) -> None:
+        """Commits the next `count` appends or writes of keys, and closes their connections instead of responding."""
+        self._fault("lose-responses", count, wait=True)
+
+    def expire_lease(self, name: str) -> None:
+        """Expires the lease of a key, or of the holder of a lock or an election."""
+        self._fault("expire-lease", "--", name, wait=True)
+
+    def rebalance(self, group: str) -> None:
+        """Takes all partitions from a consumer group's members, who must join again."""
+        self._fault("rebalance", "--", group, wait=True)
+
     def kill_leader(self, topic: str, partition: int = 0, *, wait: bool = True) -> int:
         """Kills the leader of a partition, and returns its id."""
         return self._on_leader("kill", topic, partition, wait)
@@ -189,4 +265,9 @@ class Cluster:
         return json.loads(self._fault(verb, f"--leader={topic}/{partition}", wait=wait))["node"]
 
     def _fault(self, *arguments: object, wait: bool) -> str:
-        return self.run("fault", *arguments, "--output=json", *([] if wait else ["--no-wait"]))
+        began = time.time()
+        output = self.run("fault", "--output=json", *([] if wait else ["--no-wait"]), *arguments)
+        if arguments[0] != "list":
+            text = " ".join(str(argument) for argument in arguments if argument != "--")
+            self._faults.append((began, f"{text}: node {json.loads(output)['node']}" if "--leader=" in text else text))
+        return output

@@ -1,5 +1,6 @@
-"""The pytest plugin: the fixture `balsa_cluster`, its marker, and the nodes' logs in the report of a failed test."""
+"""The pytest plugin: the fixture `balsa_cluster`, its marker, and the faults and logs in the report of a failed test."""
 
+import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -8,10 +9,18 @@ import pytest
 from . import Cluster
 
 _LOG_LINES = 15
+_KEEPS = pytest.StashKey[bool]()
+_KEPT_IN = pytest.StashKey[str]()
+
+
+def pytest_addoption(parser):
+    parser.addoption("--balsa-keep", action="store_true", help="keep the data and logs of a failed test's cluster")
+    parser.addoption("--balsa-seed", type=int, help="the seed of random faults, for all tests that have some")
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "balsa(nodes=3, secure=False, zones=None, timeout=60): configures balsa_cluster")
+    options = "nodes=3, secure=False, zones=None, timeout=60, faults=False, seed=None, spread_leaders=False, keep=False"
+    config.addinivalue_line("markers", f"balsa({options}): configures balsa_cluster")
 
 
 @pytest.fixture
@@ -20,8 +29,13 @@ def balsa_cluster(request) -> Iterator[Cluster]:
     options = {}
     for marker in request.node.iter_markers("balsa"):  # a test's own marker comes first, and wins
         options = {**dict(zip(["nodes"], marker.args)), **marker.kwargs, **options}
+    request.node.stash[_KEEPS] = options.pop("keep", False) or request.config.getoption("--balsa-keep")
+    if options.get("faults") and (seed := request.config.getoption("--balsa-seed")) is not None:
+        options["seed"] = seed
     with Cluster(**options) as cluster:
         yield cluster
+        if directory := request.node.stash.get(_KEPT_IN, None):
+            cluster.save(directory)
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -29,7 +43,17 @@ def pytest_runtest_makereport(item):
     report = (yield).get_result()
     fixtures = (getattr(item, "funcargs", None) or {}) if report.failed else {}
     for name, cluster in fixtures.items():
-        for node in cluster.nodes if isinstance(cluster, Cluster) else []:
+        if not isinstance(cluster, Cluster):
+            continue
+        for node in cluster.nodes:
             with suppress(OSError):  # the cluster may have stopped
                 lines = cluster.log(node).splitlines()[-_LOG_LINES:]
                 report.sections.append((f"{name}: log of node {node}", "\n".join(lines)))
+        lines = [f"{seconds:7.2f} s  {text}" for seconds, text in cluster.faults]
+        if cluster.seed is not None:
+            lines.append(f"--balsa-seed={cluster.seed} repeats the random faults in this order.")
+        if lines:
+            report.sections.append((f"{name}: faults", "\n".join(lines)))
+        if name == "balsa_cluster" and report.when != "teardown" and item.stash.get(_KEEPS, False):
+            item.stash[_KEPT_IN] = directory = tempfile.mkdtemp(prefix="balsa-kept-")
+            report.sections.append((f"{name}: data", f"To start it again: balsa up --dir {directory}"))

@@ -2,7 +2,7 @@
 
 use super::{Node, Nodes, POLL};
 use crate::exit::Failure;
-use crate::local::control::{ControlSocket, Process, Request, State};
+use crate::local::control::{ControlSocket, NodeFaults, Process, Request, State};
 use crate::local::node_dir;
 use rustix::process::{waitid, Pid, WaitId, WaitIdOptions};
 use std::future::poll_fn;
@@ -56,11 +56,12 @@ impl Nodes<'_> {
     pub(crate) async fn restore(&mut self, id: u32) -> Result<(), Failure> {
         self.node_mut(id).has_requested_fault = false;
         match self.process(id).state {
-            State::Running | State::Unmanaged => Ok(()),
+            State::Unmanaged => Ok(()),
             State::Down => self.start(id),
-            State::Frozen | State::Isolated => {
+            State::Running if self.node_mut(id).link.faults == NodeFaults::default() => Ok(()),
+            State::Running | State::Frozen | State::Isolated => {
                 self.thaw(id);
-                self.set_isolated(id, false).await
+                self.change_faults(id, |faults| *faults = NodeFaults::default()).await
             }
         }
     }
@@ -70,9 +71,20 @@ impl Nodes<'_> {
         match (request, state) {
             (Request::Restore, _) => return self.restore(id).await,
             (Request::Describe, _) | (_, State::Unmanaged) => return Ok(()),
-            (Request::Freeze, State::Down) | (Request::Isolate, State::Down | State::Frozen) => return Ok(()),
             (Request::Kill, _) => self.kill(id),
-            (Request::Isolate, _) => self.set_isolated(id, true).await?,
+            (_, State::Down) | (Request::Isolate | Request::Cut(_) | Request::SlowDisk { .. }, State::Frozen) => return Ok(()),
+            (Request::LoseResponses, _) => return self.change_faults(id, |_| {}).await,
+            (Request::Repair(other), _) => {
+                if self.node_mut(id).link.faults.cut_from.contains(&other) {
+                    self.change_faults(id, |faults| _ = faults.cut_from.remove(&other)).await?;
+                    let node = self.node_mut(id);
+                    node.has_requested_fault = state != State::Running || node.link.faults != NodeFaults::default();
+                }
+                return Ok(());
+            }
+            (Request::Isolate, _) => self.change_faults(id, |faults| faults.is_isolated = true).await?,
+            (Request::Cut(other), _) => self.change_faults(id, |faults| _ = faults.cut_from.insert(other)).await?,
+            (Request::SlowDisk { delay_ms }, _) => self.change_faults(id, |faults| faults.sync_delay_ms = delay_ms).await?,
             (Request::Freeze, _) => {
                 self.freeze(id);
                 while matches!(self.process(id).state, State::Running | State::Isolated) {
@@ -85,24 +97,29 @@ impl Nodes<'_> {
         Ok(())
     }
 
-    async fn set_isolated(&mut self, id: u32, is_isolated: bool) -> Result<(), Failure> {
-        let link = &mut self.node_mut(id).link;
-        if link.is_isolated == is_isolated {
-            return Ok(());
+    /// A frozen node applies the change when it resumes. One that is down has no faults.
+    pub(crate) async fn change_faults(&mut self, id: u32, change: impl FnOnce(&mut NodeFaults)) -> Result<(), Failure> {
+        let cluster = self.cluster;
+        let Some(node) = self.nodes.iter_mut().find(|node| node.id == id && node.ended.is_none()) else { return Ok(()) };
+        let mut faults = node.link.faults.clone();
+        change(&mut faults);
+        let mut done = node.link.send(faults, cluster).await;
+        if done.is_ok() && !node.is_frozen() {
+            done = node.link.applied().await;
         }
-        link.set_isolated(is_isolated).await.map_err(|error| Failure::failed(format!("node {id} has exited: {error}")))
+        done.map_err(|error| Failure::failed(format!("node {id} has exited: {error}")))
     }
 
     fn process(&self, id: u32) -> Process {
         let Some(node) = self.nodes.iter().find(|node| node.id == id && node.ended.is_none()) else {
             return self.cluster.without_parent(id);
         };
-        let state = match (node.is_frozen(), node.link.is_isolated) {
+        let state = match (node.is_frozen(), node.link.faults.is_isolated) {
             (true, _) => State::Frozen,
             (false, true) => State::Isolated,
             (false, false) => State::Running,
         };
-        Process { state, pid: Some(node.child.id()) }
+        Process { state, pid: Some(node.child.id()), faults: node.link.faults.clone() }
     }
 
     fn node_mut(&mut self, id: u32) -> &mut Node {

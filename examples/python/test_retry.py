@@ -1,16 +1,19 @@
-"""Kills a leader between two orders. The fixture `balsa_cluster` comes from the package balsa-cluster."""
+"""A retry must not duplicate a record. With WITH_BUGS=1 it does. The fixture comes from the package balsa-cluster."""
 
+import os
 from contextlib import closing
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
+BUG = bool(os.getenv("WITH_BUGS"))
 
-def test_orders_survive_a_failover(balsa_cluster):
+
+def test_an_order_is_stored_once(balsa_cluster):
     shop = Shop(balsa_cluster.bootstrap_servers)
+    balsa_cluster.lose_responses()
     shop.order("tea")
     balsa_cluster.kill_leader("orders")
-    shop.order("mugs")
-    assert shop.invoices() == ["tea", "mugs"]
+    assert shop.invoices() == ["tea"]
 
 
 class Shop:
@@ -18,7 +21,7 @@ class Shop:
 
     def __init__(self, servers):
         self.servers = servers
-        self.producer = Producer({"bootstrap.servers": servers, "enable.idempotence": True})
+        self.producer = Producer({"bootstrap.servers": servers, "enable.idempotence": not BUG})
 
     def order(self, item):
         def check_delivery(error, _record):
