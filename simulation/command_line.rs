@@ -2,6 +2,7 @@
 
 use crate::campaign::{self, HuntArgs, PlantedArgs};
 use crate::checker;
+use crate::explain;
 use crate::faults::{FaultClass, FaultSet, Focus};
 use crate::list::{self, Names};
 use crate::print::{self, Progress};
@@ -13,6 +14,7 @@ use crate::trace::Detail;
 use crate::worlds;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -189,6 +191,9 @@ struct SweepArgs {
     /// Print every event with its simulated time; see the legend in docs/simulation.md
     #[arg(long, requires = "seed")]
     log: bool,
+    /// Write the run as a web page; a failure of the core world is shrunk first
+    #[arg(long, value_name = "FILE", requires = "seed")]
+    report: Option<PathBuf>,
     /// Run each seed twice; different trace hashes violate the rule `determinism`
     #[arg(long)]
     twice: bool,
@@ -262,6 +267,10 @@ fn swept(args: &SweepArgs) -> u8 {
         eprintln!("this build does not include that world");
         return USAGE;
     }
+    if args.report.is_some() && worlds.len() > 1 {
+        eprintln!("--report needs --world core or --world whole");
+        return USAGE;
+    }
     balsa::common::probe::plant(args.conditions.plant.as_deref());
     if let Some(seed) = args.seed {
         return worlds.iter().map(|world| one_seed(args, *world, seed)).max().unwrap_or(HELD);
@@ -318,6 +327,7 @@ fn tell(plan: &Plan, conditions: &Conditions, swept: &Swept) -> u8 {
     for failed in &swept.failures {
         let again = with_events(plan, failed);
         print::line(&print::failure(&again, &print::replay(again.world, again.seed, &conditions.written())));
+        explain::shrink(failed, &plan.request(failed.seed, Detail::Hash));
     }
     print::line(&print::summary(swept));
     // Some requests are part of a fault.
@@ -337,6 +347,7 @@ fn with_events(plan: &Plan, failed: &Report) -> Report {
         coverage: Default::default(),
         options: failed.options.clone(),
         violation: failed.violation.clone(),
+        timeline: None,
         ..*failed
     };
     let rule = failed.violation.as_ref().map(|violation| violation.rule);
@@ -372,7 +383,11 @@ fn one_seed(args: &SweepArgs, world: Registered, seed: u64) -> u8 {
             print::line(&print::failure(&with_events(&plan, &report), &print::replay(world.world, seed, &others)));
         }
     }
-    if report.violation.is_none() {
+    let request = plan.request(seed, Detail::Hash);
+    let shrunk = if args.log { None } else { explain::shrink(&report, &request) };
+    if args.report.as_ref().is_some_and(|file| !explain::write_report(file, &world, &request, shrunk)) {
+        USAGE
+    } else if report.violation.is_none() {
         HELD
     } else {
         BROKEN

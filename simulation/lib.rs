@@ -1,11 +1,13 @@
-//! Tests your own [state machine](crate::machine) under faults, in an ordinary `cargo test`.
+//! Tests your own [state machine](balsa_client::machine) under faults, in an ordinary `cargo test`.
 //!
 //! A run has three or five nodes with production journals and segments, three copies of your machine, and your clients,
 //! all in one thread and in simulated time. Messages are lost, delayed and duplicated, links fail, processes crash
 //! between disk operations, files are corrupted, disks fill up, and clocks jump. A seed determines the entire run.
 //! Start with [`of`]; `docs/state-machines.md` is the manual.
 
-// The other modules are the core world, which `cargo sim` runs too. They are no interface.
+#![warn(missing_docs)]
+
+// The other modules are the core world, which `balsa sim` and `cargo sim` run too. They are no interface.
 
 #[doc(hidden)]
 pub mod core;
@@ -23,6 +25,12 @@ pub mod rule;
 pub mod rules;
 #[doc(hidden)]
 pub mod run;
+#[doc(hidden)]
+pub mod shrink;
+#[doc(hidden)]
+pub mod story;
+#[doc(hidden)]
+pub mod timeline;
 #[doc(hidden)]
 pub mod trace;
 

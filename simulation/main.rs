@@ -18,6 +18,7 @@ mod campaign;
 mod checker;
 mod command_line;
 mod deadline;
+mod explain;
 mod history;
 mod list;
 mod memory;

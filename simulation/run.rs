@@ -3,6 +3,7 @@
 use super::coverage::Coverage;
 use super::faults::{FaultClass, FaultSet, Focus, Trigger};
 use super::rule::Rule;
+use super::timeline::Timeline;
 use super::trace::Detail;
 use std::fmt;
 
@@ -88,6 +89,8 @@ pub struct Report {
     pub coverage: Coverage,
     /// The first rule that was broken.
     pub violation: Option<Violation>,
+    /// With [`Detail::Timeline`].
+    pub timeline: Option<Timeline>,
 }
 
 /// A broken rule.

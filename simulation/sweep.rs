@@ -235,7 +235,7 @@ fn weighed(mut report: Report, request: &Request) -> Report {
     let bytes_max = if request.restless { RESTLESS_BYTES_MAX } else { RUN_BYTES_MAX };
     let bytes = memory::most();
     report.bytes = bytes;
-    if bytes > bytes_max && report.violation.is_none() {
+    if bytes > bytes_max && report.violation.is_none() && report.timeline.is_none() {
         let what = format!("the run used {bytes} bytes at its peak; the limit is {bytes_max}");
         report.violation = Some(Violation { rule: rule::MEMORY, what, events: Vec::new() });
     }
@@ -255,6 +255,7 @@ fn without_end(world: &Registered, request: &Request, rule: Rule, what: String) 
         bytes: 0,
         coverage: Coverage::default(),
         violation: Some(Violation { rule, what, events: Vec::new() }),
+        timeline: None,
     }
 }
 
@@ -277,6 +278,7 @@ mod tests {
             bytes: 0,
             coverage,
             violation: None,
+            timeline: None,
         }
     }
 

@@ -3,6 +3,9 @@
 //! Text is expensive and runs are repeatable, so a sweep keeps only the hash and reruns a failing seed with text
 //! enabled. The hash covers numbers, never text, so that it is the same in both runs.
 
+use crate::timeline::{Append, Timeline};
+use balsa_common::ids::GroupId;
+use balsa_group::observe::Observed;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufWriter, Stdout, Write};
 
@@ -18,6 +21,8 @@ pub enum Detail {
     Last,
     /// All of it, printed to standard output as it happens, and each node's last events.
     Printed,
+    /// No text, but a [`Timeline`].
+    Timeline,
 }
 
 /// See the module's text.
@@ -28,12 +33,33 @@ pub struct Trace {
     last: BTreeMap<u32, VecDeque<(u64, String)>>,
     /// Its buffer is written when the trace is dropped, by a panic too.
     printed: Option<BufWriter<Stdout>>,
+    timeline: Option<Timeline>,
 }
 
 impl Trace {
     pub fn new(detail: Detail) -> Trace {
         let printed = (detail == Detail::Printed).then(|| BufWriter::new(io::stdout()));
-        Trace { detail, hash: 0xcbf2_9ce4_8422_2325, events: 0, last: BTreeMap::new(), printed }
+        let timeline = (detail == Detail::Timeline).then(Timeline::default);
+        Trace { detail, hash: 0xcbf2_9ce4_8422_2325, events: 0, last: BTreeMap::new(), printed, timeline }
+    }
+
+    /// Passes a replica's step to the timeline.
+    pub fn observe(&mut self, now_us: u64, node: u32, group: GroupId, observed: &Observed<'_>) {
+        if let Some(timeline) = &mut self.timeline {
+            timeline.observe(now_us, node, group, observed);
+        }
+    }
+
+    /// Passes a finished append to the timeline.
+    pub fn append(&mut self, append: impl FnOnce() -> Append) {
+        if let Some(timeline) = &mut self.timeline {
+            timeline.appends.push(append());
+        }
+    }
+
+    /// Ends the timeline.
+    pub fn take_timeline(&mut self) -> Option<Timeline> {
+        self.timeline.take()
     }
 
     /// Something happened on a node (0: to the world or a client). `numbers` tell it apart from what could have
@@ -62,7 +88,10 @@ impl Trace {
 
     /// Something worth reading and no more, such as a line a node logged: kept as text, and no part of the hash.
     pub fn note(&mut self, now_us: u64, node: u32, kind: &'static str, text: impl FnOnce() -> String) {
-        if self.detail == Detail::Hash {
+        if let Some(timeline) = &mut self.timeline {
+            return timeline.note(now_us, node, kind, text);
+        }
+        if !self.keeps_text() {
             return;
         }
         self.events += 1;
@@ -84,7 +113,7 @@ impl Trace {
 
     /// Whether text is kept.
     pub fn keeps_text(&self) -> bool {
-        self.detail != Detail::Hash
+        matches!(self.detail, Detail::Last | Detail::Printed)
     }
 
     pub fn hash(&self) -> u64 {

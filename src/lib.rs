@@ -34,10 +34,6 @@
 
 #![warn(missing_docs)]
 
-// The simulator names the library as the tests do.
-#[cfg(feature = "simulation")]
-extern crate self as balsa;
-
 #[doc(inline)]
 pub use balsa_batch as batch;
 #[doc(inline)]
@@ -48,8 +44,8 @@ pub use balsa_client::machine;
 #[doc(inline)]
 pub use balsa_common::{ids, usage};
 #[cfg(feature = "simulation")]
-#[path = "../simulation/lib.rs"]
-pub mod simulation;
+#[doc(inline)]
+pub use balsa_simulation as simulation;
 
 // The internal crates, for the tests and the simulator. `docs/architecture.md` describes them.
 

@@ -1,9 +1,9 @@
 //! Checks for unbounded growth: periodically compares what replicas and journals retain with their configured limits.
 
 use super::world::World;
-use crate::simulation::rule;
-use balsa::common::limits::{PROPOSALS_WAITING_MAX, READS_WAITING_MAX, REPLICAS_MAX};
-use balsa::ids::GroupId;
+use crate::rule;
+use balsa_common::ids::GroupId;
+use balsa_common::limits::{PROPOSALS_WAITING_MAX, READS_WAITING_MAX, REPLICAS_MAX};
 
 /// The largest entry that clients of this world come up with.
 const ENTRY_BYTES: u64 = 32 << 10;

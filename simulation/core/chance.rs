@@ -1,6 +1,6 @@
 //! Random choices, derived from the run's seed.
 
-use balsa::common::random::Random;
+use balsa_common::random::Random;
 
 /// A generator. Forks of it draw independently, so that a draw more in one place does not change another.
 #[derive(Clone)]

@@ -7,16 +7,17 @@
 use super::chance::Chance;
 use super::ledger::Ledger;
 use super::shared::{Event, Reply, Shared};
-use crate::simulation::rule::{self, Rule};
-use balsa::batch::{BatchBuilder, RecordRef};
-use balsa::common::results::{CommandResult, Rejection};
-use balsa::group::effects::{Answer, Token};
-use balsa::group::entry::{Commands, CommandsBuilder};
-use balsa::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ProducerId, Term, TimestampMs, TopicId};
-use balsa::state::catalog::command::{Bootstrap, CatalogCommand, NodeRegistration};
-use balsa::state::catalog::TopicSettings;
-use balsa::state::partition::command::{opened, AppendCommand, Fence, PartitionCommand};
-use balsa::state::partition::{IdempotencyKey, IdempotentCommand};
+use crate::rule::{self, Rule};
+use crate::timeline::{Append, Outcome};
+use balsa_batch::{BatchBuilder, RecordRef};
+use balsa_common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ProducerId, Term, TimestampMs, TopicId};
+use balsa_common::results::{CommandResult, Rejection};
+use balsa_group::effects::{Answer, Token};
+use balsa_group::entry::{Commands, CommandsBuilder};
+use balsa_state::catalog::command::{Bootstrap, CatalogCommand, NodeRegistration};
+use balsa_state::catalog::TopicSettings;
+use balsa_state::partition::command::{opened, AppendCommand, Fence, PartitionCommand};
+use balsa_state::partition::{IdempotencyKey, IdempotentCommand};
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;
 
@@ -58,6 +59,8 @@ struct Operation {
     floor: u64,
     /// An attempt may have happened, or may still.
     is_unknown: bool,
+    is_acknowledged: bool,
+    began_us: u64,
     attempts: u32,
 }
 
@@ -169,7 +172,7 @@ impl Clients {
         }
         let floor = shared.ledgers.entry(self.clients[number].group).or_default().acknowledged;
         let mut operation = self.draw(number, shared);
-        operation.floor = floor;
+        (operation.floor, operation.began_us) = (floor, shared.now);
         shared.operations += 1;
         self.clients[number].operation = Some(operation);
         self.attempt(number, shared);
@@ -334,6 +337,25 @@ impl Clients {
     fn finish(&mut self, number: usize, shared: &mut Shared) {
         let client = &mut self.clients[number];
         let Some(operation) = client.operation.take() else { return };
+        if !operation.payloads.is_empty() {
+            let (group, began_us, ended_us, node) = (client.group.0, operation.began_us, shared.now, client.node);
+            let outcome = match (operation.is_acknowledged, operation.is_unknown) {
+                (true, _) => Outcome::Acknowledged,
+                (false, true) => Outcome::Unknown,
+                (false, false) => Outcome::Refused,
+            };
+            let (name, number) = (|| format!("client {number}"), client.made);
+            shared.trace.append(|| Append {
+                group,
+                client: name(),
+                number,
+                began_us,
+                ended_us,
+                outcome,
+                node,
+                is_stored: None,
+            });
+        }
         if operation.in_session {
             client.sequence += (operation.before.len() + operation.payloads.len()) as u32;
         }
@@ -387,7 +409,7 @@ impl Clients {
                 }
             }
             Reply::Told(Answer::Failed(error)) => {
-                use balsa::group::effects::ProposeError;
+                use balsa_group::effects::ProposeError;
                 operation.is_unknown |= error.may_have_happened();
                 let hint = match error {
                     ProposeError::NotLeader { leader, .. } | ProposeError::LostLeadership { leader, .. } => {
@@ -431,6 +453,8 @@ fn command(command: Bytes) -> Operation {
         token: 0,
         floor: 0,
         is_unknown: false,
+        is_acknowledged: false,
+        began_us: 0,
         attempts: 0,
     }
 }
@@ -554,6 +578,7 @@ fn on_verdict(client: &mut Client, result: CommandResult, ledger: &mut Ledger) -
                 let what = format!("record {missing:#x} is not there, and one behind it was taken");
                 return Err((rule::ACKNOWLEDGED_STAYS, what));
             }
+            operation.is_acknowledged = true;
             ledger.acknowledged(offset.0, &operation.payloads[..due])
         }
         CommandResult::Done { value, extra } => {

@@ -5,8 +5,8 @@
 //! polls the blocked task.
 
 use super::chance::Chance;
-use balsa::storage::disk::sim::{OperationKind, SimDisk};
-use balsa::storage::disk::{BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
+use balsa_storage::disk::sim::{OperationKind, SimDisk};
+use balsa_storage::disk::{BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -63,6 +63,8 @@ struct State {
     /// All takes so many times as long.
     slowness: u64,
     reads_slow: bool,
+    /// Added to each sync.
+    sync_delay_us: u64,
     /// The last group commits that were written: file, position and length, newest last.
     group_commits: VecDeque<(PathBuf, u64, u64)>,
 }
@@ -94,6 +96,10 @@ impl Gate {
 
     pub fn set_slowness(&self, slowness: u64) {
         self.state().slowness = slowness;
+    }
+
+    pub fn set_sync_delay(&self, delay_us: u64) {
+        self.state().sync_delay_us = delay_us;
     }
 
     pub fn set_reads_slow(&self, reads_slow: bool) {
@@ -175,7 +181,7 @@ impl Gate {
             }
             _ => 0,
         };
-        delay_us * state.slowness
+        delay_us * state.slowness + if kind == OperationKind::Sync { state.sync_delay_us } else { 0 }
     }
 }
 

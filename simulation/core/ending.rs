@@ -4,13 +4,13 @@
 use super::process::Process;
 use super::shared::End;
 use super::world::World;
-use crate::simulation::rule::{self, Rule};
-use crate::simulation::rules::kept::mark_of;
-use balsa::group::host::Hosted;
-use balsa::group::machine::StateMachine;
-use balsa::ids::{GroupId, Offset, ReplicaId};
-use balsa::state::Machine;
-use balsa::storage::segments::{Located, LocatedEntries, SegmentsError};
+use crate::rule::{self, Rule};
+use crate::rules::kept::mark_of;
+use balsa_common::ids::{GroupId, Offset, ReplicaId};
+use balsa_group::host::Hosted;
+use balsa_group::machine::StateMachine;
+use balsa_state::Machine;
+use balsa_storage::segments::{Located, LocatedEntries, SegmentsError};
 use futures::FutureExt;
 use std::future::Future;
 

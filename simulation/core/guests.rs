@@ -8,12 +8,12 @@ use super::ending::at_once;
 use super::options::Options;
 use super::shared::{Event, Reply};
 use super::world::World;
-use crate::simulation::faults::{FaultClass, FaultSet};
-use crate::simulation::run::Request;
-use crate::simulation::trace::{Detail, Trace};
-use balsa::group::effects::{Answer, Token};
-use balsa::ids::{GroupId, Offset};
-use balsa::storage::segments::{Located, ReadBatch};
+use crate::faults::{FaultClass, FaultSet};
+use crate::run::Request;
+use crate::trace::{Detail, Trace};
+use balsa_common::ids::{GroupId, Offset};
+use balsa_group::effects::{Answer, Token};
+use balsa_storage::segments::{Located, ReadBatch};
 use bytes::Bytes;
 use futures::channel::oneshot::Sender;
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ impl Guests {
             has_guests: true,
             clients_per_group: 0,
             readers_per_group: 0,
-            ..Options::draw(&request, &mut chance)
+            ..Options::draw(&request, None, &mut chance)
         };
         let mut world = World::new(options, chance, Trace::new(Detail::Hash));
         world.clients.closing = true;
@@ -97,7 +97,7 @@ impl Guests {
 
     /// The faults that have begun since this was last asked, each with its node.
     pub fn take_faults(&mut self) -> Vec<(FaultClass, u32)> {
-        std::mem::take(&mut self.world.mischief.begun)
+        self.world.mischief.drawn.drain(..).map(|fault| (fault.class, fault.node)).collect()
     }
 
     pub fn heal(&mut self) {

@@ -3,10 +3,10 @@
 //! Each record carries a unique number. The first replica to apply an entry fills the ledger, and every read and
 //! acknowledgement is checked against it.
 
-use crate::simulation::rule::{self, Rule};
-use balsa::batch;
-use balsa::common::results::CommandResult;
-use balsa::storage::segments::{EntryKind, Frame, ReadBatch};
+use crate::rule::{self, Rule};
+use balsa_batch;
+use balsa_common::results::CommandResult;
+use balsa_storage::segments::{EntryKind, Frame, ReadBatch};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub struct Ledger {
     /// One past the highest offset that was acknowledged.
     pub acknowledged: u64,
     /// How long the partition keeps sessions.
-    pub settings: Option<balsa::state::partition::PartitionSettings>,
+    pub settings: Option<balsa_state::partition::PartitionSettings>,
 }
 
 type Breach = (Rule, String);

@@ -12,19 +12,22 @@ use super::chance::Chance;
 use super::operator::NOBODY;
 use super::process::RESERVE_BYTES;
 use super::shared::{Armed, End, Event, Shared, Strike};
+use super::shrinking::Drawn;
 use super::world::World;
-use crate::simulation::faults::{FaultClass, Trigger};
-use balsa::ids::{GroupId, NodeId, Offset};
-use balsa::state::partition::PartitionCommand;
-use balsa::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
-use balsa::storage::disk::{read_file, Disk};
+use crate::faults::{FaultClass, Trigger};
+use crate::timeline::seconds;
+use balsa_common::ids::{GroupId, NodeId, Offset};
+use balsa_common::telemetry::listed;
+use balsa_state::partition::PartitionCommand;
+use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use balsa_storage::disk::{read_file, Disk};
 use futures::FutureExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// What ends a fault that lasts.
-enum Undo {
+pub(super) enum Undo {
     Mend(Vec<(u32, u32)>),
     Quicken(Vec<(u32, u32)>),
     Flap { one: u32, other: u32, times: u64, is_cut: bool },
@@ -47,8 +50,9 @@ pub struct Mischief {
     old: BTreeMap<u32, SimDisk>,
     /// After how many operations the node that starts now crashes, if it does.
     pub start_crash_after: u64,
-    /// For the story that guests tell.
-    pub begun: Vec<(FaultClass, u32)>,
+    pub drawn: Vec<Drawn>,
+    /// Replaces the random choice of faults.
+    pub planned: Option<VecDeque<Drawn>>,
 }
 
 impl Mischief {
@@ -60,12 +64,40 @@ impl Mischief {
             next: 0,
             old: BTreeMap::new(),
             start_crash_after: 0,
-            begun: Vec::new(),
+            drawn: Vec::new(),
+            planned: None,
         }
     }
 }
 
-fn pairs(ones: &[u32], others: &[u32]) -> Vec<(u32, u32)> {
+impl Undo {
+    /// Zero if it concerns no single node.
+    pub(super) fn node(&self) -> u32 {
+        match self {
+            Undo::Clients(node) | Undo::DiskSlow(node) | Undo::DiskHung(node) | Undo::DiskFull(node) => *node,
+            _ => 0,
+        }
+    }
+
+    fn describe(&self, class: FaultClass) -> String {
+        match self {
+            Undo::Mend(links) | Undo::Quicken(links) => {
+                let text = |&(from, to): &(u32, u32)| match links.contains(&(to, from)) {
+                    true => format!("{}-{}", from.min(to), from.max(to)),
+                    false => format!("{from} to {to}"),
+                };
+                format!("{class} of the links {}", listed(BTreeSet::from_iter(links.iter().map(text))))
+            }
+            _ => class.to_string(),
+        }
+    }
+}
+
+pub(super) fn nodes_text(nodes: &[u32]) -> String {
+    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, listed(BTreeSet::from_iter(nodes)))
+}
+
+pub(super) fn pairs(ones: &[u32], others: &[u32]) -> Vec<(u32, u32)> {
     let all = ones.iter().flat_map(|one| others.iter().flat_map(move |other| [(*one, *other), (*other, *one)]));
     all.filter(|(one, other)| one != other).collect()
 }
@@ -79,6 +111,13 @@ impl World {
         if self.watch.is_healed || !self.shared.is_stormy() {
             return;
         }
+        if let Some(planned) = &mut self.mischief.planned {
+            let due = planned.pop_front_if(|fault| fault.at_us <= self.shared.now);
+            if let Some(next_us) = planned.front().map(|next| next.at_us.saturating_sub(self.shared.now)) {
+                self.shared.after(next_us, Event::Fault);
+            }
+            return due.into_iter().for_each(|fault| self.begin(fault));
+        }
         let every = self.shared.options.fault_every_us;
         // Some come in bursts: what goes wrong while something else does.
         let next_us = match self.mischief.chance.ratio(1, 5) {
@@ -90,8 +129,18 @@ impl World {
         let Some(class) = self.mischief.chance.pick(&classes) else { return };
         let all = self.all();
         let node = self.mischief.chance.pick(&all).unwrap_or(1);
-        self.shared.event(node, "fault", &[class as u64], || class.to_string());
-        self.mischief.begun.push((class, node));
+        self.begin(Drawn { at_us: self.shared.now, class, node, chance: self.mischief.chance.clone() });
+    }
+
+    fn begin(&mut self, fault: Drawn) {
+        let Drawn { class, node, .. } = fault;
+        self.mischief.chance = fault.chance.clone();
+        self.mischief.drawn.push(fault);
+        self.shared.event(node, "drawn", &[class as u64], || class.to_string());
+        use FaultClass::{ClockDrift, ClockStep, Flap, Membership, SyncFails, Transfer, WriteFails};
+        if matches!(class, ClockDrift | ClockStep | Flap | Membership | SyncFails | Transfer | WriteFails) {
+            self.tell(if class == Membership { 0 } else { node }, "fault", || class.to_string());
+        }
         self.strike(class, node);
     }
 
@@ -99,12 +148,13 @@ impl World {
         self.struck(class);
         let fault = self.mischief.next;
         self.mischief.next += 1;
-        self.mischief.under_way.insert(fault, undo);
         let lasts_us = match self.mischief.chance.below(4) {
             0 => self.mischief.chance.within(100_000..1_000_000),
             1 => self.mischief.chance.within(4_000_000..20_000_000),
             _ => self.mischief.chance.within(1_000_000..5_000_000),
         };
+        self.tell(undo.node(), "fault", || format!("{} for {}", undo.describe(class), seconds(lasts_us)));
+        self.mischief.under_way.insert(fault, undo);
         self.shared.after(lasts_us, Event::Over { fault });
     }
 
@@ -406,6 +456,7 @@ impl World {
         let lasts_us = self.mischief.chance.within(100_000..6_000_000);
         if self.is_up(node) {
             self.struck(FaultClass::Pause);
+            self.tell(node, "fault", || format!("node {node} is paused for {}", seconds(lasts_us)));
             // A shorter pause within a longer one ends nothing.
             let until = &mut self.nodes[node as usize].paused_until;
             *until = (*until).max(self.shared.now + lasts_us);
@@ -454,7 +505,7 @@ impl World {
     }
 
     /// Whether the budget allows to lose what a node has.
-    fn may_damage(&self, node: u32) -> bool {
+    pub(super) fn may_damage(&self, node: u32) -> bool {
         if self.shared.options.over_budget {
             return true;
         }
@@ -528,7 +579,7 @@ impl World {
                 class != FaultClass::RotBit && at.last_group_commits.iter().rev().take(last).any(is_in);
             at.rotted_unmarked |= unproven && path.starts_with(super::disk::JOURNAL_DIR);
             if at.rotted_unmarked {
-                self.shared.rules.node_down(node, crate::simulation::rules::Down::Damaged);
+                self.shared.rules.node_down(node, crate::rules::Down::Damaged);
             }
             self.struck(class);
             self.shared
@@ -579,7 +630,12 @@ impl World {
     }
 
     pub fn end_mischief(&mut self, fault: u64) {
-        let Some(undo) = self.mischief.under_way.remove(&fault) else { return };
+        if let Some(undo) = self.mischief.under_way.remove(&fault) {
+            self.revert(undo);
+        }
+    }
+
+    pub(super) fn revert(&mut self, undo: Undo) {
         let network = &mut self.shared.network;
         match undo {
             Undo::Mend(pairs) => pairs.iter().for_each(|(from, to)| network.repair(*from, *to)),
@@ -615,6 +671,7 @@ impl World {
 
     /// All faults end now.
     pub fn heal(&mut self) {
+        self.tell(0, "heal", String::new);
         self.watch.is_healed = true;
         self.shared.armed.clear();
         self.operator.settle();

@@ -10,8 +10,9 @@
 //!     │                                       ├─ disk              gates over the simulated disk
 //!     ├─ clients ─ ledger                     └─ shared            time, network, rules, trace
 //!     ├─ guests      instead of clients: the copies of a user's state machine
+//!     ├─ scenario    instead of clients and mischief: a user's script
 //!     ├─ operator    replaces, adds and moves replicas, as the catalog would
-//!     ├─ mischief    random and triggered faults
+//!     ├─ mischief    random and triggered faults, which `shrinking` replays
 //!     └─ watch, ending    liveness, and the checks after all faults end
 //! ```
 
@@ -26,18 +27,21 @@ mod mischief;
 mod operator;
 mod options;
 mod process;
+pub mod scenario;
 mod shared;
 mod shell;
+mod shrinking;
 mod watch;
 mod world;
 
-use crate::simulation::faults::{FaultClass, Trigger};
-use crate::simulation::panics;
-use crate::simulation::rule;
-use crate::simulation::run::{Report, Request, Violation, World as WorldName};
-use crate::simulation::trace::Trace;
+use crate::faults::{FaultClass, Trigger};
+use crate::panics;
+use crate::rule;
+use crate::run::{Report, Request, Violation, World as WorldName};
+use crate::trace::Trace;
 pub use chance::Chance;
 use options::Options;
+pub use shrinking::{shrink, FaultPlan};
 use std::panic::{catch_unwind, AssertUnwindSafe};
 use world::World;
 
@@ -63,17 +67,39 @@ pub const ONCE_FAILED: &[(u64, &str)] = &[
     (500_218, "a last round of one sector was zeroed before it was on record as synced: nothing was left to be cut"),
 ];
 
+/// How long faults continue in a replay, after the time at which the original broke a rule.
+const REPLAY_MARGIN_US: u64 = 3_000_000;
+
+/// What a run takes from its caller instead of its seed.
+#[derive(Clone, Default)]
+pub struct Variant {
+    /// Three or five.
+    pub nodes: Option<u32>,
+    pub plan: Option<FaultPlan>,
+}
+
 /// Runs one seed.
 pub fn run(request: &Request) -> Report {
+    run_variant(request, &Variant::default()).0
+}
+
+/// Also returns the faults that began.
+pub fn run_variant(request: &Request, variant: &Variant) -> (Report, FaultPlan) {
     #[cfg(planted)]
-    let _ = balsa::common::probe::take_reached();
+    let _ = balsa_common::probe::take_reached();
     let mut chance = Chance::new(request.seed);
-    let options = Options::draw(request, &mut chance);
+    let mut options = Options::draw(request, variant.nodes, &mut chance);
+    if let Some(plan) = &variant.plan {
+        (options.faults, options.storm_us) = (plan.classes.clone(), Some(plan.storm_us));
+    }
     let described = options.describe();
     let mut world = World::new(options, chance, Trace::new(request.detail));
+    world.mischief.planned = variant.plan.as_ref().map(|plan| plan.faults.iter().cloned().collect());
+    let mut calm_from_us = None;
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         while world.shared.is_stormy() && world.step() {}
         if world.shared.violation().is_none() {
+            calm_from_us = Some(world.shared.now);
             world.finish();
         }
     }));
@@ -90,10 +116,15 @@ pub fn run(request: &Request) -> Report {
         }),
     };
     #[cfg(planted)]
-    for (mark, count) in balsa::common::probe::take_reached() {
+    for (mark, count) in balsa_common::probe::take_reached() {
         world.shared.coverage.add(&format!("branch.{mark}"), count);
     }
-    Report {
+    let plan = FaultPlan {
+        faults: std::mem::take(&mut world.mischief.drawn),
+        classes: world.shared.options.faults.clone(),
+        storm_us: calm_from_us.unwrap_or(world.shared.now + REPLAY_MARGIN_US),
+    };
+    let report = Report {
         seed: request.seed,
         world: WorldName::Core,
         options: described,
@@ -104,5 +135,7 @@ pub fn run(request: &Request) -> Report {
         bytes: 0,
         coverage: std::mem::take(&mut world.shared.coverage),
         violation,
-    }
+        timeline: world.shared.trace.take_timeline(),
+    };
+    (report, plan)
 }

@@ -5,9 +5,9 @@
 use super::chance::Chance;
 use super::shared::{End, Event};
 use super::world::World;
-use crate::simulation::faults::FaultClass;
-use balsa::group::membership::MemberChange;
-use balsa::ids::{GroupId, NodeId, ReplicaId};
+use crate::faults::FaultClass;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_group::membership::MemberChange;
 use std::collections::BTreeMap;
 
 const EVERY_US: u64 = 400_000;

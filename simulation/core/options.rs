@@ -1,11 +1,14 @@
 //! The options that are derived from the seed before a run starts.
 
 use super::chance::Chance;
-use crate::simulation::faults::{FaultClass, FaultSet};
-use crate::simulation::run::Request;
-use balsa::ids::GroupId;
-use balsa::storage::journal::JournalOptions;
-use balsa::storage::segments::SegmentsOptions;
+use crate::faults::{FaultClass, FaultSet};
+use crate::run::Request;
+use crate::trace::Detail;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_group::replica::ReplicaOptions;
+use balsa_group::timing;
+use balsa_storage::journal::JournalOptions;
+use balsa_storage::segments::SegmentsOptions;
 
 /// Simulated time during which faults strike.
 pub const STORM_US: u64 = 60_000_000;
@@ -28,6 +31,8 @@ pub struct Options {
     pub tick_us: u64,
     pub election_ticks: usize,
     pub heartbeat_ticks: u64,
+    pub sync_slow_ticks: u64,
+    pub sync_hung_ticks: u64,
     pub clients_per_group: u64,
     /// Clients that do nothing but ask for tails.
     pub readers_per_group: u64,
@@ -35,6 +40,10 @@ pub struct Options {
     pub has_quiet: bool,
     /// Programs outside the world use its partitions, see `guests`.
     pub has_guests: bool,
+    /// The guests are a scenario's clients, and it decides the faults.
+    pub is_scripted: bool,
+    /// When random faults end, if that is fixed.
+    pub storm_us: Option<u64>,
     /// Between a client's operations, at most.
     pub think_us: u64,
     pub latency_us: (u64, u64),
@@ -57,8 +66,53 @@ pub struct Options {
 }
 
 impl Options {
-    pub fn draw(request: &Request, chance: &mut Chance) -> Options {
-        let nodes = if chance.ratio(1, 3) { 5 } else { 3 };
+    /// Production's timeouts, a local network and fast disks. Files are small, because they are in memory.
+    pub fn of_scenario(nodes: u32) -> Options {
+        let mut replica = ReplicaOptions::new(GroupId(0), ReplicaId::founding(NodeId(1)), 0);
+        replica.set_election_ticks(timing::ELECTION_TICKS as usize);
+        let (allowed, detail) = (FaultSet(Default::default()), Detail::Hash);
+        let request =
+            Request { seed: 0, allowed, over_budget: false, restless: false, disasters: false, focus: None, detail };
+        let drawn = Options::draw(&request, Some(nodes), &mut Chance::new(0));
+        Options {
+            groups: 1,
+            replication: nodes,
+            has_lone: false,
+            tick_us: timing::TICK_MS * 1_000,
+            election_ticks: replica.election_ticks,
+            heartbeat_ticks: replica.heartbeat_ticks,
+            sync_slow_ticks: timing::SYNC_SLOW_MS / timing::TICK_MS,
+            sync_hung_ticks: timing::SYNC_HUNG_MS / timing::TICK_MS,
+            clients_per_group: 0,
+            readers_per_group: 0,
+            has_quiet: false,
+            has_guests: true,
+            is_scripted: true,
+            storm_us: Some(0),
+            latency_us: (200, 1_000),
+            sync_us: (500, 2_000),
+            log_cache_bytes_max: replica.log_cache_bytes_max,
+            message_bytes_max: replica.message_bytes_max,
+            inflight_messages_max: replica.inflight_messages_max,
+            inflight_bytes: replica.inflight_bytes,
+            pipeline_bytes: replica.pipeline_bytes,
+            uncommitted_bytes_max: replica.uncommitted_bytes_max,
+            unsynced_bytes_max: 1 << 20,
+            base_move_bytes: 64 << 10,
+            journal: JournalOptions {
+                file_bytes: 128 << 10,
+                first_file_bytes: 128 << 10,
+                restated_bytes_max: 256 << 10,
+                ..drawn.journal
+            },
+            segments: SegmentsOptions { segment_bytes: 64 << 10, tail_cache_bytes: 1 << 20, ..drawn.segments },
+            ..drawn
+        }
+    }
+
+    pub fn draw(request: &Request, nodes: Option<u32>, chance: &mut Chance) -> Options {
+        let drawn_nodes = if chance.ratio(1, 3) { 5 } else { 3 };
+        let nodes = nodes.unwrap_or(drawn_nodes);
         let journal_bytes = [32 << 10, 64 << 10, 128 << 10][chance.below(3) as usize];
         let first = if chance.ratio(1, 2) { 16 << 10 } else { journal_bytes };
         let tick_us = [50_000, 100_000, 100_000, 150_000][chance.below(4) as usize];
@@ -66,7 +120,7 @@ impl Options {
         let message_bytes_max = [200, 2 << 10, 1 << 20][chance.below(3) as usize];
         // More than fits into a message, or Raft refuses.
         let uncommitted_bytes_max = if chance.ratio(1, 3) { message_bytes_max + (2 << 10) } else { 32 << 20 };
-        Options {
+        let drawn = Options {
             nodes,
             groups: chance.within(1..4),
             replication: if nodes == 5 && chance.ratio(2, 3) { 3 } else { nodes },
@@ -111,7 +165,13 @@ impl Options {
             },
             faults: swarm(&request.allowed, chance),
             over_budget: request.over_budget,
-        }
+            is_scripted: false,
+            storm_us: None,
+            sync_slow_ticks: 0,
+            sync_hung_ticks: 0,
+        };
+        let election_ticks = drawn.election_ticks as u64;
+        Options { sync_slow_ticks: 2 * election_ticks, sync_hung_ticks: 6 * election_ticks, ..drawn }
     }
 
     pub fn describe(&self) -> String {

@@ -6,20 +6,20 @@
 use super::disk::{Gate, GatedDisk, Seen as SeenOnDisk, GROUPS_DIR, JOURNAL_DIR};
 use super::shared::{End, Event, Reply, Shared};
 use super::shell::{Done, Seen, Tasks, WorldShell};
-use crate::simulation::faults::Trigger;
-use balsa::group::driver::open_segments;
-use balsa::group::effects::Token;
-use balsa::group::entry::Commands;
-use balsa::group::host::{Host, HostError, HostOptions, Present, SyncState};
-use balsa::group::jobs::JobDone;
-use balsa::group::replica::{Replica, ReplicaOptions};
-use balsa::ids::{GroupId, Incarnation, NodeId, Offset, ReplicaId};
-use balsa::state::Machine;
-use balsa::storage::disk::sim::SimDisk;
-use balsa::storage::disk::Disk;
-use balsa::storage::journal::base::Base;
-use balsa::storage::journal::{GroupWrite, IdleProgress, Journal, JournalError, JournalIdentity, Recovered};
-use balsa::storage::segments::{make_groups_dir, Located, ReadBatch, SegmentsError};
+use crate::faults::Trigger;
+use balsa_common::ids::{GroupId, Incarnation, NodeId, Offset, ReplicaId};
+use balsa_group::driver::open_segments;
+use balsa_group::effects::Token;
+use balsa_group::entry::Commands;
+use balsa_group::host::{Host, HostError, HostOptions, Present, SyncState};
+use balsa_group::jobs::JobDone;
+use balsa_group::replica::{Replica, ReplicaOptions};
+use balsa_state::Machine;
+use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::{GroupWrite, IdleProgress, Journal, JournalError, JournalIdentity, Recovered};
+use balsa_storage::segments::{make_groups_dir, Located, ReadBatch, SegmentsError};
 use futures::future::BoxFuture;
 use futures::FutureExt;
 use raft::eraftpb::Message;
@@ -65,8 +65,8 @@ pub enum Failure {
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Failure::Journal(error) => write!(f, "journal: {}", balsa::common::telemetry::chain(error)),
-            Failure::Host(error) => write!(f, "{}", balsa::common::telemetry::chain(error)),
+            Failure::Journal(error) => write!(f, "journal: {}", balsa_common::telemetry::chain(error)),
+            Failure::Host(error) => write!(f, "{}", balsa_common::telemetry::chain(error)),
         }
     }
 }
@@ -244,6 +244,7 @@ impl Process {
         // Caches shrink when groups join a node and grow when they leave.
         let options = &shared.options;
         match self.host.ticks() % 16 {
+            _ if options.is_scripted => {}
             0 => self.host.set_cache_bytes(options.log_cache_bytes_max, options.segments.tail_cache_bytes),
             8 => self.host.set_cache_bytes(0, 0),
             _ => {}
@@ -278,7 +279,7 @@ impl Process {
     pub fn on_message(&mut self, from: u32, group: GroupId, message: Message, shared: &mut Shared) {
         let (host, mut shell) = self.parts(shared);
         host.step(NodeId(from), group, message, &mut shell);
-        if shared.chance.ratio(3, 4) {
+        if shared.chance.ratio(3, 4) || shared.options.is_scripted {
             self.turn(shared); // else with what comes next: a turn has several messages at times
         }
     }
@@ -574,8 +575,8 @@ fn host_options(node: u32, life: u64, shared: &mut Shared, journal: &Journal) ->
         states: journal.state_writer(),
         reserve_bytes: RESERVE_BYTES,
         snapshot_overhead_bytes: SNAPSHOT_OVERHEAD_BYTES,
-        sync_slow_ticks: 2 * drawn.election_ticks as u64,
-        sync_hung_ticks: 6 * drawn.election_ticks as u64,
+        sync_slow_ticks: drawn.sync_slow_ticks,
+        sync_hung_ticks: drawn.sync_hung_ticks,
         reclaim_ticks: RECLAIM_TICKS,
         scrub_tick_bytes: SCRUB_TICK_BYTES,
         catch_up_tick_bytes: FEED_TICK_BYTES,

@@ -3,14 +3,15 @@
 use super::chance::Chance;
 use super::ledger::Ledger;
 use super::options::{Options, FAULTS_MIN, OPERATIONS_MIN, STORM_MAX_US, STORM_US};
-use crate::simulation::coverage::Coverage;
-use crate::simulation::faults::{FaultClass, Trigger};
-use crate::simulation::rule::Rule;
-use crate::simulation::rules::{Broken, Rules};
-use crate::simulation::trace::Trace;
-use balsa::group::effects::{Answer, Token};
-use balsa::group::observe::Observed;
-use balsa::ids::{GroupId, ReplicaId};
+use crate::coverage::Coverage;
+use crate::faults::{FaultClass, Trigger};
+use crate::rule::Rule;
+use crate::rules::{Broken, Rules};
+use crate::timeline::Timeline;
+use crate::trace::Trace;
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_group::effects::{Answer, Token};
+use balsa_group::observe::Observed;
 use raft::eraftpb::{Message, MessageType};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -362,7 +363,9 @@ impl Shared {
 
     pub fn observe(&mut self, node: u32, group: GroupId, observed: &Observed<'_>) {
         self.rules.observe(self.now, node, group, observed);
-        if let (Observed::Taken { effects, .. }, false) = (observed, self.options.has_guests) {
+        self.trace.observe(self.now, node, group, observed);
+        let has_ledger = !self.options.has_guests || self.options.is_scripted;
+        if let (Observed::Taken { effects, .. }, true) = (observed, has_ledger) {
             let ledger = self.ledgers.entry(group).or_default();
             for frame in &effects.frames {
                 if let Err((rule, what)) = ledger.applied(frame) {
@@ -378,6 +381,10 @@ impl Shared {
         self.broken.get_or_insert(Broken { rule, what, nodes: nodes.to_vec() });
     }
 
+    pub fn take_timeline(&mut self) -> Timeline {
+        Timeline { end_us: self.now, ..self.trace.take_timeline().unwrap_or_default() }
+    }
+
     pub fn violation(&self) -> Option<&Broken> {
         self.rules.violation().or(self.broken.as_ref())
     }
@@ -388,6 +395,9 @@ impl Shared {
 
     /// Whether faults strike: for a minute, or until there was enough of everything.
     pub fn is_stormy(&self) -> bool {
+        if let Some(storm_us) = self.options.storm_us {
+            return self.now < storm_us;
+        }
         let is_poor = self.faults < FAULTS_MIN || self.operations < OPERATIONS_MIN;
         self.now < STORM_US || (is_poor && self.now < STORM_MAX_US && !self.options.faults.0.is_empty())
     }

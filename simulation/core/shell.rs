@@ -3,15 +3,15 @@
 
 use super::disk::Gate;
 use super::shared::{Event, Reply, Shared};
-use crate::simulation::faults::Trigger;
-use balsa::group::commit_notices::COMMIT_NOTICE_DELAY;
-use balsa::group::effects::{Answer, Effects, Fetch, Token};
-use balsa::group::host::{Hosted, Shell};
-use balsa::group::jobs::{Job, JobDone};
-use balsa::group::observe::Observed;
-use balsa::ids::{GroupId, Term};
-use balsa::state::Machine;
-use balsa::storage::segments::{ReadBatch, SegmentsError};
+use crate::faults::Trigger;
+use balsa_common::ids::{GroupId, Term};
+use balsa_group::commit_notices::COMMIT_NOTICE_DELAY;
+use balsa_group::effects::{Answer, Effects, Fetch, Token};
+use balsa_group::host::{Hosted, Shell};
+use balsa_group::jobs::{Job, JobDone};
+use balsa_group::observe::Observed;
+use balsa_state::Machine;
+use balsa_storage::segments::{ReadBatch, SegmentsError};
 use futures::future::BoxFuture;
 use futures::FutureExt;
 use raft::eraftpb::{EntryType, Message};

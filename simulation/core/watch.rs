@@ -3,8 +3,8 @@
 
 use super::shared::Event;
 use super::world::World;
-use crate::simulation::rule;
-use balsa::ids::{GroupId, ReplicaId};
+use crate::rule;
+use balsa_common::ids::{GroupId, ReplicaId};
 use std::collections::BTreeMap;
 
 const EVERY_US: u64 = 500_000;

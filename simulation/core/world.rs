@@ -9,20 +9,20 @@ use super::options::Options;
 use super::process::{Failure, Home, Process};
 use super::shared::{End, Event, Reply, Shared};
 use super::watch::Watch;
-use crate::simulation::faults::FaultClass;
-use crate::simulation::rule;
-use crate::simulation::rules::Down;
-use crate::simulation::trace::Trace;
-use balsa::group::effects::Token;
-use balsa::group::host::Present;
-use balsa::group::log_time::ClockTrust;
-use balsa::group::machine::StateMachine;
-use balsa::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
-use balsa::state::partition::{PartitionMachine, PartitionSettings};
-use balsa::state::Machine;
-use balsa::storage::disk::sim::SimDisk;
-use balsa::storage::disk::Disk;
-use balsa::storage::journal::base::Base;
+use crate::faults::FaultClass;
+use crate::rule;
+use crate::rules::Down;
+use crate::trace::Trace;
+use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
+use balsa_group::effects::Token;
+use balsa_group::host::Present;
+use balsa_group::log_time::ClockTrust;
+use balsa_group::machine::StateMachine;
+use balsa_state::partition::{PartitionMachine, PartitionSettings};
+use balsa_state::Machine;
+use balsa_storage::disk::sim::SimDisk;
+use balsa_storage::disk::Disk;
+use balsa_storage::journal::base::Base;
 use futures::FutureExt;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, VecDeque};
@@ -70,6 +70,12 @@ pub struct Node {
     pub slow_disks: u32,
     /// It is reads alone that they slow down.
     pub reads_slow: bool,
+    /// If not zero, they delay only syncs, and by so much.
+    pub sync_delay_us: u64,
+    /// Faults of a scenario that keep it from starting.
+    pub held_down: u32,
+    /// While its disk lies about syncs: what a power failure leaves.
+    pub last_honest_state: Option<SimDisk>,
     pub hung_disks: u32,
     pub full_disks: u32,
     /// Its links, by the node at the other end.
@@ -236,7 +242,7 @@ impl World {
     fn start(&mut self, node: u32) {
         let at = &mut self.nodes[node as usize];
         at.start_due = false;
-        if at.process.is_some() {
+        if at.process.is_some() || at.held_down > 0 {
             return;
         }
         at.life += 1;
@@ -370,6 +376,9 @@ impl World {
         at.last_group_commits = process.gate.last_group_commits();
         at.links.fill(Link::default());
         at.home.disk = process.end(how, &at.home.disk, seed);
+        if let Some(honest) = at.last_honest_state.as_ref().filter(|_| how == End::PowerLoss) {
+            at.home.disk = honest.fork().crash(seed);
+        }
         if at.full_disks == 0 {
             at.home.disk.set_capacity(None);
         }
@@ -383,8 +392,14 @@ impl World {
         };
         let down_us = if self.watch.is_healed { 100_000 } else { down_us };
         self.start_later(node, down_us);
-        for other in 1..=self.shared.options.nodes {
-            if other != node && self.shared.chance.ratio(3, 4) {
+        for other in (1..=self.shared.options.nodes).filter(|other| *other != node) {
+            if self.shared.options.is_scripted {
+                // The kernel resets the connections of a killed process. After a power failure there is only silence.
+                if how == End::Kill {
+                    let delay_us = self.shared.chance.within(1_000..20_000);
+                    self.shared.after(delay_us, Event::Lost { node: other, peer: node });
+                }
+            } else if self.shared.chance.ratio(3, 4) {
                 let delay_us = self.shared.chance.within(20_000..300_000);
                 self.shared.after(delay_us, Event::Lost { node: other, peer: node });
             }
@@ -403,6 +418,7 @@ impl World {
         at.home.generation += 1;
         at.home.is_founded = false;
         at.home.disk = SimDisk::new();
+        at.last_honest_state = None;
         for (group, id) in &mut at.home.ids {
             *id = ReplicaId::new(NodeId(node), self.operator.next_generation(*group));
         }
@@ -535,6 +551,11 @@ impl World {
         at.home.disk.set_capacity(Some(used + rest));
     }
 
+    /// Describes a fault or its repair, for the log and the timeline.
+    pub fn tell(&mut self, node: u32, kind: &'static str, text: impl FnOnce() -> String) {
+        self.shared.trace.note(self.shared.now, node, kind, text);
+    }
+
     pub fn struck(&mut self, class: FaultClass) {
         self.shared.struck(class);
     }
@@ -543,7 +564,8 @@ impl World {
 impl Node {
     fn set_pace(&self, gate: &Gate) {
         let is_slow = self.slow_disks > 0;
-        gate.set_slowness(if is_slow && !self.reads_slow { 20 } else { 1 });
+        gate.set_slowness(if is_slow && !self.reads_slow && self.sync_delay_us == 0 { 20 } else { 1 });
+        gate.set_sync_delay(if is_slow { self.sync_delay_us } else { 0 });
         gate.set_reads_slow(is_slow && self.reads_slow);
     }
 
@@ -571,6 +593,9 @@ impl Node {
             start_due: false,
             slow_disks: 0,
             reads_slow: false,
+            sync_delay_us: 0,
+            held_down: 0,
+            last_honest_state: None,
             hung_disks: 0,
             full_disks: 0,
         }

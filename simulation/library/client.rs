@@ -3,9 +3,9 @@
 
 use super::judge::Watched;
 use super::run::Stage;
-use crate::machine::snapshot::{short, sorted};
-use balsa::client::Outcome;
-use balsa::machine::{ErrorKind, MachineError, StateMachine};
+use balsa_client::machine::snapshot::{short, sorted};
+use balsa_client::machine::{ErrorKind, MachineError, StateMachine};
+use balsa_client::Outcome;
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::ops::Range;
@@ -64,7 +64,7 @@ impl<M: StateMachine> Client<M> {
         self.stage.desk.sleep(time).await;
     }
 
-    /// As [`Machine::call`](balsa::machine::Machine::call).
+    /// As [`Machine::call`](balsa_client::machine::Machine::call).
     ///
     /// # Errors
     /// Under faults some calls fail, and some of those have happened.
@@ -108,7 +108,7 @@ impl<M: StateMachine> Client<M> {
         }
     }
 
-    /// As [`Machine::query`](balsa::machine::Machine::query). The story shows what `look` gives.
+    /// As [`Machine::query`](balsa_client::machine::Machine::query). The story shows what `look` gives.
     ///
     /// # Errors
     /// Under faults some queries fail.

@@ -3,8 +3,8 @@
 use super::judge::{Broken, Watched};
 use super::post::{File, Post};
 use super::run::Stage;
-use crate::machine::surroundings::Setting;
-use balsa::machine::{Machine, MachineOptions, StateMachine};
+use balsa_client::machine::surroundings::Setting;
+use balsa_client::machine::{Machine, MachineOptions, StateMachine};
 use futures::future::{self, Either};
 use futures::FutureExt;
 use std::rc::Rc;

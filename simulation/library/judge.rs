@@ -6,8 +6,8 @@
 //! command.
 
 use super::Condition;
-use crate::machine::snapshot::{difference, null_hint, short, sorted};
-use balsa::machine::{At, BoxError, ErrorKind, StateMachine};
+use balsa_client::machine::snapshot::{difference, null_hint, short, sorted};
+use balsa_client::machine::{At, BoxError, ErrorKind, StateMachine};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cell::RefCell;

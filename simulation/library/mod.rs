@@ -18,7 +18,7 @@ mod tasks;
 pub use client::Client;
 
 use super::panics;
-use balsa::machine::StateMachine;
+use balsa_client::machine::StateMachine;
 use futures::future::LocalBoxFuture;
 use futures::FutureExt;
 use judge::{Broken, Finding};

@@ -1,7 +1,7 @@
 //! All inputs that determine a run, apart from the user's code.
 
-use crate::simulation::core::FAULTS;
-use crate::simulation::faults::FaultSet;
+use crate::core::FAULTS;
+use crate::faults::FaultSet;
 use std::fmt;
 
 /// Copies die and lose their files, and clients lose answers. The bits below are the core world's classes.

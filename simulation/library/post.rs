@@ -3,14 +3,14 @@
 //! Failures are handled as in the real client: a request that did not happen is retried for a while, and one that may
 //! have happened is reported.
 
-use crate::machine::surroundings::{Setting, Surroundings, Topic};
-use crate::simulation::core::guests::{Heard, What, Wish};
-use crate::simulation::core::Chance;
-use balsa::client::{Chunk, ClientError, Outcome, Reason};
-use balsa::common::results::CommandResult;
-use balsa::group::effects::{Answer, ProposeError};
-use balsa::ids::{GroupId, Offset, TimestampMs};
-use balsa::state::partition::command::{AppendCommand, PartitionCommand};
+use crate::core::guests::{Heard, What, Wish};
+use crate::core::Chance;
+use balsa_client::machine::surroundings::{Setting, Surroundings, Topic};
+use balsa_client::{Chunk, ClientError, Outcome, Reason};
+use balsa_common::ids::{GroupId, Offset, TimestampMs};
+use balsa_common::results::CommandResult;
+use balsa_group::effects::{Answer, ProposeError};
+use balsa_state::partition::command::{AppendCommand, PartitionCommand};
 use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::future::{self, BoxFuture, Either};

@@ -7,8 +7,8 @@ use super::judge::{Broken, Finding};
 use super::plan::{Plan, FAULTS_OF_COPIES};
 use super::run::{once, Run};
 use super::Simulation;
-use crate::simulation::core::Chance;
-use balsa::machine::StateMachine;
+use crate::core::Chance;
+use balsa_client::machine::StateMachine;
 use std::time::{Duration, Instant};
 
 const ATTEMPTS: u64 = 600;

@@ -5,9 +5,9 @@
 //! configuration (etcd #7280, #12133).
 
 use super::Breach;
-use crate::simulation::rule;
-use balsa::group::effects::Effects;
-use balsa::ids::ReplicaId;
+use crate::rule;
+use balsa_common::ids::ReplicaId;
+use balsa_group::effects::Effects;
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
 

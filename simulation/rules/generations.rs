@@ -5,9 +5,9 @@
 //!
 //! Also, no two subscribers own the same partition, and none owns any while its group has classic members.
 
-use balsa::group::machine::StateMachine;
-use balsa::state::consumers::{ConsumerGroup, ConsumersCommand};
-use balsa::state::Machine;
+use balsa_group::machine::StateMachine;
+use balsa_state::consumers::{ConsumerGroup, ConsumersCommand};
+use balsa_state::Machine;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

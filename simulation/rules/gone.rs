@@ -4,9 +4,9 @@
 //! that any node can know.
 
 use super::{Breach, GroupModel, Rules};
-use crate::simulation::rule;
-use balsa::ids::{GroupId, ReplicaId};
-use balsa::state::catalog::GroupStanding;
+use crate::rule;
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_state::catalog::GroupStanding;
 
 impl Rules {
     /// Whether a group's topic was deleted.

@@ -5,8 +5,8 @@
 //! digest. It does not observe bases that the driver records on its own, and need not, since they cover only applied
 //! entries.
 
-use balsa::ids::LogIndex;
-use balsa::storage::journal::{GroupWrite, RecoveredGroup};
+use balsa_common::ids::LogIndex;
+use balsa_storage::journal::{GroupWrite, RecoveredGroup};
 use raft::eraftpb::{Entry, HardState};
 use std::collections::VecDeque;
 

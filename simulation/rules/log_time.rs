@@ -15,9 +15,9 @@
 //! Log time must not lag either, or reads by time would return older records. Once all clocks have been correct for a
 //! while, a leader's timestamps must be close to true time.
 
-use balsa::group::entry;
-use balsa::group::observe::Observed;
-use balsa::ids::GroupId;
+use balsa_common::ids::GroupId;
+use balsa_group::entry;
+use balsa_group::observe::Observed;
 use std::collections::BTreeMap;
 
 /// Clocks nearer than this to each other may agree: the bound of the node, and what messages take.

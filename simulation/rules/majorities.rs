@@ -4,8 +4,8 @@
 //! Lost replicas are identified by comparing the catalog before and after each command.
 
 use super::plans::of;
-use balsa::ids::{GroupId, NodeId, ReplicaId};
-use balsa::state::catalog::{Catalog, CatalogCommand, NodeMark};
+use balsa_common::ids::{GroupId, NodeId, ReplicaId};
+use balsa_state::catalog::{Catalog, CatalogCommand, NodeMark};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@
 //! and a Raft group's committed state from what its replicas applied ([`agreed`]). Only the first violation is
 //! recorded.
 //!
-//! [`crate::simulation::rule::EVERY_STEP`] describes each rule.
+//! [`crate::rule::EVERY_STEP`] describes each rule.
 
 pub mod agreed;
 mod campaigns;
@@ -20,12 +20,12 @@ mod replica;
 pub mod retention;
 mod stands;
 
-use crate::simulation::rule::{self, Rule};
+use crate::rule::{self, Rule};
 use agreed::Agreed;
-use balsa::group::observe::Observed;
-use balsa::ids::{GroupId, ReplicaId};
-use balsa::state::catalog::Catalog;
-use balsa::storage::segments::EntryKind;
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_group::observe::Observed;
+use balsa_state::catalog::Catalog;
+use balsa_storage::segments::EntryKind;
 use replica::ReplicaModel;
 pub use stands::Stands;
 use std::collections::{BTreeMap, BTreeSet};

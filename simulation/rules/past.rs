@@ -2,9 +2,9 @@
 //!
 //! The base of a large state has no snapshot to compare. The state that a replica loads is compared with this instead.
 
-use balsa::group::machine::{EntryStamp, StateMachine};
-use balsa::ids::Digest;
-use balsa::state::Machine;
+use balsa_common::ids::Digest;
+use balsa_group::machine::{EntryStamp, StateMachine};
+use balsa_state::Machine;
 use bytes::Bytes;
 
 /// A clone of each state would exceed a run's memory.

@@ -5,9 +5,9 @@
 //! record of them.
 
 use super::{Breach, Rules};
-use crate::simulation::rule;
-use balsa::ids::{GroupId, NodeId, ReplicaId, Revision};
-use balsa::state::catalog::{Catalog, CatalogCommand, Members, ReplicaPlan};
+use crate::rule;
+use balsa_common::ids::{GroupId, NodeId, ReplicaId, Revision};
+use balsa_state::catalog::{Catalog, CatalogCommand, Members, ReplicaPlan};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,12 +3,12 @@
 use super::campaigns::Campaigns;
 use super::kept::{mark_of, Kept, Written};
 use super::{Breach, Down, GroupModel};
-use crate::simulation::rule;
-use balsa::group::effects::Effects;
-use balsa::group::quiescence::asks_to_quiesce;
-use balsa::ids::{Digest, LogIndex, ReplicaId};
-use balsa::storage::journal::base::Base;
-use balsa::storage::journal::RecoveredGroup;
+use crate::rule;
+use balsa_common::ids::{Digest, LogIndex, ReplicaId};
+use balsa_group::effects::Effects;
+use balsa_group::quiescence::asks_to_quiesce;
+use balsa_storage::journal::base::Base;
+use balsa_storage::journal::RecoveredGroup;
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -7,13 +7,13 @@
 //! The input is the entries that a partition's replicas apply. All replicas apply the same entries, so each is checked
 //! once.
 
-use crate::simulation::rule::{self, Rule};
-use balsa::common::results::CommandResult;
-use balsa::group::entry;
-use balsa::group::observe::Observed;
-use balsa::ids::GroupId;
-use balsa::state::partition::PartitionCommand;
-use balsa::storage::segments::Frame;
+use crate::rule::{self, Rule};
+use balsa_common::ids::GroupId;
+use balsa_common::results::CommandResult;
+use balsa_group::entry;
+use balsa_group::observe::Observed;
+use balsa_state::partition::PartitionCommand;
+use balsa_storage::segments::Frame;
 use std::collections::BTreeMap;
 
 /// What is past its time may stay so much longer: partitions are looked at now and then.

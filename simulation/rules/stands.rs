@@ -2,9 +2,9 @@
 //! it.
 
 use super::{GroupModel, Rules};
-use balsa::group::observe::Observed;
-use balsa::ids::{GroupId, ReplicaId};
-use balsa::state::catalog::GroupStanding;
+use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_group::observe::Observed;
+use balsa_state::catalog::GroupStanding;
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, EntryType};
 use std::collections::BTreeSet;

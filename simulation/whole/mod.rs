@@ -126,6 +126,7 @@ pub fn run_and_keep(request: &Request) -> (Report, History) {
         bytes: 0,
         coverage: kept.coverage.clone(),
         violation: kept.violation(),
+        timeline: kept.trace.take_timeline(),
     };
     (report, std::mem::take(&mut kept.checked_history))
 }

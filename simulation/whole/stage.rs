@@ -133,6 +133,7 @@ impl Stage {
     pub fn observe(&self, now_us: u64, node: u32, group: GroupId, observed: &Observed<'_>) {
         let mut kept = self.lock();
         kept.trace_step(now_us, node, group, observed);
+        kept.trace.observe(now_us, node, group, observed);
         kept.ledger.observe(group, observed);
         if let Observed::Fenced { replica, verdict } = observed {
             match &mut kept.forged {

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "clients", "quota", "archive"]),
     ("Backup and recovery", &["backup", "restore", "mirror", "recover", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights"]),
-    ("Tools", &["schema", "fault", "bench", "machine", "completions"]),
+    ("Tools", &["schema", "sim", "fault", "bench", "machine", "completions"]),
 ];
 
 const GLOBAL_OPTIONS: &str = "Global options";

@@ -43,6 +43,7 @@ mod requeue;
 mod restore;
 mod schema;
 mod settings;
+mod sim;
 mod similar_topic;
 mod start;
 mod status;
@@ -84,6 +85,7 @@ enum CliCommand {
     Up(up::UpArgs),
     Start(start::StartArgs),
     Fault(fault::FaultArgs),
+    Sim(sim::SimArgs),
     Status(status::StatusArgs),
     Node(node::NodeArgs),
     Topic(topic::TopicArgs),
@@ -162,6 +164,7 @@ pub fn main() -> ExitCode {
     let result = match &cli.command {
         // A node's configuration sets the size of its runtime.
         CliCommand::Start(args) => start::run(&cli.common, args),
+        CliCommand::Sim(args) => sim::run(&cli.common, args),
         _ => Threads::default().block_on(Box::pin(run(cli))),
     };
     match result {
@@ -198,7 +201,7 @@ async fn run(Cli { common, command, topic }: Cli) -> Result<(), Failure> {
 async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure> {
     match command {
         CliCommand::Up(args) => up::run(common, args).await,
-        CliCommand::Start(_) => unreachable!("a node runs on its own runtime"),
+        CliCommand::Start(_) | CliCommand::Sim(_) => unreachable!("these do not use this runtime"),
         CliCommand::Fault(args) => fault::run(common, args).await,
         CliCommand::Status(args) => status::run(common, args).await,
         CliCommand::Node(args) => node::run(common, args).await,

@@ -67,6 +67,7 @@ pub mod replica;
 pub mod snapshot_file;
 pub mod status;
 mod terms;
+pub mod timing;
 mod transfer;
 mod turn;
 

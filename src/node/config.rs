@@ -178,9 +178,9 @@ struct RawNode {
 
 impl NodeConfig {
     /// Length of a tick unless the file says otherwise, in milliseconds.
-    pub const TICK_MS: u64 = 100;
+    pub const TICK_MS: u64 = balsa_group::timing::TICK_MS;
     /// Ticks to an election unless the file says otherwise.
-    pub const ELECTION_TICKS: u32 = 8;
+    pub const ELECTION_TICKS: u32 = balsa_group::timing::ELECTION_TICKS;
     /// Bytes kept free on the disk unless the file says otherwise.
     pub const RESERVE_BYTES: u64 = 256 << 20;
     /// The highest value of `threads`.

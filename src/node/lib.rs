@@ -33,6 +33,7 @@ use balsa_common::{telemetry, watch};
 use balsa_group::driver::{self, Connections, DriverHandle, Ended, Leadership, LoopConnections};
 use balsa_group::host::HostOptions;
 use balsa_group::replica::ReplicaOptions;
+use balsa_group::timing;
 use balsa_kafka::KafkaOptions;
 use balsa_listener::{Listener, ListenerOptions};
 use balsa_peers::{Events, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOptions};
@@ -68,10 +69,6 @@ use tokio::time::Instant;
 
 /// The capacity of the driver's queue of peer events. The links wait when it is full.
 const PEER_EVENTS_QUEUED_MAX: usize = 256;
-/// If a sync takes longer than this, the node steps down as leader.
-const SYNC_SLOW_MS: u64 = 2_000;
-/// If a sync takes longer than this, the node exits.
-const SYNC_HUNG_MS: u64 = 30_000;
 /// The disk space that a snapshot needs beyond its own size: a segment header and one group commit of the journal.
 const SNAPSHOT_OVERHEAD_BYTES: u64 = 64 << 10;
 /// The interval between attempts to reclaim the space of trimmed records, in ticks, and its upper limit in
@@ -526,8 +523,8 @@ impl Starting<'_> {
             states: journal.state_writer(),
             reserve_bytes: config.reserve_bytes,
             snapshot_overhead_bytes: SNAPSHOT_OVERHEAD_BYTES,
-            sync_slow_ticks: SYNC_SLOW_MS / config.tick_ms,
-            sync_hung_ticks: SYNC_HUNG_MS / config.tick_ms,
+            sync_slow_ticks: timing::SYNC_SLOW_MS / config.tick_ms,
+            sync_hung_ticks: timing::SYNC_HUNG_MS / config.tick_ms,
             reclaim_ticks: RECLAIM_TICKS.min(RECLAIM_MS_MAX / config.tick_ms),
             catch_up_tick_bytes: CATCH_UP_SECOND_BYTES * config.tick_ms / 1_000,
             scrub_tick_bytes: SCRUB_SECOND_BYTES * config.tick_ms / 1_000,

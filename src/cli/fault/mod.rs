@@ -207,9 +207,24 @@ fn print(common: &Common, cluster: &ClusterDir, processes: &[(u32, Process)], to
         let mut line = json!({"node": id, "address": address, "state": state, "pid": pid});
         let mut texts = Vec::new();
         for (applies, key, value, text) in [
-            (!faults.cut_from.is_empty(), "cut_from", json!(faults.cut_from), format!("cut from {}", listed(&faults.cut_from))),
-            (faults.sync_delay_ms > 0, "sync_delay_ms", json!(faults.sync_delay_ms), format!("syncs delayed by {} ms", faults.sync_delay_ms)),
-            (to_lose > 0, "responses_to_lose", json!(to_lose), format!("{} to lose", counted(to_lose as u64, "response"))),
+            (
+                !faults.cut_from.is_empty(),
+                "cut_from",
+                json!(faults.cut_from),
+                format!("cut from {}", listed(&faults.cut_from)),
+            ),
+            (
+                faults.sync_delay_ms > 0,
+                "sync_delay_ms",
+                json!(faults.sync_delay_ms),
+                format!("syncs delayed by {} ms", faults.sync_delay_ms),
+            ),
+            (
+                to_lose > 0,
+                "responses_to_lose",
+                json!(to_lose),
+                format!("{} to lose", counted(to_lose as u64, "response")),
+            ),
         ] {
             if applies {
                 line[key] = value;

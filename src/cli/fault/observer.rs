@@ -102,7 +102,11 @@ impl<'a> Observer<'a> {
             }
             let cause = match (observation.unsettled(), restored.first()) {
                 // Another node's fault could block a move for ever.
-                (None, Some(&id)) if observation.states.values().copied().all(is_healthy) && observation.cuts.is_empty() => self.rejoining(id).await,
+                (None, Some(&id))
+                    if observation.states.values().copied().all(is_healthy) && observation.cuts.is_empty() =>
+                {
+                    self.rejoining(id).await
+                }
                 (cause, _) => cause,
             };
             let Some(cause) = cause else { return Ok(()) };

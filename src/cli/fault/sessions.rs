@@ -25,7 +25,8 @@ pub(super) async fn expire_lease(cluster: &ClusterDir, common: &Common, name: &s
         None => keys.leader(name).await?,
         entry => entry,
     };
-    let entry = entry.ok_or_else(|| Failure::not_found(format!("{name:?} is neither a key nor a lock that is held")))?;
+    let entry =
+        entry.ok_or_else(|| Failure::not_found(format!("{name:?} is neither a key nor a lock that is held")))?;
     let key = String::from_utf8_lossy(&entry.key);
     if entry.lease == 0 {
         return Err(Failure::precondition(format!("the key {key:?} has no lease")));

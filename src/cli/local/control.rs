@@ -32,7 +32,9 @@ pub(crate) enum Request {
     /// Its end of the link to this node.
     Cut(u32),
     Repair(u32),
-    SlowDisk { delay_ms: u64 },
+    SlowDisk {
+        delay_ms: u64,
+    },
     /// Tells it that [`super::LostResponses`] has been set.
     LoseResponses,
     Restore,

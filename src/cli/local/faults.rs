@@ -304,7 +304,10 @@ mod tests {
             let json =
                 json!({"fault": 4, "kind": names[0], "node": 2, "event": names[1], "for_ms": 1_500, "time_ms": now});
             let text = format!("2023-11-14T22:13:20.25Z   fault 4: node 2 {what}");
-            assert_eq!(Fault { number: 4, kind, node: 2, peer: 3, after, lasts }.report(event, TimestampMs(now)), (json, text));
+            assert_eq!(
+                Fault { number: 4, kind, node: 2, peer: 3, after, lasts }.report(event, TimestampMs(now)),
+                (json, text)
+            );
         }
     }
 }

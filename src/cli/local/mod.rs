@@ -274,7 +274,11 @@ impl ClusterDir {
     /// The state of a node that is no child of `balsa up`.
     pub(crate) fn without_parent(&self, id: u32) -> Process {
         let is_running = is_locked(&self.config(id).data_dir.join(LOCK));
-        Process { state: if is_running { State::Unmanaged } else { State::Down }, pid: None, faults: NodeFaults::default() }
+        Process {
+            state: if is_running { State::Unmanaged } else { State::Down },
+            pid: None,
+            faults: NodeFaults::default(),
+        }
     }
 
     /// The nodes that run already, before anything is started. At least one does not, and its ports are free.

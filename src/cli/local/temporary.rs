@@ -124,7 +124,8 @@ impl ReservedPorts {
         let section = |id| {
             let peer_host = Ipv4Addr::new(127, 0, 0, if own_hosts { id as u8 } else { 1 });
             let mut reserve = |host| {
-                self.reserve_one(host).map_err(|error| Failure::failed(format!("cannot find a free port on {host}: {error}")))
+                self.reserve_one(host)
+                    .map_err(|error| Failure::failed(format!("cannot find a free port on {host}: {error}")))
             };
             Ok(NodeSection { id, client: reserve(Ipv4Addr::LOCALHOST)?, peer: reserve(peer_host)? })
         };

@@ -38,7 +38,9 @@ impl Write {
         let write = match path {
             APPEND_STREAM => Write::Stream,
             _ if !injected::is_losing_responses() || request.method() != http::Method::POST => return None,
-            _ if GRPC_WRITES.contains(&path) && header(request, "content-type")?.starts_with("application/grpc") => Write::Grpc,
+            _ if GRPC_WRITES.contains(&path) && header(request, "content-type")?.starts_with("application/grpc") => {
+                Write::Grpc
+            }
             _ if HTTP_WRITES.iter().any(|end| path.ends_with(end)) => Write::Http,
             _ => return None,
         };

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use toml::{Table, Value};
 
-/// The crates below `src/`, from the top. Each may depend only on those in later rows.
+/// The crates below `src/` and in `simulation/`, from the top. Each may depend only on those in later rows.
 const LAYERS: &[&[&str]] = &[
     &["cli"],
     &["mirror"],
-    &["node", "pipe"],
+    &["node", "pipe", "simulation"],
     &["listener"],
     &["grpc", "etcd", "kafka", "http"],
     &["registry"],

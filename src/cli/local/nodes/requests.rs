@@ -72,7 +72,9 @@ impl Nodes<'_> {
             (Request::Restore, _) => return self.restore(id).await,
             (Request::Describe, _) | (_, State::Unmanaged) => return Ok(()),
             (Request::Kill, _) => self.kill(id),
-            (_, State::Down) | (Request::Isolate | Request::Cut(_) | Request::SlowDisk { .. }, State::Frozen) => return Ok(()),
+            (_, State::Down) | (Request::Isolate | Request::Cut(_) | Request::SlowDisk { .. }, State::Frozen) => {
+                return Ok(())
+            }
             (Request::LoseResponses, _) => return self.change_faults(id, |_| {}).await,
             (Request::Repair(other), _) => {
                 if self.node_mut(id).link.faults.cut_from.contains(&other) {
@@ -84,7 +86,9 @@ impl Nodes<'_> {
             }
             (Request::Isolate, _) => self.change_faults(id, |faults| faults.is_isolated = true).await?,
             (Request::Cut(other), _) => self.change_faults(id, |faults| _ = faults.cut_from.insert(other)).await?,
-            (Request::SlowDisk { delay_ms }, _) => self.change_faults(id, |faults| faults.sync_delay_ms = delay_ms).await?,
+            (Request::SlowDisk { delay_ms }, _) => {
+                self.change_faults(id, |faults| faults.sync_delay_ms = delay_ms).await?
+            }
             (Request::Freeze, _) => {
                 self.freeze(id);
                 while matches!(self.process(id).state, State::Running | State::Isolated) {
@@ -100,7 +104,9 @@ impl Nodes<'_> {
     /// A frozen node applies the change when it resumes. One that is down has no faults.
     pub(crate) async fn change_faults(&mut self, id: u32, change: impl FnOnce(&mut NodeFaults)) -> Result<(), Failure> {
         let cluster = self.cluster;
-        let Some(node) = self.nodes.iter_mut().find(|node| node.id == id && node.ended.is_none()) else { return Ok(()) };
+        let Some(node) = self.nodes.iter_mut().find(|node| node.id == id && node.ended.is_none()) else {
+            return Ok(());
+        };
         let mut faults = node.link.faults.clone();
         change(&mut faults);
         let mut done = node.link.send(faults, cluster).await;
