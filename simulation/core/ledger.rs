@@ -4,7 +4,6 @@
 //! acknowledgement is checked against it.
 
 use crate::rule::{self, Rule};
-use balsa_batch;
 use balsa_common::results::CommandResult;
 use balsa_storage::segments::{EntryKind, Frame, ReadBatch};
 use bytes::Bytes;
@@ -56,7 +55,7 @@ impl Ledger {
             }
             let batch = frame.data.slice(at as usize..);
             let before = self.log.len();
-            for record in batch::records(&batch) {
+            for record in balsa_batch::records(&batch) {
                 self.append(payload_of(record.value.as_ref()))?;
             }
             if (self.log.len() - before) as u64 != u64::from(count) {
@@ -137,7 +136,7 @@ impl Ledger {
                 ));
             }
             let mut at = base;
-            for record in batch::records(&read.batch) {
+            for record in balsa_batch::records(&read.batch) {
                 let (payload, lies) = (payload_of(record.value.as_ref()), self.log.get(at as usize).copied());
                 if record.offset.0 != at || lies != Some(payload) {
                     let what =

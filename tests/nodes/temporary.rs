@@ -227,6 +227,48 @@ fn a_lasting_cluster_in_a_long_path_survives_the_loss_of_all_nodes() {
 }
 
 #[test]
+fn a_lost_response_follows_a_commit_and_an_expired_lease_takes_its_key() {
+    let (_admission, scratch) = (admit(1), Scratch::new("fault-responses"));
+    let up = Up::temporary(&scratch, "--nodes 1");
+    up.run("topic create orders --if-not-exists");
+    up.run("fault lose-responses 2");
+    assert!(!up.balsa("append missing tea").status.success());
+    assert_eq!(up.json("fault list")["responses_to_lose"], 2, "a refusal is no write");
+    expect(&up.balsa("kv put drink tea"), 6, &[]);
+    assert_eq!(printed(&up.run("kv get drink")), "tea\n");
+    up.run("append orders tea");
+    assert_eq!(up.json("fault list")["responses_to_lose"], Value::Null);
+    assert_eq!(printed(&up.run("read orders")), "tea\n", "the retry is idempotent");
+
+    expect(&up.balsa("fault expire-lease drink"), 4, &[]);
+    up.run("kv put locks/a holder --lease 1h");
+    up.run("fault expire-lease locks");
+    expect(&up.balsa("kv get locks/a"), 3, &[]);
+}
+
+#[test]
+#[ignore = "waits for leaders to move; run: cargo test --test nodes -- --ignored temporary::"]
+fn leaders_leave_a_cut_link_and_a_slow_disk() {
+    let (_admission, scratch) = (admit(3), Scratch::new("fault-degraded"));
+    let up = Up::temporary(&scratch, "");
+    up.run("topic create orders --if-not-exists");
+    let leader = || up.json("fault list --leader orders --timeout 1m")["node"].as_u64().unwrap();
+    let first = leader();
+    let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
+    assert_eq!(up.json(&format!("fault cut {first} {second} --timeout 1m"))["cut_from"][0], second);
+    assert_eq!(leader(), third);
+    up.run(&format!("fault restore {second} --timeout 1m"));
+    assert!(json_lines(&up.run("fault list -o json")).iter().all(|node| node["cut_from"].is_null()));
+
+    let slow = leader();
+    up.run(&format!("fault slow-disk {slow} --delay 3s --no-wait"));
+    wait_for("the slow node to lose its leaders", || {
+        up.balsa("append orders tea");
+        (leader() != slow).then_some(())
+    });
+}
+
+#[test]
 fn a_requested_fault_ends_a_random_one() {
     let (_admission, scratch) = (admit(3), Scratch::new("fault-random"));
     let up = Up::temporary(&scratch, "--faults kill --fault-every 100ms --fault-for 1h");

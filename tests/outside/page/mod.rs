@@ -4,3 +4,4 @@ pub mod browser;
 mod console;
 mod heavy;
 mod in_browser;
+mod simulation;
