@@ -63,6 +63,8 @@ struct Shared {
     heartbeat: Duration,
     /// One look at the cluster is taken at a time: many pages wait for each other, and appends don't wait for them.
     looking: tokio::sync::Mutex<()>,
+    /// Held from the check of a preview until its change is done.
+    confirming: tokio::sync::Mutex<()>,
 }
 
 /// Which pages may ask, and by which names.
@@ -95,8 +97,18 @@ impl Http {
     /// Of a node that starts now, and counts in `metrics`.
     #[must_use]
     pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins) -> Http {
-        let (started, (stopping, appends, looking)) = (Clock::default().now(), Default::default());
-        Http(Arc::new(Shared { metrics, started, entrance, stopping, origins, appends, heartbeat: HEARTBEAT, looking }))
+        let (started, (stopping, appends, looking, confirming)) = (Clock::default().now(), Default::default());
+        Http(Arc::new(Shared {
+            metrics,
+            started,
+            entrance,
+            stopping,
+            origins,
+            appends,
+            heartbeat: HEARTBEAT,
+            looking,
+            confirming,
+        }))
     }
 
     /// The node is about to stop.

@@ -62,7 +62,7 @@ impl Claims {
             "has an address that the provider has not verified".into()
         } else if name.len() > USER_NAME_BYTES_MAX || name.contains(char::is_control) {
             format!("is longer than {USER_NAME_BYTES_MAX} bytes, or has a control character")
-        } else if issuer.options().locked_users.iter().any(|locked| locked == name) {
+        } else if issuer.options().locked_users.iter().any(|locked| locked == name || locked == "*") {
             "names a user who is locked out".into()
         } else {
             return Ok(format!("{}:{name}", issuer.name).into());

@@ -129,6 +129,8 @@ fn an_issuer_can_require_claims_lock_users_out_and_take_a_client_for_the_audienc
     ] {
         assert_eq!(verify(&token(json!({}), claims.clone(), 1), &issuer).is_ok(), is_accepted, "{claims}");
     }
+    let closed = issuer.with_options(IssuerOptions { locked_users: vec!["*".into()], ..Default::default() });
+    assert!(verify(&token(json!({}), json!({}), 1), &closed).is_err());
 }
 
 #[test]

@@ -30,7 +30,7 @@ impl Expectation {
         let Expectation { that, client, from_us, to_us } = *self;
         let client = client.map(|client| &run.scenario.clients[client]);
         let of_client = client.map(|name| format!(" for {name}")).unwrap_or_default();
-        let within = format!("within {} of {}", seconds(to_us - from_us), seconds(from_us));
+        let within = format!("within {} (counted from {})", seconds(to_us - from_us), seconds(from_us));
         let during = format!("from {} to {}", seconds(from_us), seconds(to_us));
         let appends =
             timeline.appends.iter().filter(|it| it.began_us >= from_us && client.is_none_or(|name| *name == it.client));

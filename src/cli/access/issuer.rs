@@ -79,7 +79,7 @@ enum IssuerCommand {
     },
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 struct Settings {
     /// A short name for the issuer. Its users are named NAME:USER
     name: String,
@@ -100,11 +100,12 @@ struct Settings {
     role: Vec<GroupRole>,
     /// Accept only tokens with this claim; repeat it for all that apply
     ///
-    /// A final * matches any rest. Of several values for one claim, one must match.
+    /// A final * matches any rest. Of several values for one claim, one must match. They replace that claim's earlier
+    /// values, and CLAIM= removes them.
     #[arg(long, value_name = "CLAIM=VALUE")]
     require: Vec<String>,
-    /// Refuse this user's tokens, and end its logins at once; can be repeated
-    #[arg(long, value_name = "USER")]
+    /// Refuse this user's tokens, and end its logins at once; can be repeated. '*' is every user
+    #[arg(long, value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     lock_out: Vec<String>,
     /// What a token without the groups claim means [default: unknown]
     ///
@@ -141,6 +142,14 @@ fn without_issuer<'a>(issuer: &str, user: &'a str) -> &'a str {
     user.strip_prefix(issuer).and_then(|rest| rest.strip_prefix(':')).unwrap_or(user)
 }
 
+/// Requiring one claim must not drop the requirement of another.
+fn requirements(new: Vec<String>, mut old: Vec<String>) -> Vec<String> {
+    let claim = |it: &str| it.split('=').next().unwrap_or_default().to_owned();
+    old.retain(|old| new.iter().all(|new| !new.is_empty() && claim(new) != claim(old)));
+    old.extend(new.into_iter().filter(|it| !it.is_empty() && *it != claim(it) + "="));
+    old
+}
+
 impl Settings {
     fn applied_to(self, old: wire::Issuer) -> Result<Issuer, Failure> {
         let list = |new: Vec<String>, old| match new.is_empty() {
@@ -150,7 +159,7 @@ impl Settings {
         let old_options = old.options.unwrap_or_default();
         let locked = self.lock_out.iter().map(|user| without_issuer(&self.name, user).to_owned());
         let options = IssuerOptions {
-            required_claims: list(self.require, old_options.required_claims),
+            required_claims: requirements(self.require, old_options.required_claims),
             locked_users: BTreeSet::from_iter(locked.chain(old_options.locked_users)).into_iter().collect(),
             absent_groups_are_none: self.absent_groups.map_or(old_options.absent_groups_are_none, |it| it == "none"),
             audience_claim: self.audience_claim.unwrap_or(old_options.audience_claim),
@@ -192,7 +201,7 @@ pub(crate) async fn run(common: &Common, args: IssuerArgs) -> Result<(), Failure
     match args.command {
         IssuerCommand::Add(settings) => add(common, client, settings).await,
         IssuerCommand::Alter { settings, remove_role, unlock, force } => {
-            alter(common, client, settings, &remove_role, &unlock, force).await
+            alter(common, client, &settings, &remove_role, &unlock, force).await
         }
         IssuerCommand::Remove { name } => {
             let done = format!("removed issuer {name}");
@@ -239,15 +248,42 @@ async fn add(common: &Common, client: &Client, settings: Settings) -> Result<(),
     Ok(())
 }
 
+/// Repeats the change if another one came first.
 async fn alter(
     common: &Common,
     client: &Client,
-    settings: Settings,
+    settings: &Settings,
     removed: &[GroupRole],
     unlocked: &[String],
     force: bool,
 ) -> Result<(), Failure> {
-    let (name, rules) = (settings.name.clone(), client.describe_access().await?);
+    let name = &settings.name;
+    let revision = |rules: &wire::AccessRules| rules.issuers.iter().find(|it| it.name == *name).map(|it| it.revision);
+    let mut rules = client.describe_access().await?;
+    loop {
+        let new = altered(&rules, settings.clone(), removed, unlocked, force)?;
+        check_level(client, &new).await?;
+        let done = format!("changed issuer {name}");
+        let Err(failure) = change(common, client, &[AccessChange::ReplaceIssuer(new)], &done).await else { break };
+        match client.describe_access().await {
+            Ok(newer) if revision(&newer) != revision(&rules) => rules = newer,
+            _ => return Err(failure),
+        }
+    }
+    for user in settings.lock_out.iter().filter(|it| it.contains([',', '*']) && without_issuer(name, it) != "*") {
+        eprintln!("balsa: {user} is the name of one user; repeat --lock-out for each, or use '*' for all");
+    }
+    Ok(())
+}
+
+fn altered(
+    rules: &wire::AccessRules,
+    settings: Settings,
+    removed: &[GroupRole],
+    unlocked: &[String],
+    force: bool,
+) -> Result<Issuer, Failure> {
+    let name = settings.name.clone();
     let old = rules.issuers.iter().find(|issuer| issuer.name == name).cloned();
     let mut old = old.ok_or_else(|| Failure::not_found(format!("there is no issuer {name}, or you may not see it")))?;
     if let Some(GroupRole { group, role }) = removed.iter().find(|it| !old.roles.contains(it)) {
@@ -259,8 +295,8 @@ async fn alter(
         let place = locked.iter().position(|it| it == user);
         locked.remove(place.ok_or_else(|| Failure::not_found(format!("{name}:{user} is not locked out")))?);
     }
-    let mut restricted = super::denied::users_of(&rules, &name);
-    restricted.extend(locked.iter().map(|user| format!("{name}:{user}")));
+    let mut restricted = super::denied::users_of(rules, &name);
+    restricted.extend(locked.iter().filter(|user| *user != "*").map(|user| format!("{name}:{user}")));
     if settings.user_claim.as_ref().is_some_and(|new| *new != old.user_claim) && !restricted.is_empty() && !force {
         return Err(Failure::precondition(format!(
             "a new --user-claim renames all users, so these would escape their deny rules or lock-outs: {}; \
@@ -268,9 +304,7 @@ async fn alter(
             listed(restricted)
         )));
     }
-    let new = settings.applied_to(old)?;
-    check_level(client, &new).await?;
-    change(common, client, &[AccessChange::ReplaceIssuer(new)], &format!("changed issuer {name}")).await
+    settings.applied_to(old)
 }
 
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
@@ -334,4 +368,17 @@ async fn check(common: &Common, client: &Client, file: &Path) -> Result<(), Fail
         json!({"user": it.user, "expires_ms": it.expires_ms, "groups": it.groups, "roles": it.roles, "rights": it.rights}),
         &format!("user:    {}\nexpires: {expires}\ngroups:  {groups}\nroles:   {roles}\n{rights}", it.user),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_requirement_replaces_only_those_of_its_own_claim() {
+        let texts = |all: &str| Vec::from_iter(all.split(' ').map(String::from));
+        for (new, expected) in
+            [("c=3", "a=1 b=2 c=3"), ("a=4 a=5", "b=2 a=4 a=5"), ("a=", "b=2"), ("b=x=", "a=1 b=x="), ("", "")]
+        {
+            assert_eq!(super::requirements(texts(new), texts("a=1 b=2")).join(" "), expected);
+        }
+    }
 }

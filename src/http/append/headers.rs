@@ -7,7 +7,21 @@ use bytes::Bytes;
 /// A header with one of these in its name is never kept.
 const CREDENTIALS: [&str; 2] = ["authorization", "cookie"];
 /// These are kept only under their full names. Some senders have no other signature.
-const SECRETS: [&str; 5] = ["auth", "key", "password", "secret", "token"];
+const SECRETS: [&str; 13] = [
+    "-key",
+    "accesskey",
+    "apikey",
+    "assertion",
+    "auth",
+    "bearer",
+    "credential",
+    "jwt",
+    "oidc",
+    "passw",
+    "secret",
+    "session",
+    "token",
+];
 
 pub(super) type Headers = Vec<(String, Option<Bytes>)>;
 

@@ -23,6 +23,7 @@ use balsa_server::arrival::Arrival;
 use balsa_server::service::Service;
 use balsa_server::service::Traffic;
 use balsa_state::catalog::{GROUP_SETTINGS, TOPIC_SETTINGS};
+use futures::future::OptionFuture;
 use serde_json::{json, Value};
 use std::sync::Arc;
 use tonic::Status;
@@ -62,7 +63,14 @@ async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut b
                 shared.origins.permit_page_change(head)?;
             }
             let body = receive(&service, Traffic::Coordination, &mut body, BODY_BYTES_MAX).await?;
-            preview::check(&service, name, &subject, query).await?;
+            let state = query.text("state");
+            let _turn = OptionFuture::from(state.as_ref().map(|_| shared.confirming.lock())).await;
+            if let Some(state) = state {
+                preview::check(&service, name, &subject, query, &state).await?;
+                if name == "SetPositions" {
+                    preview::check_starts(&service, &subject, head, &body.bytes).await?;
+                }
+            }
             return gateway.call(&method, head, &body.bytes).await;
         }
     };

@@ -1,11 +1,15 @@
 //! The state that an action's preview depends on. The action names its digest, and is refused if that has changed.
 
 use crate::query::Query;
+use crate::records::offsets_at;
+use axum::http::request::Parts;
+use axum::http::Uri;
 use balsa_common::access::Operation;
 use balsa_server::service::Service;
 use balsa_server::survey;
 use balsa_state::partition::IdempotencyKey;
 use serde_json::{json, Value};
+use std::collections::BTreeMap;
 use tonic::Status;
 
 /// For the change `call`, with the digest as `state`. `None` if that call has no preview.
@@ -19,11 +23,32 @@ pub(super) async fn of(service: &Service, call: &str, topic: &str, query: &mut Q
     Ok(Some(preview))
 }
 
-pub(super) async fn check(service: &Service, call: &str, topic: &str, mut query: Query) -> Result<(), Status> {
-    let Some(previewed) = query.text("state") else { return Ok(()) };
-    match of(service, call, topic, &mut query).await? {
-        Some(now) if now["state"] == previewed => Ok(()),
-        _ => Err(Status::aborted("Nothing was changed: the preview is out of date. Preview it again.")),
+fn out_of_date() -> Status {
+    Status::aborted("Nothing was changed: the preview is out of date. Preview it again.")
+}
+
+pub(super) async fn check(
+    service: &Service,
+    call: &str,
+    topic: &str,
+    mut query: Query,
+    state: &str,
+) -> Result<(), Status> {
+    of(service, call, topic, &mut query).await?.filter(|now| now["state"] == state).map(drop).ok_or_else(out_of_date)
+}
+
+/// A consumer whose committed offset has been trimmed jumps to the end by default. The starts are not in the digest, since
+/// retention moves them all the time.
+pub(super) async fn check_starts(service: &Service, topic: &str, head: &Parts, body: &[u8]) -> Result<(), Status> {
+    let offsets = |positions: &Value| {
+        let offset = |it: &Value| Some((it["partition"].as_u64()?, it["offset"].as_str()?.parse::<u64>().ok()?));
+        BTreeMap::from_iter(positions.as_array().into_iter().flatten().filter_map(offset))
+    };
+    let wanted = offsets(&serde_json::from_slice::<Value>(body).unwrap_or_default()["positions"]);
+    let starts = offsets(&offsets_at(service, topic, Query::of(&Uri::from_static("/?from=earliest")), head).await?);
+    match wanted.iter().any(|(partition, offset)| starts.get(partition) > Some(offset)) {
+        true => Err(out_of_date()),
+        false => Ok(()),
     }
 }
 

@@ -105,14 +105,14 @@ export function resetGroup(name, topics) {
       const find = (from) => call(`FindOffsets?${parametersOf({ name: topic, from, partition })}`);
       const [found, starts] = [await find(to.trim() || to), await find("earliest")];
       [positions, isShare, previewed] = [found, group.is_share_group, parametersOf({ name: topic, group: name, state: group.state })];
-      return resetTable(positions, starts, new Map(group.committed));
+      return resetTable(positions, starts, new Map(group.committed), isShare);
     },
     run: () => call(`SetPositions?${previewed}`, { name, positions, is_share_group: isShare }).then(() => `Reset ${counted(positions.length, "partition")}.`),
   };
 }
 
 /** The largest changes come first. Without a committed offset, the consumer's settings decide where it would have begun. */
-function resetTable(positions, starts, committed) {
+function resetTable(positions, starts, committed, isShare) {
   const moved = ({ partition, offset }, place) => Number(BigInt(offset) - BigInt(committed.get(partition) ?? starts[place].offset));
   const rows = positions.map((row, place) => ({ ...row, by: moved(row, place) })).sort((a, b) => Math.abs(b.by) - Math.abs(a.by));
   const skips = ({ partition, by }) => h("span.warn", `${committed.has(partition) ? "skips" : "may skip"} ${counted(by, "offset")}`);
@@ -124,7 +124,8 @@ function resetTable(positions, starts, committed) {
   ];
   const total = (verb, sign) => rows.some((row) => sign * row.by > 0) && `${verb} ${counted(sum(rows.map((row) => Math.max(0, sign * row.by))), "offset")}`;
   const totals = [total("skips up to", 1), total("repeats", -1)].filter(Boolean).join(", and ");
-  return [h("p", totals ? `In all, the group ${totals}.` : "The group stays where it is."), table(rows.slice(0, ROWS_MAX), columns), more(rows.length, "partition")];
+  const again = isShare && h("p.warn", "Every job from the new offsets on is delivered again, including those that are finished.");
+  return [totals ? h("p", `In all, the group ${totals}.`) : !isShare && h("p", "The group stays where it is."), again, table(rows.slice(0, ROWS_MAX), columns), more(rows.length, "partition")];
 }
 
 export function requeue(group) {

@@ -143,6 +143,11 @@ async fn an_external_user_has_its_own_name_in_permissions_quotas_and_the_audit_l
         .await
         .unwrap();
     assert_eq!(status(&secure, 0, &bob).await, 401);
+    let mut issuer =
+        administrator.call("/balsa.v1.Access/DescribeAccess", &json!({})).await.unwrap()["issuers"][0].take();
+    (issuer["options"], issuer["user_claim"]) = (json!(null), json!("email"));
+    let renaming = json!({"changes": [{"replace_issuer": issuer}]});
+    assert!(administrator.call("/balsa.v1.Access/ChangeAccess", &renaming).await.is_err());
     expect(&secure.balsa_as(ADMINISTRATOR, "issuer alter corp --user-claim email"), 4, &["corp:bob"]);
     secure.administer("issuer alter corp --unlock bob");
     assert_eq!(status(&secure, 0, &bob).await, 200);
@@ -303,4 +308,18 @@ async fn client_credentials_wait_for_the_provider_and_replace_a_refused_token_on
         provider.endpoint().tokens = tokens.map(|it| Some(provider.token(1, json!({"aud": it?})))).into();
         expect(&secure.balsa_as("", &format!("read orders --credentials {file}")), code, &[]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn below_level_6_absent_groups_are_none_and_a_deny_rule_warns_of_older_nodes() {
+    let (secure, provider) = (Secure::start("issuers-level-5", 1, "level_max = 5"), Provider::start().await);
+    secure.administer("topic create orders");
+    secure.administer("role add apps");
+    secure.administer(&format!("issuer add corp --url {} --audience balsa --role devs=apps", provider.url));
+    secure.administer("grant * read topic orders");
+    secure.administer("grant --deny role:apps read topic orders");
+    let groupless = provider.token(1, json!({"groups": null}));
+    expect(&with_token(&secure, &groupless, "read orders"), 0, &[]);
+    expect(&secure.balsa_as(ADMINISTRATOR, "grant --deny corp:* read topic orders"), 0, &["0.5.0"]);
+    expect(&with_token(&secure, &groupless, "read orders"), super::changes::REFUSED, &[]);
 }

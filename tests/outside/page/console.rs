@@ -177,9 +177,12 @@ async fn queues_keys_and_transactions_are_shown_and_destructive_actions_ask_firs
     assert_eq!(position(), 2);
     expect(&cluster.balsa(&["consumers", "reset", &group, "t", "--to", "3"]), 0, &[]);
     browser.step("Reset", &["out of date"]);
-    browser.step("Preview", &["repeats 3 offsets"]);
+    browser.step("Preview", &["repeats 3 offsets", "including those that are finished"]);
+    run(&cluster, "topic trim t --partition 0 --before 1", "");
+    browser.step("Reset", &["out of date"]);
+    browser.step("Preview", &["repeats 2 offsets"]);
     browser.step("Reset", &["Reset 1 partition."]);
-    assert_eq!(position(), 0);
+    assert_eq!(position(), 1);
     browser.run_equivalent(&cluster);
     browser.activate("Close");
     browser.step("All its dead letters", &["2 found"]);

@@ -77,6 +77,12 @@ impl AccessControl<'_> {
         let catalog = self.service.catalog_supporting(LEVEL_OF_ISSUERS, refusal).await?;
         let stored = catalog.access().issuer(&issuer.name);
         // A client of 0.5.0 drops the options that it has read, and would lift every restriction.
+        let renames_locked =
+            |old: &Issuer| old.user_claim != issuer.user_claim && !old.options().locked_users.is_empty();
+        if issuer.options.is_none() && stored.is_some_and(renames_locked) {
+            let why = "a new user claim would lift the issuer's lock-outs; change it with the command line of 0.6.0";
+            return Err(Cause::Invalid(why.into()).into());
+        }
         let options = issuer.options.as_ref().or(stored.map(Issuer::options)).cloned();
         *issuer = issuer.clone().with_options(options.unwrap_or_default());
         if issuer.options.is_some() {
