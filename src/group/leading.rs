@@ -83,8 +83,9 @@ impl<S: StateMachine> Replica<S> {
     pub fn set_may_lead(&mut self, may_lead: bool) {
         self.wake();
         self.may_lead = may_lead && !self.never_leads;
-        if self.may_lead {
-            self.step_down_at = None; // told no for a second reason, it has no more time than for the first
+        // Told no for a second reason, it has no more time than for the first.
+        if self.may_lead && self.step_down_at.take().is_some() {
+            self.raw_node.raft.abort_leader_transfer(); // or it refuses commands until the transfer times out
         }
         self.retire_if_leading();
         self.note_role();

@@ -76,6 +76,7 @@ fn a_leader_that_may_lead_again_in_time_leads_on() {
     lone.replica.set_may_lead(false);
     lone.heard_ticks(&[2], 5);
     lone.replica.set_may_lead(true);
+    assert_eq!(lone.replica.status().transferring_to, None, "it takes commands at once");
     lone.heard_ticks(&[2], 3 * ELECTION_TICKS);
     assert!(lone.replica.is_leader());
 }
