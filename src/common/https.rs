@@ -82,7 +82,14 @@ impl Route {
         if proxy.is_some() && parsed.is_none_or(|it| it.uri().scheme_str() != Some("http")) {
             return Err("BALSA_PROXY must be of the form http://[USER:PASSWORD@]HOST:PORT".into());
         }
-        Ok(Route { tcp: tcp_connector(), proxies: Arc::new(builder().no(exceptions.unwrap_or_default()).build()) })
+        // The matcher takes neither spaces nor ports, and its `*` omits IP addresses.
+        let exceptions = exceptions.unwrap_or_default();
+        let hosts = exceptions.split([',', ' ']).filter(|it| !it.is_empty()).map(|entry| match entry.split_once(':') {
+            Some((host, port)) if port.parse::<u16>().is_ok() => host,
+            _ if entry == "*" => "*,0.0.0.0/0,::/0",
+            _ => entry,
+        });
+        Ok(Route { tcp: tcp_connector(), proxies: Arc::new(builder().no(Vec::from_iter(hosts).join(",")).build()) })
     }
 }
 
@@ -130,6 +137,8 @@ mod tests {
             ("a:b", "https", "other", Some(via)),
             ("a:wrong", "https", "", None),
             ("a:b", "https", "other, 127.0.0.0/8", Some(direct)),
+            ("a:b", "https", "other 127.0.0.1:443", Some(direct)),
+            ("a:b", "https", "*", Some(direct)),
             ("a:b", "http", "", Some(direct)),
         ] {
             let mut route = Route::new(Some(format!("http://{login}@{via}")), Some(exceptions.into())).unwrap();

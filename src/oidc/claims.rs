@@ -11,6 +11,8 @@ use std::sync::Arc;
 /// These are lists separated by spaces (RFC 9068, 2.2.3).
 const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 
+const UNVERIFIED: &str = "has an address that the provider has not verified";
+
 pub(crate) struct Claims(pub Value);
 
 pub(crate) fn bad_claim(claim: &str, fault: &str) -> TokenError {
@@ -48,21 +50,28 @@ impl Claims {
             let fits = |value: &String| wanted.strip_suffix('*').map_or(value == wanted, |it| value.starts_with(it));
             *satisfied.entry(claim).or_default() |= self.list(claim).is_some_and(|values| values.iter().any(fits));
         }
+        if satisfied.contains_key("email") && self.has_unverified_email() {
+            return Err(bad_claim("email", UNVERIFIED));
+        }
         match satisfied.into_iter().find(|(_, is_satisfied)| !is_satisfied) {
             Some((claim, _)) => Err(bad_claim(claim, "does not have a value that the issuer's --require allows")),
             None => Ok(()),
         }
     }
 
+    fn has_unverified_email(&self) -> bool {
+        let is_unverified = |mark| self.get(mark).is_some_and(|it| !(it == true || it == "true" || it == "1"));
+        ["email_verified", "xms_edov"].into_iter().any(is_unverified)
+    }
+
     /// `ISSUER:USER`.
     pub fn user(&self, issuer: &Issuer) -> Result<Arc<str>, TokenError> {
         let (claim, name) = (&issuer.user_claim, self.text(&issuer.user_claim)?);
-        let is_unverified = |mark| self.get(mark).is_some_and(|it| !(it == true || it == "true" || it == "1"));
-        let fault = if claim == "email" && ["email_verified", "xms_edov"].into_iter().any(is_unverified) {
-            "has an address that the provider has not verified".into()
+        let fault = if claim == "email" && self.has_unverified_email() {
+            UNVERIFIED.into()
         } else if name.len() > USER_NAME_BYTES_MAX || name.contains(char::is_control) {
             format!("is longer than {USER_NAME_BYTES_MAX} bytes, or has a control character")
-        } else if issuer.options().locked_users.iter().any(|locked| locked == name || locked == "*") {
+        } else if issuer.locks_out(name) {
             "names a user who is locked out".into()
         } else {
             return Ok(format!("{}:{name}", issuer.name).into());

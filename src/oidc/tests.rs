@@ -129,6 +129,10 @@ fn an_issuer_can_require_claims_lock_users_out_and_take_a_client_for_the_audienc
     ] {
         assert_eq!(verify(&token(json!({}), claims.clone(), 1), &issuer).is_ok(), is_accepted, "{claims}");
     }
+    let by_email = IssuerOptions { required_claims: vec!["email=a@b".into()], ..Default::default() };
+    let with_email = |is_verified| token(json!({}), json!({"email": "a@b", "email_verified": is_verified}), 1);
+    let by_email = issuer.clone().with_options(by_email);
+    assert_eq!([true, false].map(|it| verify(&with_email(it), &by_email).is_ok()), [true, false]);
     let closed = issuer.with_options(IssuerOptions { locked_users: vec!["*".into()], ..Default::default() });
     assert!(verify(&token(json!({}), json!({}), 1), &closed).is_err());
 }

@@ -12,6 +12,7 @@ pub(super) fn limitation(rules: &AccessRules, subject: &Subject, denies: bool) -
         let users = rules.users.iter().filter(|user| user.roles.iter().any(|it| it == role));
         BTreeSet::from_iter(users.map(|user| user.name.clone()).chain(groups_with(rules, role)))
     };
+    let is_local = |name: &str| rules.users.iter().any(|user| user.name == name) && !is_external(rules, name);
     let exempt = match subject {
         Subject::User(name) if is_external(rules, name) => {
             let is_wildcard = denies && name.split_once(':').is_some_and(|(_, user)| user == "*");
@@ -20,8 +21,12 @@ pub(super) fn limitation(rules: &AccessRules, subject: &Subject, denies: bool) -
         }
         _ if !denies => return None,
         Subject::User(name) => BTreeSet::from_iter(holders(ROOT).take(&**name)),
-        Subject::Role(role) => &holders(ROOT) & &holders(role),
-        Subject::AllUsers => BTreeSet::from_iter(groups_with(rules, ROOT)),
+        Subject::Role(role) => {
+            // Nobody here knows who is in a group, so any external holder may also be an external administrator.
+            let may_overlap = holders(role).iter().any(|it| !is_local(it));
+            holders(ROOT).into_iter().filter(|it| holders(role).contains(it) || may_overlap && !is_local(it)).collect()
+        }
+        Subject::AllUsers => holders(ROOT).into_iter().filter(|it| !is_local(it)).collect(),
     };
     (!exempt.is_empty()).then(|| format!("this rule does not apply to these administrators: {}", listed(exempt)))
 }

@@ -57,8 +57,8 @@ enum IssuerCommand {
         /// Accept this user's tokens again
         #[arg(long, value_name = "USER")]
         unlock: Vec<String>,
-        /// Change --user-claim even though deny rules or lock-outs use the old names
-        #[arg(long)]
+        #[arg(long, hide_short_help = true)]
+        #[arg(long_help = "Change --user-claim even though deny rules or lock-outs use the old names")]
         force: bool,
     },
     /// Remove an issuer, with the roles and permissions of its users
@@ -104,31 +104,33 @@ struct Settings {
     /// values, and CLAIM= removes them.
     #[arg(long, value_name = "CLAIM=VALUE")]
     require: Vec<String>,
-    /// Refuse this user's tokens, and end its logins at once; can be repeated. '*' is every user
+    /// Refuse this user, or '*' for all, at once; can be repeated
     #[arg(long, value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     lock_out: Vec<String>,
     /// What a token without the groups claim means [default: unknown]
     ///
     /// With unknown, grants to '*' give it nothing that one of the issuer's roles is denied.
-    #[arg(long, value_name = "MEANING", value_parser = ["unknown", "none"])]
+    #[arg(long, value_name = "MEANING", value_parser = ["unknown", "none"], hide_short_help = true)]
     absent_groups: Option<String>,
-    /// The claim that stands in for a missing aud, such as Cognito's client_id
-    #[arg(long, value_name = "CLAIM")]
+    #[arg(long, value_name = "CLAIM", hide_short_help = true)]
+    #[arg(long_help = "The claim that stands in for a missing aud, such as Cognito's client_id")]
     audience_claim: Option<String>,
-    /// Fetch the signing keys (JWKS) here [default: found by discovery]
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", hide_short_help = true)]
+    #[arg(long_help = "Fetch the signing keys (JWKS) here [default: found by discovery]")]
     keys_url: Option<String>,
     /// Verify the provider with this CA (PEM) [default: the public CAs and the system's]
     #[arg(long, value_name = "FILE")]
     ca: Option<String>,
-    /// Offer single sign-on in the web page, as this public client
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", hide_short_help = true)]
+    #[arg(long_help = "Offer single sign-on in the web page, as this public client")]
     page_client_id: Option<String>,
-    /// For providers that want one from a public client, as Google does. Anybody can read it
-    #[arg(long, value_name = "SECRET")]
+    #[arg(long, value_name = "SECRET", hide_short_help = true)]
+    #[arg(long_help = "For providers that want one from a public client, as Google does. Anybody can read it")]
     page_client_secret: Option<String>,
-    /// A parameter of the page's login requests; repeat it for all that apply [default: scope=openid profile email]
-    #[arg(long, value_name = "NAME=VALUE")]
+    #[arg(long, value_name = "NAME=VALUE", hide_short_help = true)]
+    #[arg(
+        long_help = "A parameter of the page's login requests; repeat it for all that apply [default: scope=openid profile email]"
+    )]
     page_parameter: Vec<String>,
 }
 
@@ -269,6 +271,12 @@ async fn alter(
             Ok(newer) if revision(&newer) != revision(&rules) => rules = newer,
             _ => return Err(failure),
         }
+    }
+    let is_shared_denial = |right: &wire::Right| right.denies && !matches!(right.subject.parse(), Ok(Subject::User(_)));
+    for GroupRole { group, .. } in
+        settings.role.iter().filter(|it| it.role == ROOT && rules.rights.iter().any(is_shared_denial))
+    {
+        eprintln!("balsa: members of {group} are now administrators, so deny rules for roles and for '*' do not apply to them");
     }
     for user in settings.lock_out.iter().filter(|it| it.contains([',', '*']) && without_issuer(name, it) != "*") {
         eprintln!("balsa: {user} is the name of one user; repeat --lock-out for each, or use '*' for all");

@@ -44,6 +44,12 @@ impl Issuer {
         self.options.as_ref().unwrap_or(&NONE)
     }
 
+    /// `name` is without the issuer's.
+    #[must_use]
+    pub fn locks_out(&self, name: &str) -> bool {
+        self.options().locked_users.iter().any(|locked| locked == name || locked == "*")
+    }
+
     /// Default options are not stored, so that earlier releases can read the issuer.
     #[must_use]
     pub fn with_options(self, options: IssuerOptions) -> Issuer {

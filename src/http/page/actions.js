@@ -125,7 +125,9 @@ function resetTable(positions, starts, committed, isShare) {
   const total = (verb, sign) => rows.some((row) => sign * row.by > 0) && `${verb} ${counted(sum(rows.map((row) => Math.max(0, sign * row.by))), "offset")}`;
   const totals = [total("skips up to", 1), total("repeats", -1)].filter(Boolean).join(", and ");
   const again = isShare && h("p.warn", "Every job from the new offsets on is delivered again, including those that are finished.");
-  return [totals ? h("p", `In all, the group ${totals}.`) : !isShare && h("p", "The group stays where it is."), again, table(rows.slice(0, ROWS_MAX), columns), more(rows.length, "partition")];
+  const fresh = rows.filter((row) => !committed.has(row.partition)).length;
+  const begins = fresh > 0 && h("p.warn", `In ${counted(fresh, "partition")} without a committed offset, it will read everything from the new one on.`);
+  return [totals ? h("p", `In all, the group ${totals}.`) : !again && !begins && h("p", "The group stays where it is."), again, begins, table(rows.slice(0, ROWS_MAX), columns), more(rows.length, "partition")];
 }
 
 export function requeue(group) {
@@ -159,7 +161,7 @@ export const putKey = (old) => ({
   title: old ? "Edit a key" : "Create a key",
   label: old ? "Overwrite" : "Create",
   fields: [input("Key", "key", { required: true, value: old?.key, disabled: !!old }), area("Value", "value", old?.value)],
-  equivalent: ({ key, value }) => command("kv put", [old?.key ?? key, value], ["lease", old?.lease && BigInt(old.lease).toString(16).padStart(16, "0")], ["if-revision", old?.mod_revision ?? "0"]),
+  equivalent: ({ key, value }) => command("kv put", [old?.key ?? key, value], ["lease", old?.lease && BigInt.asUintN(64, BigInt(old.lease)).toString(16).padStart(16, "0")], ["if-revision", old?.mod_revision ?? "0"]),
   preview: old && (({ value }) => diff(old.value, value)),
   async run(values) {
     const [key, value] = [old?.key ?? values.key, values.value].map((text) => toBase64(fromText(text)));

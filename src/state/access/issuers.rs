@@ -35,6 +35,11 @@ impl Access {
         self.issuer(issuer_of(user)?)
     }
 
+    /// Its login ends too, but a request that waits and the author of dead letters have none.
+    pub(super) fn is_locked_out(&self, user: &str) -> bool {
+        self.issuer_of(user).is_some_and(|issuer| issuer.locks_out(&user[issuer.name.len() + 1..]))
+    }
+
     /// The deny rules for `ISSUER:*`. An allow rule for that name stays literal, or an upgrade would widen it.
     pub(super) fn issuer_wide_denials<'a>(&'a self, user: &str) -> impl Iterator<Item = &'a Right> + Clone {
         let all = self.issuer_of(user).map(|issuer| Subject::User(format!("{}:*", issuer.name).into()));
@@ -99,7 +104,7 @@ mod tests {
     use super::super::AccessCommand;
     use super::*;
     use crate::codec::Reader;
-    use balsa_common::access::{AccessChange, AccessChange::*, Names, Operation, Permission};
+    use balsa_common::access::{AccessChange, AccessChange::*, IssuerOptions, Names, Operation, Permission};
     use balsa_common::wire;
 
     fn issuer(name: &str, roles: &[(&str, &str)]) -> Issuer {
@@ -196,6 +201,19 @@ mod tests {
         assert!(reads_some(access));
         let all = Permission { names: Names::ALL, ..topic(Operation::All, "t") };
         assert!(fault(access, &[Grant(right("User:k8s:a", all, true))]).is_none() && !reads_some(access));
+    }
+
+    #[test]
+    fn a_user_who_is_locked_out_has_no_permission() {
+        let access = &mut Access::default();
+        let locking = |name, user: &str| {
+            let options = IssuerOptions { locked_users: vec![user.into()], ..IssuerOptions::default() };
+            AddIssuer(issuer(name, &[("ops", ROOT)]).with_options(options))
+        };
+        assert_eq!(change(access, &[locking("corp", "a"), locking("k8s", "*"), grant("User:*")]).err(), None);
+        for groups in [&[][..], &["ops"]] {
+            assert_eq!(["corp:a", "corp:b", "k8s:b"].map(|user| reads(access, user, groups)), [false, true, false]);
+        }
     }
 
     #[test]

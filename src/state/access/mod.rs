@@ -157,9 +157,10 @@ impl Access {
         groups: &'a [String],
         kind: Kind,
     ) -> (impl Iterator<Item = &'a Right> + Clone, bool) {
-        let (is_root, is_external) =
-            (self.roles_of(user, groups).any(|role| role == ROOT), self.issuer_of(user).is_some());
-        let binds = move |right: &Right| !is_root || is_external && matches!(right.subject, Subject::User(_));
+        let (is_external, is_locked) = (self.issuer_of(user).is_some(), self.is_locked_out(user));
+        let is_root = !is_locked && self.roles_of(user, groups).any(|role| role == ROOT);
+        let binds =
+            move |right: &Right| !is_locked && (!is_root || is_external && matches!(right.subject, Subject::User(_)));
         (self.rights_of(user, groups).filter(move |right| right.permission.kind == kind && binds(right)), is_root)
     }
 
