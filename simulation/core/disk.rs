@@ -65,6 +65,8 @@ struct State {
     reads_slow: bool,
     /// Added to each sync.
     sync_delay_us: u64,
+    /// The tickets and tasks of the syncs that it delays.
+    delayed: Vec<(u64, u64)>,
     /// The last group commits that were written: file, position and length, newest last.
     group_commits: VecDeque<(PathBuf, u64, u64)>,
 }
@@ -98,8 +100,14 @@ impl Gate {
         self.state().slowness = slowness;
     }
 
+    /// A lower delay also applies to the syncs under way.
     pub fn set_sync_delay(&self, delay_us: u64) {
-        self.state().sync_delay_us = delay_us;
+        let mut state = self.state();
+        if delay_us < std::mem::replace(&mut state.sync_delay_us, delay_us) {
+            // Opening a gate twice does no harm.
+            let delayed = std::mem::take(&mut state.delayed);
+            state.waiting.extend(delayed.into_iter().map(|(ticket, task)| Waiting { ticket, task, delay_us }));
+        }
     }
 
     pub fn set_reads_slow(&self, reads_slow: bool) {
@@ -141,6 +149,7 @@ impl Gate {
         if state.is_hung {
             return false;
         }
+        state.delayed.retain(|(delayed, _)| *delayed != ticket);
         state.passed.push(ticket);
         true
     }
@@ -160,6 +169,9 @@ impl Gate {
         let ticket = state.ticket_next;
         state.ticket_next += 1;
         let task = state.task;
+        if kind == OperationKind::Sync && state.sync_delay_us > 0 {
+            state.delayed.push((ticket, task));
+        }
         state.waiting.push(Waiting { ticket, task, delay_us });
         Pass { gate: self.clone(), ticket: Some(ticket) }
     }

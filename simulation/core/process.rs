@@ -238,7 +238,8 @@ impl Process {
     pub fn on_tick(&mut self, present: Present, others_full: Vec<NodeId>, shared: &mut Shared) {
         let state = self.host.tick();
         if state == SyncState::Hung {
-            return self.fail(Failure::Host(HostError::SyncHung { waited_ms: 0 }));
+            let waited_ms = shared.options.sync_hung_ticks * shared.options.tick_us / 1_000;
+            return self.fail(Failure::Host(HostError::SyncHung { waited_ms }));
         }
         self.host.set_retired(state == SyncState::Slow);
         // Caches shrink when groups join a node and grow when they leave.

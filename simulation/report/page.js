@@ -175,6 +175,7 @@ find("svg").onpointerdown = find("svg").onpointermove = (event) => {
   if (event.buttons) choose(view.from + Math.min(Math.max(part, 0), 1) * (view.to - view.from));
 };
 drawLanes();
-// The logs differ most just before the first repair. A failure is at the end.
+// The logs differ most just before the first repair. A failure is at the last lost record, or else at the end.
 const repair = run.checks.every((it) => it.passed) ? timeline.marks.find((it) => it.is_repair) : undefined;
-choose(repair ? repair.at_us - 1000 : timeline.end_us);
+const lost = timeline.appends.findLast((it) => it.outcome === "acknowledged" && it.is_stored === false);
+choose(repair ? repair.at_us - 1000 : (lost?.ended_us ?? timeline.end_us));

@@ -276,6 +276,9 @@ fn a_requested_fault_ends_a_random_one() {
     let other = (wait_for("a random fault", || is_down().position(|is_down| is_down)) + 1) % 3;
     up.run(&format!("fault kill {}", other + 1));
     assert!(is_down().eq((0..3).map(|index| index == other)));
+    up.run("fault restore --no-wait");
+    let down = wait_for("the next random fault", || is_down().position(|is_down| is_down)) + 1;
+    assert_eq!(up.json(&format!("fault slow-disk {down} --delay 1ms --no-wait"))["state"], "running");
 }
 
 #[test]

@@ -31,6 +31,12 @@ pub(super) struct Client {
     taken_in_minority: Option<bool>,
 }
 
+impl Client {
+    pub(super) fn is_waiting(&self) -> bool {
+        self.attempt.is_some()
+    }
+}
+
 pub(super) fn payload(client: usize, number: u64) -> u64 {
     (client as u64 + 1) << 40 | number
 }

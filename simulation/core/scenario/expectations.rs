@@ -32,11 +32,12 @@ impl Expectation {
         let of_client = client.map(|name| format!(" for {name}")).unwrap_or_default();
         let within = format!("within {} (counted from {})", seconds(to_us - from_us), seconds(from_us));
         let during = format!("from {} to {}", seconds(from_us), seconds(to_us));
-        let appends =
-            timeline.appends.iter().filter(|it| it.began_us >= from_us && client.is_none_or(|name| *name == it.client));
+        let is_of_client = |append: &&Append| client.is_none_or(|name| *name == append.client);
+        let appends = timeline.appends.iter().filter(is_of_client).filter(|it| it.began_us >= from_us);
         let is_acknowledged = |append: &&Append| append.outcome == Outcome::Acknowledged;
         let sent = appends.clone().filter(|it| it.began_us < to_us);
-        let election = timeline.elections(PARTITION).into_iter().find(|(at_us, ..)| *at_us >= from_us);
+        // The first leader of a new cluster replaces nobody.
+        let election = timeline.elections(PARTITION).into_iter().skip(1).find(|(at_us, ..)| *at_us >= from_us);
         let elected = |(at_us, node, _): (u64, u32, u64)| format!("node {node} was elected at {}", seconds(at_us));
         let (name, passed, detail) = match that {
             Claim::MinorityAcknowledgesNothing => {
@@ -46,17 +47,25 @@ impl Expectation {
                 ("the minority acknowledges nothing".to_owned(), (asked > 0).then_some(acknowledged == 0), detail)
             }
             Claim::WritesResume => {
-                let first_us = appends.filter(is_acknowledged).map(|it| it.ended_us).min();
-                let detail = first_us.map_or("never".to_owned(), |at_us| format!("after {}", seconds(at_us - from_us)));
-                (
-                    format!("writes resume{of_client} {within}"),
-                    Some(first_us.is_some_and(|at_us| at_us <= to_us)),
-                    detail,
-                )
+                let names = run.scenario.clients.iter().filter(|name| client.is_none_or(|it| it == *name));
+                let resumed =
+                    names.map(|name| resumed_us(appends.clone().filter(|it| it.client == *name), to_us).ok_or(name));
+                let latest =
+                    resumed.collect::<Result<Vec<u64>, _>>().map(|times| times.into_iter().fold(from_us, u64::max));
+                let detail = match latest {
+                    Ok(at_us) => format!("after {}", seconds(at_us - from_us)),
+                    Err(name) => format!("at {}, the appends of {name} fail or wait", seconds(to_us)),
+                };
+                (format!("writes resume{of_client} {within}"), Some(latest.is_ok()), detail)
             }
             Claim::NothingAcknowledged => {
-                let (count, acknowledged) =
-                    (sent.clone().count(), sent.filter(is_acknowledged).filter(|it| it.ended_us <= to_us).count());
+                let pending = timeline
+                    .appends
+                    .iter()
+                    .filter(is_of_client)
+                    .filter(|it| it.began_us < to_us && it.ended_us > from_us);
+                let count = pending.clone().count();
+                let acknowledged = pending.filter(is_acknowledged).filter(|it| it.ended_us <= to_us).count();
                 let detail = format!("{acknowledged} of {count} appends were");
                 (
                     format!("nothing is acknowledged{of_client} {during}"),
@@ -95,4 +104,11 @@ impl Expectation {
             },
         }
     }
+}
+
+/// When one client's last series of acknowledgements before the deadline began. `None` if it does not last until then.
+fn resumed_us<'a>(appends: impl DoubleEndedIterator<Item = &'a Append>, deadline_us: u64) -> Option<u64> {
+    let series =
+        appends.rev().filter(|it| it.began_us <= deadline_us).take_while(|it| it.outcome == Outcome::Acknowledged);
+    series.map(|it| it.ended_us).min().filter(|first_us| *first_us <= deadline_us)
 }

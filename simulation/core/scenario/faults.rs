@@ -73,8 +73,7 @@ pub(super) struct Active {
     nodes: Vec<u32>,
     /// Clients, and the nodes that they cannot reach.
     unreachable: Vec<(usize, u32)>,
-    /// For the timeline, unless the nodes' own events say it.
-    repair: Option<String>,
+    is_of_network: bool,
 }
 
 impl Run<'_> {
@@ -88,7 +87,10 @@ impl Run<'_> {
             };
             let target = match target {
                 Target::Leader => Target::Node(leader?),
-                Target::Follower => Target::Node(leader.and((1..=self.scenario.nodes).find(is_free))?),
+                Target::Follower => {
+                    let free = leader.and(Some((1..=self.scenario.nodes).filter(is_free)))?;
+                    Target::Node(free.min_by_key(|node| self.active.values().any(|it| it.nodes.contains(node)))?)
+                }
                 Target::Node(_) | Target::Client(_) => *target,
             };
             resolved.extend(Some(target).filter(|it| !resolved.contains(it)));
@@ -105,7 +107,7 @@ impl Run<'_> {
         self.world.shared.event(0, "scripted", &[index as u64], String::new);
         self.began_us.insert(index, self.now_us());
         self.active.insert(index, active);
-        self.apply_weather();
+        self.apply_overlapping();
         if let Some(for_us) = fault.for_us {
             self.after(for_us, Action::EndFault(index));
         }
@@ -123,7 +125,7 @@ impl Run<'_> {
         if !nodes.iter().all(is_ready) {
             return None;
         }
-        let weather = |text: String| (Active { repair: Some(format!("no longer: {text}")), ..Active::default() }, text);
+        let weather = |text: String| (Active { is_of_network: true, ..Active::default() }, text);
         let (active, text) = match fault.kind {
             Kind::SplitBrain | Kind::PartialPartition | Kind::OneWayCut | Kind::SlowLink => {
                 self.cut(fault.kind, targets)?
@@ -153,7 +155,7 @@ impl Run<'_> {
         let (ones_text, others_text) = (self.text_of(ones), self.text_of(&others));
         let mut links = pairs(&nodes_of(ones), &nodes_of(&others));
         links.retain(|(from, _)| kind != Kind::OneWayCut || ones.contains(&Target::Node(*from)));
-        let mut active = Active { repair: Some(format!("the network recovers for {ones_text}")), ..Active::default() };
+        let mut active = Active { is_of_network: true, ..Active::default() };
         for (clients, nodes) in [(ones, &others[..]), (&others, ones)] {
             let clients =
                 clients.iter().filter_map(|it| if let Target::Client(client) = it { Some(*client) } else { None });
@@ -189,12 +191,11 @@ impl Run<'_> {
         let at = &mut world.nodes[node as usize];
         let (text, undo) = match fault.kind {
             Kind::Pause => {
-                at.paused_until = at.paused_until.max(now_us + fault.for_us.unwrap_or(self.scenario.duration_us));
+                at.paused_until = at.paused_until.max(now_us + fault.for_us.unwrap_or(u64::MAX / 2));
                 (format!("node {node} is paused"), None)
             }
             Kind::DiskSlow => {
-                (at.slow_disks, at.sync_delay_us, at.disk_is_ill) = (at.slow_disks + 1, fault.by_us, true);
-                world.set_pace(node);
+                (at.slow_disks, at.disk_is_ill) = (at.slow_disks + 1, true);
                 (format!("each sync of node {node} takes {} longer", seconds(fault.by_us)), Some(Undo::DiskSlow(node)))
             }
             Kind::DiskHung => {
@@ -230,7 +231,7 @@ impl Run<'_> {
                 world.with(world.leader_of(PARTITION)?, None, |process, shared| {
                     process.act(PARTITION, shared, |replica| drop(replica.transfer_leader(NodeId(node))));
                 });
-                (format!("leadership is transferred to node {node}"), None)
+                (format!("the leader is asked to hand over to node {node}"), None)
             }
             _ => {
                 self.stop(fault.kind, node);
@@ -245,7 +246,15 @@ impl Run<'_> {
         if matches!(kind, Kind::Wipe | Kind::RotBit) && !self.world.may_damage(node) {
             self.world.shared.options.over_budget = true;
         }
-        self.world.nodes[node as usize].held_down += 1;
+        let at = &mut self.world.nodes[node as usize];
+        at.held_down += 1;
+        if at.process.is_none() && kind == Kind::PowerLoss {
+            at.home.disk = at.last_honest_state.as_ref().unwrap_or(&at.home.disk).fork().crash(self.chance.next());
+            at.was_marked = false;
+            self.world.tell(node, "fault", || format!("node {node} loses power while it is down"));
+        } else if at.process.is_none() {
+            self.world.tell(node, "fault", || format!("node {node} stays down"));
+        }
         self.world.end(node, if kind == Kind::PowerLoss { End::PowerLoss } else { End::Kill });
         match kind {
             Kind::PowerLoss => return,
@@ -261,7 +270,7 @@ impl Run<'_> {
         let at = &mut self.world.nodes[node as usize];
         let Some((path, from, bytes)) = at.last_group_commits.front().cloned() else { return };
         let position = from + ROT_POSITION.min(bytes - 1);
-        at.home.disk.flip(&path, position, 1);
+        at.home.disk.flip(&path, position, 1 << (at.rots % 8));
         (at.rotted, at.rots, at.rotted_at) = (true, at.rots + 1, self.world.shared.now);
         if !at.was_marked || at.rots > 1 {
             at.rotted_unmarked = true;
@@ -271,8 +280,19 @@ impl Run<'_> {
             .tell(node, "fault", || format!("on node {node}, a bit flips at byte {position} of {}", path.display()));
     }
 
-    /// Sets the faults of the whole network from those that are active.
-    fn apply_weather(&mut self) {
+    /// Sets what several active faults can have in common.
+    fn apply_overlapping(&mut self) {
+        for node in 1..=self.scenario.nodes {
+            let own = self
+                .active
+                .iter()
+                .filter(|(_, it)| it.nodes.contains(&node))
+                .map(|(index, _)| &self.scenario.faults[*index]);
+            let at = &mut self.world.nodes[node as usize];
+            at.sync_delay_us = own.clone().filter(|it| it.kind == Kind::DiskSlow).map(|it| it.by_us).max().unwrap_or(0);
+            at.last_honest_state.take_if(|_| own.clone().all(|it| it.kind != Kind::LyingDisk));
+            self.world.set_pace(node);
+        }
         let active = || self.active.keys().map(|index| &self.scenario.faults[*index]);
         let has = |kind| active().any(|fault| fault.kind == kind);
         let network = &mut self.world.shared.network;
@@ -281,33 +301,31 @@ impl Run<'_> {
     }
 
     pub(super) fn end_fault(&mut self, index: usize) {
-        let Some(Active { undo, nodes, unreachable, repair }) = self.active.remove(&index) else { return };
-        self.apply_weather();
-        for undo in undo {
-            if repair.is_none() {
-                self.world.tell(undo.node(), "repair", || format!("the disk of node {} recovers", undo.node()));
-            }
-            self.world.revert(undo);
+        let Some(Active { undo, nodes, unreachable, is_of_network }) = self.active.remove(&index) else { return };
+        let (kind, began) = (self.scenario.faults[index].kind, seconds(self.began_us[&index]));
+        undo.into_iter().for_each(|undo| self.world.revert(undo));
+        self.apply_overlapping();
+        if is_of_network {
+            self.world.tell(0, "repair", || format!("the network fault that began at {began} ends"));
         }
-        repair.into_iter().for_each(|text| self.world.tell(0, "repair", || text));
         for (client, node) in unreachable {
             let nodes = &mut self.clients[client].unreachable;
             nodes.iter().position(|it| *it == node).map(|at| nodes.swap_remove(at));
         }
         for node in nodes {
             let at = &mut self.world.nodes[node as usize];
-            match self.scenario.faults[index].kind {
+            match kind {
                 Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::RotBit => {
                     (at.held_down, at.start_due) = (at.held_down - 1, false);
                     self.world.start_later(node, 0);
                 }
-                Kind::Pause if at.paused_until <= self.world.shared.now => {
+                Kind::Pause if (1..=self.world.shared.now).contains(&at.paused_until) => {
                     self.world.tell(node, "repair", || format!("node {node} resumes"));
                     self.world.resume(node);
                 }
-                Kind::LyingDisk => {
-                    at.last_honest_state = None;
-                    self.world.tell(node, "repair", || format!("the disk of node {node} writes everything out"));
+                Kind::DiskSlow | Kind::DiskHung | Kind::DiskFull | Kind::LyingDisk => {
+                    self.world
+                        .tell(node, "repair", || format!("the disk fault of node {node} that began at {began} ends"));
                 }
                 _ => {}
             }

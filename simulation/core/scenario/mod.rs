@@ -62,7 +62,6 @@ enum Action {
     Append { client: usize },
     Arrive { client: usize, attempt: Token },
     TimeOut { client: usize, attempt: Token },
-    Stop,
 }
 
 struct Run<'a> {
@@ -153,10 +152,9 @@ impl Run<'_> {
         for (index, fault) in self.scenario.faults.iter().enumerate() {
             self.after(fault.at_us, Action::BeginFault(index));
         }
-        self.after(self.scenario.duration_us, Action::Stop);
         self.start_clients();
-        // It continues after a broken rule, to show the consequences.
-        while self.timeline.is_none() {
+        // It continues after a broken rule, to show the consequences, and until each append has its outcome.
+        while self.now_us() < self.scenario.duration_us || self.clients.iter().any(Client::is_waiting) {
             self.world.step();
             match self.world.for_guests.take() {
                 Some((token, Some(reply))) => self.on_reply(token, &reply),
@@ -164,24 +162,26 @@ impl Run<'_> {
                 None => {}
             }
         }
+        self.timeline = Some(self.world.shared.take_timeline());
         Vec::from_iter(self.active.keys().copied()).into_iter().for_each(|index| self.end_fault(index));
         if self.world.shared.violation().is_none() {
             return self.world.finish();
         }
         self.world.heal();
-        while self.now_us() < self.scenario.duration_us + SETTLING_US {
+        let settled_us = self.now_us() + SETTLING_US;
+        while self.now_us() < settled_us {
             self.world.step();
         }
     }
 
     fn act(&mut self, action: Action) {
         match action {
+            Action::BeginFault(_) | Action::Append { .. } if self.now_us() >= self.scenario.duration_us => {}
             Action::BeginFault(index) => self.begin_fault(index),
             Action::EndFault(index) => self.end_fault(index),
             Action::Append { client } => self.begin_append(client),
             Action::Arrive { client, attempt } => self.arrive(client, attempt),
             Action::TimeOut { client, attempt } => self.time_out(client, attempt),
-            Action::Stop => self.timeline = Some(self.world.shared.take_timeline()),
         }
     }
 

@@ -167,12 +167,13 @@ pub(super) async fn run(common: &Common, args: FaultArgs) -> Result<(), Failure>
     if let (node, Request::Cut(peer)) = requests[0] {
         select(&cluster, &observer, Target::of(Some(peer))).await?;
         requests.push((peer, Request::Cut(node)));
-        // Half a cut must not remain.
-        check(peer, Request::Cut(node), &observer.request(peer, Request::Describe).await?)?;
     }
     let mut processes = Vec::new();
     for (id, request) in requests {
         let process = observer.request(id, request).await?;
+        if let (Err(_), Request::Cut(other)) = (check(id, request, &process), request) {
+            observer.request(other, Request::Repair(id)).await?; // half a cut must not remain
+        }
         check(id, request, &process)?;
         processes.push((id, process));
         for other in cluster.ids().filter(|other| request == Request::Restore && *other != id) {

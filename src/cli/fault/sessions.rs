@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::local::{administrator, ClusterDir, ADMINISTRATOR};
 use crate::output::counted;
 use crate::Common;
-use balsa_client::{Client, ClientOptions};
+use balsa_client::{Client, ClientOptions, KeyRange};
 use serde_json::json;
 
 /// Uses the directory's administrator, if it has one.
@@ -21,10 +21,13 @@ fn client(cluster: &ClusterDir, common: &Common) -> Result<Client, Failure> {
 /// `name` is a key, or a lock or election whose holder has a key below it.
 pub(super) async fn expire_lease(cluster: &ClusterDir, common: &Common, name: &str) -> Result<(), Failure> {
     let keys = client(cluster, common)?.keys();
-    let entry = match keys.get(name.to_owned()).await? {
-        None => keys.leader(name).await?,
-        entry => entry,
-    };
+    let mut entry = keys.get(name.to_owned()).await?;
+    if entry.as_ref().is_none_or(|it| it.lease == 0) {
+        // A lock's keys are named after their leases. Others below it may be of other locks.
+        let below = keys.read(&KeyRange::prefix(format!("{name}/")), None, None).await?.keys.into_iter();
+        let contenders = below.filter(|it| it.lease != 0 && !it.key[name.len() + 1..].contains(&b'/'));
+        entry = contenders.min_by_key(|it| it.created).or(entry);
+    }
     let entry =
         entry.ok_or_else(|| Failure::not_found(format!("{name:?} is neither a key nor a lock that is held")))?;
     let key = String::from_utf8_lossy(&entry.key);

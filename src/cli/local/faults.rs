@@ -143,14 +143,9 @@ impl Faults {
             if fault.kind == Kind::Stop {
                 nodes.await_end(fault.node).await;
             }
+            nodes.random_fault = Some((fault.node, fault.peer));
             watch(nodes, fault.lasts).await;
-            while nodes.with_requested_faults().contains(&fault.node) {
-                nodes.supervise(LOOK).await;
-            }
-            nodes.restore(fault.node).await?;
-            if fault.kind == Kind::Cut {
-                nodes.change_faults(fault.peer, |it| _ = it.cut_from.remove(&fault.node)).await?;
-            }
+            nodes.end_random_fault().await?;
             fault.tell(Event::Back, common)?;
         }
     }
@@ -207,13 +202,12 @@ async fn await_all(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failure
     Ok(false)
 }
 
-/// Lets time pass, serves `balsa fault`, and reports nodes that die by themselves. A requested fault ends the wait, and
-/// so a random fault: together they would take away the majority.
+/// Lets time pass, serves `balsa fault`, and reports nodes that die by themselves. A requested fault ends the wait.
 async fn watch(nodes: &mut Nodes<'_>, time: Duration) {
-    let began = Instant::now();
+    let (began, random_fault) = (Instant::now(), nodes.random_fault);
     while let Some(left) = time.checked_sub(began.elapsed()).filter(|_| !nodes.are_gone()) {
         nodes.supervise(left.min(LOOK)).await;
-        if !nodes.with_requested_faults().is_empty() {
+        if !nodes.with_requested_faults().is_empty() || nodes.random_fault != random_fault {
             return;
         }
     }

@@ -43,6 +43,8 @@ pub(crate) struct Nodes<'a> {
     nodes: Vec<Node>,
     sockets: Vec<(u32, ControlSocket)>,
     ready_within: Duration,
+    /// The node that a random fault affects now, and the other end if it is a cut link.
+    pub(super) random_fault: Option<(u32, u32)>,
 }
 
 impl<'a> Nodes<'a> {
@@ -53,7 +55,14 @@ impl<'a> Nodes<'a> {
 
     /// The same for a cluster that may be temporary, or may take longer to start.
     pub(crate) fn with(cluster: &'a ClusterDir, temporary: Option<&'a TemporaryDir>, timeout: Duration) -> Nodes<'a> {
-        Nodes { cluster, temporary, nodes: Vec::new(), sockets: Vec::new(), ready_within: timeout.max(READY_WITHIN) }
+        Nodes {
+            cluster,
+            temporary,
+            nodes: Vec::new(),
+            sockets: Vec::new(),
+            ready_within: timeout.max(READY_WITHIN),
+            random_fault: None,
+        }
     }
 
     pub(crate) fn cluster(&self) -> &ClusterDir {

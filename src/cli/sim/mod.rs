@@ -110,13 +110,12 @@ impl Plan {
         match self {
             Plan::Scenario(scenario) => {
                 let story = scenario.run(seed);
-                let needed = (!story.has_passed() && !scenario.faults.is_empty()).then(|| {
-                    match &Vec::from_iter(scenario.shrink(seed, &story, progress).iter().map(|fault| fault.line))[..] {
-                        [] => "it fails without any fault too".to_owned(),
-                        [line] => format!("it needs the fault on line {line}"),
-                        lines => format!("it needs the faults on lines {}", listed(lines)),
-                    }
-                });
+                let faults = if story.has_passed() { Vec::new() } else { scenario.shrink(seed, &story, progress) };
+                let needed = match &Vec::from_iter(faults.iter().map(|fault| fault.line))[..] {
+                    [] => None,
+                    [line] => Some(format!("it needs the fault on line {line}")),
+                    lines => Some(format!("it needs the faults on lines {}", listed(lines))),
+                };
                 (story, needed)
             }
             Plan::Random { allowed, nodes } => {
@@ -281,6 +280,19 @@ mod tests {
         ];
         let claims = [&claims[..], &["'all-acknowledged'", "'minority-acknowledges-nothing'"]].concat();
         assert_eq!(failures(&(kill + &String::from_iter(claims.iter().map(|it| expect(it))))).len(), claims.len());
+    }
+
+    #[test]
+    fn no_expectation_holds_only_because_its_appends_began_early_or_ended_late() {
+        for (fault, that) in [
+            ("'disk-slow'\nby = '600ms'\nat = '0.5s'", "'nothing-acknowledged'\nfrom = '1s'\nto = '1.5s'"),
+            ("'pause'\nat = '1.5s'", "'all-acknowledged'\nfrom = '1s'"),
+            ("'disk-hung'\nat = '1.3s'", "'writes-resume'\nfrom = '1s'\nwithin = '1s'"),
+        ] {
+            let text = format!("duration = '2s'\n[[fault]]\non = 'all'\nkind = {fault}\n[[expect]]\nthat = {that}");
+            let failed = failures(&text);
+            assert!(failed.len() == 1 && !failed[0].contains("not tested"), "{that}: {failed:?}");
+        }
     }
 
     #[test]

@@ -244,7 +244,7 @@ impl RealFile {
 }
 
 fn sync(file: &File) -> io::Result<()> {
-    super::threads::wait(balsa_common::injected::sync_delay());
+    super::threads::wait(balsa_common::injected::sync_delay);
     file.sync_data()
 }
 

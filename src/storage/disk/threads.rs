@@ -171,9 +171,12 @@ impl<'a> Pace<'a> {
     }
 }
 
-/// Blocks one of the disk's threads.
-pub(super) fn wait(time: std::time::Duration) {
-    if !time.is_zero() {
-        std::thread::sleep(time);
+/// Blocks one of the disk's threads for a time that may change meanwhile.
+pub(super) fn wait(time: fn() -> std::time::Duration) {
+    const SLICE: std::time::Duration = std::time::Duration::from_millis(20);
+    let mut waited = std::time::Duration::ZERO;
+    while let Some(slice) = time().checked_sub(waited).filter(|left| !left.is_zero()).map(|left| left.min(SLICE)) {
+        std::thread::sleep(slice);
+        waited += slice;
     }
 }

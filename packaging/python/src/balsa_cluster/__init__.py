@@ -85,8 +85,8 @@ class Cluster:
         self._environment = {name: value for name, value in os.environ.items() if not name.startswith("BALSA_")}
         options = [f"--nodes={nodes}", *(["--secure"] if secure else []), *([f"--zones={zones}"] if zones else [])]
         options += ["--spread-leaders"] if spread_leaders else []
-        options += [] if seed is None else [f"--seed={seed}"]
         if faults:
+            options += [] if seed is None else [f"--seed={seed}"]
             kinds = _ALL_FAULTS if faults in (True, "all") else faults if isinstance(faults, str) else ",".join(faults)
             options += [f"--faults={kinds}", f"--fault-every={_ms(fault_every)}", f"--fault-for={_ms(fault_for)}"]
         self._faults: list[tuple[float, str]] = []

@@ -54,6 +54,6 @@ def pytest_runtest_makereport(item):
             lines.append(f"--balsa-seed={cluster.seed} repeats the random faults in this order.")
         if lines:
             report.sections.append((f"{name}: faults", "\n".join(lines)))
-        if name == "balsa_cluster" and report.when != "teardown" and item.stash.get(_KEEPS, False):
+        if name == "balsa_cluster" and report.when != "teardown" and item.stash.get(_KEEPS, False) and cluster.dir.exists():
             item.stash[_KEPT_IN] = directory = tempfile.mkdtemp(prefix="balsa-kept-")
             report.sections.append((f"{name}: data", f"To start it again: balsa up --dir {directory}"))

@@ -34,6 +34,12 @@ impl Nodes<'_> {
         self.report_deaths();
         let Ok((id, Ok(mut caller))) = accepted else { return };
         let Ok(request) = caller.request().await else { return };
+        // Together they could take away the majority.
+        if !matches!(request, Request::Describe | Request::LoseResponses | Request::Repair(_)) {
+            if let Err(failure) = self.end_random_fault().await {
+                return caller.respond(&Err(failure.message().to_owned())).await;
+            }
+        }
         let before = self.process(id).state;
         let response = match timeout(APPLIED_WITHIN, self.apply(id, before, request)).await {
             Ok(Ok(())) => Ok(self.process(id)),
@@ -50,6 +56,12 @@ impl Nodes<'_> {
     /// The nodes with a requested fault, which only a request ends.
     pub(crate) fn with_requested_faults(&self) -> Vec<u32> {
         self.nodes.iter().filter(|node| node.has_requested_fault).map(|node| node.id).collect()
+    }
+
+    pub(crate) async fn end_random_fault(&mut self) -> Result<(), Failure> {
+        let Some((id, peer)) = self.random_fault.take() else { return Ok(()) };
+        self.restore(id).await?;
+        self.change_faults(peer, |faults| _ = faults.cut_from.remove(&id)).await
     }
 
     /// Ends any fault of a node.
