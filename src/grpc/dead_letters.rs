@@ -44,10 +44,12 @@ impl DeadLetters for GrpcService {
             if let Some(first) = previewed.first() {
                 self.check_same_topic(topic, first).await?;
                 remaining.truncate(previewed.len());
-                remaining
-                    .iter_mut()
-                    .zip(previewed)
-                    .for_each(|(range, previewed)| range.end = range.end.min(previewed.end));
+                for (range, previewed) in remaining.iter_mut().zip(previewed) {
+                    if range.next < previewed.next {
+                        return Err(Status::aborted("Nothing was sent: the preview is out of date. Preview it again."));
+                    }
+                    range.end = range.end.min(previewed.end);
+                }
             }
             remaining.retain(|range| range.next < range.end);
         }

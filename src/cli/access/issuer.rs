@@ -278,6 +278,11 @@ async fn alter(
     {
         eprintln!("balsa: members of {group} are now administrators, so deny rules for roles and for '*' do not apply to them");
     }
+    let old = rules.issuers.iter().find(|it| it.name == *name);
+    let is_new_claim = settings.groups_claim.as_ref().is_some_and(|new| old.is_some_and(|it| it.groups_claim != *new));
+    if is_new_claim && rules.rights.iter().any(is_shared_denial) {
+        eprintln!("balsa: deny rules for roles now apply only to the groups in the new claim; `balsa issuer check` shows a token's");
+    }
     for user in settings.lock_out.iter().filter(|it| it.contains([',', '*']) && without_issuer(name, it) != "*") {
         eprintln!("balsa: {user} is the name of one user; repeat --lock-out for each, or use '*' for all");
     }

@@ -203,7 +203,11 @@ impl Observation {
             let state = if is_cut(id) { "cut off".to_owned() } else { self.states[&id.0].to_string() };
             return Some(format!("has not noticed that node {id} is {state}"));
         }
-        let lacks_leader = |it: &&PartitionStatus| is_hosted(it) && it.leader.is_none() && has_majority(it, is_up);
+        // Where every replica has a cut link, some node never hears the leader.
+        let has_all_links = |id: &NodeId| is_up(*id) && self.cuts.iter().all(|(end, _)| *end != id.0);
+        let lacks_leader = |it: &&PartitionStatus| {
+            is_hosted(it) && it.leader.is_none() && has_majority(it, is_up) && it.replicas.iter().any(has_all_links)
+        };
         view.partitions.iter().find(lacks_leader).map(|it| format!("knows no leader of {}/{}", it.topic, it.partition))
     }
 }

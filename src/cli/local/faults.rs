@@ -173,11 +173,14 @@ async fn lose_response(nodes: &mut Nodes<'_>) -> Result<(), Failure> {
 
 /// Waits until all nodes serve, then for the quiet time, and until they all serve still. False if all are gone.
 async fn await_turn(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failure> {
-    if !await_all(nodes, fault).await? {
-        return Ok(false);
+    while await_all(nodes, fault).await? {
+        watch(nodes, fault.after).await;
+        // After a requested fault, the quiet time begins again.
+        if nodes.with_requested_faults().is_empty() {
+            return await_all(nodes, fault).await;
+        }
     }
-    watch(nodes, fault.after).await;
-    await_all(nodes, fault).await
+    Ok(false)
 }
 
 async fn await_all(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failure> {

@@ -4,6 +4,7 @@
 //! batch, so they are encoded before the first await.
 
 use super::Appends;
+use crate::router::Leader;
 use crate::service::{Acknowledgement, AppendRequest, Cause, ReadAnswer, ServiceError, Target};
 use balsa_batch::{self as batch, BatchBuilder, BatchError, Record, RecordRef};
 use balsa_client::{partition_of_key, AppendConditions};
@@ -78,7 +79,14 @@ impl Appends<'_> {
     pub fn available_partition(self, of: &Target, turn: u64) -> u32 {
         let (groups, up) = (&of.topic.groups, std::cell::LazyCell::new(|| self.router.up()));
         let is_led = |group: GroupId| {
-            self.router.leader_node(group).is_some_and(|it| it == self.router.node() || up.contains(&it))
+            match self.router.leader(group) {
+                Leader::Here(_) => true,
+                // The last reported leader of a partition may have lost its majority since.
+                Leader::At(node, _) => {
+                    up.contains(&node) && !self.router.lacks_majority(group, &self.router.missing(group))
+                }
+                Leader::Nobody => false,
+            }
         };
         let (usual, round) = ((turn % groups.len() as u64) as usize, (turn / groups.len() as u64) as usize);
         if is_led(groups[usual]) {
