@@ -36,9 +36,16 @@ pub struct Shrunk {
 impl Shrunk {
     pub fn text(&self) -> String {
         let faults = &self.faults;
+        if faults.is_empty() {
+            return "it fails without any of the drawn faults".to_owned();
+        }
         let each = faults.iter().map(|it| format!("{} at {}", it.class, crate::timeline::seconds(it.at_us)));
-        let list = if faults.is_empty() { String::new() } else { format!(": {}", Vec::from_iter(each).join(", ")) };
-        format!("it still fails with {} of its {} faults{list}", faults.len(), self.before)
+        format!(
+            "it still fails with {} of its {} faults: {}",
+            faults.len(),
+            self.before,
+            Vec::from_iter(each).join(", ")
+        )
     }
 }
 

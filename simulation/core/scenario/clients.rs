@@ -27,7 +27,7 @@ pub(super) struct Client {
     node: u32,
     tried: BTreeSet<u32>,
     attempt: Option<Token>,
-    /// Once a node has taken the attempt: whether it was in a minority.
+    /// Once a node has taken the attempt: whether it has been in a minority ever since.
     taken_in_minority: Option<bool>,
 }
 
@@ -110,6 +110,15 @@ impl Run<'_> {
         });
     }
 
+    /// An append may commit while its node briefly reaches a majority.
+    pub(super) fn note_majorities(&mut self) {
+        for client in 0..self.clients.len() {
+            if self.clients[client].taken_in_minority == Some(true) {
+                self.clients[client].taken_in_minority = Some(self.is_in_minority(self.clients[client].node));
+            }
+        }
+    }
+
     fn is_in_minority(&self, node: u32) -> bool {
         let (world, network) = (&self.world, &self.world.shared.network);
         let reaches = |other: &u32| {
@@ -125,7 +134,7 @@ impl Run<'_> {
         let Client { node, number, taken_in_minority, .. } = self.clients[client];
         match reply {
             Reply::Told(Answer::Applied { result: CommandResult::Appended { offset, .. }, .. }) => {
-                let was_minority = taken_in_minority == Some(true) && self.is_in_minority(node);
+                let was_minority = taken_in_minority == Some(true);
                 self.clients[client].from_minority.extend(was_minority.then_some(number));
                 let ledger = self.world.shared.ledgers.entry(PARTITION).or_default();
                 let stored = ledger.acknowledged(offset.0, &[payload(client, number)]);

@@ -156,6 +156,7 @@ impl Run<'_> {
         // It continues after a broken rule, to show the consequences, and until each append has its outcome.
         while self.now_us() < self.scenario.duration_us || self.clients.iter().any(Client::is_waiting) {
             self.world.step();
+            self.note_majorities();
             match self.world.for_guests.take() {
                 Some((token, Some(reply))) => self.on_reply(token, &reply),
                 Some((token, None)) => self.agenda.remove(&token).into_iter().for_each(|action| self.act(action)),
