@@ -202,7 +202,7 @@ fn check(id: u32, request: Request, process: &Process) -> Result<(), Failure> {
 
 fn print(common: &Common, cluster: &ClusterDir, processes: &[(u32, Process)], to_lose: usize) -> Result<(), Failure> {
     let (mut lines, mut table, mut others) = (Vec::new(), Table::new(&["NODE", "ADDRESS", "STATE", "PID"]), Vec::new());
-    for (id, Process { state, pid, faults }) in processes {
+    for (id, Process { state, pid, faults, .. }) in processes {
         let address = cluster.client_address(*id);
         table.row(&[id, &address, state, &cell(*pid, "-")]);
         let mut line = json!({"node": id, "address": address, "state": state, "pid": pid});

@@ -29,6 +29,7 @@ struct Observation {
     states: BTreeMap<u32, State>,
     /// Each cut link, in both orders.
     cuts: BTreeSet<(u32, u32)>,
+    has_random_fault: bool,
     views: BTreeMap<u32, Result<ClusterStatus, Failure>>,
 }
 
@@ -93,6 +94,9 @@ impl<'a> Observer<'a> {
         let began = Instant::now();
         loop {
             let observation = self.observe().await?;
+            if observation.has_random_fault {
+                return Ok(()); // it began only because all nodes were serving again
+            }
             let has_failed = |id: &&u32| observation.states[id] == State::Down && !observation.is_removed(**id);
             if let Some(&id) = restored.iter().find(has_failed) {
                 let log = self.cluster.log_file(id);
@@ -127,16 +131,17 @@ impl<'a> Observer<'a> {
     }
 
     async fn observe(&self) -> Result<Observation, Failure> {
-        let (mut states, mut cuts) = (BTreeMap::new(), BTreeSet::new());
+        let (mut states, mut cuts, mut has_random_fault) = (BTreeMap::new(), BTreeSet::new(), false);
         for id in self.cluster.ids() {
             let process = self.request(id, Request::Describe).await?;
             states.insert(id, process.state);
+            has_random_fault |= process.has_random_fault;
             cuts.extend(process.faults.cut_from.iter().flat_map(|other| [(id, *other), (*other, id)]));
         }
         let healthy = self.cluster.ids().filter(|id| is_healthy(states[id]));
         let views =
             join_all(healthy.map(|id| async move { (id, self.status(id, true).await.map(ClusterStatus::from)) })).await;
-        Ok(Observation { states, cuts, views: views.into_iter().collect() })
+        Ok(Observation { states, cuts, has_random_fault, views: views.into_iter().collect() })
     }
 
     /// Asks with the directory's credentials, and then as the user. Each client is new, so that it knows no other node.

@@ -64,6 +64,8 @@ pub(crate) struct Process {
     pub pid: Option<u32>,
     #[serde(default)]
     pub faults: NodeFaults,
+    #[serde(default)]
+    pub has_random_fault: bool,
 }
 
 /// The faults that a node's process applies to itself.

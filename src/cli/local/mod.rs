@@ -278,6 +278,7 @@ impl ClusterDir {
             state: if is_running { State::Unmanaged } else { State::Down },
             pid: None,
             faults: NodeFaults::default(),
+            has_random_fault: false,
         }
     }
 

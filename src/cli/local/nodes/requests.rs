@@ -129,15 +129,16 @@ impl Nodes<'_> {
     }
 
     fn process(&self, id: u32) -> Process {
+        let has_random_fault = self.random_fault.is_some_and(|(node, _)| node == id);
         let Some(node) = self.nodes.iter().find(|node| node.id == id && node.ended.is_none()) else {
-            return self.cluster.without_parent(id);
+            return Process { has_random_fault, ..self.cluster.without_parent(id) };
         };
         let state = match (node.is_frozen(), node.link.faults.is_isolated) {
             (true, _) => State::Frozen,
             (false, true) => State::Isolated,
             (false, false) => State::Running,
         };
-        Process { state, pid: Some(node.child.id()), faults: node.link.faults.clone() }
+        Process { state, pid: Some(node.child.id()), faults: node.link.faults.clone(), has_random_fault }
     }
 
     fn node_mut(&mut self, id: u32) -> &mut Node {
