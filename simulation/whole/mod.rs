@@ -86,6 +86,7 @@ pub const ONCE_FAILED: &[(u64, &str)] = &[
     (9122, "healthy segments of keys were taken for damaged: their frames did not tell where the log ends"),
     (320_237, "a cut held up a connection, and the simulated network's server let nobody else in"),
     (401_880, "entries were merged into an append that a rejection had overtaken"),
+    (2_701_030_290, "the operator gave up a rebuilt node after an injected failure, though a restart was enough"),
 ];
 
 /// Runs it once, on this thread, which nothing ran on before.

@@ -157,6 +157,17 @@ async fn a_retry_gets_the_first_offsets_on_any_node_after_kills_and_added_partit
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "waits for leaders to step down; run: cargo test --test nodes -- --ignored page::append::"]
+async fn records_without_a_key_avoid_partitions_that_have_lost_their_majority() {
+    let mut cluster = Cluster::start("http-leaderless", 3).await;
+    run(&cluster, "topic create t --partitions 6 --replication 2", "");
+    cluster.nodes[2].kill();
+    for node in [cluster.nodes[0].client, cluster.nodes[1].client] {
+        wait_for("a round without a refusal", || (0..12).all(|_| post(node, "", "", "1").0 == 200).then_some(()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idempotency_key_is_refused_and_not_ignored_below_level_5() {
     let cluster = Cluster::start_with("http-level", 1, "level_max = 4").await;
     run(&cluster, "topic create t", "");
