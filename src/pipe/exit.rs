@@ -108,6 +108,10 @@ impl Failure {
         Failure::new(code.unwrap_or(FAILED), "")
     }
 
+    pub(super) fn is_denied(&self) -> bool {
+        self.code == DENIED
+    }
+
     /// Says first what it is about.
     pub fn about(self, what: &str) -> Failure {
         Failure { message: format!("{what}: {}", self.message), ..self }

@@ -165,7 +165,11 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
     // The corrected filter must see the same records.
     progress.take_if(|_| selector.as_ref().is_some_and(Selector::is_refused));
     if let Some(progress) = &mut progress {
-        progress.commit(&client).await?;
+        let committed = progress.commit(&client).await;
+        // A denial that ended the read is the cause to report, whatever became of this commit.
+        if !ended.as_ref().is_err_and(Failure::is_denied) {
+            committed?;
+        }
     }
     ended.and(selector.map_or(Ok(()), Selector::finish))
 }
