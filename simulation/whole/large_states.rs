@@ -17,6 +17,9 @@ use std::sync::Arc;
 
 /// Each large state, with the index of its base in the journal. Other rules check that the journal can be read.
 pub async fn rebuild(disk: SimDisk) -> Result<Vec<(LogIndex, Machine)>, String> {
+    // Opening a log may write its index, and a full disk is not a damaged one.
+    disk.set_capacity(None);
+    disk.set_quota(None);
     let mut states = Vec::new();
     let names = disk.list(Path::new(DATA_DIR)).await.unwrap_or_default();
     let Some(journal) = newest_dir(&names) else { return Ok(states) };
