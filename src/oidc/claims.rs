@@ -20,7 +20,7 @@ pub(crate) fn bad_claim(claim: &str, fault: &str) -> TokenError {
 }
 
 impl Claims {
-    /// Refuses tokens that are not meant for a login, or not for whoever bears them.
+    /// Refuses tokens that are not login tokens, or not bearer tokens.
     pub fn check_purpose(&self) -> Result<(), TokenError> {
         if self.0["events"].as_object().is_some_and(|events| events.keys().any(|name| name.contains(':'))) {
             return Err(bad_claim("events", "marks it as a logout or another security event"));
