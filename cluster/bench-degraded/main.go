@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -11,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -112,16 +112,16 @@ func checkStatus(c *cluster, it fault) (broken []string) {
 }
 
 // isolate runs this program again for one fault. Its network, mounts and processes end with it.
-func isolate(it fault) bool {
+func isolate(it fault) error {
+	var causes strings.Builder
 	dir := must(os.MkdirTemp("", "balsa-degraded-"))
 	namespaces := []string{"--net", "--mount", "--pid", "--mount-proc", "--kill-child", must(os.Executable())}
 	command := exec.Command("unshare", append(namespaces, os.Args[1:]...)...)
-	command.Dir, command.Env, command.Stdout, command.Stderr = dir, append(os.Environ(), "FAULT="+it.name), os.Stdout, os.Stderr
+	command.Dir, command.Env, command.Stdout, command.Stderr = dir, append(os.Environ(), "FAULT="+it.name), os.Stdout, &causes
 	if err := command.Run(); err != nil {
-		fmt.Fprintf(os.Stderr, "%s failed (%v); the logs are in %s\n", it.name, err, dir)
-		return false
+		return fmt.Errorf("%s failed (%w); the logs are in %s\n%s", it.name, err, dir, &causes)
 	}
-	return os.RemoveAll(dir) == nil
+	return os.RemoveAll(dir)
 }
 
 func main() {
@@ -145,19 +145,21 @@ func main() {
 	}
 	fmt.Printf(row, "fault", "put ms", "append ms", "failed", "elections", "status names")
 	var running sync.WaitGroup
-	var exitCode atomic.Int32
+	failures := make([]error, len(faults))
 	turns := make(chan bool, *parallel)
-	for _, it := range faults {
+	for at, it := range faults {
 		if must(regexp.MatchString(*only, it.name)) {
 			turns <- true
 			running.Go(func() {
-				if !isolate(it) {
-					exitCode.Store(1)
-				}
+				failures[at] = isolate(it)
 				<-turns
 			})
 		}
 	}
 	running.Wait()
-	os.Exit(int(exitCode.Load()))
+	// The causes come last, where a shortened log still shows them.
+	if err := errors.Join(failures...); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
 }
