@@ -768,6 +768,13 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
+        name: "overtaken-writes-reported-as-synced",
+        what: "when small writes go ahead of a bulk load, the waiting writes are reported as synced too",
+        incident: "no known incident: the journal reports by the number of a submission",
+        worlds: WHOLE,
+        found_by: rule::DURABILITY_LOST,
+    },
+    Plant {
         name: "segments-dropped-before-base-moved",
         what: "files are trimmed to a log start that no durable base records yet: after a crash they are missing",
         incident: "the order that Kafka's log-start-offset checkpoint has to keep (KIP-107)",

@@ -581,6 +581,7 @@ fn host_options(node: u32, life: u64, shared: &mut Shared, journal: &Journal) ->
         reclaim_ticks: RECLAIM_TICKS,
         scrub_tick_bytes: SCRUB_TICK_BYTES,
         catch_up_tick_bytes: FEED_TICK_BYTES,
+        catch_up_spare_bytes: FEED_TICK_BYTES,
         scrub_round_ticks: SCRUB_ROUND_TICKS,
         journal_cap_bytes: drawn.journal.restated_bytes_max,
         unsynced_bytes_max: drawn.unsynced_bytes_max,

@@ -45,8 +45,8 @@ pub(super) async fn run(common: &Common, client: &Client, args: DefaultsArgs) ->
         .map(|list| ZoneList { names: list.split_terminator(',').map(|name| name.trim().to_owned()).collect() });
     let sets_zones = leader_zones.as_ref().is_some_and(|zones| !zones.names.is_empty());
     let retention_ms = retention.map(|limit| limit.0.unwrap_or(0));
-    let change = TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms };
-    let TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms } =
+    let change = TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms, ..Default::default() };
+    let TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms, .. } =
         client.ask_defaults(change).await?;
     if sets_zones && leader_zones.is_none() {
         return Err(Failure::failed("the server ignored --leader-zones: upgrade all nodes to 0.4.0 or later"));

@@ -2,9 +2,11 @@
 
 use super::exit::Failure;
 use super::moves::{self, Standing};
+use super::values::Limit;
 use super::{recover, Common};
 use balsa_client::{Client, ClientError};
 use balsa_common::ids::NodeId;
+use balsa_common::wire::TopicDefaults;
 use clap::{Args, Subcommand};
 
 /// Move a partition, transfer its leadership, or recover it
@@ -36,6 +38,20 @@ Example:
         /// Show the planned moves without making them
         #[arg(long)]
         dry_run: bool,
+    },
+    /// Show or limit the rate at which each node copies partitions to new replicas
+    #[command(after_help = "\
+The limit applies at once, to all moves, drains and replacements. A copy never
+finishes if clients append to its partition faster than the limit. Without a
+limit, copies take up to half of the spare capacity while clients append.
+
+Examples:
+  balsa partition throttle 50MB
+  balsa partition throttle none")]
+    Throttle {
+        /// Bytes per second, as in 50MB, or none
+        #[arg(value_name = "RATE", value_parser = super::quota::rate)]
+        rate: Option<Limit>,
     },
     /// Transfer leadership to another replica
     #[command(after_help = "Example:\n  balsa partition transfer-leader access --partition 2 --to 3")]
@@ -85,6 +101,7 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
                 eprintln!("{topic}/{partition} is on nodes {}", moves::nodes_text(&to));
             }
         }
+        Verb::Throttle { rate } => throttle(common, &client, rate).await?,
         Verb::Recover { partitions, force } => recover::partitions(common, partitions, force).await?,
         Verb::TransferLeader { topic, partition, to } => {
             client.transfer_leader(&topic, partition, to).await?;
@@ -92,6 +109,17 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
         }
     }
     Ok(())
+}
+
+async fn throttle(common: &Common, client: &Client, rate: Option<Limit>) -> Result<(), Failure> {
+    let copy_bytes_per_second = rate.map(|limit| limit.0.unwrap_or(0));
+    let defaults = client.ask_defaults(TopicDefaults { copy_bytes_per_second, ..Default::default() }).await?;
+    let Some(limit) = defaults.copy_bytes_per_second else {
+        return Err(Failure::failed("the server cannot throttle copies: upgrade all nodes to 0.6.0 or later"));
+    };
+    let limit = Some(limit).filter(|limit| *limit > 0);
+    let text = limit.map_or("none".to_owned(), super::quota::rate_text);
+    common.print(serde_json::json!({ "bytes_per_second": limit }), &text)
 }
 
 /// How far a partition is on its way to these nodes.

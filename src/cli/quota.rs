@@ -95,13 +95,13 @@ impl EntityArgs {
     }
 }
 
-fn rate(text: &str) -> Result<Limit, String> {
+pub(super) fn rate(text: &str) -> Result<Limit, String> {
     let limit = values::bytes(text.strip_suffix("/s").unwrap_or(text)).ok().filter(|limit| limit.0 != Some(0));
     limit.ok_or_else(|| "expected none, or a whole number above zero and its unit, as in 500kB or 10MiB".to_owned())
 }
 
 /// The exact rate, in a form that [`rate`] accepts.
-fn rate_text(bytes: u64) -> String {
+pub(super) fn rate_text(bytes: u64) -> String {
     let units =
         [(1 << 30, "GiB"), (1_000_000_000, "GB"), (1 << 20, "MiB"), (1_000_000, "MB"), (1 << 10, "KiB"), (1_000, "kB")];
     let (scale, unit) = units.into_iter().find(|unit| bytes.is_multiple_of(unit.0)).unwrap_or((1, "B"));

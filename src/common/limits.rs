@@ -59,8 +59,8 @@ pub const RAFT_INFLIGHT_BYTES: u64 = 16 << 20;
 pub const RAFT_UNCOMMITTED_BYTES_MAX: u64 = 32 << 20;
 /// Bytes of one group proposed and not yet committed beyond which its commands wait for their turn: whatever is
 /// appended to one partition, its share of a journal's round, of a link's window and of a follower's disk stays
-/// bounded, and others get by.
-pub const RAFT_PIPELINE_BYTES: u64 = 2 << 20;
+/// bounded, and others get by. With less than a link's window, one partition could not fill a distant link.
+pub const RAFT_PIPELINE_BYTES: u64 = 4 << 20;
 /// Proposals waiting in one group for their commit; beyond this proposals are refused.
 pub const PROPOSALS_WAITING_MAX: usize = 65_536;
 /// Reads waiting in one group for their index; beyond this reads are refused.

@@ -144,7 +144,8 @@ impl wire::topics_server::Topics for GrpcService {
     }
 
     async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
-        let wire::TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms } = request.into_inner();
+        let wire::TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms, copy_bytes_per_second } =
+            request.into_inner();
         // Checked first, so that an invalid request changes nothing.
         let zones = match leader_zones {
             Some(zones) => Some(self.service.topics().check_leader_zones(&zones.names).await?),
@@ -152,6 +153,10 @@ impl wire::topics_server::Topics for GrpcService {
         };
         let retention = match retention_ms {
             Some(ms) => Some(self.service.topics().check_default_retention(ms).await?),
+            None => None,
+        };
+        let copy_limit = match copy_bytes_per_second {
+            Some(limit) => Some(self.service.topics().check_copy_limit(limit).await?),
             None => None,
         };
         let said = TopicDefaults { create_topics, topic_partitions };
@@ -165,9 +170,19 @@ impl wire::topics_server::Topics for GrpcService {
         if let Some(retention) = retention {
             self.service.topics().set_default_retention(retention).await?;
         }
+        if let Some(limit) = copy_limit {
+            self.service.topics().set_copy_limit(limit).await?;
+        }
+        let copy_bytes_per_second = Some(self.service.topics().copy_limit().unwrap_or(0));
         let retention_ms = Some(self.service.topics().default_retention_ms().unwrap_or(0));
         let names = self.service.topics().leader_zones();
         let leader_zones = (!names.is_empty()).then_some(wire::ZoneList { names });
-        Ok(Response::new(wire::TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms }))
+        Ok(Response::new(wire::TopicDefaults {
+            create_topics,
+            topic_partitions,
+            leader_zones,
+            retention_ms,
+            copy_bytes_per_second,
+        }))
     }
 }

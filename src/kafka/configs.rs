@@ -220,7 +220,10 @@ impl Handlers {
         if changes.iter().all(|one| one.config_operation == OP_DELETE && THROTTLES.contains(&&*one.name)) {
             return Ok(());
         }
-        Err((errors::INVALID_CONFIG, "Balsa has no replication throttles; reassign partitions without one".into()))
+        Err((
+            errors::INVALID_CONFIG,
+            "reassign partitions without a throttle, and limit the rate with `balsa partition throttle`".into(),
+        ))
     }
 
     pub(super) async fn check_settings(

@@ -71,6 +71,8 @@ use tokio::time::Instant;
 const PEER_EVENTS_QUEUED_MAX: usize = 256;
 /// The disk space that a snapshot needs beyond its own size: a segment header and one group commit of the journal.
 const SNAPSHOT_OVERHEAD_BYTES: u64 = 64 << 10;
+/// More would copy replicas faster, but make appends wait longer for the disk.
+const CATCH_UP_SPARE_BYTES: u64 = 512 << 10;
 /// The interval between attempts to reclaim the space of trimmed records, in ticks, and its upper limit in
 /// milliseconds.
 const RECLAIM_TICKS: u64 = 100;
@@ -260,6 +262,7 @@ async fn start(
         turns: PartitionRecoverer::turns(),
     };
     let reconciler = Reconciler {
+        copy_limit: None,
         router: router.clone(),
         successions: PartitionRecoveries::new(founder),
         left,
@@ -527,6 +530,7 @@ impl Starting<'_> {
             sync_hung_ticks: timing::SYNC_HUNG_MS / config.tick_ms,
             reclaim_ticks: RECLAIM_TICKS.min(RECLAIM_MS_MAX / config.tick_ms),
             catch_up_tick_bytes: CATCH_UP_SECOND_BYTES * config.tick_ms / 1_000,
+            catch_up_spare_bytes: CATCH_UP_SPARE_BYTES,
             scrub_tick_bytes: SCRUB_SECOND_BYTES * config.tick_ms / 1_000,
             scrub_round_ticks: SCRUB_ROUND_MS / config.tick_ms,
             journal_cap_bytes: world.sizes.journal.restated_bytes_max,

@@ -283,6 +283,11 @@ pub struct TopicDefaults {
     /// 0: none. Every response since 0.5.0 has it
     #[prost(uint64, optional, tag = "4")]
     pub retention_ms: ::core::option::Option<u64>,
+    /// The most that each node copies to new replicas, for all topics.
+    ///
+    /// 0: no limit. Every response since 0.6.0 has it
+    #[prost(uint64, optional, tag = "5")]
+    pub copy_bytes_per_second: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumerGroup {

@@ -346,6 +346,7 @@ async fn look_at_cluster(client: &mut Client) {
             topic_partitions: Some(2),
             leader_zones: None,
             retention_ms,
+            copy_bytes_per_second: [None, Some(0), Some(1 << 20)][client.rng.gen_range(0..3_usize)],
         };
         let _ = ask(client, stubs::topics(node).defaults(sent(defaults))).await;
     }

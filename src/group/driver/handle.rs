@@ -449,6 +449,15 @@ impl<S: StateMachine> DriverHandle<S> {
         self.of(group).command(DriverRequest::SetOmitted { group, is_omitted }).await
     }
 
+    /// Limits the rate at which this node copies logs to new replicas.
+    ///
+    /// # Errors
+    /// If the node is shutting down.
+    pub async fn set_copy_limit(&self, bytes_per_second: Option<u64>) -> Result<(), CommandError> {
+        let sent = self.loops.iter().map(|one| one.command(DriverRequest::SetCopyLimit { bytes_per_second }));
+        futures::future::join_all(sent).await.into_iter().collect()
+    }
+
     /// Stops hosting a group, for good.
     ///
     /// # Errors

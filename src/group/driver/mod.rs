@@ -378,6 +378,9 @@ impl<S: StateMachine> Driver<S> {
     fn on_report(&mut self, report: JournalReport) {
         match report {
             JournalReport::Synced { through } => self.host.synced(through, &mut self.shell),
+            JournalReport::SyncedAhead { groups } => {
+                groups.into_iter().for_each(|(group, through)| self.host.group_synced(group, through, &mut self.shell));
+            }
             JournalReport::WantBases { groups, over_cap } => {
                 self.host.want_bases(groups, over_cap, &mut self.shell);
             }
@@ -574,6 +577,9 @@ impl<S: StateMachine> Driver<S> {
                 if let Some(hosted) = self.host.get(group) {
                     self.shell.set_omitted(hosted, is_omitted);
                 }
+            }
+            DriverRequest::SetCopyLimit { bytes_per_second } => {
+                self.host.set_copy_limit(bytes_per_second.map(|limit| limit / self.siblings.count() as u64));
             }
             DriverRequest::Transfer { group, term, to, reply } => {
                 let _ = reply.send(self.check_term(group, term).and_then(|()| self.host.transfer(group, to)));

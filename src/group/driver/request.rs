@@ -104,6 +104,10 @@ pub enum DriverRequest {
         group: GroupId,
         is_omitted: bool,
     },
+    /// The operator's limit on copying replicas, for the whole node.
+    SetCopyLimit {
+        bytes_per_second: Option<u64>,
+    },
     /// Hand leadership to another replica.
     Transfer {
         /// The group.

@@ -359,8 +359,8 @@ impl<S: StateMachine> Hosted<S> {
                     if self.segments.snapshot_index().is_some_and(is_behind) && self.may_hold_for_follower(node) {
                         self.hold_files(node);
                     }
-                    if let Some(first) = entries.first().filter(|_| self.has_learners()) {
-                        node.note_caught_up(first.data.len());
+                    if self.has_learners() {
+                        node.note_caught_up(&entries);
                     }
                     self.replica.entries_fetched(fetch, entries);
                 }

@@ -153,6 +153,8 @@ pub struct HostOptions {
     pub states: StateWriter,
     /// Bytes of segments that are read in a tick for replicas that come, while clients append.
     pub catch_up_tick_bytes: u64,
+    /// Beyond that, more is read while fewer bytes than this are in flight to them.
+    pub catch_up_spare_bytes: u64,
     /// The limit on entry bytes that wait for the journal's disk; above it, entries from peers are dropped.
     pub unsynced_bytes_max: u64,
 }
@@ -490,6 +492,7 @@ impl<S: StateMachine> Host<S> {
         if let Some(hosted) = self.groups.get_mut(&group) {
             hosted.perform(&mut self.node, shell);
         }
+        self.release_catch_up(shell);
     }
 
     /// What the journal is to write and sync at once, and its number; numbers ascend by one.
@@ -504,15 +507,20 @@ impl<S: StateMachine> Host<S> {
         self.node.cap.synced(through);
         let synced = self.node.commits.synced(through, self.node.tick);
         for group in synced.groups {
-            if let Some(hosted) = self.groups.get_mut(&group) {
-                hosted.synced(through, &mut self.node, shell);
-            }
+            self.group_synced(group, through, shell);
         }
         for Removal { group, generation, new_owner } in synced.removed {
             let dir = self.node.group_dir(group, generation);
             if new_owner.is_none_or(|new_owner| new_owner.send(dir.clone()).is_err()) {
                 shell.run(jobs::remove_dir(&*self.node.disk, &dir));
             }
+        }
+    }
+
+    /// The same for the writes of one Raft group, which may be synced before others.
+    pub(crate) fn group_synced(&mut self, group: GroupId, through: u64, shell: &mut impl Shell<Machine = S>) {
+        if let Some(hosted) = self.groups.get_mut(&group) {
+            hosted.synced(through, &mut self.node, shell);
         }
     }
 
@@ -568,6 +576,7 @@ impl<S: StateMachine> Host<S> {
         if hosted.has_work() {
             node.dirty.push(group);
         }
+        self.release_catch_up(shell);
     }
 
     /// Commits have waited long enough for an append that tells of them.

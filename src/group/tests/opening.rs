@@ -101,7 +101,7 @@ fn the_usual_timing_and_bounds_are_those_of_the_manual_and_raft_is_told_them() {
     assert_eq!((usual.tick_ms, usual.election_ticks, usual.heartbeat_ticks), (50, 10, 2));
     assert_eq!(
         [usual.inflight_bytes, usual.pipeline_bytes, usual.log_cache_bytes_max as u64],
-        [16 << 20, 2 << 20, 2 << 20]
+        [16 << 20, 4 << 20, 2 << 20]
     );
     assert_eq!((usual.members_max, usual.level), (NODES_MAX, Level::NEWEST));
     let raft = usual.raft_config(LogIndex(9));

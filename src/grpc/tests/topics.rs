@@ -211,7 +211,11 @@ async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
     let calls = calls(&node);
     let said =
         |create_topics, topic_partitions| wire::TopicDefaults { create_topics, topic_partitions, ..Default::default() };
-    let shown = |create, partitions| wire::TopicDefaults { retention_ms: Some(0), ..said(create, partitions) };
+    let shown = |create, partitions| wire::TopicDefaults {
+        retention_ms: Some(0),
+        copy_bytes_per_second: Some(0),
+        ..said(create, partitions)
+    };
     let set = |create, partitions| calls.defaults(Request::new(said(create, partitions)));
     assert_eq!(answer(set(None, None)).await, shown(None, None));
     assert_eq!(answer(set(None, Some(10_000))).await, shown(None, Some(10_000)));

@@ -56,6 +56,8 @@ pub(crate) struct Reconciler {
     pub leaving: BTreeMap<GroupId, u32>,
     /// The groups whose replica here the catalog omits, as the driver was told.
     pub omitted: BTreeSet<GroupId>,
+    /// The limit on copying replicas, as the driver was told.
+    pub copy_limit: Option<u64>,
     /// This node, but for its levels.
     pub me: NodeRegistration,
     pub zone: Option<Arc<str>>,
@@ -196,6 +198,9 @@ impl Reconciler {
             [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas].map(|kind| catalog.internal_group(kind));
         self.router.peers().set_coordination_groups(internal.into_iter().flatten().chain([GroupId::CATALOG]).collect());
         self.router.peers().set_demoted(catalog.demoted());
+        if std::mem::replace(&mut self.copy_limit, catalog.copy_limit()) != catalog.copy_limit() {
+            let _ = self.router.driver().set_copy_limit(self.copy_limit).await;
+        }
         if !peers.is_empty() {
             self.router.peers().set_peers(peers, catalog.revision());
         }

@@ -32,6 +32,7 @@ fn any_command(rng: &mut StdRng) -> Bytes {
         0 => genesis(rng.gen_range(2..4)),
         2 if rng.gen_bool(0.1) => return super::SetLeaderZones([name(rng)].into()).encode(),
         2 if rng.gen_bool(0.1) => return super::SetDefaultRetention(rng.gen_range(0..3)).encode(),
+        2 if rng.gen_bool(0.1) => return super::SetCopyLimit(rng.gen_range(0..3)).encode(),
         2 if rng.gen_bool(0.2) => {
             return super::SetDemoted { node: node(rng.gen_range(1..8)).id, is_demoted: rng.gen() }.encode()
         }

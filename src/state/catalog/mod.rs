@@ -22,6 +22,7 @@
 //! - `group_settings`: settings of consumer groups.
 //! - `archive`, `tiering`: the bucket for old records, and each topic's settings for it.
 //! - `zones`: availability zones.
+//! - `copy_limit`: how fast new replicas are copied.
 //! - `demoted`: the nodes that should not lead.
 //! - `mirror_notes`: what mirrors remember.
 //! - `quotas`: client quotas.
@@ -40,6 +41,7 @@ mod archive;
 pub mod balance;
 mod cleanup;
 pub mod command;
+mod copy_limit;
 mod counters;
 mod default_retention;
 mod defaults;
@@ -84,6 +86,7 @@ mod tests;
 pub use archive::{ChangeArchive, ClusterArchive, LEVEL_OF_ARCHIVE_SCANS, LOCATION_BYTES_MAX};
 pub use cleanup::{list_items, Cleanup};
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
+pub use copy_limit::{SetCopyLimit, LEVEL_OF_COPY_LIMIT};
 pub use counters::{Restart, LEAP, SMALL_LEAP};
 pub use default_retention::{SetDefaultRetention, LEVEL_OF_DEFAULT_RETENTION};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};

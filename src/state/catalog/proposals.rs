@@ -88,6 +88,14 @@ impl SetDefaultRetention {
     }
 }
 
+impl super::SetCopyLimit {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}
+
 impl super::ChangeArchive {
     /// See [`CatalogCommand::change`].
     #[must_use]

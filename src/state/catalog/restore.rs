@@ -71,6 +71,7 @@ impl Catalog {
             loads: Arc::default(),
             events: SharedMap::default(),
             demoted: Default::default(),
+            copy_limit: None,
             coming: Arc::default(),
             tls: Arc::default(),
             #[cfg(planted)]

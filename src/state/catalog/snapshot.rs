@@ -101,6 +101,7 @@ const LEN_MAX: usize = 1
     + super::mirror_notes::LEN_MAX
     + TOPICS_MAX * super::kept::UNCOUNTED_LEN_MAX
     + super::demoted::LEN_MAX
+    + super::copy_limit::LEN
     + super::order::LEN_MAX
     + super::default_retention::LEN
     + super::archive::LEN_MAX
@@ -131,6 +132,7 @@ impl Catalog {
         self.encode_level_6_mark(into);
         self.encode_mirror_notes(into);
         self.encode_demoted(into);
+        self.encode_copy_limit(into);
         self.encode_archive(into);
         self.encode_default_retention(into);
         self.encode_orders(into);
@@ -373,6 +375,7 @@ impl Catalog {
         let has_level_6_mark = Catalog::decode_mark(&mut reader, LEVEL_6_MARK);
         catalog.decode_mirror_notes(&mut reader)?;
         catalog.decode_demoted(&mut reader)?;
+        catalog.decode_copy_limit(&mut reader)?;
         catalog.decode_archive(&mut reader)?;
         catalog.decode_default_retention(&mut reader)?;
         catalog.decode_orders(&mut reader)?;

@@ -294,6 +294,7 @@ pub struct Catalog {
     pub(super) defaults: Arc<Defaults>,
     /// See `default_retention`. Zero if there is none.
     pub(super) default_retention_ms: u64,
+    pub(super) copy_limit: Option<std::num::NonZeroU64>,
     pub(super) demoted: std::collections::BTreeSet<NodeId>,
     pub(super) mirror_notes: Arc<super::MirrorNotes>,
     pub(super) archive: Option<Arc<super::ClusterArchive>>,

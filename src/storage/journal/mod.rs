@@ -36,6 +36,7 @@ mod golden;
 mod groups;
 pub mod inspect;
 mod open;
+mod queue;
 mod replay;
 mod restating;
 pub(crate) mod scan;

@@ -38,7 +38,7 @@ pub(super) fn split(writes: Vec<GroupWrite>, bytes_max: u64) -> Vec<Vec<GroupWri
 /// Cuts one write into pieces that fit a group commit each. Every piece leaves the group in a state that Raft could
 /// have left it in: the term and the vote come with the first entries of that term, the commit never runs ahead of the
 /// entries.
-fn split_write(mut write: GroupWrite, bytes_max: u64) -> Vec<GroupWrite> {
+pub(super) fn split_write(mut write: GroupWrite, bytes_max: u64) -> Vec<GroupWrite> {
     let mut pieces = Vec::new();
     while encoded_len_max(&write) > bytes_max && write.entries.len() > 1 {
         let mut len = encoded_len_max(&GroupWrite { entries: Vec::new(), ..write.clone() });

@@ -1,8 +1,7 @@
 //! The task that owns the journal and forms group commits.
 //!
-//! While one group commit is being written, new submissions queue up. The next one takes all of them, with one write
-//! and one sync, unless they are so large that the first would wait too long for the last. A single submission is
-//! written immediately.
+//! While one group commit is being written, new submissions queue up. The [`Queue`] chooses those of the next one, which
+//! has one write and one sync. A single submission is written immediately.
 //!
 //! After a short idle period the task writes the sync marker and prepares files. It then sleeps until the next
 //! submission or, if the journal is large, until it may ask idle groups for new bases.
@@ -16,6 +15,7 @@
 
 use super::core::{IdleProgress, Journal};
 use super::error::JournalError;
+use super::queue::{Queue, Round};
 use super::GroupWrite;
 use balsa_common::ids::GroupId;
 use balsa_common::metrics::Metrics;
@@ -30,10 +30,6 @@ const IDLE_AFTER: Duration = Duration::from_millis(20);
 
 /// How long nothing is appended to a group before it counts as quiet; up to twice as long.
 const QUIET_AFTER: Duration = Duration::from_secs(5);
-
-fn entry_bytes(writes: &[GroupWrite]) -> u64 {
-    writes.iter().map(GroupWrite::entry_bytes).sum()
-}
 
 struct Submission {
     /// Which of the handles it came by.
@@ -78,6 +74,8 @@ impl JournalHandle {
 pub enum JournalReport {
     /// All submissions of this handle up to this number are durable.
     Synced { through: u64 },
+    /// Each of these Raft groups' writes are durable through that number, though other writes with it are not.
+    SyncedAhead { groups: Vec<(GroupId, u64)> },
     /// These groups hold much that a new base would let the journal forget. Sent to all when there is something new to
     /// say: what was asked for stands until the group's base has moved.
     WantBases {
@@ -96,8 +94,8 @@ pub type JournalEnds = (JournalHandle, mpsc::UnboundedReceiver<JournalReport>);
 
 /// Starts the task that writes group commits, and counts them in `metrics`, with so many handles on it.
 ///
-/// A group commit takes `at_once_bytes` of entries; what else is queued waits for the next, and what was written is
-/// reported first. Otherwise everything would seem to hang on a slow disk with much in the queue.
+/// A group commit takes at most `at_once_bytes` of entries, or one larger entry. Otherwise everything would seem to hang
+/// on a slow disk with much in the queue.
 #[must_use]
 pub fn spawn(
     journal: Journal,
@@ -121,7 +119,8 @@ pub(super) fn spawn_with(
     let (orders, queue) = mpsc::unbounded_channel();
     let (reports, reported): (Vec<_>, Vec<_>) = (0..handles).map(|_| mpsc::unbounded_channel()).unzip();
     let (reports, looked) = (Reports(reports), Instant::now());
-    let writer = Writer { journal, queue, at_once_bytes, quiet_after, metrics, reports, looked };
+    let waiting = Queue::new(handles, at_once_bytes);
+    let writer = Writer { journal, queue, waiting, quiet_after, metrics, reports, looked };
     tokio::spawn(async move {
         let reports = writer.reports.clone();
         if let Err(failure) = writer.run().await {
@@ -142,21 +141,12 @@ impl Reports {
             let _ = reports.send(report.clone());
         }
     }
-
-    /// Tells each handle through which of its own submissions all is durable.
-    fn synced(&self, through: &[Option<u64>]) {
-        for (reports, through) in self.0.iter().zip(through) {
-            if let Some(through) = *through {
-                let _ = reports.send(JournalReport::Synced { through });
-            }
-        }
-    }
 }
 
 struct Writer {
     journal: Journal,
     queue: mpsc::UnboundedReceiver<Order>,
-    at_once_bytes: u64,
+    waiting: Queue,
     quiet_after: Duration,
     metrics: Arc<Metrics>,
     reports: Reports,
@@ -184,39 +174,40 @@ impl Writer {
         self.journal.idle_step().await.map(drop) // a clean stop leaves it on record that all is synced
     }
 
-    /// Writes what is queued, within its bound. Returns who asked meanwhile for the journal to be closed.
+    /// Writes until nothing waits. Returns who asked meanwhile for the journal to be closed.
     async fn write(&mut self, first: Submission) -> Result<Option<oneshot::Sender<()>>, JournalError> {
-        let Submission { by, number, mut writes } = first;
-        let mut through = vec![None; self.reports.0.len()];
-        through[by] = Some(number);
+        self.waiting.push(first.by, first.number, first.writes);
         let mut closing = None;
-        let mut bytes = entry_bytes(&writes);
-        while bytes < self.at_once_bytes {
-            let Ok(next) = self.queue.try_recv() else { break };
-            match next {
-                Order::Write(next) => {
-                    through[next.by] = Some(next.number);
-                    bytes += entry_bytes(&next.writes);
-                    writes.extend(next.writes);
-                }
-                Order::Close(closed) => {
-                    closing = Some(closed);
-                    break;
+        while !self.waiting.is_empty() {
+            while closing.is_none() {
+                match self.queue.try_recv() {
+                    Ok(Order::Write(next)) => self.waiting.push(next.by, next.number, next.writes),
+                    Ok(Order::Close(closed)) => closing = Some(closed),
+                    Err(_) => break,
                 }
             }
+            self.write_round().await?;
         }
+        Ok(closing)
+    }
+
+    async fn write_round(&mut self) -> Result<(), JournalError> {
+        let Round { writes, bytes, reports } = self.waiting.take();
         if !writes.is_empty() {
             let began = Instant::now();
             self.journal.write_group_commit(writes).await?;
+            self.waiting.measured(bytes, began.elapsed());
             self.metrics.journal_syncs.add(began.elapsed(), 1);
             self.metrics.journal_bytes.add(bytes);
         }
-        self.reports.synced(&through);
+        for (handle, report) in reports {
+            let _ = self.reports.0[handle].send(report);
+        }
         if let Some((groups, over_cap)) = self.journal.wanted_bases() {
             self.reports.to_all(&JournalReport::WantBases { groups, over_cap });
         }
         self.look_for_quiet_groups(false);
-        Ok(closing)
+        Ok(())
     }
 
     fn look_for_quiet_groups(&mut self, at_rest: bool) {

@@ -491,7 +491,7 @@ async fn the_task_merges_what_waits_and_reports_in_order_on_a_real_disk() {
                 synced = through;
             }
             JournalReport::WantBases { groups, .. } => assert!(groups.iter().all(|group| *group == GroupId(1))),
-            JournalReport::Failed(error) => panic!("{error}"),
+            other => panic!("{other:?}"),
         }
     }
     assert_eq!(synced, 300);

@@ -321,9 +321,13 @@ impl ColdRead {
         let (file, start) = self.place.open().await?;
         let mut frames = self.place.frames(&*file, start, self.bytes_max as u64);
         let (mut out, mut bytes) = (Vec::new(), 0);
-        while let Some(frame) = frames.next_if(out.is_empty()).await? {
-            if !frame.read_into(self.from, self.bytes_max, &mut bytes, &mut out) {
-                break;
+        loop {
+            // Less than a chunk is not worth another read.
+            match frames.next_if(out.is_empty() || bytes + SCAN_CHUNK_BYTES <= self.bytes_max).await {
+                Ok(Some(frame)) if frame.read_into(self.from, self.bytes_max, &mut bytes, &mut out) => {}
+                Err(error) if out.is_empty() => return Err(error),
+                // Damage is reported to the read that begins there.
+                _ => break,
             }
         }
         match out.is_empty() {

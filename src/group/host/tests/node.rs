@@ -303,6 +303,7 @@ fn options(node: NodeId, journal: &Journal, boot: u64) -> HostOptions {
         scrub_round_ticks: 100,
         states: journal.state_writer(),
         catch_up_tick_bytes: 1 << 20,
+        catch_up_spare_bytes: 0,
         unsynced_bytes_max: 1 << 20,
     }
 }

@@ -6,6 +6,7 @@ use crate::effects::Fetch;
 use crate::jobs::{JobDone, Owner};
 use crate::membership::MemberChange;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
+use raft::eraftpb::Entry;
 
 const RECORDS: u64 = 8;
 const OTHER: GroupId = GroupId(8);
@@ -140,7 +141,7 @@ fn a_read_that_waited_is_of_128_kib_beside_appends_of_all_that_was_asked_without
 fn a_large_entry_uses_up_the_allowance_of_later_ticks_while_clients_append() {
     let mut cluster = with_cold_log(true);
     small_append(&mut cluster);
-    cluster[1].host.node.note_caught_up(10_000_000);
+    cluster[1].host.node.note_caught_up(&[Entry { data: vec![0; 10_000_000].into(), ..Entry::default() }]);
     cluster.link(2);
     for _ in 0..10 {
         small_append(&mut cluster);
@@ -148,4 +149,48 @@ fn a_large_entry_uses_up_the_allowance_of_later_ticks_while_clients_append() {
     }
     assert_eq!(cluster[2].notes().tail, 0);
     assert_eq!(ticks_of_feeding(&mut cluster, |_| ()), 1);
+}
+
+#[test]
+fn beside_appends_a_learner_gets_more_in_every_second_tick_as_long_as_it_acknowledges() {
+    let mut cluster = with_cold_log(true);
+    cluster[1].host.node.options.catch_up_spare_bytes = 2_000;
+    assert!(ticks_of_feeding(&mut cluster, small_append) <= 2);
+
+    let mut cluster = with_cold_log(true);
+    let fetch = Fetch::Entries { number: 1, lo: LogIndex(2), hi: LogIndex(4), bytes_max: 1 << 20 };
+    let Node { host, wanted, .. } = &mut cluster[1];
+    (host.node.options.catch_up_spare_bytes, host.node.options.catch_up_tick_bytes) = (2, 0);
+    let mut released = Vec::new();
+    for _ in 0..4 {
+        host.node.tick += 1;
+        host.node.note_appended(0);
+        host.feed(wanted);
+        wanted.jobs.clear();
+        assert!(host.node.may_catch_up_now(Owner { group: GROUP, replica: id(1) }, fetch).is_none());
+        host.release_catch_up(wanted);
+        released.push(!wanted.jobs.is_empty());
+    }
+    assert!(released.windows(2).all(|pair| pair[0] != pair[1]), "{released:?}");
+}
+
+#[test]
+fn an_operators_limit_applies_with_and_without_appends_until_it_is_removed() {
+    let record_bytes = super::cluster::record().len() as u64;
+    for meanwhile in [small_append, |_: &mut Cluster| ()] {
+        let mut cluster = with_cold_log(true);
+        let host = &mut cluster[1].host;
+        (host.node.options.catch_up_spare_bytes, host.node.options.catch_up_tick_bytes) = (1 << 30, 1 << 30);
+        host.set_copy_limit(Some(record_bytes / 4 * 1_000 / host.node.options.replica.tick_ms));
+        cluster.link(2);
+        for _ in 0..16 {
+            meanwhile(&mut cluster);
+            cluster.ticks(1);
+        }
+        let copied = cluster[2].notes().tail;
+        assert!((3..=5).contains(&copied), "{copied} records in 16 ticks, at one in four");
+        cluster[1].host.set_copy_limit(None);
+        cluster.ticks(1);
+        assert_eq!(cluster[2].notes().tail, RECORDS);
+    }
 }

@@ -37,6 +37,7 @@ impl Story {
         let founder =
             PartitionRecoverer { router: router.clone(), copier, groups_dir, segments, log: log.clone(), turns };
         let reconciler = Reconciler {
+            copy_limit: None,
             router,
             left,
             successions: PartitionRecoveries::new(founder),

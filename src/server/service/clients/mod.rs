@@ -87,7 +87,7 @@ impl Clients<'_> {
     fn journal_shortage(self, driver: &DriverStatus) -> Option<Problem> {
         let (largest, _) = driver.backlog.iter().max_by_key(|(_, bytes)| bytes)?;
         let bytes: usize = driver.backlog.iter().map(|(_, bytes)| bytes).sum();
-        (bytes as u64 > 4 * RAFT_PIPELINE_BYTES).then(|| Problem {
+        (bytes as u64 > 2 * RAFT_PIPELINE_BYTES).then(|| Problem {
             log: AffectedLog::of(&self.router.catalog(), *largest),
             detail: APPENDS.text(bytes),
             ..Problem::of_node(ProblemKind::JournalBusy, self.service.node())

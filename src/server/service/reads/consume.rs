@@ -32,7 +32,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{sleep, timeout, Instant};
 
-/// Bytes of batches in one answer, whatever was asked for.
+/// Bytes of batches in one response, unless more is wanted of a single partition.
 const ANSWER_BYTES_MAX: usize = 8 * READ_RESPONSE_BYTES_MAX;
 /// The number of partitions for which one request confirms its leadership at a time.
 pub const CONFIRMATIONS_AT_ONCE: usize = 512;
@@ -105,7 +105,7 @@ impl Reads<'_> {
         wait: Duration,
     ) -> Vec<FetchResult> {
         let mut until = Instant::now() + wait;
-        let bytes_min = bytes_min.min(bytes_max.clamp(1, ANSWER_BYTES_MAX));
+        let bytes_min = bytes_min.min(response_bytes(positions, bytes_max));
         let mut has_waited = wait.is_zero();
         let mut confirmed = Vec::from_iter(positions.iter().map(|position| position.is_known));
         loop {
@@ -179,7 +179,7 @@ impl Reads<'_> {
             return false;
         }
         let memory = self.service.memory();
-        let most = memory.affordable(bytes_max.clamp(1, ANSWER_BYTES_MAX));
+        let most = memory.affordable(response_bytes(positions, bytes_max));
         let (mut left, mut is_full, mut lacks_memory) = (most, false, false);
         while left > 0 && !unread.is_empty() && !lacks_memory {
             let count = concurrent_reads(unread.iter().map(|(position, ..)| *position), left);
@@ -424,6 +424,11 @@ impl Reads<'_> {
         }
         self.tail(target, false).await
     }
+}
+
+/// A distant consumer raises its limit for each partition, because it gets one response in each round trip.
+fn response_bytes(positions: &[Position], bytes_max: usize) -> usize {
+    bytes_max.clamp(1, positions.iter().map(|position| position.bytes_max).fold(ANSWER_BYTES_MAX, usize::max))
 }
 
 /// How many of the next positions to read concurrently: as many as fit into `left` bytes even if each reaches its limit, so

@@ -8,10 +8,12 @@ use balsa_common::ids::NodeId;
 use balsa_common::limits::TOPIC_PARTITIONS_MAX;
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
-    validate_zone, CatalogCommand, ConfigureTopic, SetDefaultRetention, SetLeaderZones, TopicDefaults,
-    INHERITED_RETENTION, LEVEL_OF_DEFAULT_RETENTION, LEVEL_OF_ORIGINS, LEVEL_OF_SECTIONS,
+    validate_zone, CatalogCommand, ConfigureTopic, SetCopyLimit, SetDefaultRetention, SetLeaderZones, TopicDefaults,
+    INHERITED_RETENTION, LEVEL_OF_COPY_LIMIT, LEVEL_OF_DEFAULT_RETENTION, LEVEL_OF_ORIGINS, LEVEL_OF_SECTIONS,
 };
 
+/// With less, a move would seem to hang.
+const COPY_LIMIT_MIN: u64 = 100_000;
 /// What an operator knows the thing as.
 const WHAT: &str = "the topic defaults";
 
@@ -80,6 +82,37 @@ impl Topics<'_> {
             ms => format!("set {WHAT}: retention_ms = {ms}"),
         };
         self.service.access().audited(action, self.service.change_catalog(WHAT, retention.change())).await
+    }
+
+    /// The limit on copying replicas in bytes per second, as this node knows it.
+    #[must_use]
+    pub fn copy_limit(self) -> Option<u64> {
+        self.router.catalog().copy_limit()
+    }
+
+    /// Prepares a change of that limit. Zero removes it.
+    ///
+    /// # Errors
+    /// `Denied`; `Invalid` if it is too low, or below feature level 6; or if the catalog has no majority.
+    pub async fn check_copy_limit(self, limit: u64) -> Result<SetCopyLimit, ServiceError> {
+        self.service.access().permit_cluster(Operation::AlterConfigs)?;
+        if (1..COPY_LIMIT_MIN).contains(&limit) {
+            let refusal = format!("the limit is {limit} bytes a second; the lowest is {COPY_LIMIT_MIN}");
+            return Err(Cause::Invalid(refusal).into());
+        }
+        let refusal = "copying cannot be throttled until all nodes run 0.6.0 or later (feature level 6)";
+        self.service.catalog_supporting(LEVEL_OF_COPY_LIMIT, refusal).await?;
+        Ok(SetCopyLimit(limit))
+    }
+
+    /// Commits a change from [`Topics::check_copy_limit`].
+    ///
+    /// # Errors
+    /// `Denied`; `Unknown` if it may have happened.
+    pub async fn set_copy_limit(self, limit: SetCopyLimit) -> Result<(), ServiceError> {
+        self.service.access().permit_cluster(Operation::AlterConfigs)?;
+        let action = format!("set {WHAT}: copy_bytes_per_second = {}", limit.0);
+        self.service.access().audited(action, self.service.change_catalog(WHAT, limit.change())).await
     }
 
     /// Adds the default retention to the settings of a topic that is about to be created, if it applies.

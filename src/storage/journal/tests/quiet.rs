@@ -52,7 +52,7 @@ async fn a_busy_task_asks_few_quiet_groups_and_only_when_it_is_time_and_counts_i
         handle.submit(1, vec![append(4, 2, "x")]);
         handle.submit(2, Vec::new());
         drop(handle);
-        for expected in ["synced 1", "synced 2", last] {
+        for expected in ["synced 2", last] {
             assert_eq!(next(&mut reports).await, expected);
         }
         assert_eq!(metrics.journal_syncs.get().1.iter().sum::<u64>(), 1, "the second had nothing to write");

@@ -205,6 +205,7 @@ async fn reported(journal: Journal, numbers: std::ops::Range<u64>) -> Vec<Vec<St
         while let Some(report) = reports.recv().await {
             lines.push(match report {
                 JournalReport::Synced { through } => format!("synced {through}"),
+                JournalReport::SyncedAhead { groups } => format!("ahead {groups:?}"),
                 JournalReport::WantBases { groups, over_cap } => format!("base of {}, {over_cap}", groups[0]),
                 JournalReport::Failed(error) => error.to_string(),
             });
@@ -217,7 +218,7 @@ async fn reported(journal: Journal, numbers: std::ops::Range<u64>) -> Vec<Vec<St
 #[tokio::test]
 async fn the_task_takes_a_bounded_part_of_its_queue_asks_all_for_bases_and_leaves_a_mark() {
     let (disk, journal) = with_groups(1);
-    let expected = [vec!["synced 3", "base of 1, false", "synced 4"], vec!["base of 1, false"]];
+    let expected = [vec!["synced 2", "synced 3", "base of 1, false", "synced 4"], vec!["base of 1, false"]];
     assert_eq!(reported(journal, 2..5).await, expected);
     let found = inspect(&disk, Path::new("/j")).await.expect("inspected");
     let end = found.read_file(&disk, &found.files[0]).await.expect("read").end;

@@ -201,3 +201,14 @@ fn a_stretch_of_the_index_has_the_highest_time_of_all_its_entries() {
     }
     assert!(matches!(segments.offset_for_made(TimestampMs(300), Offset(0)), MadeLocated::Known(Offset(0))));
 }
+
+#[test]
+fn a_read_of_several_megabytes_returns_that_much() {
+    let (_disk, mut segments) = new_log(SegmentsOptions { segment_bytes: 1 << 30, tail_cache_bytes: 0, ..options() });
+    let data = Bytes::from([&[0; 5][..], &batch_of(&[7; 100_000])].concat());
+    (2..62).for_each(|index| segments.append(Frame { data: data.clone(), ..one_record(index, index - 2) }));
+    flush(&mut segments, true).expect("written");
+    let batches = read_cold(&segments, 0, 5_000_000).expect("intact");
+    assert!((40..50).contains(&batches.len()), "{} batches of 100 kB", batches.len());
+    assert!(batches.iter().map(|batch| batch.base_offset.0).eq(0..batches.len() as u64));
+}

@@ -150,6 +150,7 @@ async fn the_cluster_is_looked_at_by_one_right_and_changed_by_another() {
     needs(alter, ann.topics().delete_topic(":consumers", true));
     needs(alter, ann.nodes().join(crate::service::tests::newcomer(2)));
     needs("alter-configs cluster", ann.topics().set_topic_defaults(TopicDefaults::default()));
+    needs("alter-configs cluster", ann.topics().check_copy_limit(0));
 
     stub.change_rights([grant("ann", Operation::Alter, Kind::Cluster, "*")]).await;
     assert_eq!(outcome(ann.nodes().set_replication("t", 1, true).await), "ok", "it needs no right on the topic");
