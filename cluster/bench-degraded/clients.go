@@ -180,7 +180,7 @@ func (l *clients) between(who client, from, to time.Time) []request {
 	return slices.DeleteFunc(slices.Clone(l.requests[who]), func(it request) bool { return it.began.Before(from) || it.began.After(to) })
 }
 
-func (l *clients) failures(from, to time.Time, serves func(node int) bool) (failures []string, total int) {
+func (l *clients) failures(from, to time.Time, serves func(node int) bool) (failures []string, total int, slowest time.Duration) {
 	for who := range l.requests {
 		if !serves(who.node) {
 			continue
@@ -190,12 +190,13 @@ func (l *clients) failures(from, to time.Time, serves func(node int) bool) (fail
 			requests = []request{{err: errors.New("it hangs")}}
 		}
 		for _, it := range requests {
+			slowest = max(slowest, it.took)
 			if total++; it.err != nil {
 				failures = append(failures, fmt.Sprintf("%+v: %v", who, it.err))
 			}
 		}
 	}
-	return failures, total
+	return failures, total, slowest
 }
 
 func (l *clients) median(kind string, from, to time.Time, victim int) string {

@@ -24,7 +24,7 @@ type fault struct {
 	nodes int
 	// After this time no request may fail, and no leader may change.
 	remedy time.Duration
-	// Added to the timeout of requests. A transaction waits for several commits in a row.
+	// Added to the timeout of requests, and to the measurement. A transaction waits for up to ten commits in a row.
 	extraTime time.Duration
 	// A regular expression for the kinds of problems and the notes in each node's status.
 	named string
@@ -35,7 +35,7 @@ type fault struct {
 }
 
 var faults = []fault{
-	{name: "all-disks-slow", apply: slowDisks, named: "syncs take"},
+	{name: "all-disks-slow", apply: slowDisks, extraTime: remedy, named: "syncs take"},
 	{name: "slow-and-killed", apply: slowDisksAndKill, remedy: 2 * remedy, extraTime: remedy, named: "node_unreachable", moves: true, isVictimOut: true, needsOther: true},
 	{name: "one-disk-slow", apply: slowDisk, remedy: remedy, named: "node_slow", moves: true, needsOther: true},
 	{name: "starved", apply: starve, remedy: remedy, named: "node_slow", moves: true},

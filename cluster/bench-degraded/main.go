@@ -23,10 +23,11 @@ The exit code is 1 if Balsa breaks guarantee 16.
 
   put ms, append ms   the median through the other nodes: before the fault, and from 15 s after it began
   failed              requests of any client in that time, through every node that can still serve
+  slowest s           of those requests
   elections           in that time, or since the fault began if it should cause none
 `
 
-const row = "%-20v %13v %13v %9v %9v  %v\n"
+const row = "%-20v %13v %13v %9v %9v %9v  %v\n"
 
 var (
 	duration = flag.Duration("time", 20*time.Second, "for which each fault is measured")
@@ -69,7 +70,7 @@ func measure(it fault) (broken []string) {
 		time.Sleep(it.remedy)
 		terms, from = c.terms(), time.Now()
 	}
-	time.Sleep(*duration)
+	time.Sleep(*duration + it.extraTime)
 	to, elections := time.Now(), c.terms()-terms
 	if elections != 0 && !it.isRandom {
 		broken = append(broken, fmt.Sprint(elections, " elections"))
@@ -80,12 +81,13 @@ func measure(it fault) (broken []string) {
 	stop()
 	broken = append(broken, load.finish()...)
 
-	failures, total := load.failures(from, to, func(node int) bool { return node != c.victim || !it.isVictimOut })
+	failures, total, slowest := load.failures(from, to, func(node int) bool { return node != c.victim || !it.isVictimOut })
 	broken = append(broken, slices.Compact(slices.Sorted(slices.Values(failures)))...)
 	medians := func(kind string) string {
 		return load.median(kind, healthy, began, c.victim) + " / " + load.median(kind, from, to, c.victim)
 	}
-	fmt.Printf(row, it.name, medians("put"), medians("append"), fmt.Sprint(len(failures), "/", total), elections, strings.Join(c.status(c.other()).kinds(), " "))
+	fmt.Printf(row, it.name, medians("put"), medians("append"), fmt.Sprint(len(failures), "/", total),
+		fmt.Sprintf("%.1f", slowest.Seconds()), elections, strings.Join(c.status(c.other()).kinds(), " "))
 	return broken
 }
 
@@ -136,14 +138,14 @@ func main() {
 	if at := slices.IndexFunc(faults, func(it fault) bool { return it.name == os.Getenv("FAULT") }); at >= 0 && os.Getpid() == 1 {
 		if it := faults[at]; it.operate != nil {
 			it.operate(startCluster(it))
-			fmt.Printf(row, it.name, "-", "-", "-", "-", "")
+			fmt.Printf(row, it.name, "-", "-", "-", "-", "-", "")
 		} else if broken := measure(it); len(broken) > 0 && !isEtcd() {
 			fmt.Fprintln(os.Stderr, " ", strings.Join(broken, "\n  "))
 			os.Exit(1)
 		}
 		return
 	}
-	fmt.Printf(row, "fault", "put ms", "append ms", "failed", "elections", "status names")
+	fmt.Printf(row, "fault", "put ms", "append ms", "failed", "slowest s", "elections", "status names")
 	var running sync.WaitGroup
 	failures := make([]error, len(faults))
 	turns := make(chan bool, *parallel)
