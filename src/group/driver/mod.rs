@@ -119,6 +119,8 @@ struct Driver<S: StateMachine> {
     queues: Queues<S::View>,
     backlog: backlog::Backlog,
     cache_bytes: usize,
+    /// In bytes per second, for the whole node.
+    copy_limit: Option<u64>,
     /// During shutdown: the deadline, in ticks, for the leadership transfers, and the callers that wait for them.
     transferring_leadership: Option<(u64, Vec<oneshot::Sender<()>>)>,
     stalls: StallDetector,
@@ -197,6 +199,7 @@ async fn build_loops<S: StateMachine>(
             shell: LoopShell::new(finished, led.clone(), observer.clone(), peers.clone()),
             health: Health::new(options.replica.tick_ms),
             cache_bytes: options.segments.tail_cache_bytes,
+            copy_limit: None,
             options: options.clone(),
             siblings,
             disk: disk.clone(),
@@ -490,6 +493,8 @@ impl<S: StateMachine> Driver<S> {
                 self.siblings.copied();
             }
         }
+        let sharing = self.siblings.sharing_copy_limit(self.host.is_copying());
+        self.host.set_copy_limit(self.copy_limit.map(|limit| limit / sharing));
         self.host.feed(&mut self.shell);
         self.host.heal(&mut self.shell);
         self.host.scrub(&mut self.shell);
@@ -578,9 +583,7 @@ impl<S: StateMachine> Driver<S> {
                     self.shell.set_omitted(hosted, is_omitted);
                 }
             }
-            DriverRequest::SetCopyLimit { bytes_per_second } => {
-                self.host.set_copy_limit(bytes_per_second.map(|limit| limit / self.siblings.count() as u64));
-            }
+            DriverRequest::SetCopyLimit { bytes_per_second } => self.copy_limit = bytes_per_second,
             DriverRequest::Transfer { group, term, to, reply } => {
                 let _ = reply.send(self.check_term(group, term).and_then(|()| self.host.transfer(group, to)));
             }

@@ -11,13 +11,23 @@ pub(super) struct Siblings {
     /// Whether one of them has what is left of a trimmed segment copied: one copy at a time, for all share the disk's
     /// room.
     copying: Arc<AtomicBool>,
+    /// Whether each loop is copying a log to a new replica.
+    has_learners: Arc<[AtomicBool]>,
 }
 
 /// The places of so many loops.
 pub(super) fn siblings(count: usize) -> Vec<Siblings> {
-    let slow: Arc<[AtomicBool]> = (0..count).map(|_| AtomicBool::new(false)).collect();
+    let [slow, has_learners]: [Arc<[AtomicBool]>; 2] =
+        [(); 2].map(|()| (0..count).map(|_| AtomicBool::new(false)).collect());
     let copying = Arc::<AtomicBool>::default();
-    (0..count).map(|place| Siblings { place, slow: slow.clone(), copying: copying.clone() }).collect()
+    (0..count)
+        .map(|place| Siblings {
+            place,
+            slow: slow.clone(),
+            copying: copying.clone(),
+            has_learners: has_learners.clone(),
+        })
+        .collect()
 }
 
 impl Siblings {
@@ -35,6 +45,12 @@ impl Siblings {
     /// It has nothing copied any more.
     pub fn copied(&self) {
         self.copying.store(false, Ordering::Relaxed);
+    }
+
+    /// Reports whether this loop copies a log to a new replica. Returns how many would share the limit if it did.
+    pub(crate) fn sharing_copy_limit(&self, is_copying: bool) -> u64 {
+        self.has_learners[self.place].store(is_copying, Ordering::Relaxed);
+        self.has_learners.iter().filter(|it| it.load(Ordering::Relaxed)).count() as u64 + u64::from(!is_copying)
     }
 
     /// Whether this one looks after what the node does once: it tells the peers and the log how the node is.
@@ -61,6 +77,14 @@ mod tests {
         assert!(loops[1].any_slow(true));
         assert!(loops[2].any_slow(false) && loops[0].any_slow(false) && loops[1].any_slow(true));
         assert!(!loops[1].any_slow(false) && !loops[0].any_slow(false));
+    }
+
+    #[test]
+    fn only_loops_that_copy_share_the_copy_limit() {
+        let loops = siblings(4);
+        assert_eq!(loops[0].sharing_copy_limit(true), 1);
+        assert_eq!([loops[1].sharing_copy_limit(true), loops[0].sharing_copy_limit(true)], [2, 2]);
+        assert_eq!([loops[1].sharing_copy_limit(false), loops[0].sharing_copy_limit(true)], [2, 1]);
     }
 
     #[test]

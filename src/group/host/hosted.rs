@@ -3,6 +3,7 @@
 use super::comparing::Compared;
 use super::figures::Tally;
 use super::snapshots::Snapshots;
+use super::throttle::Copying;
 use super::{Common, HostError, ReplicaMetrics, Shell, Volume};
 use crate::effects::{Answer, Effects, Fetch, Token};
 use crate::inbound::{brings_entries, StepRejection};
@@ -312,12 +313,12 @@ impl<S: StateMachine> Hosted<S> {
     ) {
         let leads = self.replica.is_leader();
         let owner = self.owner();
-        let (has_learners, withholds_state) = (self.has_learners(), self.withholds_state(node));
+        let (copying, withholds_state) = (self.copying(), self.withholds_state(node));
         if leads {
             self.led_tally.term = Some(self.replica.term());
         }
         let (segments, led_tally) = (&mut self.segments, &mut self.led_tally);
-        let sink = &mut Sink { owner, leads, has_learners, withholds_state, segments, led_tally, node, shell, answers };
+        let sink = &mut Sink { owner, leads, copying, withholds_state, segments, led_tally, node, shell, answers };
         act(&mut self.order, &mut self.replica, sink);
     }
 
@@ -359,7 +360,7 @@ impl<S: StateMachine> Hosted<S> {
                     if self.segments.snapshot_index().is_some_and(is_behind) && self.may_hold_for_follower(node) {
                         self.hold_files(node);
                     }
-                    if self.has_learners() {
+                    if self.copying().is_some_and(|it| it.throttles(fetch)) {
                         node.note_caught_up(&entries);
                     }
                     self.replica.entries_fetched(fetch, entries);
@@ -404,7 +405,7 @@ impl<S: StateMachine> Hosted<S> {
 struct Sink<'a, T> {
     owner: Owner,
     leads: bool,
-    has_learners: bool,
+    copying: Option<Copying>,
     withholds_state: bool,
     segments: &'a mut Segments,
     led_tally: &'a mut Tally,
@@ -440,7 +441,8 @@ impl<T: Shell> EffectSink for Sink<'_, T> {
     }
 
     fn fetch(&mut self, fetch: Fetch) {
-        let now = if self.has_learners { self.node.may_catch_up_now(self.owner, fetch) } else { Some(fetch) };
+        let is_throttled = self.copying.as_ref().is_some_and(|it| it.throttles(fetch));
+        let now = if is_throttled { self.node.may_catch_up_now(self.owner, fetch) } else { Some(fetch) };
         if let Some(fetch) = now {
             self.shell.run(jobs::fetch(self.owner, self.segments, fetch));
         }

@@ -6,13 +6,13 @@
 //!   acknowledgement releases the next piece.
 //! - An operator's limit overrides all three.
 //!
-//! Only segment reads for Raft groups with learners are throttled: voters that were down catch up without delay.
+//! Only segment reads for learners are throttled: voters that were down catch up without delay.
 
 use super::{Common, Host, Hosted, Shell};
 use crate::effects::Fetch;
 use crate::jobs::{self, Owner};
 use crate::machine::StateMachine;
-use balsa_common::ids::GroupId;
+use balsa_common::ids::{GroupId, LogIndex};
 use balsa_common::limits::SMALL_BYTES_MAX;
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
@@ -40,7 +40,20 @@ pub(super) struct CatchUpThrottle {
     limit: Option<u64>,
     /// Bytes that were read under that limit, and that no tick has paid for yet.
     charged: u64,
+    /// A read began in this tick, and its size is not known yet. Under a limit the next one waits, or all would start at once.
+    is_reading: bool,
     waiting: VecDeque<(Owner, Fetch)>,
+}
+
+/// Tells the reads for a learner from those for a voter, on which commits may depend.
+pub(super) struct Copying {
+    voters_need: Vec<LogIndex>,
+}
+
+impl Copying {
+    pub fn throttles(&self, fetch: Fetch) -> bool {
+        matches!(fetch, Fetch::Entries { lo, .. } if !self.voters_need.contains(&lo))
+    }
 }
 
 impl Common {
@@ -50,10 +63,10 @@ impl Common {
         self.throttle.appended += bytes;
     }
 
-    /// These entries were read for a Raft group with a learner. One entry can be far more than a piece.
+    /// These entries were read for a learner. One entry can be far more than a piece.
     pub(super) fn note_caught_up(&mut self, entries: &[Entry]) {
         let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
-        self.throttle.last_bytes = bytes;
+        (self.throttle.last_bytes, self.throttle.is_reading) = (bytes, false);
         if self.is_busy() && !self.throttle.was_spare {
             self.throttle.owed += bytes.saturating_sub(PIECE_BYTES);
             self.throttle.pay();
@@ -84,7 +97,7 @@ impl Common {
         match fetch {
             Fetch::Entries { number, lo, hi, bytes_max } if self.is_busy() || self.throttle.limit.is_some() => {
                 let bytes_max = bytes_max.min(PIECE_BYTES);
-                self.throttle.was_spare = self.throttle.left == 0;
+                (self.throttle.was_spare, self.throttle.is_reading) = (self.throttle.left == 0, true);
                 self.throttle.left = self.throttle.left.saturating_sub(bytes_max);
                 Fetch::Entries { number, lo, hi, bytes_max }
             }
@@ -100,7 +113,7 @@ impl CatchUpThrottle {
     }
 
     fn is_within_limit(&self) -> bool {
-        self.limit.is_none_or(|limit| self.charged < limit)
+        self.limit.is_none_or(|limit| self.charged < limit && !self.is_reading)
     }
 }
 
@@ -110,9 +123,12 @@ impl<S: StateMachine> Hosted<S> {
         self.replica.conf_state().voters.contains(&self.id.0)
     }
 
-    /// Whether a replica of this group has yet to get its vote, or is to have none.
-    pub(super) fn has_learners(&self) -> bool {
-        !self.replica.conf_state().learners.is_empty()
+    /// `None` unless this Raft group has a new replica. The catalog is small, and every change waits for it.
+    pub(super) fn copying(&self) -> Option<Copying> {
+        let (members, progress) = (self.replica.conf_state(), self.replica.raw_node.raft.prs());
+        let voters = members.voters.iter().chain(&members.voters_outgoing).filter_map(|id| progress.get(*id));
+        (is_for_clients(self.group) && !members.learners.is_empty())
+            .then(|| Copying { voters_need: voters.map(|voter| LogIndex(voter.next_idx)).collect() })
     }
 
     fn appends_in_flight_to_learners(&self) -> usize {
@@ -128,11 +144,18 @@ impl<S: StateMachine> Host<S> {
         self.node.throttle.limit = bytes_per_second.map(|limit| limit.saturating_mul(tick_ms).div_ceil(1_000).max(1));
     }
 
+    /// Whether new replicas need a share of that limit.
+    #[must_use]
+    pub fn is_copying(&self) -> bool {
+        self.node.throttle.charged > 0 || !self.node.throttle.waiting.is_empty()
+    }
+
     /// Renews the allowance for new replicas. To be called in each tick.
     pub fn feed(&mut self, shell: &mut impl Shell<Machine = S>) {
         let throttle = &mut self.node.throttle;
         throttle.left = self.node.options.catch_up_tick_bytes + 2 * std::mem::take(&mut throttle.appended);
         throttle.pay();
+        throttle.is_reading = false;
         throttle.charged = throttle.limit.map_or(0, |limit| throttle.charged.saturating_sub(limit));
         self.release_catch_up(shell);
     }

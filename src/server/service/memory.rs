@@ -133,9 +133,10 @@ impl<'a> Memory<'a> {
         Ok(self.budgets.forwarded_reads.take_now(self.account, with_buffer(bytes, hop::STREAM_WINDOW_BYTES))?)
     }
 
-    /// The size for the response to a Fetch, given the free memory.
-    pub(super) fn affordable(self, bytes: usize) -> usize {
-        bytes.min((self.budgets.reads.available() / RESPONSES_PER_FREE).max(SHRUNK_BYTES_MIN))
+    /// The size for a read, or for the response to a Fetch, given the free memory.
+    pub(super) fn affordable(self, bytes: usize, size: ReadSize) -> usize {
+        let (budget, _) = self.claim_to_read(bytes, size);
+        bytes.min((budget.available() / RESPONSES_PER_FREE).max(SHRUNK_BYTES_MIN))
     }
 
     /// Memory for a read of up to `bytes`. The size of the result is unknown, so it is guessed from the last one;

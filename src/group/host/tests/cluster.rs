@@ -223,7 +223,7 @@ impl Cluster {
     fn reached(&mut self, from: u32, NodeId(to): NodeId) -> Option<&mut Node> {
         assert_ne!(from, to, "a node sends nothing to itself");
         let is_linked = !self.silent.contains(&from) && !self.silent.contains(&to);
-        Some(&mut self[to]).filter(|node| is_linked && node.failure.is_none())
+        is_linked.then(|| &mut self[to]).filter(|node| node.failure.is_none())
     }
 
     /// How many messages of a kind were sent to a node since `sent` was cleared.

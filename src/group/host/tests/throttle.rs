@@ -84,6 +84,15 @@ fn a_voter_that_was_away_waits_for_nobody() {
 }
 
 #[test]
+fn a_voter_is_not_throttled_because_its_group_has_a_learner() {
+    let mut cluster = with_cold_log(false);
+    cluster.silent.insert(4);
+    cluster.change(MemberChange::AddLearner(id(4)));
+    cluster[1].host.set_copy_limit(Some(1));
+    assert_eq!(ticks_of_feeding(&mut cluster, small_append), 1);
+}
+
+#[test]
 fn what_waited_is_read_at_once_when_the_appends_are_over() {
     let mut cluster = with_cold_log(true);
     cluster.commit("append x");
@@ -172,6 +181,19 @@ fn beside_appends_a_learner_gets_more_in_every_second_tick_as_long_as_it_acknowl
         released.push(!wanted.jobs.is_empty());
     }
     assert!(released.windows(2).all(|pair| pair[0] != pair[1]), "{released:?}");
+}
+
+#[test]
+fn under_a_limit_a_read_waits_until_the_one_before_it_is_counted() {
+    let mut cluster = with_cold_log(true);
+    let fetch = Fetch::Entries { number: 1, lo: LogIndex(2), hi: LogIndex(4), bytes_max: 1 << 20 };
+    let Node { host, wanted, .. } = &mut cluster[1];
+    host.set_copy_limit(Some(1 << 30));
+    let started = [(); 3].map(|()| host.node.may_catch_up_now(Owner { group: GROUP, replica: id(1) }, fetch).is_some());
+    assert_eq!(started, [true, false, false]);
+    host.node.note_caught_up(&[]);
+    host.release_catch_up(wanted);
+    assert_eq!(wanted.jobs.len(), 1);
 }
 
 #[test]

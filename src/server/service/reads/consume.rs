@@ -179,7 +179,7 @@ impl Reads<'_> {
             return false;
         }
         let memory = self.service.memory();
-        let most = memory.affordable(response_bytes(positions, bytes_max));
+        let most = memory.affordable(response_bytes(positions, bytes_max), ReadSize::default());
         let (mut left, mut is_full, mut lacks_memory) = (most, false, false);
         while left > 0 && !unread.is_empty() && !lacks_memory {
             let count = concurrent_reads(unread.iter().map(|(position, ..)| *position), left);
@@ -242,6 +242,7 @@ impl Reads<'_> {
     ) -> Result<Option<ReadRoom>, Cause> {
         self.await_archive(&position.target, position.offset, position.reads_committed).await?;
         let (memory, bytes) = (self.service.memory(), position.bytes_max.clamp(1, left));
+        let bytes = if size.is_large { memory.affordable(bytes, size) } else { bytes };
         match may_wait {
             true => memory.room_to_read(bytes, size).await.map(Some),
             false => Ok(memory.try_room_to_read(bytes, size)),

@@ -51,6 +51,24 @@ async fn a_consumer_that_wants_more_holds_no_memory_and_reads_nothing_until_the_
 }
 
 #[tokio::test]
+async fn large_responses_shrink_before_they_use_up_the_memory_of_other_readers() {
+    for batch_bytes_max in [1 << 20, 4 << 20] {
+        let (stub, group, [position]) = reader_at(0).await;
+        stub.service.topics().alter_topic("t", None, Some(batch_bytes_max)).await.unwrap();
+        let batch = crate::stub::serving::large(1, 1_000_000);
+        (0..20).for_each(|_| stub.append(group, batch.clone()));
+        let positions = [Position { target: target_of(&stub).await, bytes_max: 16 << 20, ..position }];
+        let mut unsent = Vec::new();
+        for _ in 0..30 {
+            let read = stub.service.reads().read_all(&positions, 1, 16 << 20, HOUR);
+            unsent.push(at_once(read).await.remove(0).unwrap());
+        }
+        let [first, last] = [0, 29].map(|at| unsent[at].batches.iter().map(|it| it.batch.len()).sum::<usize>());
+        assert!(first > 8 << 20 && (1..4 << 20).contains(&last), "{first} bytes, and then {last}");
+    }
+}
+
+#[tokio::test]
 async fn a_follower_is_never_told_a_tail_before_the_end_of_its_batches() {
     let (stub, group, [Position { target, .. }]) = reader_at(0).await;
     let request = ReadRequest {

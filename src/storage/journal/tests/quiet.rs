@@ -7,7 +7,7 @@ use balsa_common::metrics::Metrics;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
-/// A task that takes each submission by itself. Groups 1 to 3 hold much, the first one most; group 4 nothing.
+/// A task that takes each entry by itself. Groups 1 to 3 hold much, the first one most; group 4 nothing.
 fn started(quiet_after: Duration, metrics: Arc<Metrics>) -> (SimDisk, JournalEnds) {
     let (disk, mut journal) = with_groups(4);
     let sizes = [(1, 3_000), (2, 2_500), (3, 2_200)];
@@ -50,12 +50,13 @@ async fn a_busy_task_asks_few_quiet_groups_and_only_when_it_is_time_and_counts_i
         let metrics = Arc::new(Metrics::default());
         let (_, (handle, mut reports)) = started(Duration::from_secs(seconds), metrics.clone());
         handle.submit(1, vec![append(4, 2, "x")]);
-        handle.submit(2, Vec::new());
+        handle.submit(2, vec![append(4, 3, "y")]);
+        handle.submit(3, Vec::new());
         drop(handle);
-        for expected in ["synced 2", last] {
+        for expected in ["synced 1", "synced 3", last] {
             assert_eq!(next(&mut reports).await, expected);
         }
-        assert_eq!(metrics.journal_syncs.get().1.iter().sum::<u64>(), 1, "the second had nothing to write");
+        assert_eq!(metrics.journal_syncs.get().1.iter().sum::<u64>(), 2, "the third had nothing to write");
     }
 }
 
