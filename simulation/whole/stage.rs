@@ -73,7 +73,9 @@ pub struct Kept {
 
 impl Stage {
     pub fn new(detail: Detail, options: &Options) -> Stage {
-        let group_commit_bytes_max = options.sizes.journal.group_commit_bytes_max as u64;
+        // The journal's queue may split a write that exceeds its smallest portion.
+        let portion_bytes_min = options.sizes.unsynced_bytes_max / 128;
+        let group_commit_bytes_max = (options.sizes.journal.group_commit_bytes_max as u64).min(portion_bytes_min);
         let kept = Kept {
             trace: Trace::new(detail),
             coverage: Coverage::default(),
