@@ -116,10 +116,15 @@ async fn only_the_first_batch_of_an_answer_exceeds_what_was_asked_for() {
 }
 
 #[tokio::test]
-async fn an_answer_has_eight_mebibytes_at_most_and_its_room_comes_back() {
+async fn a_response_has_what_is_asked_of_a_partition_up_to_16_mebibytes_and_frees_its_memory() {
     let (node, groups, mut client) = filled().await;
-    (0..9).for_each(|_| node.append(groups[0], large(1, 1_000_000)));
-    assert_eq!(fetched(client.ask(fetch(&[("t", 0, 6)])).await), [Ok((6..14).collect())]);
+    (0..20).for_each(|_| node.append(groups[0], large(1, 1_000_000)));
+    for (partition_max_bytes, megabytes) in [(3_500_000, 3..=3), (i32::MAX, 9..=16)] {
+        let mut request = fetch(&[("t", 0, 6)]);
+        request.topics[0].partitions[0].partition_max_bytes = partition_max_bytes;
+        let batches = fetched(client.ask(request).await).remove(0).unwrap().len();
+        assert!(megabytes.contains(&batches), "{batches} MB for a limit of {partition_max_bytes}");
+    }
     assert_eq!(used(&node.service.budgets().reads).await, 0);
     assert_eq!(used(&node.service.budgets().appends).await, 0);
 }

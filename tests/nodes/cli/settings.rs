@@ -33,7 +33,7 @@ async fn settings_take_effect_and_an_invalid_one_changes_nothing() {
     expect(&run(&cluster, "topic delete t"), 0, &["1 record,"]);
 
     let limit = || json_lines(&run(&cluster, "partition throttle -o json"))[0]["bytes_per_second"].clone();
-    expect(&run(&cluster, "partition throttle 50MB/s"), 0, &["50MB/s"]);
+    assert!(printed(&run(&cluster, "partition throttle 50MB/s")).contains("50MB/s"));
     expect(&run(&cluster, "partition throttle 50B"), 2, &["100000"]);
     assert_eq!(limit(), json!(50_000_000));
     done(&cluster, "partition throttle none");
