@@ -67,6 +67,33 @@ python3 -m zipfile --extract "$wheel" "$scratch/wheel"
 cmp "$(find "$scratch/wheel" -type f -name balsa)" "$program"
 grep -qF "BALSA_IMAGE:-$(image_field RepoTags)}" packaging/compose.yaml || fail "compose.yaml names another version"
 
+# All four contain the licence and the same notices.
+notices=$scratch/share/doc/balsa/THIRD-PARTY-NOTICES
+mkdir "$scratch/deb" "$scratch/image"
+dpkg-deb --extract "$package" "$scratch/deb"
+tar -xOf "$image" "$(image_field Layers)" | tar -C "$scratch/image" -xz usr/share/doc
+for folder in "$scratch"/{.,deb/usr,image/usr}/share/doc/balsa "$scratch"/wheel/*.dist-info/licenses; do
+    cmp LICENSE "$folder/LICENSE" || fail "${folder#"$scratch"/} lacks the licence"
+    cmp "$notices" "$folder/THIRD-PARTY-NOTICES" || fail "${folder#"$scratch"/} lacks the notices"
+done
+cat LICENSE "$notices" | cmp - "$scratch/deb/usr/share/doc/balsa/copyright"
+grep -qx 'License-File: THIRD-PARTY-NOTICES' "$scratch"/wheel/*.dist-info/METADATA || fail "the wheel does not declare its notices"
+grep -q 'Mozilla Public License' "$scratch/image/usr/share/doc/ca-certificates/copyright" || fail "the image's CAs have no licence"
+# One for each source of texts: glibc, Rust, a crate, its C code, its NOTICE, its comments, proto/ and packaging/licences.
+for text in 'GNU LESSER GENERAL PUBLIC LICENSE' 'Source package: glibc=' '== The Rust standard library' '== gimli, in the Rust' \
+    'Tokio Contributors' 'Microsoft Corporation, Daan Leijen' 'The OpenSSL Project Authors' 'Apache Arrow Object Store' \
+    'PROVIDED BY DMITRY VYUKOV' 'TiKV Project Authors' 'Apache Kafka' 'Copyright (c) 2020 Kristijan Sedlak'; do
+    grep -qF "$text" "$notices" || fail "the notices lack: $text"
+done
+# Panic messages name the sources of most crates. An unoptimised program also has those that the tests' features add.
+if [[ $profile != dev ]]; then
+    crates=$(LC_ALL=C grep -aoE 'registry/src/[a-z0-9.-]+/[A-Za-z0-9_.+-]+/' "$program" | cut -d / -f 4 | sort -u)
+    for crate in $crates; do
+        grep -qxF "== $(sed -E 's/-([0-9]+\.[0-9]+\.)/ \1/' <<< "$crate")" "$notices" || fail "the notices lack $crate"
+    done
+fi
+echo "packages: each has the licence and the notices of $(grep -c '^== ' "$notices") components"
+
 # The program loads no NSS module; see parts/resolver.c. Code 5 means that no node was reached.
 echo 'void _exit(int); __attribute__((constructor)) void loaded(void) { _exit(99); }' |
     cc -shared -fPIC -o "$scratch/libnss_trap.so.2" -x c -

@@ -14,8 +14,7 @@ complete zsh zsh/vendor-completions/_balsa
 complete fish fish/vendor_completions.d/balsa.fish
 install -D -m 644 cluster/balsa@.service "$tree/lib/systemd/system/balsa@.service"
 install -D -m 644 packaging/node1.toml "$tree/share/doc/balsa/node1.toml"
-install -D -m 644 LICENSE "$tree/share/doc/balsa/copyright"
-[ ! -f /usr/share/doc/libc6/copyright ] || cp /usr/share/doc/libc6/copyright "$tree/share/doc/balsa/copyright.glibc"
+install -m 644 LICENSE "$notices" "$tree/share/doc/balsa/"
 
 archive=$out/${tree##*/}.tar.gz
 pack 0 -C "$scratch" -c "${tree##*/}" | gzip -n "-$compression" > "$archive"

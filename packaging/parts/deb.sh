@@ -4,6 +4,8 @@ root=$scratch/deb
 mkdir -p "$root/DEBIAN" "$root/etc/balsa"
 cp -r "$tree" "$root/usr"
 mv "$root/usr/share/doc/balsa/node1.toml" "$root/etc/balsa/"
+# Minimal systems tell dpkg to install no other documentation than this file.
+cat LICENSE "$notices" > "$root/usr/share/doc/balsa/copyright"
 sed -i 's|/usr/local/bin|/usr/bin|' "$root/usr/lib/systemd/system/balsa@.service"
 install packaging/postinst packaging/prerm packaging/postrm "$root/DEBIAN/"
 echo /etc/balsa/node1.toml > "$root/DEBIAN/conffiles"

@@ -14,11 +14,9 @@ cp "$program" "$root/usr/local/bin/balsa"
 awk 1 "${authorities[@]}" > "$root/etc/ssl/certs/ca-certificates.crt"
 echo "balsa:x:$user:$user::/var/lib/balsa:/sbin/nologin" > "$root/etc/passwd"
 echo "balsa:x:$user:" > "$root/etc/group"
-cp LICENSE "$root/usr/share/doc/balsa/copyright"
-for package in libc6 ca-certificates; do
-    notice=usr/share/doc/$package/copyright
-    [ ! -f "/$notice" ] || install -D -m 644 "/$notice" "$root/$notice"
-done
+cp LICENSE "$notices" "$root/usr/share/doc/balsa/"
+notice=usr/share/doc/ca-certificates/copyright
+[ ! -f "/$notice" ] || install -D -m 644 "/$notice" "$root/$notice"
 
 # Stores its input as a blob, and prints the fields that describe it: blob TYPE
 blob() {

@@ -1,4 +1,9 @@
 # Builds the static $program. Only its own crate gets these options, so it shares its libraries with other builds.
+# Also writes its $notices, first, so that a missing licence text does not waste a build.
+
+command -v python3 > /dev/null || fail "python3 is not installed"
+notices=$scratch/THIRD-PARTY-NOTICES
+packaging/notices.py --target "$machine-unknown-linux-gnu" --cc "$compiler" > "$notices"
 
 options=(-C target-feature=+crt-static -C link-arg=-fPIC -C link-arg=packaging/parts/resolver.c)
 # On ARM, GNU ld cannot fit an unoptimised program into the small global offset table that the static C library needs.

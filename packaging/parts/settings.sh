@@ -23,6 +23,7 @@ case $machine in
     *) fail "BALSA_ARCH must be x86_64 or aarch64, not $machine" ;;
 esac
 cross_target=
+compiler=cc
 strip="strip"
 emulator=()
 if [[ $machine != "$(uname -m)" ]]; then
@@ -30,8 +31,9 @@ if [[ $machine != "$(uname -m)" ]]; then
         fail "to build for $machine, install gcc-${machine/_/-}-linux-gnu, libc6-dev-$architecture-cross and qemu-user"
     fi
     cross_target=$machine-unknown-linux-gnu
-    export "CARGO_TARGET_${machine^^}_UNKNOWN_LINUX_GNU_LINKER=$machine-linux-gnu-gcc"
-    export "CC_${machine}_unknown_linux_gnu=$machine-linux-gnu-gcc"
+    compiler=$machine-linux-gnu-gcc
+    export "CARGO_TARGET_${machine^^}_UNKNOWN_LINUX_GNU_LINKER=$compiler"
+    export "CC_${machine}_unknown_linux_gnu=$compiler"
     strip=$machine-linux-gnu-strip
     # shellcheck disable=SC2034 # for archive.sh
     emulator=("qemu-$machine")

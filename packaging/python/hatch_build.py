@@ -13,10 +13,12 @@ MACHINES = {"X86-64": "x86_64", "AArch64": "aarch64"}
 
 class ProgramHook(BuildHookInterface):
     def initialize(self, version, build_data):
-        build_data["extra_metadata"][os.path.join(self.root, "../../LICENSE")] = "LICENSE"
         program = os.environ.get("BALSA_WHEEL_PROGRAM")
         if not program:
+            build_data["extra_metadata"][os.path.join(self.root, "../../LICENSE")] = "LICENSE"
             return
+        if "THIRD-PARTY-NOTICES" not in self.metadata.core.license_files:
+            raise SystemExit("a wheel with the program needs its third-party notices; build it with build.sh")
         headers = subprocess.check_output(["readelf", "--file-header", "--program-headers", program], text=True)
         machine = next((tag for name, tag in MACHINES.items() if name in headers), None)
         if machine is None or "INTERP" in headers:
