@@ -12,6 +12,11 @@ defaults:
     shell: bash
 
 jobs:
+  audit:
+    uses: ./.github/workflows/audit.yml
+    permissions:
+      contents: read
+
   build:
     strategy:
       matrix:
@@ -39,8 +44,10 @@ jobs:
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends groff-base kcat python3-venv
+          # The archive has the source of only the latest libc6-dev.
+          sudo apt-get install -y --no-install-recommends groff-base kcat libc6-dev python3-venv
       - run: packaging/release.sh
+      - run: packaging/source.sh
       - run: sudo packaging/test.sh
       - uses: actions/upload-artifact@v6
         with:
@@ -51,7 +58,7 @@ jobs:
 
   # Only this job may write, and it runs no code from the repository or its dependencies.
   draft:
-    needs: build
+    needs: [audit, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
