@@ -15,7 +15,7 @@ use balsa::common::clock::Clock;
 use balsa::common::level::Level;
 use balsa::group::observe::Observed;
 use balsa::ids::{GroupId, NodeId, ReplicaId};
-use balsa::node::config::{Listen, NodeAddresses, NodeConfig};
+use balsa::node::config::{Listen, NamedOptions, NodeAddresses, NodeConfig};
 use balsa::node::{NodeError, World};
 use balsa::server::tls::{TlsMode, TlsOptions};
 use balsa::state::catalog::TopicDefaults;
@@ -571,6 +571,15 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         read_only_page: false,
         issuer_token_files: Default::default(),
         zone: None,
+        // Some nodes lack it, which the others must tolerate.
+        listeners: Vec::from_iter(id.is_multiple_of(2).then(|| NamedOptions {
+            name: "outside".into(),
+            address: SocketAddr::new(client_address(id).ip(), 7402),
+            advertised: format!("node{id}.example.org:7402"),
+            tls: TlsMode::Off,
+        })),
+        initial_administrator: None,
+        warnings: Vec::new(),
         // Rights need it. Simulated nodes read no files for that.
         tls: options.rights.then(|| TlsOptions { nodes: TlsMode::Only, ..TlsOptions::default() }),
     }

@@ -4,10 +4,11 @@ use super::exit;
 use clap::builder::styling::Styles;
 use clap::{Arg, Command};
 
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Topics and records", &["topic", "append", "read", "work", "consumers", "transaction", "view"]),
     ("Keys and locks", &["kv", "lock", "elect"]),
     ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "clients", "quota", "archive"]),
+    ("Setup", &["init", "config"]),
     ("Backup and recovery", &["backup", "restore", "mirror", "recover", "verify", "inspect"]),
     ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights"]),
     ("Tools", &["schema", "sim", "fault", "bench", "machine", "completions"]),

@@ -19,12 +19,14 @@ mod child;
 mod clients;
 mod compaction;
 mod completions;
+mod config;
 mod consumers;
 mod copying;
 mod defaults;
 mod fault;
 mod habits;
 mod help;
+mod init;
 mod inspect;
 mod kv;
 mod leaders;
@@ -85,6 +87,8 @@ enum CliCommand {
     Up(up::UpArgs),
     Start(start::StartArgs),
     Fault(fault::FaultArgs),
+    Init(init::InitArgs),
+    Config(config::ConfigArgs),
     Sim(sim::SimArgs),
     Status(status::StatusArgs),
     Node(node::NodeArgs),
@@ -203,6 +207,8 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Up(args) => up::run(common, args).await,
         CliCommand::Start(_) | CliCommand::Sim(_) => unreachable!("these do not use this runtime"),
         CliCommand::Fault(args) => fault::run(common, args).await,
+        CliCommand::Init(args) => init::run(common, &args),
+        CliCommand::Config(args) => config::run(common, &args),
         CliCommand::Status(args) => status::run(common, args).await,
         CliCommand::Node(args) => node::run(common, args).await,
         CliCommand::Topic(args) => topic::run(common, args).await,

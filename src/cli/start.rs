@@ -98,7 +98,7 @@ pub(super) struct StartArgs {
 }
 
 /// A host as it stands before the port of an address.
-fn host(name: &str) -> Result<String, &'static str> {
+pub(super) fn host(name: &str) -> Result<String, &'static str> {
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
     match is_name || format!("{name}:1").parse::<SocketAddr>().is_ok() {
         true => Ok(name.to_owned()),
@@ -110,7 +110,7 @@ pub(super) fn zone(name: &str) -> Result<String, String> {
     validate_zone(name).map(|()| name.to_owned())
 }
 
-fn read_zone(file: &Path) -> Result<String, Failure> {
+pub(super) fn read_zone(file: &Path) -> Result<String, Failure> {
     let name = match std::fs::read_to_string(file) {
         Ok(text) if text.trim().is_empty() => Err("the file is empty".to_owned()),
         Ok(text) => zone(text.trim()),
@@ -205,7 +205,7 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
             Some(file) => file,
             None if args.join.is_empty() => alone(&args.dir)?,
             None => {
-                let tls = tls_of(args, files, None)?;
+                let tls = tls_of(args, files, None, false)?;
                 let servers = servers::addresses(&args.join, args.tls.is_some_and(|mode| mode != TlsMode::Off))?;
                 refuse_cluster(&args.dir, "join")?;
                 joined::write(&args.dir, servers, tls, args.insecure_beyond_loopback, args.zone.clone())?
@@ -214,7 +214,8 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
     };
     let mut config = read_config(&file, args.host.as_deref())?;
     refuse_less_tls(args, &config)?;
-    config.tls = tls_of(args, files, config.tls.take())?;
+    let has_tls_listeners = !config.advertised().listeners.is_empty();
+    config.tls = tls_of(args, files, config.tls.take(), has_tls_listeners)?;
     config.threads = args.threads.or(config.threads);
     config.zone = match (&args.zone, &config.zone_file) {
         (None, Some(file)) => Some(read_zone(file)?),
@@ -234,10 +235,15 @@ fn logged(failure: Failure, format: LogFormat) -> Failure {
 }
 
 /// How the node speaks TLS: as the configuration says, but for what options say.
-fn tls_of(args: &StartArgs, files: &TlsArgs, configured: Option<TlsOptions>) -> Result<Option<TlsOptions>, Failure> {
+fn tls_of(
+    args: &StartArgs,
+    files: &TlsArgs,
+    configured: Option<TlsOptions>,
+    has_tls_listeners: bool,
+) -> Result<Option<TlsOptions>, Failure> {
     let old = configured.unwrap_or_default();
     let (clients, nodes) = (args.tls.unwrap_or(old.clients), args.tls_nodes.unwrap_or(old.nodes));
-    if clients.max(nodes) == TlsMode::Off {
+    if clients.max(nodes) == TlsMode::Off && !has_tls_listeners {
         let names_files = files.names_any() || args.tls_clients_ca.is_some();
         return match names_files && args.tls.or(args.tls_nodes).is_none() {
             true => Err(Failure::usage("TLS files are specified, but TLS is off: add `--tls also` or `--tls only`")),

@@ -168,6 +168,10 @@ pub const NODES_MAX: usize = 64;
 pub const CATALOG_VOTERS_MAX: usize = 5;
 /// Longest host name or address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 300;
+/// The named listeners of one node.
+pub const LISTENERS_MAX: usize = 8;
+/// Their names and advertised addresses together.
+pub const LISTENERS_BYTES_MAX: usize = 512;
 /// Longest name of a software version that a node registers with, in bytes.
 pub const VERSION_BYTES_MAX: usize = 64;
 /// Catalog changes remembered for watchers that resume.

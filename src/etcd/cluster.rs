@@ -17,11 +17,12 @@ impl Cluster for EtcdService {
             return Err(NO_LEADER.into());
         }
         let scheme = if self.service.access().is_by_tls() { "https" } else { "http" };
+        let address = |node| Some(self.service.client_address(node)).filter(|address| !address.is_empty());
         let members = members.into_iter().map(|(node, votes)| Member {
             id: node.id.0.into(),
             name: format!("node-{}", node.id),
             peer_ur_ls: vec![format!("http://{}", node.peer_address)],
-            client_ur_ls: vec![format!("{scheme}://{}", node.client_address)],
+            client_ur_ls: address(node.id).map(|address| format!("{scheme}://{address}")).into_iter().collect(),
             is_learner: !votes,
         });
         Ok(Response::new(MemberListResponse { header: header_of(&self.service, 0, 0), members: members.collect() }))

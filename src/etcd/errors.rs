@@ -53,7 +53,7 @@ impl From<EtcdError> for Status {
 impl From<Unproven> for EtcdError {
     fn from(why: Unproven) -> EtcdError {
         match why {
-            Unproven::Anonymous => USER_EMPTY,
+            Unproven::Anonymous | Unproven::IgnoredCertificate | Unproven::UnmatchedCertificate => USER_EMPTY,
             Unproven::BadToken | Unproven::RefusedJwt | Unproven::ExpiredJwt | Unproven::Outdated => {
                 EtcdError(Code::Unauthenticated, "invalid auth token")
             }

@@ -64,7 +64,9 @@ impl Origins {
         let is_grpc = head.version == Version::HTTP_2
             && header(head, "content-type").is_some_and(|kind| kind.starts_with("application/grpc"));
         let has_foreign_name = authority(head).is_some_and(|authority| !self.has_name(host_in(authority)));
-        if self.is_on_loopback && !is_by_tls(head) && !is_grpc && has_foreign_name {
+        let listener = head.extensions.get::<Arrival>().and_then(Arrival::listener);
+        let is_on_loopback = listener.map_or(self.is_on_loopback, |listener| listener.is_on_loopback);
+        if is_on_loopback && !is_by_tls(head) && !is_grpc && has_foreign_name {
             return Some(FOREIGN_NAME);
         }
         let is_foreign = match header(head, "origin") {

@@ -63,6 +63,7 @@ impl Handlers {
     pub(super) fn brokers(&self) -> (String, Vec<Broker>) {
         let (cluster, mut nodes) = self.service.nodes().nodes_known();
         nodes.retain(|(node, _)| !self.options.one_address || *node == self.service.node());
+        nodes.retain(|(_, address)| !address.is_empty());
         let broker = |(node, address): (NodeId, String)| {
             let (host, port) = dialled(&address);
             Broker {
@@ -158,7 +159,8 @@ impl Handlers {
     fn to_metadata(&self, topic: Topic) -> MetadataTopic {
         let (up, health) = (self.service.up(), self.service.health());
         let partition = |partition: Partition| {
-            let mut leader = partition.leader;
+            // A leader that lacks the client's listener counts as none.
+            let mut leader = partition.leader.filter(|leader| self.options.one_address || !leader.address.is_empty());
             let mut replicas = self.service.nodes().replicas_in_order(partition.group, partition.replicas);
             if self.options.one_address {
                 replicas = vec![self.service.node()];
@@ -226,6 +228,9 @@ impl Handlers {
             Ok(_) if self.options.one_address => {
                 let Some(here) = self.brokers().1.pop() else { return FindCoordinatorResponse::default() };
                 Ok((here.node_id, (here.host, here.port)))
+            }
+            Ok(leader) if leader.address.is_empty() => {
+                Err((COORDINATOR_NOT_AVAILABLE, format!("node {} coordinates, but lacks this listener", leader.node)))
             }
             found => found.map(|leader| (number(leader.node), dialled(&leader.address))),
         };

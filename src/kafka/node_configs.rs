@@ -121,7 +121,8 @@ impl Handlers {
         ];
         if let Some((node, address)) = nodes.iter().find(|(node, _)| name.parse().map(NodeId) == Ok(*node)) {
             configs.extend([fixed("broker.id", node, INT), fixed("node.id", node, INT)]);
-            configs.push(fixed("advertised.listeners", format_args!("CLIENT://{address}"), LIST));
+            let listener = self.service.listener().unwrap_or("CLIENT");
+            configs.push(fixed("advertised.listeners", format_args!("{listener}://{address}"), LIST));
             configs.extend(self.service.nodes().rack_of(*node).map(|zone| fixed("broker.rack", zone, TEXT)));
         }
         configs.extend(CONSTANTS.map(|(name, value, kind)| fixed(name, value, kind)));

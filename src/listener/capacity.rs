@@ -10,7 +10,7 @@
 
 use super::unauthenticated::Unauthenticated;
 use balsa_common::limits::CLIENT_STALL_MS_MAX;
-use balsa_server::arrival::{Arrival, Port, Proof};
+use balsa_server::arrival::{Arrival, NamedListener, Port, Proof};
 use balsa_server::budget::{Account, ClientName, OpenConnection, OpenConnections, SparePlaces};
 use rustix::process::{getrlimit, Resource};
 use socket2::{SockRef, TcpKeepalive};
@@ -37,6 +37,8 @@ const EXCESS_AGE_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Acceptor {
     listener: TcpListener,
     port: Port,
+    named: Option<Arc<NamedListener>>,
+    client_ports: usize,
     connections: OpenConnections,
     unauthenticated: Unauthenticated,
     /// Descriptors from this number on are the reserve.
@@ -54,6 +56,8 @@ impl Acceptor {
     pub fn new(
         listener: TcpListener,
         port: Port,
+        named: Option<Arc<NamedListener>>,
+        client_ports: usize,
         connections: OpenConnections,
         unauthenticated: Unauthenticated,
     ) -> Acceptor {
@@ -63,6 +67,8 @@ impl Acceptor {
         let mut acceptor = Acceptor {
             listener,
             port,
+            named,
+            client_ports,
             connections,
             unauthenticated,
             limit,
@@ -98,7 +104,10 @@ impl Acceptor {
                 sleep(PAUSE).await;
                 continue;
             };
-            let arrival = Arrival::new(address.ip().to_string(), self.port, Proof::Plain);
+            let arrival = match self.named.clone() {
+                Some(listener) => Arrival::at_listener(address.ip().to_string(), listener, Proof::Plain),
+                None => Arrival::new(address.ip().to_string(), self.port, Proof::Plain),
+            };
             if let Ok(stream) = self.admit(stream, arrival.account()).await {
                 let _ = configure(&stream, self.port);
                 return (stream, arrival);
@@ -109,6 +118,11 @@ impl Acceptor {
     /// Even a node with very many files serves this many connections.
     fn connections_min(&self) -> usize {
         self.reserve / 4
+    }
+
+    /// The most excess connections, and the most spare places, of this port.
+    fn share_of_reserve(&self) -> usize {
+        self.reserve / 4 / self.client_ports
     }
 
     async fn admit(&mut self, stream: TcpStream, account: &Account) -> io::Result<TcpStream> {
@@ -135,7 +149,7 @@ impl Acceptor {
             return false;
         }
         let open = self.connections.list();
-        self.spare = Arc::new(self.spare.updated(&open, self.reserve / 4));
+        self.spare = Arc::new(self.spare.updated(&open, self.share_of_reserve()));
         let idle = ranked(open, self.unauthenticated.must_log_in());
         let closed =
             idle.iter().take(CLOSED_AT_ONCE).filter(|it| it.is_expendable).inspect(|it| it.account.close()).count();
@@ -159,7 +173,7 @@ impl Acceptor {
         let is_done = |(account, since): &&(Account, Instant)| {
             (since.elapsed() > EXCESS_AGE_MIN || account.protocol().0 == "etcd") && !account.has_open_calls()
         };
-        self.excess.len() <= self.reserve / 4
+        self.excess.len() <= self.share_of_reserve()
             || self.excess.iter().find(is_done).inspect(|(account, _)| account.close()).is_some()
     }
 

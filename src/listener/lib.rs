@@ -2,7 +2,8 @@
 //! serves the peer links, and forwarded gRPC and Kafka requests.
 //!
 //! `capacity` limits the number of connections, and `trials` their lifetimes. `first_byte` detects the protocol and TLS.
-//! `authority` corrects a header that some gRPC clients get wrong. Each protocol builds its own responses.
+//! `authority` corrects a header that some gRPC clients get wrong. Each protocol builds its own responses. `named` adds
+//! further client ports.
 //!
 //! The listener runs as soon as the node has bound its address. Until the node is ready, it refuses requests and
 //! reports `NOT_SERVING`. It stops before the node shuts down.
@@ -17,6 +18,7 @@ mod first_byte;
 mod frames;
 #[cfg(not(madsim))]
 mod http_connection;
+mod named;
 #[cfg(not(madsim))]
 mod refusal;
 #[cfg(not(madsim))]
@@ -38,17 +40,21 @@ mod unauthenticated;
 #[cfg(not(madsim))]
 mod unreadable;
 
+pub use named::NamedOptions;
+
 use balsa_common::metrics::Metrics;
 use balsa_common::watch;
 use balsa_etcd::Etcd;
 use balsa_http::{Http, Origins};
 use balsa_kafka::{Kafka, KafkaOptions};
 use balsa_peers::{BindError, LinksService, PeerServer};
+use balsa_server::arrival::NamedListener;
 use balsa_server::hop::Hops;
 use balsa_server::rpc::Entrance;
 use balsa_server::service::Service;
 use balsa_server::tls::Tls;
 use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
 use slog::Logger;
 use std::io;
 use std::net::SocketAddr;
@@ -83,7 +89,14 @@ pub struct ListenerOptions {
     pub kafka: KafkaOptions,
 }
 
-/// What answers at both ports. Clones share it.
+/// Whom a port serves.
+enum Role {
+    /// `None` for the default listener.
+    Clients(Option<Arc<NamedListener>>),
+    Nodes(LinksService),
+}
+
+/// What answers at all ports. Clones share it.
 #[derive(Clone)]
 #[cfg_attr(madsim, allow(dead_code))]
 struct Protocols {
@@ -94,6 +107,8 @@ struct Protocols {
     etcd: Etcd,
     tls: Tls,
     metrics: Arc<Metrics>,
+    /// They share the node's reserve of file descriptors.
+    client_ports: usize,
     log: Logger,
 }
 
@@ -102,7 +117,8 @@ pub struct Listener {
     address: SocketAddr,
     protocols: Protocols,
     stop: watch::Sender<bool>,
-    ended: oneshot::Receiver<Option<tonic::transport::Error>>,
+    /// One for each client port.
+    ended: FuturesUnordered<oneshot::Receiver<Result<(), ListenError>>>,
 }
 
 impl Listener {
@@ -111,6 +127,19 @@ impl Listener {
     /// # Errors
     /// If the address is in use or not ours.
     pub async fn start(options: ListenerOptions, metrics: Arc<Metrics>, log: &Logger) -> Result<Listener, ListenError> {
+        Listener::start_with_named(options, Vec::new(), metrics, log).await
+    }
+
+    /// The same with named listeners.
+    ///
+    /// # Errors
+    /// If an address is in use or not ours.
+    pub async fn start_with_named(
+        options: ListenerOptions,
+        named: Vec<NamedOptions>,
+        metrics: Arc<Metrics>,
+        log: &Logger,
+    ) -> Result<Listener, ListenError> {
         let address = options.address;
         let (address, socket) = serving::bind(address).await.map_err(|source| ListenError::Bind { address, source })?;
         let (entrance, origins) = (Entrance::default(), Origins::new(address, options.origins, &options.names));
@@ -122,19 +151,28 @@ impl Listener {
             entrance,
             tls: options.tls,
             metrics,
+            client_ports: 1 + named.len(),
             log: log.clone(),
         };
         protocols.health.set(false).await;
-        let (stop, mut stopped) = watch::channel(false);
-        let (told, ended) = oneshot::channel();
-        let stopping = async move {
-            let _ = stopped.wait_for(|stop| *stop).await;
+        let stop = watch::Sender::new(false);
+        let stopping = || -> BoxFuture<'static, ()> {
+            let mut stopped = stop.subscribe();
+            Box::pin(async move {
+                let _ = stopped.wait_for(|stop| *stop).await;
+            })
         };
-        let serving = serve(socket, protocols.clone(), None, Box::pin(stopping));
-        tokio::spawn(async move {
-            let _ = told.send(serving.await.err());
+        let named = named.into_iter().map(|options| named::start(options, protocols.clone(), stopping()));
+        let mut ports = named.collect::<Result<Vec<_>, _>>()?;
+        let serving = serve(socket, protocols.clone(), Role::Clients(None), stopping());
+        let failed = move |error| ListenError::Ended { address, source: Some(error) };
+        ports.push(Box::pin(async move { serving.await.map_err(failed) }));
+        let ended = ports.into_iter().map(|serving| {
+            let (told, ended) = oneshot::channel();
+            tokio::spawn(async move { told.send(serving.await) });
+            ended
         });
-        Ok(Listener { address, protocols, stop, ended })
+        Ok(Listener { address, protocols, stop, ended: ended.collect() })
     }
 
     #[must_use]
@@ -148,7 +186,7 @@ impl Listener {
     /// If the address is in use or not ours. In the simulation it is logged instead.
     pub async fn for_nodes(&self, address: SocketAddr) -> Result<PeerServer, BindError> {
         let (address, socket) = serving::bind(address).await.map_err(|source| BindError { address, source })?;
-        let serve = |links, stopping| serve(socket, self.protocols.clone(), Some(links), Box::pin(stopping));
+        let serve = |links, stopping| serve(socket, self.protocols.clone(), Role::Nodes(links), Box::pin(stopping));
         Ok(PeerServer::start(address, self.protocols.tls.to_nodes_port(), self.protocols.log.clone(), serve))
     }
 
@@ -166,14 +204,14 @@ impl Listener {
 
     /// Completes when the server ends by itself.
     pub async fn failed(&mut self) -> ListenError {
-        let source = (&mut self.ended).await.ok().flatten();
-        ListenError::Ended { address: self.address, source }
+        let error = self.ended.next().await.and_then(|ended| ended.ok()?.err());
+        error.unwrap_or(ListenError::Ended { address: self.address, source: None })
     }
 
     /// Takes no new requests, and waits a moment for the open ones.
     pub async fn stop(self) {
         self.stop.send_replace(true);
-        let answered = futures::future::join(self.ended, self.protocols.entrance.drain());
+        let answered = futures::future::join(self.ended.count(), self.protocols.entrance.drain());
         let _ = tokio::time::timeout(STOP_TIMEOUT, answered).await;
     }
 }
@@ -183,10 +221,10 @@ impl Listener {
 fn serve(
     socket: serving::Socket,
     protocols: Protocols,
-    links: Option<LinksService>,
+    role: Role,
     stopping: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
-    Box::pin(serving::serve(socket, protocols, links, stopping))
+    Box::pin(serving::serve(socket, protocols, role, stopping))
 }
 
 #[cfg(all(test, not(madsim)))]

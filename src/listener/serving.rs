@@ -5,7 +5,7 @@ use super::first_byte::Dispatcher;
 use super::refusal;
 use super::trials::Connections;
 use super::unreadable::Unreadable;
-use super::{standard, Protocols};
+use super::{standard, Protocols, Role};
 use balsa_common::limits::{CONNECTION_STREAMS_MAX, HTTP1_REQUEST_BYTES_MAX, HTTP2_FRAME_BYTES_MAX};
 use balsa_etcd::Gateway;
 use balsa_grpc as grpc;
@@ -19,7 +19,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tonic::service::Routes;
 use tonic::transport::Server;
 
@@ -40,16 +40,31 @@ pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, TcpList
     Ok((listener.local_addr()?, listener))
 }
 
-/// Serves the nodes' port if there are `links`, else the clients'.
+/// Binds an address, but refuses connections until [`listen`].
+pub(super) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+pub(super) fn listen(socket: TcpSocket) -> io::Result<TcpListener> {
+    socket.listen(LISTEN_QUEUE_LEN as u32)
+}
+
 pub(super) async fn serve(
     listener: TcpListener,
     protocols: Protocols,
-    links: Option<LinksService>,
+    role: Role,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    let port = if links.is_some() { Port::Nodes } else { Port::Clients };
+    let (port, named, links) = match role {
+        Role::Clients(named) => (Port::Clients, named, None),
+        Role::Nodes(links) => (Port::Nodes, None, Some(links)),
+    };
+    let renews_certificates = port == Port::Clients && named.is_none();
     let routes = routes(&protocols, port, links);
-    let Protocols { entrance, kafka, tls, metrics, log, .. } = protocols;
+    let Protocols { entrance, kafka, tls, metrics, client_ports, log, .. } = protocols;
     let (stream_window, connection_window, metrics) = match port {
         Port::Clients => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, metrics),
         // Monitoring counts the connections of clients alone.
@@ -58,7 +73,8 @@ pub(super) async fn serve(
     let unreadable = Arc::new(Unreadable::new(port, log.clone()));
     let (connections, refused) = (Connections::new(metrics, entrance.connections().clone()), refusal::of_http(port));
     let unauthenticated = connections.unauthenticated.clone();
-    let acceptor = Acceptor::new(listener, port, entrance.connections().clone(), unauthenticated.clone());
+    let acceptor =
+        Acceptor::new(listener, port, named, client_ports, entrance.connections().clone(), unauthenticated.clone());
     let dispatcher = Dispatcher { port, connections, tls: tls.clone(), refused, kafka, unreadable };
     let server = Server::builder()
         .accept_http1(port == Port::Clients)
@@ -72,7 +88,7 @@ pub(super) async fn serve(
     let routes = Metering { routes: Receiving(routes.prepare()), entrance: entrance.clone() };
     let serving = server.serve_with_incoming_shutdown(routes, dispatcher.dispatch_all(acceptor), stopping);
     let renewing = async {
-        if port == Port::Clients {
+        if renews_certificates {
             tls.keep_current(&log).await;
         }
         std::future::pending().await

@@ -1,9 +1,8 @@
 //! The simulated server. gRPC does not use TCP there, so gRPC and Kafka have separate listeners, and there is no HTTP.
 
-use super::Protocols;
+use super::{Protocols, Role};
 use balsa_grpc as grpc;
 use balsa_kafka::Kafka;
-use balsa_peers::LinksService;
 use balsa_server::arrival::{simulated::proof_of, Arrival, Port, Proof};
 use std::future::Future;
 use std::io;
@@ -17,14 +16,29 @@ pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, SocketA
     Ok((address, address))
 }
 
-/// Serves the nodes' port if there are `links`, else the clients'.
+pub(super) fn reserve(address: SocketAddr) -> io::Result<SocketAddr> {
+    Ok(address)
+}
+
+pub(super) fn listen(address: SocketAddr) -> io::Result<SocketAddr> {
+    Ok(address)
+}
+
+/// Simulated nodes register their named listeners and open them, but no client uses one.
 pub(super) async fn serve(
     address: SocketAddr,
     Protocols { entrance, etcd, kafka, .. }: Protocols,
-    links: Option<LinksService>,
+    role: Role,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    let port = if links.is_some() { Port::Nodes } else { Port::Clients };
+    let (port, links) = match role {
+        Role::Clients(None) => (Port::Clients, None),
+        Role::Clients(Some(_named)) => {
+            stopping.await;
+            return Ok(());
+        }
+        Role::Nodes(links) => (Port::Nodes, Some(links)),
+    };
     let routes = etcd.routes(&entrance, port, grpc::routes(&entrance, port, Server::builder()));
     tokio::select! {
         biased;

@@ -5,21 +5,25 @@
 //! reads the file; this module only parses text. A relative data directory is relative to the file's directory.
 
 mod host;
+mod ignored;
+mod listeners;
 mod tls;
 
+pub use balsa_listener::NamedOptions;
 pub use tls::TlsLines;
 
 use balsa_common::ids::NodeId;
 use balsa_common::level::Level;
 use balsa_common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
 use balsa_common::telemetry::{listed, LogFormat};
-use balsa_server::tls::{TlsMode, TlsOptions};
+use balsa_server::tls::{Advertised, TlsMode, TlsOptions};
 use balsa_state::catalog::{validate_zone, TopicDefaults};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use toml::Spanned;
 
 /// Sizes that a segment may be sealed at: larger than any entry, small enough to be scanned at a start.
@@ -32,6 +36,8 @@ pub struct NodeConfig {
     pub node_id: NodeId,
     pub data_dir: PathBuf,
     pub listen: Listen,
+    /// Further client ports, by name.
+    pub listeners: Vec<NamedOptions>,
     /// The nodes that found the cluster, by id; the same on each. Invariant: this one is among them, unless it joins.
     pub nodes: Vec<NodeAddresses>,
     /// Servers of the cluster to join. Invariant: empty if the initial members are listed.
@@ -66,8 +72,12 @@ pub struct NodeConfig {
     pub read_only_page: bool,
     /// Files with bearer tokens for fetching the keys of identity providers, by origin.
     pub issuer_token_files: BTreeMap<String, PathBuf>,
-    /// `None`: neither port speaks TLS.
+    /// `None`: no port uses TLS.
     pub tls: Option<TlsOptions>,
+    /// A new cluster starts with permissions on, and with this user.
+    pub initial_administrator: Option<Arc<str>>,
+    /// About the settings that have no effect.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +128,8 @@ struct Raw {
     node_id: Option<Spanned<u32>>,
     data_dir: Spanned<PathBuf>,
     listen: RawListen,
+    #[serde(default)]
+    listeners: BTreeMap<String, listeners::RawListener>,
     advertise: Option<RawAdvertise>,
     join: Option<Spanned<Vec<String>>>,
     #[serde(default)]
@@ -149,6 +161,7 @@ struct Raw {
     tls_key: Option<Spanned<PathBuf>>,
     tls_ca: Option<Spanned<PathBuf>>,
     tls_clients_ca: Option<Spanned<PathBuf>>,
+    initial_administrator: Option<Spanned<String>>,
     #[serde(default)]
     insecure_beyond_loopback: bool,
 }
@@ -245,17 +258,19 @@ impl NodeConfig {
         }
         let node_id = NodeId(raw.node_id.as_ref().map_or(0, |id| *id.get_ref()));
         let joining = if join.is_empty() { None } else { Some(checker.advertised(&raw, node_id)?) };
-        let mut nodes: Vec<NodeAddresses> = raw.nodes.into_iter().map(NodeAddresses::from).collect();
+        let mut nodes: Vec<NodeAddresses> = raw.nodes.iter().map(NodeAddresses::from).collect();
         nodes.sort_by_key(|node| node.id);
         let me = joining.or_else(|| nodes.iter().find(|node| node.id == node_id).cloned());
-        Ok(NodeConfig {
+        let (me, listen) = (me.expect("a node that does not join is an initial member"), Listen { client, peer });
+        let config = NodeConfig {
+            listeners: checker.listeners(&raw, &listen, &me)?,
             node_id,
             join,
-            me: me.expect("a node that does not join is an initial member"),
+            me,
             zone,
-            zone_file: raw.zone_file.map(|file| folder.join(file)),
-            data_dir: folder.join(raw.data_dir.into_inner()),
-            listen: Listen { client, peer },
+            zone_file: raw.zone_file.as_ref().map(|file| folder.join(file)),
+            data_dir: folder.join(raw.data_dir.get_ref()),
+            listen,
             nodes,
             log_level: checker.log_level(raw.log_level.as_ref())?,
             log_format: raw.log_format.unwrap_or_default(),
@@ -273,12 +288,29 @@ impl NodeConfig {
             read_only_page: raw.read_only_page,
             issuer_token_files: raw
                 .issuer_token_files
-                .into_iter()
-                .map(|(origin, file)| (origin, folder.join(file)))
+                .iter()
+                .map(|(origin, file)| (origin.clone(), folder.join(file)))
                 .collect(),
             origins: checker.origins(raw.origins.as_ref())?,
+            initial_administrator: checker.initial_administrator(&raw, tls.as_ref())?,
             tls,
-        })
+            warnings: Vec::new(),
+        };
+        Ok(NodeConfig { warnings: checker.ignored(&raw, &config), ..config })
+    }
+
+    /// The listen address and TLS mode of the default listener, and of the named ones.
+    pub fn client_ports(&self) -> impl Iterator<Item = (SocketAddr, TlsMode)> + '_ {
+        let default = (self.listen.client, self.tls.as_ref().map_or(TlsMode::Off, |tls| tls.clients));
+        [default].into_iter().chain(self.listeners.iter().map(|listener| (listener.address, listener.tls)))
+    }
+
+    /// The addresses that the node's certificate is checked against.
+    #[must_use]
+    pub fn advertised(&self) -> Advertised {
+        let with_tls = self.listeners.iter().filter(|listener| listener.tls != TlsMode::Off);
+        let listeners = with_tls.map(|listener| listener.advertised.clone()).collect();
+        Advertised { client: self.me.client.clone(), peer: self.me.peer.clone(), listeners }
     }
 
     /// The longest that a follower waits for its leader before it campaigns.
@@ -295,10 +327,10 @@ impl NodeConfig {
     }
 }
 
-impl From<RawNode> for NodeAddresses {
-    fn from(raw: RawNode) -> NodeAddresses {
-        let (client, peer) = (raw.client.into_inner(), raw.peer.into_inner());
-        NodeAddresses { id: NodeId(raw.id.into_inner()), client, peer }
+impl From<&RawNode> for NodeAddresses {
+    fn from(raw: &RawNode) -> NodeAddresses {
+        let (client, peer) = (raw.client.get_ref().clone(), raw.peer.get_ref().clone());
+        NodeAddresses { id: NodeId(*raw.id.get_ref()), client, peer }
     }
 }
 

@@ -39,8 +39,8 @@ use balsa_listener::{Listener, ListenerOptions};
 use balsa_peers::{Events, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOptions};
 use balsa_server::event_loops;
 use balsa_server::router::Router;
-use balsa_server::service::Service;
-use balsa_server::tls::{Advertised, Tls, TlsMode, TlsOptions};
+use balsa_server::service::{ClientPorts, Service};
+use balsa_server::tls::{Tls, TlsMode, TlsOptions};
 use balsa_state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
@@ -134,6 +134,7 @@ struct Node {
     joined: Revision,
     /// The node may listen beyond loopback because it uses TLS, but TLS does not require clients to authenticate.
     needs_access_control: bool,
+    initial_administrator: Option<Arc<str>>,
     tasks: BackgroundTasks,
     driver: DriverHandle<Machine>,
     failed: Ended,
@@ -156,6 +157,9 @@ impl Node {
                 return std::future::pending().await; // `left` stops the node
             }
             self.service.access().recall_access(self.joined).await;
+            if let Some(name) = &self.initial_administrator {
+                self.service.access().add_initial_administrator(name).await;
+            }
             if self.needs_access_control && !self.service.access().rights_are_on(Kind::Cluster) {
                 warn!(self.log, "access control is off: any client that reaches this node over TLS has full access";
                     "advice" => "run `balsa rights on`; see docs/security.md#switching-rights-on");
@@ -217,16 +221,13 @@ async fn start(
     // Bind first, so that an address in use is reported before the cluster is bootstrapped.
     let metrics = Arc::new(Metrics::default());
     let tls = open_tls(&config, &mut dir, &metrics, &log).await?;
-    let clients = Listener::start(listener_options(&config, &dir, tls.clone()), metrics.clone(), &log).await?;
+    let options = listener_options(&config, &dir, tls.clone());
+    let clients = Listener::start_with_named(options, config.listeners.clone(), metrics.clone(), &log).await?;
     let peer_server = clients.for_nodes(config.listen.peer).await?;
     info!(log, "node starting"; "node" => %dir.node(), "clients" => %clients.address(),
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
 
-    let reserve_bytes_min = 4 * world.sizes.journal.file_bytes;
-    if config.reserve_bytes < reserve_bytes_min {
-        warn!(log, "the disk space reserve is small: the node exits if its WAL has to grow on a full disk";
-            "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {reserve_bytes_min} or more"));
-    }
+    warn_about_settings(&config, &world, &dir, &log);
     let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
     let Some((genesis, stored)) = recovering.await? else { return Ok(None) };
     let (node, joined, incarnation) = (dir.node(), dir.joined(), dir.incarnation());
@@ -271,6 +272,7 @@ async fn start(
         omitted: Default::default(),
         me: registration(&config, node, incarnation),
         zone: config.zone.as_deref().map(Into::into),
+        listeners: config.listeners.iter().map(|it| (it.name.as_str().into(), it.advertised.as_str().into())).collect(),
         dir,
         level: world.level,
         level_max: config.level_max,
@@ -283,6 +285,10 @@ async fn start(
     let (stopping, stopping_seen) = watch::channel(false);
     let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
     service.access().set_issuer_token_files(config.issuer_token_files.clone());
+    service.monitoring().set_client_ports(ClientPorts {
+        are_beyond_loopback: config.client_ports().any(|(address, _)| !address.ip().is_loopback()),
+        are_any_named: !config.listeners.is_empty(),
+    });
     let tasks =
         BackgroundTasks::start(reconciler, elected, &service, world.clock.clone(), world.disk.clone(), journal_dir);
     let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);
@@ -292,6 +298,7 @@ async fn start(
         service,
         joined,
         needs_access_control,
+        initial_administrator: config.initial_administrator,
         tasks,
         driver,
         failed,
@@ -303,6 +310,21 @@ async fn start(
         log,
         replacement,
     }))
+}
+
+fn warn_about_settings(config: &NodeConfig, world: &World, dir: &DataDir, log: &Logger) {
+    for warning in &config.warnings {
+        warn!(log, "a setting is ignored"; "advice" => warning);
+    }
+    if config.level_max < dir.level() {
+        warn!(log, "level_max is ignored, because the data directory has a higher feature level";
+            "level_max" => %config.level_max, "cluster_level" => %dir.level(), "advice" => "remove or raise level_max");
+    }
+    let reserve_bytes_min = 4 * world.sizes.journal.file_bytes;
+    if config.reserve_bytes < reserve_bytes_min {
+        warn!(log, "the disk space reserve is small: the node exits if its WAL has to grow on a full disk";
+            "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {reserve_bytes_min} or more"));
+    }
 }
 
 /// The context that all startup steps share.
@@ -553,8 +575,7 @@ async fn open_tls(
     metrics: &Arc<Metrics>,
     log: &Logger,
 ) -> Result<Tls, NodeError> {
-    let at = Advertised { client: config.me.client.clone(), peer: config.me.peer.clone() };
-    let tls = Tls::new(config.tls.clone().unwrap_or_default(), at, metrics.clone(), log)?;
+    let tls = Tls::new(config.tls.clone().unwrap_or_default(), config.advertised(), metrics.clone(), log)?;
     enforce_from_start(&tls, dir).await?;
     match tls.nodes_configured() {
         TlsMode::Off if dir.is_tls_only() => Err(NodeError::TlsStillRequired),
@@ -564,18 +585,19 @@ async fn open_tls(
 
 fn needs_access_control(config: &NodeConfig) -> bool {
     let allows_anonymous = |tls: &TlsOptions| tls.clients_ca.is_none() || tls.is_clients_certificate_optional;
-    let tls_only = config.tls.as_ref().filter(|tls| tls.clients == TlsMode::Only);
-    !config.listen.client.ip().is_loopback() && tls_only.is_some_and(allows_anonymous)
+    let relies_on_tls = config.client_ports().any(|(address, tls)| !address.ip().is_loopback() && tls == TlsMode::Only);
+    relies_on_tls && config.tls.as_ref().is_some_and(allows_anonymous)
 }
 
 fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOptions {
+    let defaults = config.nodes.iter().chain([&config.me]).map(|node| &node.client);
     ListenerOptions {
         address: config.listen.client,
         tls,
         others: other_servers(config, dir),
         origins: config.origins.clone(),
         read_only_page: config.read_only_page,
-        names: config.nodes.iter().chain([&config.me]).map(|node| node.client.clone()).collect(),
+        names: defaults.chain(config.listeners.iter().map(|listener| &listener.advertised)).cloned().collect(),
         kafka: KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address },
     }
 }

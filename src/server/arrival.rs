@@ -3,6 +3,7 @@
 //! The listener records them for each connection. `AccessControl::enter` uses them to authenticate the caller.
 
 use crate::budget::Account;
+use crate::service::Unproven;
 use balsa_common::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,13 +20,22 @@ pub enum Port {
     Nodes,
 }
 
+/// A client port beside the default one.
+#[derive(Debug)]
+pub struct NamedListener {
+    pub name: Arc<str>,
+    pub is_on_loopback: bool,
+}
+
 /// What TLS proved of the other end of a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Proof {
     /// It speaks no TLS.
     Plain,
-    /// It speaks TLS, and showed no certificate that names anybody.
+    /// It speaks TLS, and showed no certificate.
     Anonymous,
+    /// It showed a certificate that names no user, for this reason.
+    Unnamed(Unproven),
     /// It has a client's certificate with this name.
     Client(String),
     /// It has a node's certificate.
@@ -40,6 +50,7 @@ pub struct Arrival(Arc<Facts>);
 struct Facts {
     host: Arc<str>,
     port: Port,
+    listener: Option<Arc<NamedListener>>,
     proof: Proof,
     stays: AtomicBool,
     is_named: AtomicBool,
@@ -52,13 +63,26 @@ struct Facts {
 impl Arrival {
     #[must_use]
     pub fn new(host: String, port: Port, proof: Proof) -> Arrival {
+        Arrival::over(Channels::default(), Account::new(host.as_str().into()), host, (port, None), proof)
+    }
+
+    /// A new connection to a named listener.
+    #[must_use]
+    pub fn at_listener(host: String, listener: Arc<NamedListener>, proof: Proof) -> Arrival {
+        let port = (Port::Clients, Some(listener));
         Arrival::over(Channels::default(), Account::new(host.as_str().into()), host, port, proof)
     }
 
     /// The same connection after its TLS handshake.
     #[must_use]
     pub fn with_proof(&self, proof: Proof) -> Arrival {
-        Arrival::over(self.channels(), self.account().clone(), self.host().to_string(), self.0.port, proof)
+        let port = (self.0.port, self.0.listener.clone());
+        Arrival::over(self.channels(), self.account().clone(), self.host().to_string(), port, proof)
+    }
+
+    #[must_use]
+    pub fn listener(&self) -> Option<&NamedListener> {
+        self.0.listener.as_deref()
     }
 
     #[must_use]
@@ -66,9 +90,25 @@ impl Arrival {
         &self.0.account
     }
 
-    fn over(channels: Channels, account: Account, host: String, port: Port, proof: Proof) -> Arrival {
+    fn over(
+        channels: Channels,
+        account: Account,
+        host: String,
+        (port, listener): (Port, Option<Arc<NamedListener>>),
+        proof: Proof,
+    ) -> Arrival {
         let (stays, is_named, waiting) = Default::default();
-        Arrival(Arc::new(Facts { host: host.into(), port, proof, stays, is_named, channels, account, waiting }))
+        Arrival(Arc::new(Facts {
+            host: host.into(),
+            port,
+            listener,
+            proof,
+            stays,
+            is_named,
+            channels,
+            account,
+            waiting,
+        }))
     }
 
     /// Lets one of this connection's streams wait for memory while it keeps the result, unless too many do.
@@ -101,6 +141,14 @@ impl Arrival {
         match &self.0.proof {
             Proof::Client(name) => Some(name),
             _ => None,
+        }
+    }
+
+    /// Why the connection names no user, if it does not.
+    pub(crate) fn why_unnamed(&self) -> Unproven {
+        match self.0.proof {
+            Proof::Unnamed(why) => why,
+            _ => Unproven::Anonymous,
         }
     }
 
@@ -142,7 +190,7 @@ impl Arrival {
     pub fn to_header(&self) -> String {
         match &self.0.proof {
             Proof::Plain => format!("{} plain", self.host()),
-            Proof::Anonymous | Proof::Node => format!("{} tls", self.host()),
+            Proof::Anonymous | Proof::Unnamed(_) | Proof::Node => format!("{} tls", self.host()),
             Proof::Client(name) => format!("{} tls {}", self.host(), BASE64_STANDARD.encode(name)),
         }
     }
@@ -161,7 +209,8 @@ impl Arrival {
             Some(name) => Proof::Client(name),
             None => Proof::Anonymous,
         };
-        Arrival::over(self.channels(), self.account().clone(), host.to_owned(), Port::Clients, proof)
+        let port = (Port::Clients, self.0.listener.clone());
+        Arrival::over(self.channels(), self.account().clone(), host.to_owned(), port, proof)
     }
 }
 

@@ -9,6 +9,7 @@ mod full_disks;
 mod honest_sync;
 mod issuers;
 mod kafka;
+mod listeners;
 mod page;
 mod prometheus;
 mod s3;

@@ -62,7 +62,7 @@ impl Folder {
         self.issue(&names[0].replace(':', "-"), &Holder::Node(names))
     }
 
-    pub(super) fn make_client(&self, name: &str) -> Result<Pair, Failure> {
+    pub fn make_client(&self, name: &str) -> Result<Pair, Failure> {
         self.issue(name, &Holder::Client(name))
     }
 

@@ -21,7 +21,7 @@ fn only_tls() -> TlsOptions {
 
 fn tls_with(options: &str, configured: Option<TlsOptions>) -> Result<Option<TlsOptions>, Failure> {
     let (args, files) = parsed(options);
-    tls_of(&args, &files, configured)
+    tls_of(&args, &files, configured, false)
 }
 
 #[test]

@@ -99,7 +99,10 @@ fn bare(name: &str) -> &str {
 
 fn of_alert(alert: AlertDescription) -> String {
     match alert {
-        AlertDescription::UnknownCA => "it does not trust the CA that issued our certificate",
+        AlertDescription::UnknownCA => {
+            "it does not trust the CA that issued our certificate; a node needs that CA in tls_clients_ca for clients, \
+             or in tls_ca for peers"
+        }
         AlertDescription::CertificateRequired => "it requires a client certificate",
         AlertDescription::CertificateExpired => "it reports that our certificate has expired",
         AlertDescription::BadCertificate

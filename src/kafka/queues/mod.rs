@@ -192,7 +192,8 @@ impl Handlers {
             if self.service.leads_elsewhere(&topic, key.1 as u32).is_none() {
                 continue;
             }
-            if let Some(leader) = self.share_target(*key).await.ok().and_then(|target| self.service.leader(&target)) {
+            let leader = self.share_target(*key).await.ok().and_then(|target| self.service.leader(&target));
+            if let Some(leader) = leader.filter(|leader| !leader.address.is_empty()) {
                 let (node_id, (host, port)) = (number(leader.node), dialled(&leader.address));
                 let leader_epoch = leader.term.0.min(i32::MAX as u64) as i32;
                 partition.current_leader = LeaderIdAndEpoch { leader_id: node_id, leader_epoch };

@@ -22,6 +22,12 @@ impl Checker<'_> {
         if let Some(advertise) = &raw.advertise {
             return Err(self.refuse("advertise.client", &advertise.client, problem, way_out));
         }
+        // Nodes that forward everything may share one address, such as that of a load balancer.
+        for (name, listener) in raw.listeners.iter().filter(|_| !raw.one_address) {
+            if let Some(advertise) = &listener.advertise {
+                return Err(self.refuse(&format!("listeners.{name}.advertise"), advertise, problem, way_out));
+            }
+        }
         let Some(first) = raw.nodes.first() else {
             let way_out = "list the initial members of the cluster: --host selects this node from them";
             return Err(self.refuse("data_dir", &raw.data_dir, "is set, but [[nodes]] is missing", way_out));

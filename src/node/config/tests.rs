@@ -165,6 +165,9 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         read_only_page: false,
         issuer_token_files: Default::default(),
         tls: None,
+        listeners: Vec::new(),
+        initial_administrator: None,
+        warnings: Vec::new(),
     };
     assert_eq!(read_with(""), Ok(defaults.clone()));
     let all = read_with(
@@ -409,5 +412,59 @@ fn a_zone_has_a_valid_name_and_one_source() {
     assert_eq!(read_with("zone = 'eu-1a'").unwrap().zone.as_deref(), Some("eu-1a"));
     for lines in ["zone = ''", "zone = 'a b'", "zone = 'a'\nzone_file = 'z'"] {
         assert!(read_with(lines).unwrap_err().contains("line 1: zone = "), "{lines}");
+    }
+}
+
+const WITH_CERTIFICATE: &str = "tls_certificate = 'c'\ntls_key = 'k'";
+
+#[test]
+fn a_listener_advertises_its_own_address_and_has_the_tls_of_the_default_one_unless_it_says_otherwise() {
+    let config = read_with(&format!(
+        "{WITH_CERTIFICATE}\ntls = 'only'\nlisteners.a = {{listen = '0.0.0.0:1'}}\n\
+         listeners.b = {{listen = '127.0.0.2:2', tls = 'off'}}\nlisteners.c = {{listen = '[::]:3', advertise = 'c:9'}}"
+    ))
+    .unwrap();
+    let listeners = Vec::from_iter(config.listeners.iter().map(|it| (&*it.name, &*it.advertised, it.tls)));
+    let (only, off) = (TlsMode::Only, TlsMode::Off);
+    assert_eq!(listeners, [("a", "127.0.0.1:1", only), ("b", "127.0.0.2:2", off), ("c", "c:9", only)]);
+    assert_eq!(config.advertised().listeners, ["127.0.0.1:1", "c:9"]);
+    let alone =
+        read_with(&format!("{WITH_CERTIFICATE}\nlisteners.a = {{listen = '0.0.0.0:1', tls = 'only'}}")).unwrap();
+    assert_eq!((alone.tls.map(|tls| (tls.clients, tls.nodes)), alone.warnings), (Some((off, off)), Vec::new()));
+}
+
+#[test]
+fn listeners_and_administrators_that_could_not_work_are_refused() {
+    let many = String::from_iter((1..=9).map(|port| format!("listeners.l{port} = {{listen = '127.0.0.1:{port}'}}\n")));
+    let secure = format!("{WITH_CERTIFICATE}\ninitial_administrator = 'ann'");
+    for (lines, names) in [
+        ("listeners.a = {listen = '0.0.0.0:1'}", "listeners.a.tls"),
+        ("listeners.a = {listen = '0.0.0.0:1', tls = 'only'}", "tls_certificate"),
+        ("listeners.a = {listen = '127.0.0.1:1', tls = 'yes'}", "TLS mode"),
+        ("listeners.a = {listen = '127.0.0.1:7411'}", "listeners.a.listen"),
+        ("insecure_beyond_loopback = true\nlisteners.a = {listen = '0.0.0.0:7410'}", "listeners.a.listen"),
+        ("listeners.a = {listen = '127.0.0.1:1', advertise = '0.0.0.0:1'}", "listeners.a.advertise"),
+        ("listeners.'a b' = {listen = '127.0.0.1:1'}", "name"),
+        (&many, "listeners.l9"),
+        (&format!("listeners.{} = {{listen = '127.0.0.1:1'}}", "x".repeat(502)), "513 bytes"),
+        ("initial_administrator = 'ann'", "tls_nodes"),
+        (&format!("{secure}\ntls_nodes = 'only'\ntls = 'only'"), "tls_clients_ca"),
+        (&format!("{secure}\ntls_nodes = 'only'\ntls_clients_ca = 'a'"), "set tls "),
+    ] {
+        let refusal = read_with(lines).unwrap_err();
+        assert!(refusal.contains(names), "{lines}: {refusal}");
+    }
+}
+
+#[test]
+fn a_setting_without_effect_is_accepted_with_a_warning() {
+    for (lines, ignored) in [
+        ("advertise = {client = 'a:1', peer = 'a:2'}", "advertise.client"),
+        ("tls = 'off'\ntls_ca = 'a'", "tls_ca"),
+        (&format!("{WITH_CERTIFICATE}\ntls_nodes = 'only'\ntls_clients_ca = 'a'"), "tls_clients_ca"),
+        ("level_max = 5\nlisteners.a = {listen = '127.0.0.1:1'}", "level_max"),
+    ] {
+        let warnings = read_with(lines).unwrap().warnings;
+        assert!(matches!(&warnings[..], [warning] if warning.contains(ignored)), "{lines}: {warnings:?}");
     }
 }

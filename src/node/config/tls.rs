@@ -1,9 +1,11 @@
 //! Validates the TLS settings and their combinations.
 
 use super::{Checker, ConfigError, Raw};
+use balsa_common::access::check_name;
 use balsa_server::tls::{NameRule, TlsMode, TlsOptions};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use toml::Spanned;
 
 impl Checker<'_> {
@@ -16,10 +18,12 @@ impl Checker<'_> {
             ("tls_clients_ca", &raw.tls_clients_ca),
         ];
         let (clients, nodes) = (self.mode("tls", &raw.tls)?, self.mode("tls_nodes", &raw.tls_nodes)?);
-        let (setting, wanted) = match (&raw.tls, &raw.tls_nodes) {
-            (Some(wanted), _) if clients != TlsMode::Off => ("tls", wanted),
-            (_, Some(wanted)) if nodes != TlsMode::Off => ("tls_nodes", wanted),
-            (None, None) => {
+        let of_listener = raw.listeners.values().find_map(|it| it.tls.as_ref().filter(|mode| mode.get_ref() != "off"));
+        let (setting, wanted) = match (&raw.tls, &raw.tls_nodes, of_listener) {
+            (Some(wanted), ..) if clients != TlsMode::Off => ("tls", wanted),
+            (_, Some(wanted), _) if nodes != TlsMode::Off => ("tls_nodes", wanted),
+            (.., Some(wanted)) => self.mode("tls", &Some(wanted.clone())).map(|_| ("tls", wanted))?,
+            (None, None, None) => {
                 let Some((key, file)) = files.into_iter().find_map(|(key, file)| Some((key, file.as_ref()?))) else {
                     // Both need `tls_clients_ca`.
                     self.is_clients_certificate_optional(raw)?;
@@ -50,7 +54,24 @@ impl Checker<'_> {
         }))
     }
 
-    fn mode(&self, key: &str, wanted: &Option<Spanned<String>>) -> Result<TlsMode, ConfigError> {
+    pub(super) fn initial_administrator(
+        &self,
+        raw: &Raw,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Option<Arc<str>>, ConfigError> {
+        let Some(name) = &raw.initial_administrator else { return Ok(None) };
+        let refuse = |problem: &str, way_out: &str| self.refuse("initial_administrator", name, problem, way_out);
+        let Some(tls) = tls.filter(|tls| tls.nodes == TlsMode::Only) else {
+            return Err(refuse("turns permissions on, which need TLS between nodes", "set tls_nodes = \"only\""));
+        };
+        let is_set = |mode: &Option<Spanned<String>>| mode.as_ref().is_some_and(|mode| mode.get_ref() != "off");
+        if tls.clients_ca.is_none() || !(is_set(&raw.tls) || raw.listeners.values().any(|it| is_set(&it.tls))) {
+            return Err(refuse("has no password, and logs in with a certificate", "set tls and tls_clients_ca"));
+        }
+        check_name(name.get_ref()).map(Some).map_err(|why| refuse("is not a valid user name", &why))
+    }
+
+    pub(super) fn mode(&self, key: &str, wanted: &Option<Spanned<String>>) -> Result<TlsMode, ConfigError> {
         let Some(wanted) = wanted else { return Ok(TlsMode::Off) };
         match wanted.get_ref().as_str() {
             "off" => Ok(TlsMode::Off),

@@ -2,7 +2,7 @@
 //!
 //! The catalog alone determines which groups exist. The reconciler watches it, and makes the driver host the replicas
 //! assigned to this node and drop the deleted ones. In the other direction it registers this node, its feature level,
-//! its zone, and the groups that it leads. All of its proposals are idempotent, so it repeats them until they appear in
+//! its zone, its listeners, and the groups that it leads. All of its proposals are idempotent, so it repeats them until they appear in
 //! the catalog.
 
 use super::leftovers::{Leftovers, LOOK_EVERY};
@@ -21,8 +21,8 @@ use balsa_server::service::{command_for, defaults_text};
 #[cfg(planted)]
 use balsa_state::catalog::rehearsal;
 use balsa_state::catalog::{
-    Bootstrap, Catalog, CatalogCommand, CatalogGroup, CatalogPartition, GroupStanding, NodeRegistration, SetZone,
-    TopicDefaults, TopicKind, LEVEL_OF_SECTIONS,
+    Bootstrap, Catalog, CatalogCommand, CatalogGroup, CatalogPartition, GroupStanding, Listeners, NodeRegistration,
+    SetListeners, SetZone, TopicDefaults, TopicKind, LEVEL_OF_LISTENERS, LEVEL_OF_SECTIONS,
 };
 use balsa_state::Machine;
 use balsa_storage::journal::base::Base;
@@ -61,6 +61,7 @@ pub(crate) struct Reconciler {
     /// This node, but for its levels.
     pub me: NodeRegistration,
     pub zone: Option<Arc<str>>,
+    pub listeners: Listeners,
     pub dir: Arc<Mutex<DataDir>>,
     /// The newest level that this program knows.
     pub level: Level,
@@ -302,6 +303,7 @@ impl Reconciler {
         // First, because replicas that are placed before the zone is known may have to move again.
         let mut left = !self.register_zone(catalog).await;
         left |= !self.keep_up(catalog).await;
+        left |= !self.register_listeners(catalog).await;
         let me = self.registration().await;
         if !is_registered(catalog, &me) && self.router.leader(GroupId::CATALOG) != Leader::Nobody {
             left |= !self.propose("node registration", CatalogCommand::RegisterNode(me)).await;
@@ -337,6 +339,17 @@ impl Reconciler {
         }
         let command = SetZone { node, incarnation, zone: self.zone.clone() }.change().command;
         self.router.leader(GroupId::CATALOG) != Leader::Nobody && self.propose_encoded("node zone", command).await
+    }
+
+    /// The same for its named listeners.
+    async fn register_listeners(&self, catalog: &Catalog) -> bool {
+        let (node, incarnation) = (self.me.id, self.me.incarnation);
+        let is_admitted = catalog.node(node).is_some_and(|known| known.incarnation == incarnation);
+        if *catalog.listeners_of(node) == self.listeners || !is_admitted || !catalog.supports(LEVEL_OF_LISTENERS) {
+            return true;
+        }
+        let command = SetListeners { node, incarnation, listeners: self.listeners.clone() }.change().command;
+        self.router.leader(GroupId::CATALOG) != Leader::Nobody && self.propose_encoded("node listeners", command).await
     }
 
     /// Writes to this node's disk the level that all nodes' programs know, or that the cluster has already, and whom it

@@ -18,16 +18,11 @@ impl Service {
         self.router().node()
     }
 
-    /// Where a node listens for clients; empty if the catalog does not know it.
-    #[must_use]
-    pub fn client_address(&self, node: NodeId) -> String {
-        self.router().catalog().node(node).map(|node| node.client_address.to_string()).unwrap_or_default()
-    }
-
     /// The way to another node, for a request that it has to answer. It speaks for the caller there.
     #[must_use]
     pub fn hop(&self, node: NodeId) -> Hop {
-        let hop = self.router().hops().to(node, self.client_address(node));
+        let address = self.router().catalog().node(node).map(|node| node.client_address.to_string());
+        let hop = self.router().hops().to(node, address.unwrap_or_default());
         hop.on_behalf_of(&self.access().caller_header()).over(self.caller.channels.clone())
     }
 

@@ -9,7 +9,7 @@
 //! caller's permissions (`access`).
 //!
 //! The service itself has only what all capabilities need: it resolves partitions (`target`, `internal`), finds their
-//! leaders (`leaders`), replicates commands (`agreement`), and knows the feature level (`level`).
+//! leaders (`leaders`) and `addresses`, replicates commands (`agreement`), and knows the feature level (`level`).
 //!
 //! Most operations act on a partition that [`Service::target_for`] has resolved. Appends resolve it themselves, because
 //! they reserve memory first.
@@ -20,6 +20,7 @@
 //! The service keeps state only for requests in flight, and makes no decision that replicas must agree on.
 
 mod access;
+mod addresses;
 mod agreement;
 mod appends;
 pub mod archives;
@@ -63,9 +64,9 @@ pub use error::{Cause, ServiceError};
 pub use keys::{KeyStore, KeysAt, KeysSize, LocalKeys, Reserved, ResponseSize};
 pub use memory::{Memory, Traffic};
 pub use monitoring::{
-    AffectedLog, ClusterFigures, ConsumerLag, EventKind, Figures, Monitoring, NamedFigures, Outage, PartitionFigures,
-    PartitionPlacement, PeerTiming, Problem, ProblemKind, RecentEvent, Scope, Severity, StatusReport, StoredTopic,
-    TopicFigures, TopicHere, TopicPlacement,
+    AffectedLog, ClientPorts, ClusterFigures, ConsumerLag, EventKind, Figures, Monitoring, NamedFigures, Outage,
+    PartitionFigures, PartitionPlacement, PeerTiming, Problem, ProblemKind, RecentEvent, Scope, Severity, StatusReport,
+    StoredTopic, TopicFigures, TopicHere, TopicPlacement,
 };
 pub use nodes::{Election, Nodes, Quorum, QuorumMember, Reassignment};
 pub use queues::DEAD_LETTER_PREFIX;

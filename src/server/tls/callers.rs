@@ -5,6 +5,7 @@
 
 use super::NameRule;
 use crate::arrival::Proof;
+use crate::service::Unproven;
 use balsa_common::tls::{self, Subject, Unfit};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -74,10 +75,11 @@ impl Callers {
         });
         as_node.or_else(|error| match &self.others {
             Others::Nobody => Err(error),
-            Others::Anybody => Ok(Proof::Anonymous),
+            Others::Anybody => Ok(Proof::Unnamed(Unproven::IgnoredCertificate)),
             Others::Clients { verifier, names, .. } => {
                 verifier.verify_client_cert(own, issuers, now)?;
-                Ok(NameRule::name_by(names, &subject).map_or(Proof::Anonymous, Proof::Client))
+                Ok(NameRule::name_by(names, &subject)
+                    .map_or(Proof::Unnamed(Unproven::UnmatchedCertificate), Proof::Client))
             }
         })
     }

@@ -151,7 +151,7 @@ impl Certificates {
     fn check_own(&self, options: &TlsOptions, identity: &Identity, at: &Advertised) -> Result<Option<String>, Unfit> {
         let ports = [(options.clients, &at.client), (options.nodes, &at.peer)];
         let addresses = ports.into_iter().filter(|(mode, _)| *mode != TlsMode::Off).map(|(_, address)| address);
-        for address in addresses {
+        for address in addresses.chain(&at.listeners) {
             let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
             match self.connector.judge(identity, host, now()) {
                 Err(error) if passes(&error) => return Ok(Some(tls::why(&error))),

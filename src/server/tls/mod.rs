@@ -22,6 +22,8 @@ pub use balsa_common::tls::TlsMode;
 #[cfg(not(madsim))]
 pub use certificates::Certificates;
 pub use name_rule::NameRule;
+#[cfg(not(madsim))]
+pub use renewal::check;
 pub use report::{notes, problems, PlainClient};
 
 use balsa_common::metrics::Metrics;
@@ -76,6 +78,8 @@ pub struct TlsError {
 pub struct Advertised {
     pub client: String,
     pub peer: String,
+    /// Of the named listeners that use TLS.
+    pub listeners: Vec<String>,
 }
 
 /// A node's TLS as it is now. Clones share it. The default is off at both ports.
@@ -105,6 +109,12 @@ impl Tls {
     pub fn new(options: TlsOptions, at: Advertised, metrics: Arc<Metrics>, log: &Logger) -> Result<Tls, TlsError> {
         let (clients, nodes) = (options.clients, options.nodes);
         Ok(Tls { clients, nodes, renewal: Renewal::open(options, at, metrics, log)?.map(Arc::new), ..Tls::default() })
+    }
+
+    /// The same certificates, for a named listener with its own mode.
+    #[must_use]
+    pub fn for_listener(&self, clients: TlsMode) -> Tls {
+        Tls { clients, ..self.clone() }
     }
 
     /// Which clients it takes.
@@ -149,7 +159,8 @@ impl Tls {
     /// The connector for other nodes' client ports, where a node asks to join.
     #[must_use]
     pub fn to_clients_port(&self) -> Option<Connector> {
-        self.renewal.as_ref().map(|renewal| renewal.to_clients_port())
+        let renewal = self.renewal.as_ref().filter(|_| self.clients.max(self.nodes) != TlsMode::Off);
+        renewal.map(|renewal| renewal.to_clients_port())
     }
 
     /// The certificates for one connection.

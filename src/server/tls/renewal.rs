@@ -37,14 +37,14 @@ struct Noted {
 }
 
 impl Renewal {
-    /// Reads them for the first time; `None` if neither port speaks TLS.
+    /// Reads them for the first time; `None` if no port uses TLS.
     pub fn open(
         options: TlsOptions,
         at: Advertised,
         metrics: Arc<Metrics>,
         log: &Logger,
     ) -> Result<Option<Renewal>, TlsError> {
-        if options.clients.max(options.nodes) == TlsMode::Off {
+        if options.clients.max(options.nodes) == TlsMode::Off && at.listeners.is_empty() {
             return Ok(None);
         }
         let files = Files::read(&options)?;
@@ -120,6 +120,17 @@ impl Renewal {
                 "advice" => "renew it; see docs/tls.md#changing-certificates");
         }
     }
+}
+
+/// Checks the files as a starting node does. Returns a warning if the certificate is not valid now, or expires soon.
+///
+/// # Errors
+/// If the node would not start.
+pub fn check(options: &TlsOptions, at: &Advertised) -> Result<Option<String>, TlsError> {
+    let Certificates { caution, end, expires_first, .. } = Certificates::new(options, &Files::read(options)?, at)?;
+    let days = days_until(end);
+    let soon = (days < WARN_DAYS).then(|| format!("{expires_first} expires within {} days", days + 1));
+    Ok(caution.or(soon).map(|problem| format!("tls_certificate = {:?}: {problem}", options.certificate)))
 }
 
 /// Whole days that are left; none if it is over.

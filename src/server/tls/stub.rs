@@ -36,7 +36,7 @@ impl CertificateFile {
     pub fn tls(&self, clients: TlsMode, nodes: TlsMode, log: &Logger) -> Tls {
         let (certificate, key) = (self.path.clone(), self.path.clone());
         let options = TlsOptions { clients, nodes, certificate, key, ..TlsOptions::default() };
-        let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into() };
+        let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into(), listeners: Vec::new() };
         Tls::new(options, at, self.metrics.clone(), log).unwrap()
     }
 

@@ -263,6 +263,7 @@ impl Command for CatalogCommand {
             &super::archive::KIND_OF_DELETIONS => Some(super::LEVEL_OF_ARCHIVE_SCANS),
             &super::mirror_notes::KIND => Some(super::LEVEL_OF_MIRROR_NOTES),
             &super::copy_limit::KIND => Some(super::LEVEL_OF_COPY_LIMIT),
+            &super::listeners::KIND => Some(super::LEVEL_OF_LISTENERS),
             &super::demoted::KIND => Some(super::demoted::LEVEL),
             &super::order::KIND => Some(super::order::LEVEL),
             &super::default_retention::KIND => Some(super::LEVEL_OF_DEFAULT_RETENTION),

@@ -36,6 +36,11 @@ fn any_command(rng: &mut StdRng) -> Bytes {
         2 if rng.gen_bool(0.2) => {
             return super::SetDemoted { node: node(rng.gen_range(1..8)).id, is_demoted: rng.gen() }.encode()
         }
+        2 if rng.gen_bool(0.2) => {
+            let NodeRegistration { id, incarnation, .. } = node(rng.gen_range(1..8));
+            let listeners = (0..rng.gen_range(0..3)).map(|_| (name(rng), name(rng))).collect();
+            return super::SetListeners { node: id, incarnation, listeners }.encode();
+        }
         2 if rng.gen_bool(0.5) => {
             let NodeRegistration { id, incarnation, .. } = node(rng.gen_range(1..8));
             return super::SetZone { node: id, incarnation, zone: rng.gen_bool(0.8).then(|| name(rng)) }.encode();

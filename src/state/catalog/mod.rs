@@ -23,6 +23,7 @@
 //! - `archive`, `tiering`: the bucket for old records, and each topic's settings for it.
 //! - `zones`: availability zones.
 //! - `copy_limit`: how fast new replicas are copied.
+//! - `listeners`: the addresses of named listeners.
 //! - `demoted`: the nodes that should not lead.
 //! - `mirror_notes`: what mirrors remember.
 //! - `quotas`: client quotas.
@@ -51,6 +52,7 @@ mod group_settings;
 mod joining;
 mod kept;
 mod kinds;
+mod listeners;
 mod mirror_notes;
 mod mirrored;
 pub(crate) mod names;
@@ -94,6 +96,7 @@ pub use demoted::SetDemoted;
 pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
+pub use listeners::{is_listener_name, Listeners, SetListeners, LEVEL_OF_LISTENERS};
 pub use mirror_notes::{
     MirrorNotes, NoteKey, NoteKind, BOUND_OF_MIRROR_NOTES, LEVEL_OF_MIRROR_NOTES, NOTE_NAME_BYTES_MAX,
 };

@@ -199,6 +199,7 @@ impl Catalog {
         self.nodes.remove(&id);
         Arc::make_mut(&mut self.loads).remove(&id);
         self.demoted.remove(&id);
+        self.forget_listeners_of(id);
         self.forget_defaults_of(id);
         self.forget_lost(id);
         self.sections_mut().zones.by_node.remove(&id);

@@ -72,6 +72,14 @@ impl SetZone {
     }
 }
 
+impl super::SetListeners {
+    /// See [`CatalogCommand::change`].
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        change(self.encode())
+    }
+}
+
 impl SetLeaderZones {
     /// See [`CatalogCommand::change`].
     #[must_use]

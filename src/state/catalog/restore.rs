@@ -72,6 +72,7 @@ impl Catalog {
             events: SharedMap::default(),
             demoted: Default::default(),
             copy_limit: None,
+            listeners: Arc::default(),
             coming: Arc::default(),
             tls: Arc::default(),
             #[cfg(planted)]

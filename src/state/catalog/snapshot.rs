@@ -102,6 +102,7 @@ const LEN_MAX: usize = 1
     + TOPICS_MAX * super::kept::UNCOUNTED_LEN_MAX
     + super::demoted::LEN_MAX
     + super::copy_limit::LEN
+    + super::listeners::LEN_MAX
     + super::order::LEN_MAX
     + super::default_retention::LEN
     + super::archive::LEN_MAX
@@ -133,6 +134,7 @@ impl Catalog {
         self.encode_mirror_notes(into);
         self.encode_demoted(into);
         self.encode_copy_limit(into);
+        self.encode_listeners(into);
         self.encode_archive(into);
         self.encode_default_retention(into);
         self.encode_orders(into);
@@ -376,6 +378,7 @@ impl Catalog {
         catalog.decode_mirror_notes(&mut reader)?;
         catalog.decode_demoted(&mut reader)?;
         catalog.decode_copy_limit(&mut reader)?;
+        catalog.decode_listeners(&mut reader)?;
         catalog.decode_archive(&mut reader)?;
         catalog.decode_default_retention(&mut reader)?;
         catalog.decode_orders(&mut reader)?;
@@ -420,6 +423,7 @@ impl Catalog {
         reader.finish()?;
         catalog.check_defaults()?;
         catalog.check_demoted()?;
+        catalog.check_listeners()?;
         catalog.check_kept()?;
         catalog.check_joining()?;
         catalog.check_tls()?;

@@ -672,8 +672,12 @@ fn a_partition_moves_until_its_leader_reports_the_members_that_were_wanted() {
     let members = Members { index: LogIndex(30), voters, ..Members::default() };
     story.done(CatalogCommand::ReportMembers { group: GroupId::CATALOG, members, as_of: None });
     story.apply(&super::SetDemoted { node: NodeId(3), is_demoted: true }.encode());
+    let (incarnation, listeners) = (node(3).incarnation, [("a".into(), "b:1".into())].into());
+    story.apply(&super::SetListeners { node: NodeId(3), incarnation, listeners }.encode());
+    assert_eq!(story.machine.catalog().listeners_of(NodeId(3)).len(), 1);
     story.done(CatalogCommand::RemoveNode { node: NodeId(3) });
     assert!(story.machine.catalog().node(NodeId(3)).is_none() && story.machine.catalog().demoted().is_empty());
+    assert!(story.machine.catalog().listeners_of(NodeId(3)).is_empty());
     assert_eq!(ReplicaId(story.done(join(stranger(99), 0))).node(), NodeId(5));
 }
 

@@ -295,6 +295,8 @@ pub struct Catalog {
     /// See `default_retention`. Zero if there is none.
     pub(super) default_retention_ms: u64,
     pub(super) copy_limit: Option<std::num::NonZeroU64>,
+    /// Invariant: each node is in the catalog, and has at least one listener.
+    pub(super) listeners: Arc<std::collections::BTreeMap<NodeId, super::Listeners>>,
     pub(super) demoted: std::collections::BTreeSet<NodeId>,
     pub(super) mirror_notes: Arc<super::MirrorNotes>,
     pub(super) archive: Option<Arc<super::ClusterArchive>>,

@@ -4,6 +4,7 @@
 mod backups;
 mod certificates;
 mod closed_output;
+mod init;
 mod machine;
 mod records;
 pub mod running;

@@ -46,6 +46,7 @@ impl Story {
             omitted: BTreeSet::new(),
             me,
             zone: None,
+            listeners: Listeners::new(),
             dir: Arc::new(Mutex::new(dir)),
             level: Level::NEWEST,
             level_max: Level::NEWEST,

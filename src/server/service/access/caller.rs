@@ -15,6 +15,8 @@ pub(in crate::service) struct Caller {
     pub(super) login: Option<Arc<Login>>,
     pub(super) host: Arc<str>,
     pub(super) is_by_tls: bool,
+    /// The named listener that it connected to, on whichever node.
+    pub listener: Option<Arc<str>>,
     /// Of its connection, if it has one to this node.
     pub channels: Option<Channels>,
     pub account: Account,
@@ -57,11 +59,15 @@ pub enum Unproven {
     RefusedJwt,
     #[error("the token has expired; if it is new, check the clocks of all nodes")]
     ExpiredJwt,
+    #[error("the client certificate is ignored, because the node's configuration has no tls_clients_ca")]
+    IgnoredCertificate,
+    #[error("the client certificate has no valid user name; check its common name, and the node's tls_clients_names")]
+    UnmatchedCertificate,
 }
 
 impl Unproven {
     /// In the order of their numbers.
-    const ALL: [Unproven; 7] = [
+    const ALL: [Unproven; 9] = [
         Unproven::Anonymous,
         Unproven::WrongPassword,
         Unproven::BadToken,
@@ -69,6 +75,8 @@ impl Unproven {
         Unproven::WithoutTls,
         Unproven::RefusedJwt,
         Unproven::ExpiredJwt,
+        Unproven::IgnoredCertificate,
+        Unproven::UnmatchedCertificate,
     ];
 }
 
@@ -83,6 +91,7 @@ impl Caller {
             login: None,
             host: Arc::default(),
             is_by_tls: false,
+            listener: None,
             channels: None,
             account: Account::default(),
         }
@@ -114,6 +123,7 @@ impl Caller {
     }
 
     /// For another node: `REVISION TLS HOST KIND NUMBER NAME GROUPS`. The revision is that of the rights which this node knows.
+    /// `@LISTENER` comes first if there is one, which is only from feature level 6 on.
     pub(super) fn to_header(&self, known: Revision) -> String {
         let (kind, number, name) = match &self.identity {
             Identity::Node => ("node", 0, ""),
@@ -124,8 +134,15 @@ impl Caller {
             Identity::User(name, Credential::Token(revision)) => ("token", revision.0, &**name),
             Identity::User(name, Credential::External(_)) => ("external", 0, &**name),
         };
-        [known.to_string(), self.is_by_tls.to_string(), self.host.to_string(), kind.into(), number.to_string()]
-            .into_iter()
+        let listener = self.listener.iter().map(|name| format!("@{name}"));
+        listener
+            .chain([
+                known.to_string(),
+                self.is_by_tls.to_string(),
+                self.host.to_string(),
+                kind.into(),
+                number.to_string(),
+            ])
             .chain(
                 [name, &self.groups().join("\n")]
                     .iter()
@@ -137,7 +154,8 @@ impl Caller {
     }
 
     pub(super) fn from_header(header: &str) -> Option<(Caller, Revision)> {
-        let mut words = header.split(' ');
+        let mut words = header.split(' ').peekable();
+        let listener = words.next_if(|word| word.starts_with('@')).map(|word| word[1..].into());
         let (known, is_by_tls) = (Revision(words.next()?.parse().ok()?), words.next()?.parse().ok()?);
         let (host, kind, number) = (words.next()?.into(), words.next()?, words.next()?.parse().ok()?);
         let mut name = || Some(Arc::<str>::from(String::from_utf8(BASE64_STANDARD.decode(words.next()?).ok()?).ok()?));
@@ -152,7 +170,7 @@ impl Caller {
             }
             _ => Identity::Nobody(*Unproven::ALL.get(number as usize)?),
         };
-        Some((Caller { identity, host, is_by_tls, ..Caller::nobody() }, known))
+        Some((Caller { identity, host, is_by_tls, listener, ..Caller::nobody() }, known))
     }
 }
 
@@ -180,6 +198,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn another_node_learns_the_listener() {
+        for listener in [None, Some("outside".into())] {
+            let caller = Caller { listener, ..Caller::node() };
+            let (read, known) = Caller::from_header(&caller.to_header(Revision(9))).expect("it can be read");
+            assert_eq!((read.listener, read.identity, known), (caller.listener, Identity::Node, Revision(9)));
+        }
+    }
+
     /// Nodes of different versions read each other's.
     #[test]
     fn a_header_keeps_its_words_and_numbers() {
@@ -200,7 +227,7 @@ mod tests {
             assert_eq!(header, format!("9 false ::1 {words}"));
             assert!(!Caller::from_header(&header).unwrap().0.is_by_tls);
         }
-        for senseless in ["", "9 false ::1 node", "9 yes ::1 node 0", "9 false ::1 token 8", "9 false ::1 nobody 7"] {
+        for senseless in ["", "9 false ::1 node", "9 yes ::1 node 0", "9 false ::1 token 8", "9 false ::1 nobody 9"] {
             assert!(Caller::from_header(senseless).is_none(), "{senseless}");
         }
     }

@@ -105,7 +105,7 @@ impl AccessControl<'_> {
         }
     }
 
-    fn check_switches(self, changes: &[AccessChange]) -> Result<(), ServiceError> {
+    pub(super) fn check_switches(self, changes: &[AccessChange]) -> Result<(), ServiceError> {
         let switches_rest = changes.contains(&AccessChange::SwitchRest(true));
         if switches_rest {
             // The caller shows that it can switch them off again. etcd's clients can't: they log in once rights are on.

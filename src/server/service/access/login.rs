@@ -67,7 +67,7 @@ impl AccessControl<'_> {
             _ if arrival.is_from_node() => Identity::Node,
             _ if arrival.has_node_certificate() => Identity::KeyHolder,
             Some(Ok(name)) => Identity::User(name, Credential::Certificate),
-            _ => Identity::Nobody(Unproven::Anonymous),
+            _ => Identity::Nobody(arrival.why_unnamed()),
         };
         let (host, is_by_tls, channels) = (arrival.host().clone(), arrival.is_by_tls(), Some(arrival.channels()));
         let mut service = self.service.of(Caller {
@@ -75,6 +75,7 @@ impl AccessControl<'_> {
             login: None,
             host,
             is_by_tls,
+            listener: arrival.listener().map(|listener| listener.name.clone()),
             channels,
             account: arrival.account().clone(),
         });

@@ -15,6 +15,7 @@ mod caller;
 mod changes;
 mod external;
 mod implied;
+mod initial;
 mod issuer_keys;
 mod keys;
 mod login;

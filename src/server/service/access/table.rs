@@ -56,7 +56,7 @@ pub const TABLE: &[Row] = &[
         ],
     ),
     row(OPEN, "nothing for sums; describe cluster to see the names of topics, and describe group for a group's", &["/metrics"]),
-    row(OPEN, "nothing; they show the page's single sign-on settings, and what a token gives", &["/sign-on", "/balsa.internal.Tokens/CheckToken"]),
+    row(OPEN, "nothing; they show the web console's single sign-on settings, and what a token gives", &["/sign-on", "/balsa.internal.Tokens/CheckToken"]),
     row(OPEN, "a user's password, or a token of an identity provider", &["/balsa.v1.Access/IssueToken", "/token"]),
     row(
         REST,

@@ -24,7 +24,7 @@ pub use peer_figures::PeerTiming;
 pub use placement::{PartitionPlacement, TopicPlacement};
 pub use problem::{AffectedLog, Problem, ProblemKind, Severity};
 pub use recent_events::{EventKind, Outage, RecentEvent};
-pub use status::{Scope, StatusReport};
+pub use status::{ClientPorts, Scope, StatusReport};
 
 pub(super) use cluster_figures::NODE_TIMEOUT;
 pub(super) use status::zones;
@@ -48,6 +48,7 @@ pub(super) struct MonitoringState {
     ledger: tokio::sync::Mutex<named_figures::Ledger>,
     recent_events: std::sync::Mutex<recent_events::RecentEvents>,
     refused_clients: OnceAMinute,
+    client_ports: std::sync::OnceLock<ClientPorts>,
 }
 
 impl Service {

@@ -1,9 +1,12 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
 mod health;
+mod ports;
 mod problems;
 mod transactions;
 pub(in crate::service) mod zones;
+
+pub use ports::ClientPorts;
 
 use super::Monitoring;
 use crate::hop::Hop;
@@ -79,6 +82,7 @@ impl<'a> Monitoring<'a> {
         let mut reported = self.node_problems(catalog, &driver);
         if !nodes_only {
             reported.extend(self.replica_problems(catalog, &driver, &up));
+            reported.extend(self.port_problems(catalog));
             if asks {
                 reported.extend(zones::problems(catalog).await);
                 reported.extend(self.service.nodes().unplaceable(catalog).await);
@@ -167,7 +171,7 @@ impl<'a> Monitoring<'a> {
             .nodes()
             .map(|node| NodeStatus {
                 id: node.id,
-                address: node.client_address.to_string(),
+                address: self.service.listed_address(catalog, node),
                 state: state(node.id),
                 version: node.version.to_string(),
                 leads: 0, // counted once all have said who leads

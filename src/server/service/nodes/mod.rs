@@ -164,7 +164,7 @@ impl Nodes<'_> {
         for node in catalog.nodes() {
             let group = catalog.catalog_group();
             let state = if up.contains(&node.id) { NodeState::Up } else { NodeState::Down };
-            let (address, peer_address) = (node.client_address.to_string(), node.peer_address.to_string());
+            let (address, peer_address) = (self.service.listed_address(&catalog, node), node.peer_address.to_string());
             let mut entry = NodeEntry::new(node.id, address, peer_address, state, to_client_mark(node.mark));
             entry.votes = group.members.voters.iter().any(|voter| voter.node() == node.id);
             entry.zone = catalog.zones().of(node.id).map(ToString::to_string);
@@ -483,11 +483,11 @@ impl Nodes<'_> {
         Ok(())
     }
 
-    /// The cluster's id, and all nodes with their addresses for clients.
+    /// The cluster's id, and all nodes with their addresses for the caller. These are empty where a node lacks its listener.
     #[must_use]
     pub fn nodes_known(self) -> (String, Vec<(NodeId, String)>) {
         let catalog = self.router.catalog();
-        let nodes = catalog.nodes().map(|node| (node.id, node.client_address.to_string())).collect();
+        let nodes = catalog.nodes().map(|node| (node.id, self.service.client_address(node.id))).collect();
         (catalog.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(), nodes)
     }
 

@@ -68,7 +68,7 @@ impl Watcher {
         if revision == Revision::ZERO {
             return;
         }
-        let nodes = catalog.nodes().map(|node| node_set(node));
+        let nodes = catalog.nodes().map(|node| self.node_set(catalog, node));
         let topics = catalog
             .topics()
             .map(|topic| CatalogChange::TopicSet(self.service.topics().to_client_topic(catalog, topic)));
@@ -101,7 +101,7 @@ impl Watcher {
                 let leader = Some(Leader { node: leader.node, term: leader.term, address });
                 CatalogChange::LeaderChanged { topic: topic.to_string(), partition, group, leader }
             }
-            Change::NodeSet { node } => node_set(catalog.node(node)?),
+            Change::NodeSet { node } => self.node_set(catalog, catalog.node(node)?),
         })
     }
 
@@ -115,10 +115,10 @@ impl Watcher {
             let _ = self.changes.send(Ok((revision, change))).await; // `follow` notices that nobody listens
         }
     }
-}
 
-fn node_set(node: &Node) -> CatalogChange {
-    CatalogChange::NodeSet { node: node.id, address: node.client_address.to_string() }
+    fn node_set(&self, catalog: &Catalog, node: &Node) -> CatalogChange {
+        CatalogChange::NodeSet { node: node.id, address: self.service.listed_address(catalog, node) }
+    }
 }
 
 #[cfg(test)]

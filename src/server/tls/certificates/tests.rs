@@ -39,7 +39,7 @@ fn set(
     };
     let options = TlsOptions { ca: Some("ca".into()), clients_ca: of_clients.map(|_| "clients".into()), ..options };
     let [client, peer] = hosts.map(|host| format!("{host}.example.org:7400"));
-    Certificates::new(&options, &files, &Advertised { client, peer })
+    Certificates::new(&options, &files, &Advertised { client, peer, listeners: Vec::new() })
 }
 
 fn modes(clients: TlsMode, nodes: TlsMode) -> TlsOptions {
@@ -52,12 +52,17 @@ fn an_authority_of_clients_makes_no_node_and_that_of_nodes_names_no_client() {
     let own = of_node(&nodes, LASTING);
     let [with, without] = [Some(&clients), None]
         .map(|of_clients| set(modes(Only, Only), &own, &[&nodes], of_clients, ["node"; 2]).unwrap());
-    let (user, anonymous) = (|name: &str| Some(Proof::Client(name.into())), || Some(Proof::Anonymous));
+    use crate::service::Unproven::{IgnoredCertificate, UnmatchedCertificate};
+    let (user, anonymous) =
+        (|name: &str| Some(Proof::Client(name.into())), || Some(Proof::Unnamed(IgnoredCertificate)));
     for (shown, proofs) in [
         (of_node(&nodes, LASTING), [Some(Proof::Node), Some(Proof::Node), Some(Proof::Node)]),
         (of_node(&clients, LASTING), [None, user("node.example.org"), anonymous()]),
         (issue(&clients, &Holder::Client("ann"), LASTING), [None, user("ann"), anonymous()]),
-        (issue(&clients, &Holder::Client("*"), LASTING), [None, anonymous(), anonymous()]),
+        (
+            issue(&clients, &Holder::Client("*"), LASTING),
+            [None, Some(Proof::Unnamed(UnmatchedCertificate)), anonymous()],
+        ),
         (issue(&nodes, &Holder::Client("ann"), LASTING), [None, None, anonymous()]),
     ] {
         let doors = [&with.nodes_port, &with.clients_port, &without.clients_port];
@@ -184,7 +189,7 @@ fn a_file_that_is_missing_too_large_or_no_use_is_blamed_on_its_own_setting() {
     std::fs::remove_file(&missing.path).unwrap();
     std::fs::File::create(&large.path).unwrap().set_len(FILE_BYTES_MAX + 1).unwrap();
     std::fs::File::create(&empty.path).unwrap();
-    let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into() };
+    let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into(), listeners: Vec::new() };
     for (place, setting) in ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"].into_iter().enumerate() {
         for (bad, problem) in [(&missing, "cannot be read"), (&large, "is too large"), (&empty, "is empty")] {
             let [certificate, key, ca, of_clients] =
@@ -208,7 +213,12 @@ fn an_address_of_ipv6_is_held_against_the_certificate_without_its_port() {
     let certificate = (own.certificate + &nodes.certificate).into();
     let files = Files { certificate, key: own.key.into(), ca: None, clients_ca: None };
     let fits = |at: &str| {
-        Certificates::new(&modes(Only, Only), &files, &Advertised { client: at.into(), peer: at.into() }).is_ok()
+        Certificates::new(
+            &modes(Only, Only),
+            &files,
+            &Advertised { client: at.into(), peer: at.into(), listeners: Vec::new() },
+        )
+        .is_ok()
     };
     assert_eq!(["[::1]:7400", "[::2]:7400"].map(fits), [true, false]);
 }
@@ -219,7 +229,8 @@ fn a_certificate_without_its_authority_is_told_to_name_that_unless_another_was_n
     let own = of_node(&nodes, LASTING);
     let files =
         Files { certificate: own.certificate.clone().into(), key: own.key.clone().into(), ca: None, clients_ca: None };
-    let at = Advertised { client: "node.example.org:1".into(), peer: "node.example.org:2".into() };
+    let at =
+        Advertised { client: "node.example.org:1".into(), peer: "node.example.org:2".into(), listeners: Vec::new() };
     let refusals = [
         Certificates::new(&modes(Only, Only), &files, &at),
         set(modes(Only, Only), &own, &[&other], None, ["node"; 2]),

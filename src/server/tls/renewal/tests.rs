@@ -121,7 +121,7 @@ async fn a_change_of_the_authorities_alone_is_taken() {
     let (certificate, key, mode) = (own.path.clone(), own.path.clone(), TlsMode::Only);
     let [ca, clients_ca] = [&of_nodes, &of_clients].map(|file| Some(file.path.clone()));
     let options = TlsOptions { clients: mode, nodes: mode, certificate, key, ca, clients_ca, ..TlsOptions::default() };
-    let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into() };
+    let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into(), listeners: Vec::new() };
     let renewal = Renewal::open(options, at, Arc::default(), &StubNode::unfounded().await.log).unwrap().unwrap();
     for (file, counts) in [(&of_nodes, (4, 2)), (&of_clients, (4, 4))] {
         let texts = [&file.path, &CertificateFile::new(LASTING).path].map(|path| std::fs::read(path).unwrap());

@@ -113,6 +113,16 @@ kinds! {
     LinkRecovering = "link_recovering", NOTE.public() => {
         text: "the link between nodes {node} and {peer} was bad; their leaders return if it stays healthy",
     }
+    PermissionsOff = "permissions_off", NOTE.local() => {
+        text: "permissions are off, but nodes listen beyond loopback: every client that can connect has full access; \
+               see docs/security.md",
+    }
+    ListenerMissing = "listener_missing", NOTE => {
+        text: "the listener {detail} is missing on these nodes, so its Kafka clients cannot use what they lead: {nodes}",
+    }
+    ListenersClosed = "listeners_closed", NOTE.local() => {
+        text: "named listeners stay closed until the cluster has feature level 6",
+    }
     NotBootstrapped = "not_bootstrapped", CRITICAL.public() => {
         text: "the cluster is not bootstrapped yet: a majority of its nodes is unreachable",
         advice: "Start the other initial members.",
@@ -139,6 +149,9 @@ kinds! {
     PartitionsMoving = "partitions_moving", WARNING => {
         text: "{count} of {total} partitions are being reassigned",
         advice: MOVING,
+    }
+    CopiesThrottled = "copies_throttled", NOTE => {
+        text: "each node copies at most {bytes} bytes per second to new replicas; `balsa partition throttle` changes that",
     }
     MetadataMoving = "metadata_moving", WARNING => {
         text: "the replicas of the cluster metadata are being reassigned",

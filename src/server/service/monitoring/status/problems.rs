@@ -42,6 +42,8 @@ impl Monitoring<'_> {
                 catalog.moving().count(),
                 catalog.partition_count(),
             ));
+            let limit = catalog.copy_limit().filter(|_| catalog.moving().next().is_some());
+            problems.extend(limit.map(|limit| Problem { bytes: Some(limit), ..Problem::new(Kind::CopiesThrottled) }));
             problems.extend(catalog.catalog_group().plan.wanted.is_some().then(|| Problem::new(Kind::MetadataMoving)));
             problems.extend(catalog.moving().filter_map(|it| blocked_move(catalog, it, &down, full)).take(NAMED_MAX));
             // A node behind a bad link still runs, and a recovery would discard its records.

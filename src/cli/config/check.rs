@@ -1,0 +1,190 @@
+//! Compares a valid configuration with this machine: its files, their permissions, and its addresses. Nothing is written.
+
+use crate::start::read_zone;
+use balsa_node::config::NodeConfig;
+use balsa_server::tls::{self, TlsMode};
+use balsa_storage::disk::file_system::{caution, Caution};
+use rustix::fs::{access, Access};
+use std::fs::{self, File, Metadata};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// The node would not start.
+    pub errors: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+pub(super) fn examine(file: &Path, config: &NodeConfig) -> Findings {
+    let mut findings = Findings { errors: Vec::new(), warnings: config.warnings.clone() };
+    findings.check_data_dir(&config.data_dir);
+    findings.check_certificates(config);
+    findings.check_other_files(config);
+    findings.check_owner(file, config);
+    findings.check_addresses(config);
+    findings
+}
+
+/// The listen addresses beyond loopback that accept plaintext.
+pub(super) fn open_ports(config: &NodeConfig) -> impl Iterator<Item = SocketAddr> + '_ {
+    let open = all_ports(config).filter(|(address, tls)| !address.ip().is_loopback() && *tls != TlsMode::Only);
+    open.map(|(address, _)| address)
+}
+
+fn all_ports(config: &NodeConfig) -> impl Iterator<Item = (SocketAddr, TlsMode)> + '_ {
+    config.client_ports().chain([(config.listen.peer, config.tls.as_ref().map_or(TlsMode::Off, |tls| tls.nodes))])
+}
+
+/// The directory itself, or else the one in which it would be created.
+fn nearest_existing(dir: &Path) -> &Path {
+    dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
+}
+
+/// By the mode alone, for a user in one group.
+fn may_read(file: &Metadata, (user, group): (u32, u32)) -> bool {
+    let shift = if file.uid() == user { 6 } else { 3 * u32::from(file.gid() == group) };
+    file.mode() >> shift & 0o4 != 0
+}
+
+impl Findings {
+    fn check_data_dir(&mut self, dir: &Path) {
+        let (existing, setting) = (nearest_existing(dir), format!("data_dir = {dir:?}"));
+        let needs =
+            if existing == dir { Access::READ_OK } else { Access::empty() } | Access::WRITE_OK | Access::EXEC_OK;
+        if !existing.is_dir() {
+            self.errors.push(format!("{setting}: {} is not a directory", existing.display()));
+        } else if let Err(error) = access(existing, needs) {
+            self.errors.push(format!("{setting}: this user cannot write to {}: {error}", existing.display()));
+        }
+        // The node corrects the mode of an empty directory.
+        let has_files = fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some());
+        if has_files && fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o007 != 0) {
+            self.warnings.push(format!("{setting} is accessible to all local users; run chmod 700 on it"));
+        }
+        if let Some(Caution { file_system, consequence }) = caution(dir) {
+            self.warnings.push(format!("{setting} is on {file_system}: {consequence}"));
+        }
+    }
+
+    fn check_certificates(&mut self, config: &NodeConfig) {
+        let Some(options) = &config.tls else { return };
+        match tls::check(options, &config.advertised()) {
+            Ok(warning) => self.warnings.extend(warning),
+            Err(error) => self.errors.push(error.to_string()),
+        }
+        if fs::metadata(&options.key).is_ok_and(|key| key.mode() & 0o006 != 0) {
+            let key = &options.key;
+            self.warnings.push(format!("tls_key = {key:?} is accessible to all local users; run chmod 600 on it"));
+        }
+        if options.ca.as_ref().is_some_and(|ca| ca.with_extension("key").exists())
+            && !config.listen.peer.ip().is_loopback()
+        {
+            self.warnings.push("the CA's key is beside tls_ca; keep it off the nodes".to_owned());
+        }
+    }
+
+    fn check_other_files(&mut self, config: &NodeConfig) {
+        if let Some(Err(failure)) = config.zone_file.as_deref().map(read_zone) {
+            self.errors.push(failure.message().to_owned());
+        }
+        for file in config.issuer_token_files.values() {
+            if let Err(error) = File::open(file) {
+                self.warnings.push(format!("issuer_token_files: {} cannot be read: {error}", file.display()));
+            }
+        }
+    }
+
+    /// Root may read everything, so it checks for the owner of the data directory, who presumably runs the node.
+    fn check_owner(&mut self, file: &Path, config: &NodeConfig) {
+        let Ok(dir) = fs::metadata(nearest_existing(&config.data_dir)) else { return };
+        if !rustix::process::geteuid().is_root() || dir.uid() == 0 {
+            return;
+        }
+        let of_tls = config
+            .tls
+            .iter()
+            .flat_map(|tls| [&tls.certificate, &tls.key].into_iter().chain(&tls.ca).chain(&tls.clients_ca));
+        let others = of_tls.chain(&config.zone_file).chain(config.issuer_token_files.values());
+        for file in std::collections::BTreeSet::from_iter(others.map(AsRef::as_ref).chain([file])) {
+            if fs::metadata(file).is_ok_and(|file| !may_read(&file, (dir.uid(), dir.gid()))) {
+                let (file, user) = (file.display(), dir.uid());
+                self.warnings
+                    .push(format!("{file} is not readable by user {user}, who owns data_dir; run chown {user} on it"));
+            }
+        }
+    }
+
+    fn check_addresses(&mut self, config: &NodeConfig) {
+        for (address, _) in all_ports(config) {
+            // Not on the port itself, which a running node uses, and a starting one needs.
+            if UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+                self.errors.push(format!("the listen address {address} does not belong to this machine"));
+            }
+        }
+        let open = Vec::from_iter(open_ports(config));
+        if !open.is_empty() {
+            let open = balsa_common::telemetry::listed(open);
+            self.warnings.push(format!("plaintext connections are accepted beyond loopback, on {open}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certificate::Folder;
+    use crate::tests::TempDir;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn what_would_stop_a_node_is_an_error_and_what_exposes_it_a_warning() {
+        let dir = TempDir::new("config-check");
+        let certificates = Folder::new(&dir.0);
+        certificates.make_authority(None).unwrap();
+        certificates.make_node(&["a".into()]).unwrap();
+        let good = "node_id = 1\ndata_dir = 'data'\ntls = 'only'\ntls_certificate = 'a.pem'\ntls_key = 'a.key'\n\
+                    tls_ca = 'ca.pem'\nlisten = {client = '127.0.0.1:1', peer = '127.0.0.1:2'}\n\
+                    nodes = [{id = 1, client = 'a:1', peer = 'a:2'}]\n";
+        let found = |text: &str| {
+            let file = dir.0.join("node.toml");
+            let mut findings = examine(&file, &NodeConfig::from_toml(text, &file).unwrap());
+            findings.warnings.retain(|warning| !warning.contains(" is on ")); // the file system of this test
+            [findings.errors.join("\n"), findings.warnings.join("\n")]
+        };
+        assert_eq!(found(good), ["", ""]);
+        for (text, names) in [
+            (good.replace("'a.key'", "'ca.key'"), "tls_certificate"),
+            (good.replace("'ca.pem'", "'none.pem'"), "tls_ca"),
+            (good.replace("'a:1'", "'b:1'"), "tls_certificate"),
+            (format!("{good}listeners.x = {{listen = '127.0.0.1:3', advertise = 'b:3'}}"), "tls_certificate"),
+            (good.replace("'data'", "'a.pem/data'"), "data_dir"),
+            (good.replace("127.0.0.1:1", "192.0.2.1:1"), "192.0.2.1"),
+            (format!("{good}zone_file = 'none'"), "zone_file"),
+        ] {
+            assert!(found(&text)[0].contains(names), "{text}: {:?}", found(&text));
+        }
+        let [errors, warnings] = found(&format!("{good}advertise = {{client = 'b:1', peer = 'b:2'}}"));
+        assert!(errors.is_empty() && warnings.contains("advertise"), "{errors}{warnings}");
+        fs::set_permissions(dir.0.join("a.key"), fs::Permissions::from_mode(0o644)).unwrap();
+        assert!(found(good)[1].contains("tls_key"));
+        assert!(!dir.0.join("data").exists(), "a check changes nothing");
+    }
+
+    #[test]
+    fn the_first_class_that_a_user_is_in_decides_whether_it_may_read() {
+        let dir = TempDir::new("config-modes");
+        fs::create_dir(&dir.0).unwrap();
+        for (mode, expected) in
+            [(0o400, [true, false, false]), (0o040, [false, true, false]), (0o004, [false, false, true])]
+        {
+            fs::set_permissions(&dir.0, fs::Permissions::from_mode(mode)).unwrap();
+            let file = fs::metadata(&dir.0).unwrap();
+            let users = [(file.uid(), file.gid()), (file.uid() + 1, file.gid()), (file.uid() + 1, file.gid() + 1)];
+            assert_eq!(users.map(|user| may_read(&file, user)), expected);
+        }
+        fs::set_permissions(&dir.0, fs::Permissions::from_mode(0o700)).unwrap();
+    }
+}

@@ -1,0 +1,272 @@
+//! `balsa init`: writes the files of a cluster with TLS and permissions, and prints the remaining steps.
+//!
+//! ```text
+//! DIR/ca.pem, ca.key                                    the CA, as `balsa certificate --dir DIR` keeps it
+//! DIR/admin.pem, admin.key, credentials.toml            the administrator
+//! DIR/nodes/HOST/node.toml, HOST.pem, HOST.key, ca.pem  what belongs in that host's /etc/balsa
+//! ```
+//!
+//! It connects to nothing. The nodes turn permissions on by themselves, so the cluster is never open to anybody.
+
+use super::certificate::{place, Folder};
+use super::exit::Failure;
+use super::local::{folder, ADMINISTRATOR, PORT_DEFAULT};
+use super::output::counted;
+use super::start::{host, zone};
+use super::{values, Common};
+use balsa_common::directories;
+use balsa_common::limits::NODES_MAX;
+use clap::Args;
+use serde_json::json;
+use std::fs;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+/// Write the files of a secure cluster
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Writes a CA, each node's configuration and certificate, and an administrator's
+credentials into a new directory, and prints the remaining steps. The cluster
+starts with TLS and permissions on. Run this on your own machine, not on a node.
+
+Examples:
+  balsa init db1.example.org db2.example.org db3.example.org
+  balsa init 10.0.0.1 10.0.0.2 10.0.0.3 --zones a,b,c --alias log.example.org")]
+pub(super) struct InitArgs {
+    /// The names or IP addresses at which nodes and clients reach each node
+    #[arg(required = true, value_name = "HOST", value_delimiter = ',', value_parser = node_host)]
+    hosts: Vec<String>,
+    /// A new or empty directory for the files
+    #[arg(long, value_name = "DIR", default_value = "balsa-cluster", value_parser = folder())]
+    dir: PathBuf,
+    /// The client port; the peer port is one higher
+    #[arg(long, default_value_t = PORT_DEFAULT, value_parser = values::between::<u16>(1, 65_534))]
+    port: u16,
+    /// The data directory on each host
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/balsa/node", value_parser = folder())]
+    data_dir: PathBuf,
+    /// The hosts' availability zones or racks, in the same order
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = zone)]
+    zones: Vec<String>,
+    /// A further name for all certificates, such as a load balancer's
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = node_host)]
+    alias: Vec<String>,
+}
+
+/// A host as it stands before a port. It also names files, and is printed in commands.
+fn node_host(name: &str) -> Result<String, &'static str> {
+    let name = name.trim().trim_end_matches('.').to_ascii_lowercase();
+    let name = if name.parse::<Ipv6Addr>().is_ok() { format!("[{name}]") } else { name };
+    if name.starts_with(['.', '-']) || ip_of(&name).is_some_and(|ip| ip.is_unspecified()) {
+        return Err("write the name or IP address at which others reach the host");
+    }
+    host(&name)
+}
+
+fn bare(host: &str) -> &str {
+    host.trim_matches(['[', ']'])
+}
+
+fn ip_of(host: &str) -> Option<IpAddr> {
+    bare(host).parse().ok()
+}
+
+fn file_name(host: &str) -> String {
+    bare(host).replace(':', "-")
+}
+
+pub(super) fn run(common: &Common, args: &InitArgs) -> Result<(), Failure> {
+    args.check()?;
+    let dir = &args.dir;
+    let unusable = |error: io::Error| Failure::failed(format!("cannot use {}: {error}", dir.display()));
+    directories::create_durable(dir).map_err(unusable)?;
+    if fs::read_dir(dir).map_err(unusable)?.next().is_some() {
+        let advice = "choose another --dir. To add a node to an existing cluster, see docs/nodes.md";
+        return Err(Failure::precondition(format!("{} is not empty", dir.display())).advised(advice));
+    }
+    fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(unusable)?;
+    args.write().inspect_err(|_| {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
+        }
+    })?;
+    if args.hosts.len() < 3 {
+        eprintln!("balsa: a cluster with fewer than three nodes tolerates no failure");
+    }
+    let credentials = std::path::absolute(dir.join("credentials.toml")).map_err(unusable)?;
+    let nodes = (1..).zip(&args.hosts).map(|(id, host): (u32, _)| {
+        json!({"id": id, "address": args.address(host, 0), "config": args.node_dir(host).join("node.toml")})
+    });
+    common.print(json!({"credentials": credentials, "nodes": Vec::from_iter(nodes)}), &args.steps(&credentials))
+}
+
+impl InitArgs {
+    fn check(&self) -> Result<(), Failure> {
+        let (hosts, zones) = (self.hosts.len(), self.zones.len());
+        let repeated = (1..hosts).find(|at| self.hosts[..*at].contains(&self.hosts[*at]));
+        let problem = match repeated {
+            Some(at) => {
+                format!("{} is named twice; for several nodes on one machine, use `balsa up --secure`", self.hosts[at])
+            }
+            None if hosts > NODES_MAX => format!("{hosts} hosts are named; a cluster has at most {NODES_MAX} nodes"),
+            None if zones != 0 && zones != hosts => {
+                format!("--zones needs one zone for each host: {hosts}, not {zones}")
+            }
+            None => return Ok(()),
+        };
+        Err(Failure::usage(problem))
+    }
+
+    fn node_dir(&self, host: &str) -> PathBuf {
+        self.dir.join("nodes").join(file_name(host))
+    }
+
+    /// The client address with an `offset` of 0, and the peer address with 1.
+    fn address(&self, host: &str, offset: u16) -> String {
+        format!("{host}:{}", self.port + offset)
+    }
+
+    fn write(&self) -> Result<(), Failure> {
+        let certificates = Folder::new(&self.dir);
+        let [ca, _] = certificates.make_authority(None)?;
+        for (at, host) in self.hosts.iter().enumerate() {
+            let (dir, mut names) = (self.node_dir(host), vec![bare(host).to_owned()]);
+            let others = self.alias.iter().map(|alias| bare(alias)).chain(["localhost", "127.0.0.1"]);
+            names.extend(others.filter(|name| *name != bare(host)).map(String::from));
+            let [certificate, key] = certificates.make_node(&names)?;
+            for (file, is_secret) in [(&certificate, false), (&key, true), (&ca, false)] {
+                let failed = |error: io::Error| Failure::failed(format!("cannot move {}: {error}", file.display()));
+                let text = fs::read_to_string(file).map_err(failed)?;
+                place(&dir.join(file.file_name().unwrap_or_default()), &text, is_secret)?;
+                if *file != ca {
+                    fs::remove_file(file).map_err(failed)?;
+                }
+            }
+            place(&dir.join("node.toml"), &self.configuration(at), false)?;
+        }
+        certificates.make_client(ADMINISTRATOR)?;
+        let servers = Vec::from_iter(self.hosts.iter().map(|host| self.address(host, 0)));
+        let credentials = format!(
+            "servers = {servers:?}\ntls_ca = \"ca.pem\"\n\
+             tls_certificate = \"{ADMINISTRATOR}.pem\"\ntls_key = \"{ADMINISTRATOR}.key\"\n"
+        );
+        place(&self.dir.join("credentials.toml"), &credentials, true)
+    }
+
+    fn configuration(&self, at: usize) -> String {
+        let (host, name) = (&self.hosts[at], file_name(&self.hosts[at]));
+        // An address behind NAT is not the machine's own.
+        let ip = match ip_of(host) {
+            Some(ip) if ip.is_loopback() => ip,
+            Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
+            _ => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        let [client, peer] = [0, 1].map(|offset| SocketAddr::new(ip, self.port + offset));
+        let data_dir = toml::Value::from(self.data_dir.display().to_string());
+        let zone = self.zones.get(at).map(|zone| format!("zone = \"{zone}\"\n")).unwrap_or_default();
+        let mut text = format!(
+            "node_id = {id}\ndata_dir = {data_dir}\n{zone}\n\
+             tls = \"only\"\ntls_nodes = \"only\"\n\
+             tls_certificate = \"{name}.pem\"\ntls_key = \"{name}.key\"\ntls_ca = \"ca.pem\"\n\n\
+             # Clients log in with a certificate, a password or a token.\n\
+             tls_clients_ca = \"ca.pem\"\ntls_clients_certificate = \"optional\"\n\
+             initial_administrator = \"{ADMINISTRATOR}\"\n\n\
+             [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\n",
+            id = at + 1
+        );
+        for (id, host) in (1..).zip(&self.hosts) {
+            let (client, peer) = (self.address(host, 0), self.address(host, 1));
+            text += &format!("\n[[nodes]]\nid = {id}\nclient = \"{client}\"\npeer = \"{peer}\"\n");
+        }
+        text
+    }
+
+    fn steps(&self, credentials: &Path) -> String {
+        let copies = self.hosts.iter().map(|host| {
+            let target = quoted(Path::new(&format!("root@{host}:/etc/balsa/")));
+            format!("     scp -p {}/* {target}\n", quoted(&self.node_dir(host)))
+        });
+        format!(
+            "Wrote the files of {nodes} to {dir}.\n\
+             Keep that directory private, and off the nodes: its keys give full access.\n\n\
+             1. Install Balsa's package on each host. Open port {client} to clients and nodes,\n   \
+                and port {peer} to nodes.\n\
+             2. Copy each node's files:\n{copies}\
+             3. On each host, as root, start the node. It runs as the user balsa.\n     \
+                  chown balsa /etc/balsa/*.key\n     \
+                  runuser -u balsa -- balsa config check /etc/balsa/node.toml\n     \
+                  systemctl enable --now balsa@node\n\
+             4. Once all nodes run, use the cluster as its administrator:\n     \
+                  export BALSA_CREDENTIALS={credentials}\n     \
+                  balsa status",
+            nodes = counted(self.hosts.len() as u64, "node"),
+            dir = self.dir.display(),
+            client = self.port,
+            peer = self.port + 1,
+            copies = String::from_iter(copies),
+            credentials = quoted(credentials),
+        )
+    }
+}
+
+/// As one word for a shell.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-@:".contains(it)) {
+        true => text,
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::start::read_config;
+    use crate::tests::{parse, TempDir};
+    use crate::CliCommand;
+
+    fn init(dir: &TempDir, arguments: &str) -> Result<(), Failure> {
+        let cli = parse(&format!("init --dir {} {arguments}", dir.0.display())).unwrap();
+        let CliCommand::Init(args) = cli.command else { panic!("it is `balsa init`") };
+        run(&cli.common, &args)
+    }
+
+    #[test]
+    fn each_kind_of_host_gets_files_that_a_node_accepts() {
+        let dir = TempDir::new("init");
+        init(&dir, "DB1.example.org.,10.0.0.2 fd00::3 admin --zones a,b,c,a --port 9000").unwrap();
+        for (id, name, address, listens) in [
+            (1, "db1.example.org", "db1.example.org:9000", "0.0.0.0:9001"),
+            (2, "10.0.0.2", "10.0.0.2:9000", "0.0.0.0:9001"),
+            (3, "fd00--3", "[fd00::3]:9000", "[::]:9001"),
+            (4, "admin", "admin:9000", "0.0.0.0:9001"),
+        ] {
+            let config = read_config(&dir.0.join("nodes").join(name).join("node.toml"), None).unwrap();
+            assert_eq!((config.node_id.0, &*config.me.client), (id, address));
+            assert_eq!((&*config.listen.peer.to_string(), config.nodes.len()), (listens, 4));
+            assert!(config.warnings.is_empty() && config.zone.is_some() && config.initial_administrator.is_some());
+            let tls = config.tls.clone().unwrap();
+            assert_eq!(balsa_server::tls::check(&tls, &config.advertised()), Ok(None));
+            assert_eq!(fs::metadata(tls.key).unwrap().permissions().mode() & 0o077, 0);
+            assert_eq!(fs::read_dir(dir.0.join("nodes").join(name)).unwrap().count(), 4, "no other key is there");
+        }
+    }
+
+    #[test]
+    fn nothing_is_overwritten_and_a_failure_leaves_nothing() {
+        let dir = TempDir::new("init-twice");
+        for wrong in ["a b a", "a b --zones x", "a ca"] {
+            assert!(dir.refusal(init(&dir, wrong)).starts_with("2: "), "{wrong}");
+            assert!(fs::read_dir(&dir.0).into_iter().flatten().next().is_none(), "{wrong}");
+        }
+        for wrong in ["a:7400", "..", "0.0.0.0", "a/b", "a,,b"] {
+            assert!(parse(&format!("init {wrong}")).is_err(), "{wrong}");
+        }
+        init(&dir, "a").unwrap();
+        let key = fs::read(dir.0.join("ca.key")).unwrap();
+        assert!(dir.refusal(init(&dir, "a")).starts_with("4: "));
+        assert_eq!(fs::read(dir.0.join("ca.key")).unwrap(), key);
+    }
+}

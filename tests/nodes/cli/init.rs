@@ -1,0 +1,42 @@
+//! The cluster of `balsa init`, on three loopback addresses.
+
+use crate::support::{balsa_with, expect, free_ports, json_lines, printed, wait_for, Cluster};
+use std::fs;
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_cluster_refuses_strangers_from_its_first_request_and_each_listener_names_its_own_addresses() {
+    let (mut cluster, port) = (Cluster::laid_out("init", 3), free_ports(3));
+    let dir = cluster.scratch.0.join("files").display().to_string();
+    let balsa = |line: &str| balsa_with("", &Vec::from_iter(line.split(' ')), b"");
+    expect(&balsa(&format!("init 127.0.0.1 127.0.0.2 127.0.0.3 --dir {dir} --port {port} --data-dir data")), 0, &[]);
+    let other = |node: u32| format!("127.0.0.{node}:{}", port + 2);
+    for node in &mut cluster.nodes {
+        node.config = format!("{dir}/nodes/127.0.0.{}/node.toml", node.id).into();
+        let text = fs::read_to_string(&node.config).unwrap();
+        fs::write(&node.config, format!("listeners.other.listen = '{}'\n{text}", other(node.id))).unwrap();
+        expect(&balsa(&format!("config check {}", node.config.display())), 0, &[]);
+        node.start();
+    }
+    let stranger = format!("topic create t --timeout 1s --tls-ca {dir}/ca.pem --servers 127.0.0.1:{port}");
+    let code = wait_for("an answer", || balsa(&stranger).status.code().filter(|code| *code != 5));
+    assert_eq!(code, 9);
+
+    let administrator = |line: &str| balsa(&format!("{line} --credentials {dir}/credentials.toml"));
+    let addresses = |servers: &str| {
+        let status = json_lines(&administrator(&format!("status -o json --servers {servers}"))).pop()?;
+        let nodes = status["nodes"].as_array()?.iter().map(|node| node["address"].as_str().unwrap().to_owned());
+        Some(Vec::from_iter(nodes))
+    };
+    wait_for("the listeners", || addresses(&other(2)).filter(|addresses| *addresses == [1, 2, 3].map(other)));
+    assert_eq!(
+        addresses(&format!("127.0.0.2:{port}")).unwrap(),
+        [1, 2, 3].map(|node| format!("127.0.0.{node}:{port}"))
+    );
+
+    expect(&administrator("rights off"), 0, &[]);
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes.iter_mut().for_each(|node| node.start());
+    let rights = wait_for("the restart", || Some(administrator("rights")).filter(|output| output.status.success()));
+    assert!(printed(&rights).contains("is off"), "the setting applies only once");
+}
