@@ -3,10 +3,7 @@
 #   from the host:          127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420
 #   from other containers:  balsa1:7400,balsa2:7410,balsa3:7420
 #
-# A node advertises one address to all clients. A name such as balsa1.localhost is the container's alias in the Compose network,
-# and on the host it leads to the published port. If the host does not resolve these names, add this to its /etc/hosts:
-#
-#   127.0.0.1 balsa1.localhost balsa2.localhost balsa3.localhost
+# The published ports lead to the listener `host`, which advertises the first set of addresses.
 name: balsa
 
 x-node: &node
@@ -26,22 +23,19 @@ services:
   balsa1:
     <<: *node
     environment: {BALSA_SERVERS: "127.0.0.1:7400"}
-    ports: ["127.0.0.1:7400:7400"]
-    networks: {default: {aliases: [balsa1.localhost]}}
+    ports: ["127.0.0.1:7400:7402"]
     configs: [{source: node1, target: /etc/balsa.toml}]
     volumes: ["data1:/var/lib/balsa"]
   balsa2:
     <<: *node
     environment: {BALSA_SERVERS: "127.0.0.1:7410"}
-    ports: ["127.0.0.1:7410:7410"]
-    networks: {default: {aliases: [balsa2.localhost]}}
+    ports: ["127.0.0.1:7410:7402"]
     configs: [{source: node2, target: /etc/balsa.toml}]
     volumes: ["data2:/var/lib/balsa"]
   balsa3:
     <<: *node
     environment: {BALSA_SERVERS: "127.0.0.1:7420"}
-    ports: ["127.0.0.1:7420:7420"]
-    networks: {default: {aliases: [balsa3.localhost]}}
+    ports: ["127.0.0.1:7420:7402"]
     configs: [{source: node3, target: /etc/balsa.toml}]
     volumes: ["data3:/var/lib/balsa"]
 
@@ -58,10 +52,11 @@ configs:
       create_topics = true
       insecure_beyond_loopback = true
       listen = {client = "0.0.0.0:7400", peer = "0.0.0.0:7401"}
+      listeners.host = {listen = "0.0.0.0:7402", advertise = "127.0.0.1:7400"}
       nodes = [
-        {id = 1, client = "balsa1.localhost:7400", peer = "balsa1:7401"},
-        {id = 2, client = "balsa2.localhost:7410", peer = "balsa2:7401"},
-        {id = 3, client = "balsa3.localhost:7420", peer = "balsa3:7401"},
+        {id = 1, client = "balsa1:7400", peer = "balsa1:7401"},
+        {id = 2, client = "balsa2:7410", peer = "balsa2:7401"},
+        {id = 3, client = "balsa3:7420", peer = "balsa3:7401"},
       ]
   node2:
     content: |
@@ -70,10 +65,11 @@ configs:
       create_topics = true
       insecure_beyond_loopback = true
       listen = {client = "0.0.0.0:7410", peer = "0.0.0.0:7401"}
+      listeners.host = {listen = "0.0.0.0:7402", advertise = "127.0.0.1:7410"}
       nodes = [
-        {id = 1, client = "balsa1.localhost:7400", peer = "balsa1:7401"},
-        {id = 2, client = "balsa2.localhost:7410", peer = "balsa2:7401"},
-        {id = 3, client = "balsa3.localhost:7420", peer = "balsa3:7401"},
+        {id = 1, client = "balsa1:7400", peer = "balsa1:7401"},
+        {id = 2, client = "balsa2:7410", peer = "balsa2:7401"},
+        {id = 3, client = "balsa3:7420", peer = "balsa3:7401"},
       ]
   node3:
     content: |
@@ -82,8 +78,9 @@ configs:
       create_topics = true
       insecure_beyond_loopback = true
       listen = {client = "0.0.0.0:7420", peer = "0.0.0.0:7401"}
+      listeners.host = {listen = "0.0.0.0:7402", advertise = "127.0.0.1:7420"}
       nodes = [
-        {id = 1, client = "balsa1.localhost:7400", peer = "balsa1:7401"},
-        {id = 2, client = "balsa2.localhost:7410", peer = "balsa2:7401"},
-        {id = 3, client = "balsa3.localhost:7420", peer = "balsa3:7401"},
+        {id = 1, client = "balsa1:7400", peer = "balsa1:7401"},
+        {id = 2, client = "balsa2:7410", peer = "balsa2:7401"},
+        {id = 3, client = "balsa3:7420", peer = "balsa3:7401"},
       ]

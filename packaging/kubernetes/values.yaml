@@ -53,8 +53,10 @@ zones:
 
 # A service for each pod, for clients outside Kubernetes. %d stands for the pod's number.
 external:
-  # The name that nodes advertise to all clients, such as balsa-%d.example.org.
+  # The name that nodes advertise, such as balsa-%d.example.org.
   host: ""
+  # Recommended: only outside clients are given that name. Otherwise pods must reach it too. Needs feature level 6.
+  listener: false
   # Required for load balancers: the networks that may connect.
   sourceRanges: []
   # Uses node ports instead of load balancers: this one for the first pod, and so on.

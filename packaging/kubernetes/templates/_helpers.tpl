@@ -91,9 +91,15 @@ losing its disk. An initial member accepts `join` only if the list has its own a
 {{- $me := printf "%s-%d.%s" $root.Release.Name $pod (include "balsa.domain" $root) }}
 {{- $client := printf "%s:7400" $me }}
 {{- $others := without (include "balsa.servers" $root | splitList ",") $client }}
+{{- $listener := "" }}
 {{- with ($values.external).host }}
 {{- $port := ternary 7400 (add $values.external.firstNodePort $pod) (empty $values.external.firstNodePort) }}
-{{- $client = printf "%s:%d" (replace "%d" (toString $pod) .) $port }}
+{{- $external := printf "%s:%d" (replace "%d" (toString $pod) .) $port }}
+{{- if $values.external.listener }}
+{{- $listener = $external }}
+{{- else }}
+{{- $client = $external }}
+{{- end }}
 {{- end }}
 {{- if or (ge $pod 3) ($values.restore).from ($values.restore).node -}}
 join = {{ ternary (append $others $client) $others (eq $pod 0) | toJson }}
@@ -115,5 +121,11 @@ id = {{ add $values.firstNode . }}
 client = "{{ ternary $client (printf "%s:7400" $host) (eq . $pod) }}"
 peer = "{{ $host }}:7401"
 {{- end }}
+{{- end }}
+{{- with $listener }}
+
+[listeners.external]
+listen = "0.0.0.0:7402"
+advertise = "{{ . }}"
 {{- end }}
 {{- end }}

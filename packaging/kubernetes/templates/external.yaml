@@ -12,6 +12,10 @@
 {{- if and $external.firstNodePort $external.sourceRanges }}
 {{- fail "external.sourceRanges does not apply to node ports: use a firewall" }}
 {{- end }}
+{{- if and $external.listener (int .Values.levelMax) (lt (int .Values.levelMax) 6) }}
+{{- fail "external.listener needs feature level 6: raise or remove levelMax first" }}
+{{- end }}
+{{- $target := ternary 7400 7402 (empty $external.listener) }}
 {{- range $pod := until (int .Values.replicas) }}
 ---
 apiVersion: v1
@@ -33,12 +37,12 @@ spec:
   {{- if $external.firstNodePort }}
   type: NodePort
   ports:
-    - {name: client, port: 7400, nodePort: {{ add $external.firstNodePort $pod }}}
+    - {name: client, port: 7400, targetPort: {{ $target }}, nodePort: {{ add $external.firstNodePort $pod }}}
   {{- else }}
   type: LoadBalancer
   loadBalancerSourceRanges: {{ toJson $external.sourceRanges }}
   ports:
-    - {name: client, port: 7400}
+    - {name: client, port: 7400, targetPort: {{ $target }}}
   {{- end }}
 {{- end }}
 {{- end }}

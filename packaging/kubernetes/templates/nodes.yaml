@@ -112,6 +112,9 @@ spec:
           ports:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
+            {{- if and (.Values.external).host (.Values.external).listener }}
+            - {name: external, containerPort: 7402}
+            {{- end }}
           # Answers from the first moment: also while the node waits for others, or reads what it has stored.
           livenessProbe:
             httpGet: {path: /healthz, port: client, scheme: {{ $scheme }}}
