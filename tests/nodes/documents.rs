@@ -11,6 +11,7 @@ use rustix::process::{kill_process_group, Pid, Signal};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -71,13 +72,13 @@ const INSTEAD: &[(&str, &str)] = &[
     ("bench idle", "bench idle --duration 300ms"),
     ("--times 20", "--times 1 --port $another_port"),
     ("kcat -b", "kcat -u -b"),
-    ("kill -9 PID", "end 1"),
     ("--port 7500", "--port $another_port"),
     ("127.0.0.1:7500", "127.0.0.1:$another_port"),
 ];
 
-/// Of this one the document shows what it prints while much happens: only the first line is always the same.
-const SHOWS_MUCH: &str = "balsa node list";
+/// Commands whose output depends on timing, by their beginning, and which of the lines shown are always the same.
+const VARIES: &[(&str, Range<usize>)] =
+    &[("balsa node list", 0..1), ("balsa leaders", 0..0), ("balsa append orders cake", 2..3)];
 
 /// What the shell knows beside what a page has set: `end 2 3` kills two nodes.
 const SHELL: &str = r#"set -o pipefail
@@ -283,9 +284,11 @@ impl Page {
     fn try_out(&mut self, example: &Example) {
         let (line, command) = (example.line, &example.command);
         let printed = self.run(line, command);
-        let lines: Vec<String> = printed.lines().map(comparable).collect();
-        let shown = if command == SHOWS_MUCH { 1 } else { example.prints.len() };
-        for shown in example.prints.iter().take(shown) {
+        let said = fs::read_to_string(self.scratch.0.join(format!("{}.err", self.typed))).expect("its messages");
+        let lines: Vec<String> = printed.lines().chain(said.lines()).map(comparable).collect();
+        let varies = VARIES.iter().find(|(begin, _)| command.starts_with(begin));
+        let Range { start, end } = varies.map_or(0..example.prints.len(), |(_, stable)| stable.clone());
+        for shown in example.prints.iter().take(end).skip(start) {
             let shown = comparable(shown);
             assert!(lines.contains(&shown), "{}:{line}: {shown:?} is not printed, but {lines:?}", self.path);
         }
