@@ -27,6 +27,7 @@ pub mod signals;
 pub mod threads;
 pub mod tls;
 mod tokens;
+mod until;
 pub mod values;
 pub mod view;
 

@@ -1,4 +1,4 @@
-//! Parses the value of `--from` and `--before`: an offset, a time, `earliest` or `latest`.
+//! Parses the value of `--from`, `--until` and `--before`: an offset, a time, `earliest` or `latest`.
 
 use super::exit::Failure;
 use super::moment::{moment, moment_text};

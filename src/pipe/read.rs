@@ -7,7 +7,7 @@ use super::output::Out;
 use super::place::OffsetArgument;
 use super::progress::Progress;
 use super::schema::Decoder;
-use super::{signals, Common};
+use super::{signals, until, Common};
 use balsa_batch::Record;
 use balsa_client::{Chunk, Client, ClientError, ReadFrom, Reason, Subscription, SubscriptionOptions};
 use balsa_schema::{schema_headers, Displayed, Filter};
@@ -35,7 +35,7 @@ milliseconds. If the key or value is not UTF-8, both are base64 and the line has
 --as NAME resumes at the committed offsets of a consumer group (see `balsa
 consumers`). --from then applies only where no offset is committed.
 
---from takes an offset, earliest, latest, or a time:
+--from and --until take an offset, earliest, latest, or a time:
   10m, \"3 hours ago\", yesterday        relative to now
   \"2026-12-21 19:35:43\", 2026-12-21    UTC, unless a zone follows: +0100
   \"$(date)\", @1797881743               the output of `date`, or Unix time
@@ -48,7 +48,7 @@ Examples:
   balsa read access --as billing --follow
   balsa read orders --decode
   balsa read orders --decode --where 'customer.country = NO AND total > 200'
-  balsa read access --from 15m")]
+  balsa read access --from 1h --until 15m --print-key")]
 pub struct ReadArgs {
     /// The topic
     topic: String,
@@ -67,6 +67,11 @@ pub struct ReadArgs {
     /// Same as --from earliest, the default
     #[arg(long, conflicts_with_all = ["from", "last"])]
     from_beginning: bool,
+    /// Stop before an offset or a time
+    ///
+    /// The record at that offset is not printed, nor is any that was appended at or after that time.
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, conflicts_with_all = ["last", "follow"])]
+    until: Option<String>,
     /// Print the last N records across all partitions
     ///
     /// They are chosen by log append time and printed oldest first.
@@ -81,6 +86,9 @@ pub struct ReadArgs {
     /// Exit after this many records
     #[arg(long, short = 'n', alias = "max-messages", value_name = "N")]
     count: Option<u64>,
+    /// Print the key and a tab before each value
+    #[arg(long)]
+    print_key: bool,
     /// Also print partition, offset, time and key
     ///
     /// They precede each value, separated by tabs.
@@ -108,6 +116,10 @@ impl ReadArgs {
     /// How many records the servers need to send.
     fn count_max(&self) -> Option<u64> {
         self.count.filter(|_| self.filter.is_none())
+    }
+
+    fn prints_key(&self) -> bool {
+        self.print_key || self.verbose
     }
 }
 
@@ -149,8 +161,13 @@ pub fn run(common: &Common, args: ReadArgs) -> crate::Running<'_> {
 
 async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
     let from = OffsetArgument::parse("--from", if args.from_beginning { "earliest" } else { &args.from })?;
+    let until = args.until.as_deref().map(|text| OffsetArgument::parse("--until", text)).transpose()?;
     let client = common.client()?;
     let partitions = from.partitions(&client, &args.topic, args.partition).await?;
+    if let Some(until) = &until {
+        until.partitions(&client, &args.topic, args.partition).await?; // an offset needs a single partition
+    }
+    let until = until.map(|until| until.at);
     let mut progress = match &args.group {
         Some(group) => Some(Progress::of(&client, group, &args.topic, &partitions, from.at).await?),
         None => None,
@@ -160,7 +177,7 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
         filter: args.filter.clone(),
         warned: BTreeSet::new(),
     });
-    let reading = read(common, &client, &args, (&from, partitions), &mut progress, &mut selector);
+    let reading = read(common, &client, &args, (&from, until, partitions), &mut progress, &mut selector);
     let ended = signals::while_wanted(reading).await;
     // The corrected filter must see the same records.
     progress.take_if(|_| selector.as_ref().is_some_and(Selector::is_refused));
@@ -178,18 +195,18 @@ async fn read(
     common: &Common,
     client: &Client,
     args: &ReadArgs,
-    (from, partitions): (&OffsetArgument, Vec<u32>),
+    (from, until, partitions): (&OffsetArgument, Option<ReadFrom>, Vec<u32>),
     progress: &mut Option<Progress>,
     selector: &mut Option<Selector>,
 ) -> Result<(), Failure> {
     let mut records = match (args.last, &progress) {
         (Some(last), _) => open_last(client, args, &partitions, last).await?,
         (None, Some(progress)) => {
-            let mut of_each = Vec::new();
-            for (partition, offset) in progress.positions() {
-                of_each.push(open(client, args, vec![partition], ReadFrom::Offset(offset), args.count_max()).await?);
-            }
-            stream::select_all(of_each).boxed()
+            let starts = progress.positions().map(|(partition, offset)| (partition, ReadFrom::Offset(offset)));
+            open_each(client, args, starts, until).await?
+        }
+        (None, None) if until.is_some() => {
+            open_each(client, args, partitions.into_iter().map(|partition| (partition, from.at)), until).await?
         }
         (None, None) => open(client, args, partitions, from.at, args.count_max()).await?,
     };
@@ -271,6 +288,28 @@ async fn open(
     Ok(stream::unfold(records, next).boxed())
 }
 
+/// For partitions that each have their own start or end.
+async fn open_each(
+    client: &Client,
+    args: &ReadArgs,
+    starts: impl Iterator<Item = (u32, ReadFrom)>,
+    until: Option<ReadFrom>,
+) -> Result<Records, ClientError> {
+    let mut of_each = Vec::new();
+    for (partition, from) in starts {
+        let Some(until) = until else {
+            of_each.push(open(client, args, vec![partition], from, args.count_max()).await?);
+            continue;
+        };
+        let end = until::end_offset(client, (&args.topic, partition), until, args.stale).await?;
+        let start = if let ReadFrom::Offset(start) = from { start.0 } else { 0 };
+        // Besides saving traffic, a count makes the subscription split its chunks at gaps.
+        let count_max = end.0.saturating_sub(start).min(args.count_max().unwrap_or(u64::MAX));
+        of_each.push(until::before(end, open(client, args, vec![partition], from, Some(count_max)).await?).boxed());
+    }
+    Ok(stream::select_all(of_each).boxed())
+}
+
 /// The last records there are, and later ones if they are wanted.
 async fn open_last(client: &Client, args: &ReadArgs, partitions: &[u32], last: u64) -> Result<Records, Failure> {
     let ends = ends(client, &args.topic, partitions, args.stale).await?;
@@ -341,7 +380,7 @@ async fn print_decoded(
     record: &Record,
     decoder: &mut Decoder,
 ) -> Result<(), Failure> {
-    let key = record.key.as_deref().filter(|_| args.verbose || out.is_json());
+    let key = record.key.as_deref().filter(|_| args.prints_key() || out.is_json());
     let place = || format!("{}/{} at offset {}", args.topic, chunk.partition, record.offset);
     let headers = schema_headers(record.headers.clone().map(|header| (header.key, header.value)));
     let decoded = decoder.decode(key, record.value.as_deref(), headers, place).await?;
@@ -361,6 +400,8 @@ fn print_line(
 ) -> std::io::Result<()> {
     if args.verbose {
         out.bytes(format!("{}\t{}\t{}\t", chunk.partition, record.offset, chunk.timestamp).as_bytes())?;
+    }
+    if args.prints_key() {
         out.bytes(key.unwrap_or_default())?;
         out.bytes(b"\t")?;
     }

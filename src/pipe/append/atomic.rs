@@ -32,7 +32,7 @@ pub(super) async fn append_atomically(common: &Common, args: &AppendArgs, client
     let sent = tokio::select! {
         biased;
         () = &mut stop => Err(Failure::failed("interrupted")),
-        sent = send_all(&mut transaction, &args.topic, &mut feed, Input::open(form, checks)) => sent,
+        sent = send_all(&mut transaction, &args.topic, &mut feed, Input::open(&args.source, form, checks)) => sent,
     };
     feed.progress.finish();
     if let Err(failure) = sent {

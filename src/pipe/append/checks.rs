@@ -4,7 +4,7 @@ use super::resume::Appended;
 use super::routing::Routing;
 use super::AppendArgs;
 use crate::exit::Failure;
-use crate::input::{file_bytes, Check, Item};
+use crate::input::{Check, Item};
 use crate::output::counted;
 use balsa_batch::{BatchBuilder, RecordRef};
 use balsa_client::{ClientError, Topic};
@@ -34,8 +34,8 @@ impl Checks {
         Checks {
             topic: topic.name.clone(),
             // Of a pipe, the records before an oversized one are appended.
-            batch_bytes_max: file_bytes().map_or(usize::MAX, |_| topic.batch_bytes_allowed()),
-            needs_keys: is_compacted && file_bytes().is_some(),
+            batch_bytes_max: args.source.file_bytes().map_or(usize::MAX, |_| topic.batch_bytes_allowed()),
+            needs_keys: is_compacted && args.source.file_bytes().is_some(),
             key: args.key.clone(),
             headers: args.headers.clone(),
             routing: Routing::new(args, topic.partitions.len() as u32),

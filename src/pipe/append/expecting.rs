@@ -26,7 +26,7 @@ pub(super) async fn append_expecting(
     args.check_expected_offset(partitions)?;
     let mut feed = Feed::new(args, partitions)?;
     feed.progress = FileProgress::new(common, args);
-    let input = Input::open(args.form(partitions)?, checks);
+    let input = Input::open(&args.source, args.form(partitions)?, checks);
     let (builder, tally, printer) = (BatchBuilder::new(), Tally::default(), Printer::new(common, args));
     let mut expecting =
         Expecting { client, args, next: first, builder, tally, printer, progress: feed.progress.clone() };

@@ -5,7 +5,7 @@
 
 use super::AppendArgs;
 use crate::bar::Bar;
-use crate::input::{self, Block};
+use crate::input::Block;
 use crate::output::{stderr_is_terminal, stdout_is_terminal, Format};
 use crate::Common;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,10 +24,10 @@ struct State {
 }
 
 impl FileProgress {
-    /// Call this before reading standard input.
+    /// Call this before reading the input.
     pub(super) fn new(common: &Common, args: &AppendArgs) -> FileProgress {
         let shows_receipts = stdout_is_terminal() && (args.verbose || common.output == Format::Json);
-        let file_bytes = input::file_bytes();
+        let file_bytes = args.source.file_bytes();
         let bar = (file_bytes.is_some() && stderr_is_terminal() && !shows_receipts).then(|| Bar::new("appended"));
         FileProgress(Arc::new(Mutex::new(State { bar, file_bytes, ..State::default() })))
     }

@@ -1,4 +1,4 @@
-//! `balsa append`: appends one record from the command line, or lines, CSV or JSON from standard input.
+//! `balsa append`: appends one record from the command line, or lines, CSV or JSON from standard input or a file.
 //!
 //! The producer is idempotent, so a retry never duplicates a record. Even if the command fails, the summary on standard
 //! error reports which records were acknowledged.
@@ -18,7 +18,7 @@ mod routing;
 
 use super::exit::Failure;
 use super::fence::{self, Fence};
-use super::input::{self, Form, Input, Item, JsonRules, KeyField, LineKey, LineRules, ObjectRules, Traces};
+use super::input::{self, Form, Input, Item, JsonRules, KeyField, LineKey, LineRules, ObjectRules, Source, Traces};
 use super::schema::{Encoder, EncodingArgs};
 use super::{signals, values, Common};
 use balsa_batch::{BatchBuilder, RecordRef};
@@ -34,8 +34,7 @@ use feed::Feed;
 use file_progress::FileProgress;
 use report::{conclude, report, End, Printer, Tally};
 use routing::{Partitioner, Routing};
-use std::io::IsTerminal;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -59,7 +58,7 @@ A summary goes to standard error.
 
 Examples:
   balsa append access < access.log
-  balsa append access --key-field 1 < access.log
+  balsa append access --key-field 1 --file access.log
                        the first word is the key, the whole line the value
   balsa append users --key-separator = < users.txt
                        splits each line into key and value at the first =
@@ -83,6 +82,12 @@ pub struct AppendArgs {
     topic: String,
     /// One record [default: one record per line of standard input]
     record: Option<String>,
+    /// Read this file instead of standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "record")]
+    file: Option<PathBuf>,
+    /// The input, once `file` is opened.
+    #[arg(skip)]
+    source: Source,
     /// Target partition [default: by key, or rotating]
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
@@ -212,6 +217,9 @@ async fn execute(common: &Common, mut args: AppendArgs) -> Result<(), Failure> {
             .advised("with a newer version, a resumed run would route the keys to other partitions"));
     }
     args.check_format()?;
+    if let Some(path) = &args.file {
+        args.source = Source::open(path)?;
+    }
     let client = common.client()?;
     args.encoder = args.encoding.encoder(&client, args.key.as_deref()).await?.map(Arc::new);
     match (&args.record, args.expected_offset) {
@@ -246,7 +254,7 @@ impl AppendArgs {
     }
 
     fn prompt(&self) {
-        if std::io::stdin().is_terminal() {
+        if self.source.is_terminal() {
             let layout = match (self.csv, self.json || self.takes_objects()) {
                 (true, _) => " as CSV",
                 (_, true) => " as JSON",
@@ -270,7 +278,7 @@ impl AppendArgs {
         )))
     }
 
-    /// How the bytes of standard input become records.
+    /// How the bytes of the input become records.
     fn form(&self, partitions: u32) -> Result<Form, Failure> {
         let form = self.syntax(partitions)?;
         Ok(match &self.encoder {
@@ -345,7 +353,7 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let mut end = tokio::select! {
         biased;
         () = &mut stop => End::Interrupted,
-        end = feed.send_all(Input::open(form, checks), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
+        end = feed.send_all(Input::open(&args.source, form, checks), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
     };
     let is_interrupted = matches!(end, End::Interrupted);
     let expired = async {

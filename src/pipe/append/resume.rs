@@ -2,7 +2,6 @@
 
 use super::AppendArgs;
 use crate::exit::Failure;
-use crate::input::file_bytes;
 use crate::newest::{ends, End};
 use crate::output::counted;
 use balsa_client::{Chunk, Client, ClientError, Producer, Session};
@@ -112,7 +111,7 @@ pub(super) async fn appended(
     match newer {
         // Lines would go to other partitions than they did: some would be appended twice, others never.
         // Only a file is compared to its end beforehand.
-        Some((new, _)) if unverified > 0 || file_bytes().is_none() => Err(Failure::precondition(format!(
+        Some((new, _)) if unverified > 0 || args.source.file_bytes().is_none() => Err(Failure::precondition(format!(
             "producer session {name:?} has appended to partition {old} of {}, but does not exist in partition {new}: \
              partitions were added, the session expired there, or an earlier run used --partition\n  append \
              the rest of the input under another --session name, from where that run ended",

@@ -1,4 +1,4 @@
-//! Reads standard input as blocks of records. A line is copied only once, into its batch.
+//! Reads standard input or a file as blocks of records. A line is copied only once, into its batch.
 //!
 //! Input is validated before the first append as far as it can be read ahead: a whole file, or a pipe until it pauses.
 //! Lines longer than the batch limit are rejected, so a file without newlines cannot exhaust memory.
@@ -11,14 +11,14 @@ mod head;
 mod json;
 mod lines;
 mod objects;
-mod stdin;
+mod source;
 
 pub(super) use block::{Block, Item};
 pub(super) use csv::{can_delimit, CsvRules};
 pub(super) use json::JsonRules;
 pub(super) use lines::{separator, LineKey, LineRules, Traces};
 pub(super) use objects::ObjectRules;
-pub(super) use stdin::file_bytes;
+pub(super) use source::Source;
 
 use super::exit::Failure;
 use super::schema::Encoder;
@@ -32,7 +32,6 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use stdin::Stdin;
 use tokio::sync::mpsc;
 
 /// Bytes read at a time.
@@ -158,7 +157,7 @@ impl InputError {
     }
 }
 
-/// The records of standard input.
+/// The records of the input.
 pub(super) struct Input {
     name: String,
     is_file: bool,
@@ -171,14 +170,14 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Reads standard input on a thread of its own, since such reads cannot be called off.
-    pub(super) fn open(mut form: Form, rules: impl Check) -> Input {
-        let Stdin { name, ahead } = Stdin::new();
+    /// Reads on a thread of its own, since such reads cannot be called off.
+    pub(super) fn open(source: &Source, mut form: Form, rules: impl Check) -> Input {
+        let (name, ahead) = (source.name(), source.ahead());
         if let (Form::Json(rules), Some(_)) = (form.syntax(), &ahead) {
             rules.repeatable = false; // a file is the same at the next run
         }
         let (is_file, may_be_refused) = (ahead.is_some(), rules.is_pending());
-        let blocks = blocks_of(ahead, io::stdin(), form.clone(), rules);
+        let blocks = blocks_of(ahead, source.reader(), form.clone(), rules);
         Input { name, is_file, may_be_refused, form, blocks, held: VecDeque::new(), begun: false }
     }
 
