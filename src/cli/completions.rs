@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn every_command_that_takes_a_topic_completes_its_name() {
         let takers = takers(&Cli::command(), "");
-        let of_topic = ["describe", "alter", "compact", "trim", "fence", "delete"]
+        let of_topic = ["describe", "alter", "compact", "trim", "purge", "fence", "delete"]
             .map(|verb| format!("topic; and __fish_seen_subcommand_from {verb}"));
         let of_partition =
             ["move", "transfer-leader"].map(|verb| format!("partition; and __fish_seen_subcommand_from {verb}"));

@@ -13,6 +13,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("version", "--version"),
     ("cluster info|cluster status", "status"),
     ("rights list", "rights"),
+    ("lock list|lock ls|elect list", "locks"),
     ("topics", "topic"),
     ("groups|consumer-groups", "consumers"),
 ];
@@ -25,10 +26,10 @@ const COMMAND_TIPS: &[(&str, &str, &str)] = &[
     ("del", "kv delete KEY", ""),
     ("watch", "kv watch KEY", ""),
     ("txn", "kv txn", ""),
-    ("kv get --keys-only", "kv get KEY --prefix", " and pipe it to `cut -f1`"),
+    ("kv get --keys-only", "kv list PREFIX", ""),
     ("kv get --print-value-only", "kv get KEY", ", which prints only the value"),
     ("lease|kv lease", "kv put KEY VALUE --lease 60s", " for a key that expires; `etcdctl lease` also works"),
-    ("elect -l|elect --listen", "kv get NAME/ --prefix -o json", "; the leader has the lowest `created`"),
+    ("elect -l|elect --listen", "elect NAME --leader", ", or `etcdctl elect -l` to follow changes"),
     ("defrag|compaction", "kv quota", " to see the space in use, which is reclaimed automatically"),
     ("member add", "start --join HOST:PORT", " on the new machine"),
     ("member remove", "node remove ID", ""),
@@ -55,7 +56,8 @@ const COMMAND_TIPS: &[(&str, &str, &str)] = &[
     ("topic produce|console-producer", "append TOPIC", ""),
     ("topic consume|console-consumer|tail", "read TOPIC --follow", ""),
     ("append --property|append -K", "append TOPIC --key-separator :", " to split lines into key and value"),
-    ("read --property|read --formatter|read --format|read -K", "read TOPIC --verbose", " or -o json to see keys"),
+    ("read --property|read -K", "read TOPIC --print-key", ", or --verbose to see offsets and times too"),
+    ("read --formatter|read --format", "read TOPIC --verbose", " or -o json to see keys"),
     ("read --timeout-ms|read -e", "read TOPIC", ", which exits at the end unless you add --follow"),
     ("read --isolation-level|read --read-committed", "read TOPIC", ", which returns only committed records"),
     ("read --num|read -c", "read TOPIC --count 10", ""),
@@ -79,6 +81,8 @@ const COMMAND_TIPS: &[(&str, &str, &str)] = &[
     ("consumers --delete", "consumers delete GROUP", ""),
     ("registry schema create|schema create|schema add", "schema register SUBJECT FILE", ""),
     ("registry|subjects", "schema list", ""),
+    ("stop|container stop", "down", ""),
+    ("down -v|down --volumes", "down", ", and then remove the cluster's directory to delete its data"),
     ("container|redpanda start", "up", ""),
     ("reassign-partitions", "partition move TOPIC --partition 0 --to 1,2,3", ""),
     ("producer-perf-test", "bench append", ""),
@@ -100,6 +104,11 @@ const OPTION_TIPS: &[(&str, &str)] = &[
     ("--execute|--yes|-y", "commands take effect without confirmation; many have --dry-run"),
     ("-X", "use --servers for the brokers, and --credentials for TLS and the login"),
     ("--write-out|-w|-J", "use -o json"),
+    (
+        "--compression|--compression-codec|--compression-type|-z",
+        "`balsa append` does not compress; omit the option, or use a Kafka client, whose batches are stored \
+         compressed: `kcat -P -b HOST:PORT -t TOPIC -z zstd`",
+    ),
     ("--cacert", "use --tls-ca"),
     ("--cert", "use --tls-certificate and --tls-key"),
     ("--command-config|--producer.config|--consumer.config", "use --credentials"),
@@ -108,11 +117,13 @@ const OPTION_TIPS: &[(&str, &str)] = &[
 /// In kcat and rpk, `-o` is the offset.
 const OFFSET_TIP: &str = "-o is the output format; to choose the start, use --from earliest, --from OFFSET or --last N";
 
+const LEADER_TIP: &str = "to print the current leader, use `balsa elect NAME --leader`";
+
 /// Parses a command line that starts with the program's name.
 pub(super) fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let mut error = match command().try_get_matches_from(&arguments) {
         Err(error) if matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument) => error,
-        Err(error) if error.kind() == ErrorKind::InvalidValue => error,
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidValue | ErrorKind::MissingRequiredArgument) => error,
         parsed => return parsed,
     };
     let words = word_positions(&arguments);
@@ -132,6 +143,13 @@ pub(super) fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Er
         }
         return parse(arguments);
     }
+    // The command and its options exist, so the tables have nothing better to offer.
+    if error.kind() == ErrorKind::MissingRequiredArgument {
+        if matched("elect").is_some() && !has_option(&arguments, "--leader") {
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![LEADER_TIP.into()]));
+        }
+        return Err(error);
+    }
     let for_command = COMMAND_TIPS.iter().find(|(typed, ..)| matched(typed).is_some());
     // A phrase with a command and an option is more specific than the tip for that option.
     let is_specific = for_command.is_some_and(|(typed, ..)| matched(typed).is_some_and(|phrase| phrase.contains(" -")));
@@ -145,7 +163,9 @@ pub(super) fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Er
     if !tips.is_empty() {
         // clap guesses by spelling, which misleads here.
         error.remove(ContextKind::SuggestedSubcommand);
-        error.remove(ContextKind::SuggestedArg);
+        if error.remove(ContextKind::SuggestedArg).is_some() {
+            error.remove(ContextKind::Usage); // it contains the guess
+        }
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     } else if unknown.starts_with("--")
         && error.get(ContextKind::Suggested).is_some_and(|tip| tip.to_string().contains("as a value"))
@@ -214,7 +234,7 @@ mod tests {
     fn each_habitual_command_works_or_gets_a_tip() {
         let lines =
             include_str!("habits/commands.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-        assert_eq!(lines.clone().count(), 64);
+        assert_eq!(lines.clone().count(), 73);
         for line in lines {
             if let Some((typed, original)) = line.split_once(" = ") {
                 assert_eq!(meaning(typed), meaning(original));
@@ -229,6 +249,8 @@ mod tests {
     #[test]
     fn data_that_looks_like_an_alias_is_unchanged() {
         assert!(meaning("append cluster info").contains(r#"topic: "cluster", record: Some("info")"#));
+        assert!(meaning("lock list -- ls").contains(r#"LockArgs { name: "list""#));
+        assert!(meaning("elect list me").contains(r#"ElectArgs { name: "list""#));
         assert!(meaning("lock l -- etcdctl --endpoints a:1, b:2").contains(r#""a:1,", "b:2""#));
     }
 

@@ -1,20 +1,25 @@
 //! The layout of the help. `-h` is a summary that fits a screen; `--help` adds details, examples and global options.
+//!
+//! The examples come before the options. They remain clap's `after_help`, because manual pages omit `before_help`.
 
 use super::exit;
 use clap::builder::styling::Styles;
 use clap::{Arg, Command};
 
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Topics and records", &["topic", "append", "read", "work", "consumers", "transaction", "view"]),
-    ("Keys and locks", &["kv", "lock", "elect"]),
-    ("Cluster", &["up", "start", "status", "node", "partition", "leaders", "clients", "quota", "archive"]),
+    ("Keys and locks", &["kv", "lock", "elect", "locks"]),
+    ("Local cluster", &["up", "down", "logs", "fault"]),
+    ("Cluster", &["start", "status", "node", "partition", "leaders", "clients", "quota", "archive"]),
     ("Backup and recovery", &["backup", "restore", "mirror", "recover", "verify", "inspect"]),
-    ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights"]),
-    ("Tools", &["schema", "sim", "fault", "bench", "machine", "completions"]),
+    ("Security", &["certificate", "user", "role", "issuer", "grant", "revoke", "rights", "whoami"]),
+    ("Tools", &["schema", "sim", "bench", "machine", "completions"]),
 ];
 
 const GLOBAL_OPTIONS: &str = "Global options";
 const SEE_LONG_HELP: &str = "See --help for details and global options (--servers, -o json, TLS, login).";
+/// `{before-help}` serves as a last line that only `-h` has.
+const SUBCOMMAND_TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}{after-help}\n\n{all-args}\n\n{before-help}";
 
 /// Applies the layout to the root command and all subcommands.
 ///
@@ -36,10 +41,12 @@ pub(super) fn lay_out(root: Command) -> Command {
     }
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n\
-         {{before-help}}{header}{GLOBAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}"
+         {{before-help}}Each command has its own -h and --help.{{after-help}}\n\n\
+         {header}{GLOBAL_OPTIONS}:{header:#}\n{{options}}"
     );
     let root = root.help_template(template).before_help(short).before_long_help(long.join("\n\n"));
-    shorten(root.after_help(exit::HELP).mut_args(global))
+    let short = format!("{}\n\n{SEE_LONG_HELP}", first_example(exit::HELP));
+    root.after_help(short).after_long_help(exit::HELP).mut_args(global).mut_subcommands(lay_out_subcommand)
 }
 
 /// Hides an option from `-h`. Manual pages then describe it only if it has a long help.
@@ -48,13 +55,17 @@ fn global(option: Arg) -> Arg {
     option.help_heading(GLOBAL_OPTIONS).hide_short_help(true).long_help(help)
 }
 
-/// Moves the text below the options to `--help`. `-h` keeps the first example.
-fn shorten(command: Command) -> Command {
+/// Moves a command's details and examples to `--help`. `-h` keeps the first example.
+fn lay_out_subcommand(command: Command) -> Command {
     let details =
         command.get_after_long_help().or(command.get_after_help()).map(ToString::to_string).unwrap_or_default();
+    let command = command.help_template(SUBCOMMAND_TEMPLATE).before_help(SEE_LONG_HELP).before_long_help("");
+    command.after_help(first_example(&details)).after_long_help(details).mut_subcommands(lay_out_subcommand)
+}
+
+fn first_example(details: &str) -> String {
     let example = details.lines().skip_while(|line| !line.starts_with("Example")).nth(1);
-    let example = example.map(|line| format!("Example:\n{line}\n\n")).unwrap_or_default();
-    command.after_help(example + SEE_LONG_HELP).after_long_help(details).mut_subcommands(shorten)
+    example.map(|line| format!("Example:\n{line}")).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -90,6 +101,16 @@ mod tests {
             let (own, global) = help.split_once("\nGlobal options:\n").expect(&help);
             for option in root.get_arguments().map(|option| format!("--{} <", option.get_long().unwrap())) {
                 assert!(global.contains(&option) && !own.contains(&option), "{option}: {help}");
+            }
+        }
+    }
+
+    #[test]
+    fn examples_come_before_all_options() {
+        for mut command in all_commands() {
+            for help in [command.render_help(), command.render_long_help()].map(|help| help.to_string()) {
+                let (before, _) = help.split_once("\nExample").expect(&help);
+                assert!(!before.contains("\nOptions:") && !before.contains("\nGlobal options:"), "{help}");
             }
         }
     }

@@ -22,6 +22,7 @@ mod completions;
 mod consumers;
 mod copying;
 mod defaults;
+mod down;
 mod fault;
 mod habits;
 mod help;
@@ -30,6 +31,8 @@ mod kv;
 mod leaders;
 mod local;
 mod lock;
+mod locks;
+mod logs;
 mod machine;
 mod moves;
 mod new_cluster;
@@ -83,6 +86,8 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum CliCommand {
     Up(up::UpArgs),
+    Down(down::DownArgs),
+    Logs(logs::LogsArgs),
     Start(start::StartArgs),
     Fault(fault::FaultArgs),
     Sim(sim::SimArgs),
@@ -104,6 +109,7 @@ enum CliCommand {
     Kv(kv::KvArgs),
     Lock(lock::LockArgs),
     Elect(lock::ElectArgs),
+    Locks(locks::LocksArgs),
     Leaders(leaders::LeadersArgs),
     Clients(clients::ClientsArgs),
     Quota(quota::QuotaArgs),
@@ -125,6 +131,7 @@ enum CliCommand {
     Revoke(access::grant::GrantArgs),
     #[command(visible_alias = "acl")]
     Rights(access::rights::RightsArgs),
+    Whoami(access::whoami::WhoamiArgs),
     Completions(completions::CompletionsArgs),
 }
 
@@ -202,6 +209,8 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
     match command {
         CliCommand::Up(args) => up::run(common, args).await,
         CliCommand::Start(_) | CliCommand::Sim(_) => unreachable!("these do not use this runtime"),
+        CliCommand::Down(args) => down::run(common, args).await,
+        CliCommand::Logs(args) => logs::run(common, args).await,
         CliCommand::Fault(args) => fault::run(common, args).await,
         CliCommand::Status(args) => status::run(common, args).await,
         CliCommand::Node(args) => node::run(common, args).await,
@@ -218,6 +227,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Kv(args) => kv::run(common, args).await,
         CliCommand::Lock(args) => lock::lock(common, args).await,
         CliCommand::Elect(args) => lock::elect(common, args).await,
+        CliCommand::Locks(args) => locks::list(common, args).await,
         CliCommand::Leaders(args) => leaders::run(common, args).await,
         CliCommand::Clients(_) => clients::run(common).await,
         CliCommand::Quota(args) => quota::run(common, args).await,
@@ -236,6 +246,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Grant(args) => access::grant::grant(common, args).await,
         CliCommand::Revoke(args) => access::grant::revoke(common, args).await,
         CliCommand::Rights(args) => access::rights::run(common, args).await,
+        CliCommand::Whoami(_) => access::whoami::run(common).await,
         CliCommand::Completions(args) => completions::run(&args),
     }
 }

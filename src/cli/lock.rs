@@ -6,7 +6,7 @@
 use super::child::{self, Running};
 use super::exit::Failure;
 use super::fence::{OUTER_TOKEN_ENV, TOKEN_ENV};
-use super::{signals, values, Common};
+use super::{locks, signals, values, Common};
 use balsa_client::{Campaign, ClientError, KeyEntry, Keys, LockOptions, Outcome};
 use clap::Args;
 use std::convert::Infallible;
@@ -19,7 +19,6 @@ const NAME_ENV: &str = "BALSA_LOCK_NAME";
 /// How long a command may take to end once it is asked to and the lock is lost.
 const GRACE: Duration = Duration::from_secs(5);
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
-const HOLDER_CHARS_MAX: usize = 200;
 
 /// Run a command while holding a distributed lock
 #[derive(Debug, Args)]
@@ -30,7 +29,7 @@ writer that has lost the lock without noticing. If the lock is lost, the command
 is terminated.
 
 Exits with the command's exit code, or with 4 if the lock was lost or not
-acquired within --wait.
+acquired within --wait. `balsa locks` lists the locks that are held.
 
 Examples:
   balsa lock nightly -- ./import.sh
@@ -49,17 +48,21 @@ pub(super) struct LockArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Prints a line when elected, and stays leader until Ctrl-C or until COMMAND
-exits. To see the leader's VALUE, run `etcdctl elect -l NAME`, or take the key
-with the lowest `created` from `balsa kv get NAME/ --prefix -o json`.
+exits.
 
 Examples:
   balsa elect scheduler $HOSTNAME
-  balsa elect scheduler $HOSTNAME -- ./scheduler")]
+  balsa elect scheduler $HOSTNAME -- ./scheduler
+  balsa elect scheduler --leader")]
 pub(super) struct ElectArgs {
     /// The election's name
     name: String,
     /// The value to publish as leader
-    value: String,
+    #[arg(required_unless_present = "leader")]
+    value: Option<String>,
+    /// Only print the leader's value; exit with 3 if there is none
+    #[arg(long, conflicts_with_all = ["value", "wait", "lease", "command"])]
+    leader: bool,
     #[command(flatten)]
     holding: Holding,
     /// The command and its arguments
@@ -83,8 +86,11 @@ pub(super) async fn lock(common: &Common, args: LockArgs) -> Result<(), Failure>
 }
 
 pub(super) async fn elect(common: &Common, args: ElectArgs) -> Result<(), Failure> {
-    let place = enter(common, &args.name, &args.value, &args.holding).await?;
-    eprintln!("{:?} is now the leader of election {:?}; its fencing token is {}", args.value, args.name, place.token());
+    let Some(value) = args.value.as_ref().filter(|_| !args.leader) else {
+        return locks::print_leader(common, &args.name).await;
+    };
+    let place = enter(common, &args.name, value, &args.holding).await?;
+    eprintln!("{value:?} is now the leader of election {:?}; its fencing token is {}", args.name, place.token());
     if !args.command.is_empty() {
         return hold(place, &args.name, &args.command).await;
     }
@@ -141,8 +147,7 @@ async fn holder(keys: &Keys, name: &str) -> Option<KeyEntry> {
 
 /// The locks of etcd's clients have no value, so the lease is all that identifies them.
 fn holder_text(key: &KeyEntry) -> String {
-    let value = String::from_iter(String::from_utf8_lossy(&key.value).chars().take(HOLDER_CHARS_MAX));
-    let who = if value.is_empty() { String::new() } else { format!("{}, ", value.escape_debug()) };
+    let who = if key.value.is_empty() { String::new() } else { format!("{}, ", locks::printable(&key.value)) };
     format!("{who}lease {:016x}, fencing token {}", key.lease, key.created)
 }
 

@@ -75,6 +75,8 @@ fn options_have_the_defaults_that_scripts_rely_on() {
     for (path, expected) in [
         ("", "output=table timeout=30s"),
         ("up", "dir=./balsa-data fault-every=5s fault-for=2s"),
+        ("down", "dir=./balsa-data"),
+        ("logs", "dir=./balsa-data"),
         ("start", "dir=./balsa-data"),
         ("append", "transaction-timeout=1m linger=2ms batch-bytes=262144"),
         ("read", "from=earliest"),
@@ -128,6 +130,10 @@ fn a_number_is_taken_at_both_its_bounds_and_refused_beyond_them() {
 fn an_option_that_another_would_make_void_is_refused() {
     for (line, options) in [
         ("up", &["--seed 1", "--fault-every 1s", "--fault-for 1s", "--dir ~/d", "--dir $HOME"][..]),
+        ("up -d", &["--temporary", "--faults kill", "--seed 1", "--spread-leaders"]),
+        ("elect e --leader", &["me", "--wait 1s", "--lease 1s", "-- true"]),
+        ("read t --until 1h", &["--follow", "--last 1"]),
+        ("append t --file f", &["v"]),
         ("append t", &["--session s --expected-offset 1", "v --session s", "--key k --key-separator ="]),
         ("append t --json --keep-partitions", &["--expected-offset 1"]),
         ("append t", &["--message M", "--schema-version 1", "--key-message M", "--schema s --raw"]),

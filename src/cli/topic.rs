@@ -92,6 +92,7 @@ Example:
     },
     Defaults(defaults::DefaultsArgs),
     Trim(trim::TrimArgs),
+    Purge(trim::PurgeArgs),
     Fence(fence::FenceArgs),
     Delete(delete::DeleteArgs),
 }
@@ -201,6 +202,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         Verb::Compact { topic } => compaction::compact(&mut out, &client, &topic).await?,
         Verb::Defaults(args) => defaults::run(common, &client, args).await?,
         Verb::Trim(args) => trim::run(&mut out, &client, &args).await?,
+        Verb::Purge(args) => trim::run(&mut out, &client, &args.into()).await?,
         Verb::Fence(args) => fence::raise(&client, &args).await?,
         Verb::Delete(args) => delete::run(&mut out, &client, &args).await?,
     }

@@ -1,4 +1,4 @@
-//! `balsa topic trim`: moves the start of a topic's partitions forward, and prints what was dropped.
+//! `balsa topic trim` and `purge`: move the start of a topic's partitions forward, and print what was dropped.
 
 use super::exit::Failure;
 use super::output::{counted, Out};
@@ -34,6 +34,32 @@ pub(super) struct TrimArgs {
     /// Only show which records would be deleted
     #[arg(long)]
     dry_run: bool,
+}
+
+/// Permanently delete all of a topic's records, without asking
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The same as `balsa topic trim --before latest`. The topic keeps its settings,
+and its offsets continue. Records from an open transaction on are kept.
+
+Examples:
+  balsa topic purge access --dry-run
+  balsa topic purge access")]
+pub(super) struct PurgeArgs {
+    /// The topic
+    topic: String,
+    /// Only this partition
+    #[arg(long, short, value_name = "N")]
+    partition: Option<u32>,
+    /// Only show which records would be deleted
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl From<PurgeArgs> for TrimArgs {
+    fn from(PurgeArgs { topic, partition, dry_run }: PurgeArgs) -> TrimArgs {
+        TrimArgs { topic, before: "latest".to_owned(), partition, dry_run }
+    }
 }
 
 pub(super) async fn run(out: &mut Out, client: &Client, args: &TrimArgs) -> Result<(), Failure> {

@@ -1,8 +1,9 @@
-//! `balsa up`: runs a local cluster of real processes in the foreground.
+//! `balsa up`: runs a local cluster of real processes, in the foreground unless it is `detached`.
 //!
 //! It waits until the nodes are ready, prints commands to try, and stops the nodes on exit. A node that dies is
 //! reported but not restarted, so the user can watch the failover. `--faults` injects failures (`local::faults`).
 
+mod detached;
 mod temporary;
 
 use super::exit::Failure;
@@ -17,28 +18,36 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const NODES_DEFAULT: u32 = 3;
+const DIR_DEFAULT: &str = "./balsa-data";
 /// What to do about a port in use.
 const WAY_OUT: &str =
     "stop the process that uses the port, or choose another --port (and another --dir: an existing cluster keeps \
      its ports)";
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Run a local cluster in the foreground
+/// Run a local cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Node K listens on 127.0.0.1, at PORT+(K-1)*10 for clients and at the next port
-for peers. DIR/nodeK contains its configuration, data and log. Ctrl-C stops the
-cluster cleanly. Running the command again reuses the data and any nodes that
-are still running. `balsa fault` injects faults.
+for peers. DIR/nodeK contains its configuration, data and log. Ctrl-C or `balsa
+down` stops the cluster cleanly. Running the command again reuses the data and
+any nodes that are still running. `balsa fault` injects faults.
 
 Examples:
   balsa up
+  balsa up --detach
   balsa up --temporary
   balsa up --secure
   balsa up --nodes 6 --zones 3
   balsa up --faults kill,freeze --seed 7
   balsa up --nodes 5 --dir /tmp/five --port 9000")]
 pub(super) struct UpArgs {
+    /// Run in the background until `balsa down`
+    ///
+    /// Returns once the nodes serve. Later messages, such as that a node has died, go to DIR/up.log.
+    #[arg(long, short, conflicts_with_all = ["temporary", "spread_leaders"])]
+    #[arg(conflicts_with_all = ["faults", "seed", "fault_every", "fault_for"])]
+    detach: bool,
     /// Number of nodes [default: 3, or as in DIR]
     #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, NODES_MAX as i64))]
     nodes: Option<u32>,
@@ -48,7 +57,7 @@ pub(super) struct UpArgs {
     #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, NODES_MAX as i64))]
     zones: Option<u32>,
     /// The cluster's directory
-    #[arg(long, value_name = "DIR", default_value = "./balsa-data", value_parser = folder())]
+    #[arg(long, value_name = "DIR", default_value = DIR_DEFAULT, value_parser = folder())]
     dir: PathBuf,
     /// First client port [default: 7400, or as in DIR]
     #[arg(long, value_name = "PORT", value_parser = values::between::<u16>(1, 65_535))]
@@ -74,18 +83,35 @@ pub(super) struct UpArgs {
     faults: FaultArgs,
 }
 
+/// How the cluster continues once its nodes serve.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// With the seed of its random faults, if it has any.
+    Foreground(Option<u64>),
+    Detached,
+}
+
 pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
     if args.temporary {
         return temporary::run(common, &args).await;
     }
     let cluster = cluster_of(&args)?;
     let running = cluster.check_ports(WAY_OUT)?;
+    if args.detach && !detached::is_background() {
+        return detached::run(common, &cluster, &running).await;
+    }
     let mut stop = std::pin::pin!(signals::stop_asked());
     let mut nodes = Nodes::with(&cluster, None, common.timeout);
+    let living = async {
+        match args.detach {
+            true => detached::live(&mut nodes, &running, common).await,
+            false => live(&mut nodes, &running, args.faults.faults(), common).await,
+        }
+    };
     let result = tokio::select! {
         biased;
         () = &mut stop => Ok(()),
-        result = live(&mut nodes, &running, args.faults.faults(), common) => result,
+        result = living => result,
     };
     nodes.stop().await;
     for id in cluster.running() {
@@ -108,7 +134,7 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, co
     let started = Instant::now();
     start(nodes, running).await?;
     let seed = faults.as_ref().map(|faults| faults.seed);
-    let (json, text) = greeting(nodes.cluster(), &nodes.pids().collect(), started.elapsed(), seed);
+    let (json, text) = greeting(nodes.cluster(), &nodes.pids().collect(), started.elapsed(), Mode::Foreground(seed));
     common.print(json, &text)?;
     supervise(nodes, faults, common).await
 }
@@ -153,7 +179,8 @@ fn description(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, seed: Option<
 }
 
 /// What is printed once the nodes serve. Those that somebody else started have no process id in `started`.
-fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, seed: Option<u64>) -> (Value, String) {
+fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, mode: Mode) -> (Value, String) {
+    let seed = if let Mode::Foreground(seed) = mode { seed } else { None };
     let (count, seconds, dir) = (cluster.nodes(), took.as_secs_f64(), cluster.dir().display());
     let mut lines = vec![format!("{} up after {seconds:.1} s, data in {dir}", counted(u64::from(count), "node"))];
     for id in cluster.ids() {
@@ -164,7 +191,7 @@ fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, 
             None => format!("  node {id}  {address}{zone}  already running"),
         });
     }
-    lines.push("\nTry in another terminal:".into());
+    lines.push(if mode == Mode::Detached { "\nTry:" } else { "\nTry in another terminal:" }.into());
     let credentials = cluster.credentials().map(|file| std::path::absolute(&file).unwrap_or(file));
     if let Some(file) = &credentials {
         lines.push(format!("  export {}={}", credentials::ENV, quoted(file)));
@@ -185,7 +212,14 @@ fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, 
     if let Some(seed) = seed {
         lines.push(format!("Injecting faults into one node at a time; --seed {seed} repeats their order."));
     }
-    lines.push("Ctrl-C stops the nodes cleanly; `balsa up` restarts them with their data.".into());
+    lines.push(match mode {
+        Mode::Foreground(_) => "Ctrl-C stops the nodes cleanly; `balsa up` restarts them with their data.".into(),
+        Mode::Detached => {
+            let is_default = cluster.dir() == Path::new(DIR_DEFAULT);
+            let dir = if is_default { String::new() } else { format!(" --dir {}", quoted(cluster.dir())) };
+            format!("`balsa logs{dir}` prints the logs; `balsa down{dir}` stops the nodes and keeps their data.")
+        }
+    });
     (description(cluster, started, seed), lines.join("\n"))
 }
 

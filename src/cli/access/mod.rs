@@ -1,4 +1,4 @@
-//! `balsa user`, `role`, `issuer`, `grant`, `revoke` and `rights`.
+//! `balsa user`, `role`, `issuer`, `grant`, `revoke`, `rights` and `whoami`.
 
 mod denied;
 pub(super) mod grant;
@@ -6,6 +6,7 @@ pub(super) mod issuer;
 pub(super) mod rights;
 pub(super) mod role;
 pub(super) mod user;
+pub(super) mod whoami;
 
 use super::exit::Failure;
 use super::Common;

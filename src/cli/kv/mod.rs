@@ -18,7 +18,7 @@ use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::io::{self, Read};
 
-/// Get, put, delete and watch keys in the etcd-compatible store
+/// Get, list, put, delete and watch keys in the etcd-compatible store
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
@@ -48,6 +48,16 @@ enum Verb {
         revision: Option<i64>,
         /// Maximum number of keys
         #[arg(long, value_name = "N", requires = "prefix", value_parser = values::between::<u32>(1, u32::MAX.into()))]
+        limit: Option<u32>,
+    },
+    /// List the keys, without their values
+    #[command(alias = "ls", after_help = "Examples:\n  balsa kv list\n  balsa kv list /app/ --limit 10")]
+    List {
+        /// Only the keys with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        /// Maximum number of keys
+        #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, u32::MAX.into()))]
         limit: Option<u32>,
     },
     /// Set the value of a key
@@ -122,6 +132,7 @@ pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
     let named = |key: &str, prefix: bool| format!("{} {key:?}", if prefix { "the keys with prefix" } else { "key" });
     let action = match &args.verb {
         Verb::Get { key, prefix, .. } | Verb::Watch { key, prefix, .. } => format!("read {}", named(key, *prefix)),
+        Verb::List { prefix, .. } => format!("read {}", named(prefix, true)),
         Verb::Put { key, .. } => format!("put key {key:?}, which needs the permissions read and write"),
         Verb::Delete { key, prefix } => format!("delete {}", named(key, *prefix)),
         Verb::Txn | Verb::Quota(_) | Verb::Import(_) => return execute(common, args).await,
@@ -147,6 +158,12 @@ async fn execute(common: &Common, args: KvArgs) -> Result<(), Failure> {
         Verb::Get { key, revision, .. } => {
             let entry = keys.read(&range(&key, false)?, revision, None).await?.keys.pop();
             print(&mut out, &entry.ok_or_else(|| Failure::not_found(format!("there is no key {key:?}")))?, false)?;
+        }
+        Verb::List { prefix, limit } => {
+            let mut pages = keys.pages(range(&prefix, true)?, None, limit);
+            while let Some(page) = pages.next().await? {
+                page.into_iter().try_for_each(|entry| print_key(&mut out, entry))?;
+            }
         }
         Verb::Put { key, value, lease, if_revision } => {
             let value = match value {
@@ -250,6 +267,18 @@ fn print(out: &mut Out, entry: &KeyEntry, with_key: bool) -> io::Result<()> {
         (false, true) => out.cells(&[&entry.key, &entry.value]),
         (false, false) => out.cells(&[&entry.value]),
     }
+}
+
+fn print_key(out: &mut Out, mut entry: KeyEntry) -> io::Result<()> {
+    if !out.is_json() {
+        return out.cells(&[&entry.key]);
+    }
+    entry.value.clear(); // a binary value must not turn the key into base64
+    let mut line = entry_json(&entry);
+    if let Some(fields) = line.as_object_mut() {
+        fields.retain(|name, _| name != "value");
+    }
+    out.json(&line)
 }
 
 fn entry_json(entry: &KeyEntry) -> Value {

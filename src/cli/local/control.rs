@@ -1,9 +1,9 @@
-//! The protocol between `balsa fault` and `balsa up`: one request and one response, as JSON, on a Unix socket.
+//! The protocol between `balsa fault` or `down` and `balsa up`: one request and one response, as JSON, on a Unix socket.
 //!
 //! Each node has its own socket, because a second `balsa up` may run some nodes of the same directory. The socket
 //! belongs to `balsa up`, not to the node, and only its user can use it.
 
-use rustix::process::geteuid;
+use rustix::process::{geteuid, Pid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -80,10 +80,30 @@ pub(crate) type Response = Result<Process, String>;
 
 /// Sends a request about the node in this directory.
 pub(crate) async fn call(node_dir: &Path, request: Request) -> io::Result<Response> {
-    let mut stream = UnixStream::connect(&SocketPath::new(node_dir)?.path).await?;
-    check_user(&stream)?;
+    let mut stream = connect(node_dir).await?;
     send(&mut stream, &request).await?;
     receive(&mut stream).await
+}
+
+/// A node, and the `balsa up` that runs it.
+pub(crate) struct Supervised {
+    pub supervisor: Pid,
+    pub node: Process,
+}
+
+/// Like [`Request::Describe`], and asks the kernel which process responds.
+pub(crate) async fn describe(node_dir: &Path) -> io::Result<Supervised> {
+    let mut stream = connect(node_dir).await?;
+    let supervisor = stream.peer_cred()?.pid().and_then(Pid::from_raw);
+    let supervisor = supervisor.ok_or_else(|| io::Error::other("its process is not visible from here"))?;
+    send(&mut stream, &Request::Describe).await?;
+    Ok(Supervised { supervisor, node: receive::<Response>(&mut stream).await?.map_err(io::Error::other)? })
+}
+
+async fn connect(node_dir: &Path) -> io::Result<UnixStream> {
+    let stream = UnixStream::connect(&SocketPath::new(node_dir)?.path).await?;
+    check_user(&stream)?;
+    Ok(stream)
 }
 
 pub(super) struct ControlSocket {

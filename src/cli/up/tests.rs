@@ -43,7 +43,8 @@ fn options_must_fit_the_folder_and_none_is_made_for_a_cluster_that_is_refused() 
 /// Of three nodes, of which the first already running.
 fn greeting_at(dir: &TempDir, port: u16, seed: Option<u64>) -> (Value, String) {
     let cluster = ClusterDir::open(&dir.0, None, Some(port), 3, false).unwrap();
-    let (json, text) = greeting(&cluster, &[(2, 52), (3, 53)].into(), Duration::from_millis(1_300), seed);
+    let (json, text) =
+        greeting(&cluster, &[(2, 52), (3, 53)].into(), Duration::from_millis(1_300), Mode::Foreground(seed));
     (json, text.replace(&dir.0.display().to_string(), "DIR"))
 }
 

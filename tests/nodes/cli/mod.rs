@@ -602,7 +602,7 @@ async fn inspect_lists_what_the_files_of_a_stopped_node_hold() {
 
 /// The subcommands that a help text lists.
 fn listed(help: &str) -> Vec<String> {
-    let grouped = help.split_once("Topics and records:\n").and_then(|(_, rest)| rest.split("Global options:").next());
+    let grouped = help.split_once("Topics and records:\n").and_then(|(_, rest)| rest.split("Examples:").next());
     let commands = grouped.or_else(|| help.split_once("Commands:\n")?.1.split("\n\n").next());
     let lines = commands.unwrap_or_default().lines();
     let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));

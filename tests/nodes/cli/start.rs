@@ -2,8 +2,8 @@
 
 use super::running::{up, Running};
 use crate::support::{
-    admit, balsa_with, config_text, expect, free_address, free_ports, json_lines, send_signal, wait_for, Scratch,
-    Signal, BALSA,
+    admit, balsa_with, config_text, expect, free_address, free_ports, json_lines, printed, send_signal, wait_for,
+    Scratch, Signal, BALSA,
 };
 use serde_json::{json, Value};
 use std::fs;
@@ -17,6 +17,15 @@ fn balsa(servers: &str, line: &str) -> std::process::Output {
 fn start(scratch: &Scratch, options: &str) -> Running {
     let name = options.split(' ').next().expect("an option");
     Running::start(scratch, name, "", &["start"].into_iter().chain(options.split(' ')).collect::<Vec<_>>())
+}
+
+/// Stops the detached cluster in this directory, also if the test fails.
+struct Detached<'a>(&'a str);
+
+impl Drop for Detached<'_> {
+    fn drop(&mut self) {
+        balsa("", &format!("down --dir {}", self.0));
+    }
 }
 
 /// A node that joins chooses its ports itself. So this cluster has a loopback address that no other process uses.
@@ -73,13 +82,26 @@ fn up_fails_once_its_nodes_are_gone_and_start_goes_on_with_a_cluster_of_one_alon
     let mut alone = start(&scratch, &format!("--dir {dir}"));
     wait_for("the key", || (balsa(&server, "kv get k").stdout == b"v\n").then_some(()));
     expect(&balsa("", &format!("start --dir {dir}")), 1, &["is already running"]);
+    expect(&balsa("", &format!("down --dir {dir}")), 4, &["keep running: 1"]);
     assert_eq!(alone.interrupt(), Some(0), "{}", alone.said());
 
     // A node that can't start fails `up`, and its log keeps what it held.
     let before = log();
     fs::remove_dir_all(format!("{dir}/node1/data")).and_then(|()| fs::write(format!("{dir}/node1/data"), "")).unwrap();
-    expect(&balsa("", &format!("up --dir {dir}")), 1, &["node 1 exited with code 1", "the cluster did not start"]);
+    for up in ["up", "up -d"] {
+        expect(
+            &balsa("", &format!("{up} --dir {dir}")),
+            1,
+            &["node 1 exited with code 1", "the cluster did not start"],
+        );
+    }
     assert!(!before.is_empty() && log().len() > before.len() && log().starts_with(&before));
+    let logs = |options: &str| balsa("", &format!("logs --dir {dir} {options}"));
+    let last = log().lines().last().unwrap().to_owned();
+    assert_eq!(printed(&logs("1")), log());
+    assert_eq!(printed(&logs("--tail 1")), format!("node1 | {last}\n"));
+    assert_eq!(json_lines(&logs("-n 1 -o json")), [json!({"node": 1, "line": last})]);
+    expect(&logs("2"), 3, &["has the nodes 1"]);
 
     let addresses = [(); 2].map(|()| (free_address(), free_address()));
     for id in [1, 2] {
@@ -103,14 +125,20 @@ fn a_secure_cluster_has_rights_on_for_everything_until_somebody_switches_them_of
     let mut first = up(&scratch, "first", &["--secure", "--nodes", "1", "--port", &port.to_string()]);
     assert!(first.printed().contains(&format!("at https://127.0.0.1:{port}/")), "{}", first.printed());
     assert_eq!(switches(), json!([true, true, ["admin"]]));
+    assert_eq!(printed(&balsa(&server, &format!("--credentials {dir}/credentials.toml whoami"))), "admin\n");
     expect(&rights(" off"), 0, &[]);
-    assert_eq!(first.interrupt(), Some(0), "{}", first.said());
+    let down = || json_lines(&balsa("", &format!("down --dir {dir} -o json")));
+    assert_eq!(down(), [json!({"stopped": [1]})]);
+    assert_eq!(first.wait().code(), Some(0), "{}", first.said());
 
-    let mut second = Running::start(&scratch, "second", "", &["up", "--dir", &dir, "--secure", "-o", "json"]);
-    let told: Value = wait_for("the cluster", || serde_json::from_str(&second.printed()).ok());
+    // A detached cluster serves when the command returns, and keeps none of its pipes open.
+    let _detached = Detached(&dir);
+    let told = json_lines(&balsa("", &format!("up -d --dir {dir} --secure -o json"))).remove(0);
+    assert!(told["nodes"][0]["pid"].is_u64(), "{told}");
     assert_eq!(told["credentials"], format!("{dir}/credentials.toml"));
     assert_eq!(switches(), json!([false, false, ["admin"]]));
-    assert_eq!(second.interrupt(), Some(0), "{}", second.said());
+    assert_eq!(down(), [json!({"stopped": [1]})]);
+    assert_eq!(down(), [json!({"stopped": []})], "a second run succeeds");
 
     // What it says to try must serve in any other folder.
     let here = std::env::current_dir().expect("a folder");

@@ -24,6 +24,11 @@ impl Nodes<'_> {
         }
     }
 
+    /// Whether each node that was started has its socket.
+    pub(crate) fn is_listening(&self) -> bool {
+        self.sockets.len() == self.nodes.len()
+    }
+
     /// Waits this long for a request, and serves it. Reports nodes that have died.
     pub(crate) async fn supervise(&mut self, time: Duration) {
         let accept = poll_fn(|context| {
