@@ -19,7 +19,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
@@ -41,15 +41,17 @@ pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, TcpList
 }
 
 /// Binds an address, but refuses connections until [`listen`].
-pub(super) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
+pub(super) fn reserve(address: SocketAddr) -> io::Result<socket2::Socket> {
+    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
     Ok(socket)
 }
 
-pub(super) fn listen(socket: TcpSocket) -> io::Result<TcpListener> {
-    socket.listen(LISTEN_QUEUE_LEN as u32)
+pub(super) fn listen(socket: socket2::Socket) -> io::Result<TcpListener> {
+    socket.listen(LISTEN_QUEUE_LEN)?;
+    TcpListener::from_std(socket.into())
 }
 
 pub(super) async fn serve(

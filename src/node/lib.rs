@@ -19,6 +19,7 @@ mod tasks;
 mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
+mod warnings;
 mod world;
 
 pub use error::NodeError;
@@ -40,7 +41,7 @@ use balsa_peers::{Events, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOpt
 use balsa_server::event_loops;
 use balsa_server::router::Router;
 use balsa_server::service::{ClientPorts, Service};
-use balsa_server::tls::{Tls, TlsMode, TlsOptions};
+use balsa_server::tls::{Tls, TlsMode};
 use balsa_state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
@@ -66,6 +67,7 @@ use tasks::{
 };
 use tokio::sync::{mpsc, Mutex};
 use tokio::time::Instant;
+use warnings::{needs_access_control, warn_about_settings};
 
 /// The capacity of the driver's queue of peer events. The links wait when it is full.
 const PEER_EVENTS_QUEUED_MAX: usize = 256;
@@ -310,21 +312,6 @@ async fn start(
         log,
         replacement,
     }))
-}
-
-fn warn_about_settings(config: &NodeConfig, world: &World, dir: &DataDir, log: &Logger) {
-    for warning in &config.warnings {
-        warn!(log, "a setting is ignored"; "advice" => warning);
-    }
-    if config.level_max < dir.level() {
-        warn!(log, "level_max is ignored, because the data directory has a higher feature level";
-            "level_max" => %config.level_max, "cluster_level" => %dir.level(), "advice" => "remove or raise level_max");
-    }
-    let reserve_bytes_min = 4 * world.sizes.journal.file_bytes;
-    if config.reserve_bytes < reserve_bytes_min {
-        warn!(log, "the disk space reserve is small: the node exits if its WAL has to grow on a full disk";
-            "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {reserve_bytes_min} or more"));
-    }
 }
 
 /// The context that all startup steps share.
@@ -581,12 +568,6 @@ async fn open_tls(
         TlsMode::Off if dir.is_tls_only() => Err(NodeError::TlsStillRequired),
         _ => Ok(tls),
     }
-}
-
-fn needs_access_control(config: &NodeConfig) -> bool {
-    let allows_anonymous = |tls: &TlsOptions| tls.clients_ca.is_none() || tls.is_clients_certificate_optional;
-    let relies_on_tls = config.client_ports().any(|(address, tls)| !address.ip().is_loopback() && tls == TlsMode::Only);
-    relies_on_tls && config.tls.as_ref().is_some_and(allows_anonymous)
 }
 
 fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOptions {

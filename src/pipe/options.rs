@@ -69,8 +69,8 @@ impl Common {
             // they would go before it
         }
         let tls = self.login.add_to(self.tls.tls(&file)?, &file, options.timeout)?;
-        let servers =
-            servers::addresses(if self.servers.is_empty() { &file.servers } else { &self.servers }, tls.is_some())?;
+        let named = if self.servers.iter().all(String::is_empty) { &file.servers } else { &self.servers };
+        let servers = servers::addresses(named, tls.is_some())?;
         let client = match tls {
             Some(tls) => Client::connect_by_tls(servers, options, &tls)?,
             None => Client::connect(servers, options)?,
