@@ -9,6 +9,7 @@
 //! It connects to nothing. The nodes turn permissions on by themselves, so the cluster is never open to anybody.
 
 use super::certificate::{place, Folder};
+use super::credentials::Credentials;
 use super::exit::Failure;
 use super::local::{folder, ADMINISTRATOR, PORT_DEFAULT};
 use super::output::counted;
@@ -33,7 +34,8 @@ starts with TLS and permissions on. Run this on your own machine, not on a node.
 
 Examples:
   balsa init db1.example.org db2.example.org db3.example.org
-  balsa init 10.0.0.1 10.0.0.2 10.0.0.3 --zones a,b,c --alias log.example.org")]
+  balsa init 10.0.0.1 10.0.0.2 10.0.0.3 --zones a,b,c --alias log.example.org
+  balsa init --add db4.example.org")]
 pub(super) struct InitArgs {
     /// The names or IP addresses at which nodes and clients reach each node
     #[arg(required = true, value_name = "HOST", value_delimiter = ',', value_parser = node_host)]
@@ -53,6 +55,9 @@ pub(super) struct InitArgs {
     /// A further name for all certificates, such as a load balancer's
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = node_host)]
     alias: Vec<String>,
+    /// Write the files of nodes that join the cluster in --dir
+    #[arg(long)]
+    add: bool,
 }
 
 /// A host as it stands before a port. It also names files, and is printed in commands.
@@ -77,27 +82,21 @@ fn file_name(host: &str) -> String {
     bare(host).replace(':', "-")
 }
 
+fn unusable(dir: &Path) -> impl Fn(io::Error) -> Failure + '_ {
+    move |error| Failure::failed(format!("cannot use {}: {error}", dir.display()))
+}
+
 pub(super) fn run(common: &Common, args: &InitArgs) -> Result<(), Failure> {
     args.check()?;
     let dir = &args.dir;
-    let unusable = |error: io::Error| Failure::failed(format!("cannot use {}: {error}", dir.display()));
-    directories::create_durable(dir).map_err(unusable)?;
-    if fs::read_dir(dir).map_err(unusable)?.next().is_some() {
-        let advice = "choose another --dir. To add a node to an existing cluster, see docs/nodes.md";
-        return Err(Failure::precondition(format!("{} is not empty", dir.display())).advised(advice));
+    if args.add {
+        args.add_nodes()?;
+    } else {
+        args.create_cluster()?;
     }
-    fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(unusable)?;
-    args.write().inspect_err(|_| {
-        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-            let _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
-        }
-    })?;
-    if args.hosts.len() < 3 {
-        eprintln!("balsa: a cluster with fewer than three nodes tolerates no failure");
-    }
-    let credentials = std::path::absolute(dir.join("credentials.toml")).map_err(unusable)?;
+    let credentials = std::path::absolute(dir.join("credentials.toml")).map_err(unusable(dir))?;
     let nodes = (1..).zip(&args.hosts).map(|(id, host): (u32, _)| {
-        json!({"id": id, "address": args.address(host, 0), "config": args.node_dir(host).join("node.toml")})
+        json!({"id": (!args.add).then_some(id), "address": args.address(host, 0), "config": args.node_dir(host).join("node.toml")})
     });
     common.print(json!({"credentials": credentials, "nodes": Vec::from_iter(nodes)}), &args.steps(&credentials))
 }
@@ -120,7 +119,7 @@ impl InitArgs {
     }
 
     fn node_dir(&self, host: &str) -> PathBuf {
-        self.dir.join("nodes").join(file_name(host))
+        Folder::new(&self.dir).node_dir(&file_name(host))
     }
 
     /// The client address with an `offset` of 0, and the peer address with 1.
@@ -128,24 +127,50 @@ impl InitArgs {
         format!("{host}:{}", self.port + offset)
     }
 
-    fn write(&self) -> Result<(), Failure> {
-        let certificates = Folder::new(&self.dir);
-        let [ca, _] = certificates.make_authority(None)?;
-        for (at, host) in self.hosts.iter().enumerate() {
-            let (dir, mut names) = (self.node_dir(host), vec![bare(host).to_owned()]);
-            let others = self.alias.iter().map(|alias| bare(alias)).chain(["localhost", "127.0.0.1"]);
-            names.extend(others.filter(|name| *name != bare(host)).map(String::from));
-            let [certificate, key] = certificates.make_node(&names)?;
-            for (file, is_secret) in [(&certificate, false), (&key, true), (&ca, false)] {
-                let failed = |error: io::Error| Failure::failed(format!("cannot move {}: {error}", file.display()));
-                let text = fs::read_to_string(file).map_err(failed)?;
-                place(&dir.join(file.file_name().unwrap_or_default()), &text, is_secret)?;
-                if *file != ca {
-                    fs::remove_file(file).map_err(failed)?;
-                }
-            }
-            place(&dir.join("node.toml"), &self.configuration(at), false)?;
+    fn create_cluster(&self) -> Result<(), Failure> {
+        let dir = &self.dir;
+        directories::create_durable(dir).map_err(unusable(dir))?;
+        if fs::read_dir(dir).map_err(unusable(dir))?.next().is_some() {
+            let advice = "choose another --dir, or use --add for further nodes of that cluster";
+            return Err(Failure::precondition(format!("{} is not empty", dir.display())).advised(advice));
         }
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(unusable(dir))?;
+        self.write_cluster().inspect_err(|_| {
+            for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+                let _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
+            }
+        })?;
+        if self.hosts.len() < 3 {
+            eprintln!("balsa: a cluster with fewer than three nodes tolerates no failure");
+        }
+        Ok(())
+    }
+
+    fn add_nodes(&self) -> Result<(), Failure> {
+        let servers = Credentials::read(&self.dir.join("credentials.toml"))?.servers;
+        if let Some(dir) = self.hosts.iter().map(|host| self.node_dir(host)).find(|dir| dir.exists()) {
+            return Err(Failure::precondition(format!("{} exists already", dir.display())));
+        }
+        self.write_nodes(&servers).inspect_err(|_| {
+            self.hosts.iter().for_each(|host| drop(fs::remove_dir_all(self.node_dir(host))));
+        })
+    }
+
+    /// The hosts are the initial members, unless there are servers to `join`.
+    fn write_nodes(&self, join: &[String]) -> Result<(), Failure> {
+        for (at, host) in self.hosts.iter().enumerate() {
+            place(&self.node_dir(host).join("node.toml"), &self.configuration(at, join), false)?;
+            let others = self.alias.iter().map(|alias| bare(alias)).chain(["localhost", "127.0.0.1"]);
+            let names = [bare(host)].into_iter().chain(others.filter(|name| *name != bare(host)));
+            Folder::new(&self.dir).make_node(&Vec::from_iter(names.map(String::from)))?;
+        }
+        Ok(())
+    }
+
+    fn write_cluster(&self) -> Result<(), Failure> {
+        let certificates = Folder::new(&self.dir);
+        certificates.make_authority(None)?;
+        self.write_nodes(&[])?;
         certificates.make_client(ADMINISTRATOR)?;
         let servers = Vec::from_iter(self.hosts.iter().map(|host| self.address(host, 0)));
         let credentials = format!(
@@ -155,7 +180,7 @@ impl InitArgs {
         place(&self.dir.join("credentials.toml"), &credentials, true)
     }
 
-    fn configuration(&self, at: usize) -> String {
+    fn configuration(&self, at: usize, join: &[String]) -> String {
         let (host, name) = (&self.hosts[at], file_name(&self.hosts[at]));
         // An address behind NAT is not the machine's own.
         let ip = match ip_of(host) {
@@ -166,19 +191,22 @@ impl InitArgs {
         let [client, peer] = [0, 1].map(|offset| SocketAddr::new(ip, self.port + offset));
         let data_dir = toml::Value::from(self.data_dir.display().to_string());
         let zone = self.zones.get(at).map(|zone| format!("zone = \"{zone}\"\n")).unwrap_or_default();
+        let first = if join.is_empty() { format!("node_id = {}", at + 1) } else { format!("join = {join:?}") };
         let mut text = format!(
-            "node_id = {id}\ndata_dir = {data_dir}\n{zone}\n\
+            "{first}\ndata_dir = {data_dir}\n{zone}\n\
              tls = \"only\"\ntls_nodes = \"only\"\n\
              tls_certificate = \"{name}.pem\"\ntls_key = \"{name}.key\"\ntls_ca = \"ca.pem\"\n\n\
              # Clients log in with a certificate, a password or a token.\n\
              tls_clients_ca = \"ca.pem\"\ntls_clients_certificate = \"optional\"\n\
              initial_administrator = \"{ADMINISTRATOR}\"\n\n\
-             [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\n",
-            id = at + 1
+             [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\n"
         );
+        let addresses = |host| format!("client = {:?}\npeer = {:?}\n", self.address(host, 0), self.address(host, 1));
+        if !join.is_empty() {
+            return format!("{text}\n[advertise]\n{}", addresses(host));
+        }
         for (id, host) in (1..).zip(&self.hosts) {
-            let (client, peer) = (self.address(host, 0), self.address(host, 1));
-            text += &format!("\n[[nodes]]\nid = {id}\nclient = \"{client}\"\npeer = \"{peer}\"\n");
+            text += &format!("\n[[nodes]]\nid = {id}\n{}", addresses(host));
         }
         text
     }
@@ -267,6 +295,11 @@ mod tests {
         init(&dir, "a").unwrap();
         let key = fs::read(dir.0.join("ca.key")).unwrap();
         assert!(dir.refusal(init(&dir, "a")).starts_with("4: "));
+        assert!(dir.refusal(init(&dir, "--add b a")).starts_with("4: ") && !dir.0.join("nodes/b").exists());
+        init(&dir, "--add b").unwrap();
         assert_eq!(fs::read(dir.0.join("ca.key")).unwrap(), key);
+        let added = read_config(&dir.0.join("nodes/b/node.toml"), None).unwrap();
+        assert_eq!((&added.join[..], &*added.me.peer), (&["a:7400".to_owned()][..], "b:7401"));
+        assert_eq!(balsa_server::tls::check(added.tls.as_ref().unwrap(), &added.advertised()), Ok(None));
     }
 }

@@ -217,7 +217,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Logs(args) => logs::run(common, args).await,
         CliCommand::Fault(args) => fault::run(common, args).await,
         CliCommand::Init(args) => init::run(common, &args),
-        CliCommand::Config(args) => config::run(common, &args),
+        CliCommand::Config(args) => config::run(common, &args).await,
         CliCommand::Status(args) => status::run(common, args).await,
         CliCommand::Node(args) => node::run(common, args).await,
         CliCommand::Topic(args) => topic::run(common, args).await,

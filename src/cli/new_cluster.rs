@@ -164,6 +164,9 @@ impl NewClusterArgs {
         out.flush()?;
         let dir = self.dir.display();
         eprintln!("cluster {} was created in {dir}, with {}", founded.cluster, counted(nodes.len() as u64, "node"));
+        if old.catalog.access().is_in_use() && !old.catalog.access().is_on() {
+            eprintln!("access control is off, as it was in the old cluster, whatever initial_administrator says");
+        }
         if self.config.is_empty() {
             eprintln!("start it with: balsa up --dir {dir}");
             if nodes[0].is_tls_only {
@@ -178,6 +181,9 @@ impl NewClusterArgs {
         nodes
             .iter()
             .for_each(|node| eprintln!("  {}  balsa start --config {}", node.client_address, config(node).display()));
+        eprintln!(
+            "first check the paths in each file with `balsa config check`: those of certificates are this machine's"
+        );
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
 //! A directory with a CA and the certificates it issued. Each is stored as `NAME.pem` and `NAME.key`.
+//! A node that has a directory `nodes/NAME`, from `balsa init`, gets them there, with a copy of `ca.pem`.
 
 use crate::exit::Failure;
 use balsa_common::clock::Clock;
@@ -29,7 +30,7 @@ pub(crate) struct Folder {
 }
 
 /// The files of a certificate and its key.
-type Pair = [PathBuf; 2];
+pub(crate) type Pair = [PathBuf; 2];
 
 impl Folder {
     pub fn new(dir: &Path) -> Folder {
@@ -49,7 +50,7 @@ impl Folder {
                 self.dir.display()
             )));
         }
-        self.write(AUTHORITY, &self.new_authority(name)?)
+        write(&self.dir, AUTHORITY, &self.new_authority(name)?)
     }
 
     pub(super) fn new_authority(&self, name: Option<String>) -> Result<Issued, Failure> {
@@ -72,7 +73,29 @@ impl Folder {
             return Err(Failure::usage(format!("{name:?} is not a valid file name")));
         }
         let (trusted, key) = (self.read(AUTHORITY, "pem")?, self.read(AUTHORITY, "key")?);
-        self.write(name, &tls::certificate((&trusted, &key), holder, self.span(DAYS)).map_err(unissued)?)
+        let issued = tls::certificate((&trusted, &key), holder, self.span(DAYS)).map_err(unissued)?;
+        let node_dir = self.node_dir(name);
+        if matches!(holder, Holder::Client(_)) || !node_dir.is_dir() {
+            return write(&self.dir, name, &issued);
+        }
+        place(&node_dir.join("ca.pem"), &String::from_utf8_lossy(&trusted), false)?;
+        write(&node_dir, name, &issued)
+    }
+
+    pub fn node_dir(&self, name: &str) -> PathBuf {
+        self.dir.join("nodes").join(name)
+    }
+
+    /// The certificates that have a key, but for the CA's.
+    pub(super) fn issued(&self) -> Vec<PathBuf> {
+        let entries =
+            |dir: &Path| Vec::from_iter(fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path()));
+        let mut files = entries(&self.dir);
+        files.extend(entries(&self.dir.join("nodes")).iter().flat_map(|dir| entries(dir)));
+        files.retain(|file| file.extension().is_some_and(|it| it == "pem") && file.with_extension("key").exists());
+        files.retain(|file| ![AUTHORITY, NEXT_AUTHORITY].iter().any(|name| *file == self.file(name, "pem")));
+        files.sort();
+        files
     }
 
     fn span(&self, days: u64) -> Span {
@@ -92,13 +115,13 @@ impl Folder {
                 .advised("create one with `balsa certificate authority`, or specify its directory with --dir")
         })
     }
+}
 
-    fn write(&self, name: &str, issued: &Issued) -> Result<Pair, Failure> {
-        let (certificate, key) = (self.file(name, "pem"), self.file(name, "key"));
-        place(&key, &issued.key, true)?;
-        place(&certificate, &issued.certificate, false)?;
-        Ok([certificate, key])
-    }
+fn write(dir: &Path, name: &str, issued: &Issued) -> Result<Pair, Failure> {
+    let [certificate, key] = ["pem", "key"].map(|extension| dir.join(format!("{name}.{extension}")));
+    place(&key, &issued.key, true)?;
+    place(&certificate, &issued.certificate, false)?;
+    Ok([certificate, key])
 }
 
 fn unissued(Unfit(why): Unfit) -> Failure {

@@ -3,6 +3,7 @@
 //! It serves clusters without an existing PKI. Only `rotate` connects to a cluster.
 
 mod folder;
+mod renew;
 mod rotate;
 
 pub(super) use folder::{place, Folder};
@@ -66,6 +67,9 @@ enum CertificateCommand {
         /// The user name
         name: String,
     },
+    /// Reissue all certificates in the directory, with the same names
+    #[command(after_help = "Example:\n  balsa certificate renew --dir balsa-cluster")]
+    Renew,
     Rotate(rotate::RotateArgs),
 }
 
@@ -78,15 +82,20 @@ pub(super) async fn run(common: &Common, args: CertificateArgs) -> Result<(), Fa
     }
     // The hour that is allowed for clocks comes on top.
     folder.valid = args.valid.map(|valid| if args.from.is_some() { valid } else { valid + folder::CLOCKS });
-    let [certificate, key] = match args.command {
+    let pair = match args.command {
         CertificateCommand::Authority { name } => folder.make_authority(name)?,
         CertificateCommand::Node { names } => {
             folder.make_node(&names.iter().map(|name| host(name)).collect::<Result<Vec<String>, Failure>>()?)?
         }
         CertificateCommand::Client { name } => folder.make_client(&name)?,
+        CertificateCommand::Renew => return renew::run(&folder)?.into_iter().try_for_each(|pair| print(common, pair)),
         CertificateCommand::Rotate(args) => return rotate::run(common, &folder, args).await,
     };
-    let [certificate, key] = [certificate, key].map(|file| file.display().to_string());
+    print(common, pair)
+}
+
+fn print(common: &Common, pair: folder::Pair) -> Result<(), Failure> {
+    let [certificate, key] = pair.map(|file| file.display().to_string());
     common.print(json!({ "certificate": certificate, "key": key }), &format!("{certificate} and {key}"))
 }
 

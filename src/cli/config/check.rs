@@ -2,14 +2,16 @@
 
 use crate::start::read_zone;
 use balsa_node::config::NodeConfig;
+use balsa_node::identity;
 use balsa_server::tls::{self, TlsMode};
 use balsa_storage::disk::file_system::{caution, Caution};
+use balsa_storage::disk::Disk;
 use rustix::fs::{access, Access};
 use std::fs::{self, File, Metadata};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, Default)]
 pub(super) struct Findings {
@@ -18,9 +20,12 @@ pub(super) struct Findings {
     pub warnings: Vec<String>,
 }
 
-pub(super) fn examine(file: &Path, config: &NodeConfig) -> Findings {
+pub(super) async fn examine(disk: &dyn Disk, file: &Path, config: &NodeConfig) -> Findings {
     let mut findings = Findings { errors: Vec::new(), warnings: config.warnings.clone() };
     findings.check_data_dir(&config.data_dir);
+    if findings.errors.is_empty() && config.data_dir.exists() {
+        findings.check_data(disk, config).await;
+    }
     findings.check_certificates(config);
     findings.check_other_files(config);
     findings.check_owner(file, config);
@@ -41,6 +46,16 @@ fn all_ports(config: &NodeConfig) -> impl Iterator<Item = (SocketAddr, TlsMode)>
 /// The directory itself, or else the one in which it would be created.
 fn nearest_existing(dir: &Path) -> &Path {
     dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
+}
+
+/// Such a file remains after a node was run as root. Files that a running node deletes meanwhile do not count.
+fn first_unwritable(dir: &Path) -> Option<PathBuf> {
+    let mut entries = fs::read_dir(dir).ok()?.flatten().filter(|entry| entry.file_name() != "lost+found");
+    entries.find_map(|entry| match access(entry.path(), Access::READ_OK | Access::WRITE_OK) {
+        Err(rustix::io::Errno::ACCESS) => Some(entry.path()),
+        _ if entry.file_type().is_ok_and(|kind| kind.is_dir()) => first_unwritable(&entry.path()),
+        _ => None,
+    })
 }
 
 /// By the mode alone, for a user in one group.
@@ -66,6 +81,20 @@ impl Findings {
         }
         if let Some(Caution { file_system, consequence }) = caution(dir) {
             self.warnings.push(format!("{setting} is on {file_system}: {consequence}"));
+        }
+    }
+
+    async fn check_data(&mut self, disk: &dyn Disk, config: &NodeConfig) {
+        if let Some(file) = first_unwritable(&config.data_dir) {
+            let file = file.display();
+            return self.errors.push(format!("this user cannot write to {file}; run chown -R on data_dir"));
+        }
+        match identity::examine(disk, &config.data_dir, config.node_id).await {
+            Err(error) => self.errors.push(balsa_common::telemetry::chain(&error)),
+            Ok(level) if level > config.level_max => {
+                self.warnings.push(format!("level_max is ignored, because data_dir has feature level {level}"));
+            }
+            Ok(_) => {}
         }
     }
 
@@ -119,10 +148,13 @@ impl Findings {
 
     fn check_addresses(&mut self, config: &NodeConfig) {
         for (address, _) in all_ports(config) {
-            // Not on the port itself, which a running node uses, and a starting one needs.
-            if UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
-                self.errors.push(format!("the listen address {address} does not belong to this machine"));
-            }
+            // UDP has the same rules as TCP, and does not take the port from a node that is starting.
+            let problem = match UdpSocket::bind(address).map_err(|error| error.kind()) {
+                Err(ErrorKind::AddrNotAvailable) => "does not belong to this machine",
+                Err(ErrorKind::PermissionDenied) => "has a port that this user may not use",
+                _ => continue,
+            };
+            self.errors.push(format!("the listen address {address} {problem}"));
         }
         let open = Vec::from_iter(open_ports(config));
         if !open.is_empty() {
@@ -146,11 +178,12 @@ mod tests {
         certificates.make_authority(None).unwrap();
         certificates.make_node(&["a".into()]).unwrap();
         let good = "node_id = 1\ndata_dir = 'data'\ntls = 'only'\ntls_certificate = 'a.pem'\ntls_key = 'a.key'\n\
-                    tls_ca = 'ca.pem'\nlisten = {client = '127.0.0.1:1', peer = '127.0.0.1:2'}\n\
+                    tls_ca = 'ca.pem'\nlisten = {client = '127.0.0.1:7001', peer = '127.0.0.1:7002'}\n\
                     nodes = [{id = 1, client = 'a:1', peer = 'a:2'}]\n";
+        let (runtime, disk) = (tokio::runtime::Runtime::new().unwrap(), crate::disk().unwrap());
         let found = |text: &str| {
             let file = dir.0.join("node.toml");
-            let mut findings = examine(&file, &NodeConfig::from_toml(text, &file).unwrap());
+            let mut findings = runtime.block_on(examine(&disk, &file, &NodeConfig::from_toml(text, &file).unwrap()));
             findings.warnings.retain(|warning| !warning.contains(" is on ")); // the file system of this test
             [findings.errors.join("\n"), findings.warnings.join("\n")]
         };
@@ -159,9 +192,9 @@ mod tests {
             (good.replace("'a.key'", "'ca.key'"), "tls_certificate"),
             (good.replace("'ca.pem'", "'none.pem'"), "tls_ca"),
             (good.replace("'a:1'", "'b:1'"), "tls_certificate"),
-            (format!("{good}listeners.x = {{listen = '127.0.0.1:3', advertise = 'b:3'}}"), "tls_certificate"),
+            (format!("{good}listeners.x = {{listen = '127.0.0.1:7003', advertise = 'b:3'}}"), "tls_certificate"),
             (good.replace("'data'", "'a.pem/data'"), "data_dir"),
-            (good.replace("127.0.0.1:1", "192.0.2.1:1"), "192.0.2.1"),
+            (good.replace("127.0.0.1:7001", "192.0.2.1:7001"), "192.0.2.1"),
             (format!("{good}zone_file = 'none'"), "zone_file"),
         ] {
             assert!(found(&text)[0].contains(names), "{text}: {:?}", found(&text));
@@ -171,6 +204,8 @@ mod tests {
         fs::set_permissions(dir.0.join("a.key"), fs::Permissions::from_mode(0o644)).unwrap();
         assert!(found(good)[1].contains("tls_key"));
         assert!(!dir.0.join("data").exists(), "a check changes nothing");
+        fs::create_dir_all(dir.0.join("data/journal")).unwrap();
+        assert!(found(good)[0].contains("data"), "it has files, but no identity");
     }
 
     #[test]

@@ -67,13 +67,15 @@ impl FileArgs {
                 "`balsa topic defaults` shows the cluster's settings, and `balsa whoami` shows how you are logged in",
             ));
         };
-        Ok((file, read_config(file, self.host.as_deref())?))
+        // The paths in it then do not depend on the working directory.
+        let absolute = std::path::absolute(file).ok().filter(|file| file.exists()).unwrap_or(file.clone());
+        Ok((file, read_config(&absolute, self.host.as_deref())?))
     }
 }
 
-pub(super) fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     match &args.command {
-        ConfigCommand::Check { file, strict } => run_check(common, file, *strict),
+        ConfigCommand::Check { file, strict } => run_check(common, file, *strict).await,
         ConfigCommand::Show(file) => {
             let (_, config) = file.read()?;
             config.warnings.iter().for_each(|warning| eprintln!("balsa: {warning}"));
@@ -84,9 +86,9 @@ pub(super) fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     }
 }
 
-fn run_check(common: &Common, args: &FileArgs, is_strict: bool) -> Result<(), Failure> {
+async fn run_check(common: &Common, args: &FileArgs, is_strict: bool) -> Result<(), Failure> {
     let (file, config) = args.read()?;
-    let check::Findings { errors, warnings } = check::examine(file, &config);
+    let check::Findings { errors, warnings } = check::examine(&super::disk()?, file, &config).await;
     let lines =
         errors.iter().map(|it| format!("error: {it}")).chain(warnings.iter().map(|it| format!("warning: {it}")));
     let is_refused = !errors.is_empty() || is_strict && !warnings.is_empty();

@@ -43,6 +43,10 @@ impl Checker<'_> {
             }
             taken.push(address);
             let advertised = match &listener.advertise {
+                Some(advertised) if advertised.get_ref().contains(['/', ',', ' ']) => {
+                    let way_out = "write one host:port, without a scheme; tls sets the protocol";
+                    return Err(self.refuse(&key("advertise"), advertised, "is not an address", way_out));
+                }
                 Some(advertised) => {
                     self.address(&key("advertise"), advertised).map(|()| advertised.get_ref().clone())?
                 }
@@ -62,7 +66,8 @@ impl Checker<'_> {
     }
 }
 
+/// `[::]` takes IPv4 addresses too.
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
-    let has_wildcard = one.is_ipv4() == other.is_ipv4() && (one.ip().is_unspecified() || other.ip().is_unspecified());
-    one == other || one.port() == other.port() && has_wildcard
+    let covers = |all: SocketAddr, it: SocketAddr| all.ip().is_unspecified() && (all.is_ipv6() || it.is_ipv4());
+    one == other || one.port() == other.port() && (covers(one, other) || covers(other, one))
 }

@@ -168,17 +168,11 @@ impl DataDir {
             io::ErrorKind::WouldBlock => IdentityError::InUse { path: path.to_owned() },
             _ => failed("locked")(source),
         })?;
-        let names = disk.list(path).await.map_err(failed("listed"))?;
-        let has = |wanted: &str| names.iter().any(|name| name.file_name().is_some_and(|name| name == wanted));
-        let identity = if has(IDENTITY) { Some(read(&*disk, path, known).await?) } else { None };
+        let identity = find(&*disk, path, node, known).await?;
         let is_new = identity.is_none();
         let identity = match identity {
-            Some(found) => {
-                check(path, &found, node, names.contains(&journal::dir_of(path, found.life)))?;
-                found
-            }
+            Some(found) => found,
             None => {
-                refuse_strangers(path, &names)?;
                 let fresh = NodeIdentity::fresh(node, fresh);
                 write(&*disk, path, &fresh).await?;
                 fresh
@@ -427,6 +421,26 @@ impl DataDir {
         self.identity = identity;
         Ok(())
     }
+}
+
+/// The identity of an existing directory that `node` may use; `None` if it is new.
+async fn find(disk: &dyn Disk, path: &Path, node: NodeId, known: Level) -> Result<Option<NodeIdentity>, IdentityError> {
+    let failed = |source| IdentityError::Disk { path: path.to_owned(), action: "listed", source };
+    let names = disk.list(path).await.map_err(failed)?;
+    if !names.iter().any(|name| name.file_name().is_some_and(|name| name == IDENTITY)) {
+        return refuse_strangers(path, &names).map(|()| None);
+    }
+    let found = read(disk, path, known).await?;
+    check(path, &found, node, names.contains(&journal::dir_of(path, found.life)))?;
+    Ok(Some(found))
+}
+
+/// Checks an existing directory as [`DataDir::open`] does, without locking or changing it. Returns its feature level.
+///
+/// # Errors
+/// If `node` could not open it.
+pub async fn examine(disk: &dyn Disk, path: &Path, node: NodeId) -> Result<Level, IdentityError> {
+    Ok(find(disk, path, node, Level::NEWEST).await?.map_or(Level::FIRST, |found| found.level))
 }
 
 /// Whose directory it is, if that can be read and the journal is there that it had. Changes nothing.

@@ -95,7 +95,11 @@ pub fn notes(reports: &[wire::NodeTls]) -> Vec<String> {
         "clients connected without TLS within the last hour from: {}{more}",
         listed(hosts.iter().take(NOTED_MAX))
     );
+    let knows_clients = |node: &wire::NodeTls| node.authorities.as_ref().is_some_and(|it| !it.of_clients.is_empty());
+    let ignores_clients = |node: &wire::NodeTls| node.clients != off && !knows_clients(node);
     let notes = [
+        nodes("these nodes ignore client certificates, because they have no tls_clients_ca", &ignores_clients)
+            .filter(|_| reports.iter().any(knows_clients)),
         (!hosts.is_empty()).then_some(plain),
         nodes("these nodes have no TLS for clients", &|node| node.clients == off),
         nodes("these nodes have no TLS for peers", &|node| node.nodes == off),
@@ -127,6 +131,19 @@ mod tests {
             "these nodes still accept peers without TLS: 2, 3",
         ];
         assert_eq!(notes_of(&[(off, off), (off, also), (also, also), (only, only)]), mixed);
+    }
+
+    #[test]
+    fn a_node_that_ignores_the_client_certificates_which_others_accept_is_named() {
+        let report = |node: u32, of_clients: &[&str]| {
+            let of_clients = of_clients.iter().map(ToString::to_string).collect();
+            let authorities = Some(wire::Authorities { of_clients, ..Default::default() });
+            wire::NodeTls { node, clients: 2, nodes: 2, authorities, ..Default::default() }
+        };
+        assert_eq!(notes(&[report(1, &[]), report(2, &[])]), [""; 0]);
+        assert!(
+            matches!(&notes(&[report(1, &["ca"]), report(2, &[])])[..], [note] if note.ends_with("tls_clients_ca: 2"))
+        );
     }
 
     #[test]

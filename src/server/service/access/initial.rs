@@ -24,6 +24,10 @@ impl AccessControl<'_> {
             }
             sleep(RETRY_INTERVAL).await;
         }
+        if !self.all_rights_are_on() {
+            warn!(self.guard.log, "permissions are off: initial_administrator is ignored, because this cluster has had users";
+                "advice" => "run `balsa rights on`; see docs/security.md#switching-rights-on");
+        }
     }
 
     async fn try_to_add(self, name: &Arc<str>) -> Result<(), String> {
