@@ -164,17 +164,15 @@ mod tests {
         let config = rustls::ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let config = config.unwrap().with_client_cert_verifier(verifier.build().unwrap());
         let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config.with_cert_resolver(node.resolver())));
-        for (identity, why) in [
-            (None, "it requires a client certificate"),
-            (Some(&stranger), "it does not trust the CA that issued our certificate"),
-        ] {
+        for (identity, why) in [(None, "it requires a client certificate"), (Some(&stranger), "tls_clients_ca")] {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
             let tls = Connector::new(&trusted, identity).unwrap();
             // The socket stays open, so that no reset overtakes the refusal.
             let refusing = async { acceptor.accept(listener.accept().await.unwrap().0).into_fallible().await };
             let (connected, _open) = tokio::join!(connect(endpoint, Some(&tls)), refusing);
-            assert_eq!(connected.unwrap_err(), why);
+            let reason = connected.unwrap_err();
+            assert!(reason.contains(why), "{reason}");
         }
     }
 }

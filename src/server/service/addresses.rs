@@ -4,6 +4,7 @@ use super::Service;
 use crate::router::catalog_of;
 use balsa_common::ids::NodeId;
 use balsa_state::catalog::{Catalog, Node};
+use std::sync::Arc;
 
 impl Service {
     /// The named listener that the caller connected to; `None` for the default listener.
@@ -20,9 +21,13 @@ impl Service {
         address.map(ToString::to_string).unwrap_or_default()
     }
 
-    /// The same for a list that people read too: a node that lacks the caller's listener has its default address.
+    /// An address that leads to this very node, as `balsa verify` needs. It is the default one if the node lacks the
+    /// caller's listener, or shares its address there with another node.
     pub(super) fn listed_address(&self, catalog: &Catalog, node: &Node) -> String {
-        catalog.advertised_address(node, self.listener()).unwrap_or(&node.client_address).to_string()
+        let of = |node: &Node| catalog.advertised_address(node, self.listener()).cloned();
+        let is_unique =
+            |address: &Arc<str>| catalog.nodes().filter(|other| of(other).as_ref() == Some(address)).count() == 1;
+        of(node).filter(is_unique).unwrap_or_else(|| node.client_address.clone()).to_string()
     }
 
     /// Completes once the cluster metadata has this address for one of this node's listeners.
