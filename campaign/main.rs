@@ -7,6 +7,7 @@
 //! An example to Cargo: built with the tests, and never with the program.
 
 use clap::Parser;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -56,11 +57,13 @@ enum Run {
     Test(&'static str, &'static str),
     /// The tests of real processes, with four event loops on each node.
     FourLoops,
+    /// The program in `cluster/bench-degraded/soak`.
+    Soak,
     /// The crate in `campaign/mutants`.
     Mutants,
 }
 
-const PARTS: [Part; 15] = [
+const PARTS: [Part; 16] = [
     Part { name: "seeds", what: "simulated clusters under every fault", share: 8, run: Run::Simulator(&[]) },
     Part { name: "planted", what: "is every planted bug found?", share: 0, run: Run::Simulator(&["planted"]) },
     Part {
@@ -105,6 +108,7 @@ const PARTS: [Part; 15] = [
         share: 2,
         run: Run::Test("nodes", "chaos::nodes_killed_and_frozen"),
     },
+    Part { name: "soak", what: "all features at once, under faults; needs root", share: 6, run: Run::Soak },
     Part {
         name: "fairness",
         what: "does a busy partition or a hung node hold up the others?",
@@ -150,6 +154,7 @@ impl Part {
                 let arguments = ["test", "--locked", "--test", "nodes"];
                 (arguments.map(String::from).into(), vec![("BALSA_TEST_THREADS", "8".to_owned())])
             }
+            Run::Soak => (vec![format!("--seed={from}"), format!("--time={}s", time.as_secs())], Vec::new()),
             Run::Mutants => {
                 let run = "run --quiet --locked --manifest-path campaign/mutants/Cargo.toml --target-dir target/mutants/tool --";
                 (run.split(' ').map(String::from).chain(options.of_mutants.iter().cloned()).collect(), Vec::new())
@@ -178,17 +183,19 @@ fn main() -> ExitCode {
         let time = Duration::from_secs(options.minutes * 60 * part.share / shares.max(1));
         let (arguments, environment) = part.command(time, from, &options);
         let variables: String = environment.iter().map(|(name, value)| format!("{name}={value} ")).collect();
-        let alone = format!("{variables}cargo {}", arguments.join(" "));
+        let script = matches!(part.run, Run::Soak).then_some("cluster/bench-degraded/soak/run");
+        let alone = format!("{variables}{} {}", script.unwrap_or("cargo"), arguments.join(" "));
         let limit = if part.share > 0 { format!(", {}", minutes(time)) } else { String::new() };
         println!("\n[{}/{}] {}: {}{limit}\n$ {alone}", number + 1, parts.len(), part.name, part.what);
         let started = Instant::now();
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let mut command = Command::new(cargo);
+        let script = script.map(|script| Path::new(env!("CARGO_MANIFEST_DIR")).join(script).into());
+        let mut command = Command::new(script.unwrap_or(cargo));
         command.current_dir(env!("CARGO_MANIFEST_DIR")).args(&arguments).envs(environment).stdin(Stdio::null());
         let held = match command.status() {
             Ok(status) => status.success(),
             Err(error) => {
-                eprintln!("cannot start cargo: {error}");
+                eprintln!("cannot start it: {error}");
                 false
             }
         };

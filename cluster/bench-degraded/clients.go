@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"bench-degraded/lab"
 	"github.com/twmb/franz-go/pkg/kgo"
 	etcd "go.etcd.io/etcd/client/v3"
 )
@@ -77,7 +78,7 @@ func (c *cluster) put(ctx context.Context, node int) error {
 func (c *cluster) kafka(options ...kgo.Opt) *kgo.Client {
 	usual := []kgo.Opt{kgo.SeedBrokers(address(1)), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
 		kgo.ProducerBatchCompression(kgo.NoCompression())}
-	return must(kgo.NewClient(append(usual, options...)...))
+	return lab.Must(kgo.NewClient(append(usual, options...)...))
 }
 
 func startClients(ctx context.Context, c *cluster) *clients {
@@ -88,7 +89,7 @@ func startClients(ctx context.Context, c *cluster) *clients {
 	c.chooseVictim()
 	for node, keys := range c.keys {
 		l.repeat(ctx, client{"put", node}, 100*time.Millisecond, func(ctx context.Context) error { return c.put(ctx, node) })
-		lease, key := must(keys.Grant(ctx, 40)).ID, fmt.Sprint("leased", node)
+		lease, key := lab.Must(keys.Grant(ctx, 40)).ID, fmt.Sprint("leased", node)
 		l.repeat(ctx, client{"lease and watch", node}, time.Second, func(ctx context.Context) error {
 			if _, err := keys.KeepAliveOnce(ctx, lease); err != nil {
 				return err

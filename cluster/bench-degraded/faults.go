@@ -2,15 +2,15 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"bench-degraded/lab"
 )
 
 const remedy = 15 * time.Second
@@ -50,12 +50,8 @@ var faults = []fault{
 	{name: "five-cut-link", apply: cutLink(""), nodes: 5, remedy: remedy, named: "link_cut", moves: true},
 }
 
-// delaySyncs also works for etcd, whose system calls bypass the C library.
 func (c *cluster) delaySyncs(node int, delay time.Duration) {
-	command := exec.Command("strace", strings.Fields(fmt.Sprintf(
-		"-f -qq -o /dev/null -e trace=fsync,fdatasync -e inject=fsync,fdatasync:delay_enter=%d -p %d",
-		delay.Microseconds(), c.processes[node].Pid))...)
-	check(command.Start())
+	lab.DelaySyncs(c.processes[node].Pid, delay)
 }
 
 func slowDisk(_ context.Context, c *cluster) { c.delaySyncs(c.victim, 600*time.Millisecond) }
@@ -69,16 +65,16 @@ func slowDisks(_ context.Context, c *cluster) {
 func slowDisksAndKill(ctx context.Context, c *cluster) {
 	slowDisks(ctx, c)
 	time.Sleep(5 * time.Second)
-	check(c.processes[c.victim].Kill())
+	lab.Check(c.processes[c.victim].Kill())
 }
 
 // starve lets the node run for a tenth of the time, as a CPU quota would.
 func starve(ctx context.Context, c *cluster) {
 	go func() {
 		for ctx.Err() == nil {
-			check(c.processes[c.victim].Signal(syscall.SIGSTOP))
+			lab.Check(c.processes[c.victim].Signal(syscall.SIGSTOP))
 			time.Sleep(225 * time.Millisecond)
-			check(c.processes[c.victim].Signal(syscall.SIGCONT))
+			lab.Check(c.processes[c.victim].Signal(syscall.SIGCONT))
 			time.Sleep(25 * time.Millisecond)
 		}
 	}()
@@ -86,36 +82,32 @@ func starve(ctx context.Context, c *cluster) {
 
 func fillLinks(ctx context.Context, c *cluster) {
 	for _, node := range c.nodes {
-		shell("tc -n n%d qdisc add dev eth0 root tbf rate 50mbit burst 256k latency 20ms", node)
+		lab.Shell("tc -n n%d qdisc add dev eth0 root tbf rate 50mbit burst 256k latency 20ms", node)
 	}
 	flood(ctx, c)
 }
 
-func filter(node int, format string, values ...any) {
-	shell("ip netns exec n%d nft 'add rule faults in %s'", node, fmt.Sprintf(format, values...))
-}
-
 func cutLink(packets string) func(context.Context, *cluster) {
 	return func(_ context.Context, c *cluster) {
-		filter(c.victim, "ip saddr %s %s drop", host(c.neighbor()), packets)
-		filter(c.neighbor(), "ip saddr %s %s drop", host(c.victim), packets)
+		lab.Filter(c.victim, "ip saddr %s %s drop", lab.Host(c.neighbor()), packets)
+		lab.Filter(c.neighbor(), "ip saddr %s %s drop", lab.Host(c.victim), packets)
 	}
 }
 
-func closePort(_ context.Context, c *cluster) { filter(c.victim, "tcp dport %d drop", peerPort) }
+func closePort(_ context.Context, c *cluster) { lab.Filter(c.victim, "tcp dport %d drop", peerPort) }
 
 func losePackets(_ context.Context, c *cluster) {
-	filter(c.victim, "ip saddr != %s numgen random mod 5 == 0 drop", outside)
+	lab.Filter(c.victim, "ip saddr != %s numgen random mod 5 == 0 drop", lab.Outside)
 	for _, node := range c.nodes {
-		filter(node, "ip saddr %s numgen random mod 5 == 0 drop", host(c.victim))
+		lab.Filter(node, "ip saddr %s numgen random mod 5 == 0 drop", lab.Host(c.victim))
 	}
 }
 
 // bytesSent lists the connections between two nodes by their ports: first that of `from`, then that of `to`.
 func bytesSent(from, to int) map[[2]string]int {
-	sent, listed := map[[2]string]int{}, shell("ss -N n%d -HtinO state established dst %s", from, host(to))
+	sent, listed := map[[2]string]int{}, lab.Shell("ss -N n%d -HtinO state established dst %s", from, lab.Host(to))
 	for _, it := range regexp.MustCompile(`:(\d+) +[\d.]+:(\d+).* bytes_sent:(\d+)`).FindAllStringSubmatch(listed, -1) {
-		sent[[2]string{it[1], it[2]}] = must(strconv.Atoi(it[3]))
+		sent[[2]string{it[1], it[2]}] = lab.Must(strconv.Atoi(it[3]))
 	}
 	return sent
 }
@@ -124,11 +116,11 @@ func bytesSent(from, to int) map[[2]string]int {
 func dropConnection(ctx context.Context, c *cluster) {
 	const size = 500_000
 	before := bytesSent(c.neighbor(), c.victim)
-	must(c.keys[c.neighbor()].Put(ctx, "large", strings.Repeat("x", size)))
+	lab.Must(c.keys[c.neighbor()].Put(ctx, "large", strings.Repeat("x", size)))
 	for ports, bytes := range bytesSent(c.neighbor(), c.victim) {
 		if bytes-before[ports] >= size {
-			filter(c.victim, "tcp sport %s tcp dport %s drop", ports[0], ports[1])
-			filter(c.neighbor(), "tcp sport %s tcp dport %s drop", ports[1], ports[0])
+			lab.Filter(c.victim, "tcp sport %s tcp dport %s drop", ports[0], ports[1])
+			lab.Filter(c.neighbor(), "tcp sport %s tcp dport %s drop", ports[1], ports[0])
 			return
 		}
 	}
@@ -137,14 +129,14 @@ func dropConnection(ctx context.Context, c *cluster) {
 
 // hangNameServer then resets the victim's connections, so that the names are needed. Go caches the hosts file for 5 s.
 func hangNameServer(ctx context.Context, c *cluster) {
-	silent := must(net.ListenPacket("udp", outside+":53"))
+	silent := lab.Must(net.ListenPacket("udp", lab.Outside+":53"))
 	context.AfterFunc(ctx, func() { silent.Close() })
-	check(os.Truncate("hosts", 0))
+	lab.Check(os.Truncate("hosts", 0))
 	time.Sleep(6 * time.Second)
 	for _, node := range c.nodes {
 		for ports := range bytesSent(node, c.victim) {
-			filter(c.victim, "tcp sport %s tcp dport %s tcp flags & rst == 0 reject with tcp reset", ports[0], ports[1])
-			filter(node, "tcp sport %s tcp dport %s tcp flags & rst == 0 reject with tcp reset", ports[1], ports[0])
+			lab.Filter(c.victim, "tcp sport %s tcp dport %s tcp flags & rst == 0 reject with tcp reset", ports[0], ports[1])
+			lab.Filter(node, "tcp sport %s tcp dport %s tcp flags & rst == 0 reject with tcp reset", ports[1], ports[0])
 		}
 	}
 }

@@ -7,12 +7,13 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"bench-degraded/lab"
 )
 
 const usage = `usage: go run -C cluster/bench-degraded . [OPTIONS] PROGRAM
@@ -34,17 +35,6 @@ var (
 	only     = flag.String("only", "", "a regular expression for the faults to apply")
 	parallel = flag.Int("parallel", 1, "clusters at a time")
 )
-
-func check(err error) {
-	if err != nil {
-		panic(err)
-	}
-}
-
-func must[T any](value T, err error) T {
-	check(err)
-	return value
-}
 
 func until(what string, isDone func() bool) {
 	for began := time.Now(); !isDone(); time.Sleep(200 * time.Millisecond) {
@@ -97,7 +87,7 @@ func checkStatus(c *cluster, it fault) (broken []string) {
 			continue
 		}
 		status := c.status(node)
-		if named := fmt.Sprint(status.kinds(), status.Notes); !must(regexp.MatchString(it.named, named)) {
+		if named := fmt.Sprint(status.kinds(), status.Notes); !lab.Must(regexp.MatchString(it.named, named)) {
 			broken = append(broken, fmt.Sprintf("node %d does not name %s: %s", node, it.named, named))
 		}
 		if it.moves && slices.ContainsFunc(status.Partitions, func(p partition) bool { return p.Leader == c.victim }) {
@@ -113,13 +103,12 @@ func checkStatus(c *cluster, it fault) (broken []string) {
 	return broken
 }
 
-// isolate runs this program again for one fault. Its network, mounts and processes end with it.
+// isolate runs this program again for one fault.
 func isolate(it fault) error {
 	var causes strings.Builder
-	dir := must(os.MkdirTemp("", "balsa-degraded-"))
-	namespaces := []string{"--net", "--mount", "--pid", "--mount-proc", "--kill-child", must(os.Executable())}
-	command := exec.Command("unshare", append(namespaces, os.Args[1:]...)...)
-	command.Dir, command.Env, command.Stdout, command.Stderr = dir, append(os.Environ(), "FAULT="+it.name), os.Stdout, &causes
+	dir := lab.Must(os.MkdirTemp("", "balsa-degraded-"))
+	command := lab.Isolated(dir)
+	command.Env, command.Stderr = append(os.Environ(), "FAULT="+it.name), &causes
 	if err := command.Run(); err != nil {
 		return fmt.Errorf("%s failed (%w); the logs are in %s\n%s", it.name, err, dir, &causes)
 	}
@@ -150,7 +139,7 @@ func main() {
 	failures := make([]error, len(faults))
 	turns := make(chan bool, *parallel)
 	for at, it := range faults {
-		if must(regexp.MatchString(*only, it.name)) {
+		if lab.Must(regexp.MatchString(*only, it.name)) {
 			turns <- true
 			running.Go(func() {
 				failures[at] = isolate(it)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"bench-degraded/lab"
 )
 
 // An operator's commands during a fault. These clusters have no load.
@@ -24,8 +26,8 @@ func require(holds bool, otherwise string) {
 
 // cutFirstLink separates nodes 1 and 2, and waits until every node knows.
 func (c *cluster) cutFirstLink() {
-	filter(1, "ip saddr %s drop", host(2))
-	filter(2, "ip saddr %s drop", host(1))
+	lab.Filter(1, "ip saddr %s drop", lab.Host(2))
+	lab.Filter(2, "ip saddr %s drop", lab.Host(1))
 	for _, node := range c.nodes {
 		until("the status names the link", func() bool { return slices.Contains(c.status(node).kinds(), "link_cut") })
 	}
@@ -37,19 +39,19 @@ func (s status) leads(nodes ...int) bool {
 }
 
 func replaceBehindCut(c *cluster) {
-	must(balsa(3, "topic create single --partitions 3 --replication 1"))
+	lab.Must(balsa(3, "topic create single --partitions 3 --replication 1"))
 	c.cutFirstLink()
-	until("node 1 misses node 2", func() bool { return strings.Contains(must(balsa(1, "node list")), "down") })
-	require(!strings.Contains(must(balsa(1, "status")), "partition recover"), "the status advises a recovery")
+	until("node 1 misses node 2", func() bool { return strings.Contains(lab.Must(balsa(1, "node list")), "down") })
+	require(!strings.Contains(lab.Must(balsa(1, "status")), "partition recover"), "the status advises a recovery")
 	_, err := balsa(1, "node replace 2 --force")
 	require(err != nil, "a running node was declared lost")
-	check(c.processes[2].Kill())
+	lab.Check(c.processes[2].Kill())
 	until("a stopped node can be declared lost", func() bool { _, err := balsa(1, "node replace 2 --force"); return err == nil })
 }
 
 func createAcrossCut(c *cluster) {
 	c.cutFirstLink()
-	must(balsa(3, "topic create pairs --partitions 6 --replication 2"))
+	lab.Must(balsa(3, "topic create pairs --partitions 6 --replication 2"))
 	until("every partition has a leader", func() bool { return !c.status(3).leads(0) })
 }
 
@@ -62,7 +64,7 @@ func (c *cluster) drain(node int, unfit ...int) {
 		require(!c.status(4).leads(unfit...), fmt.Sprint("one of the nodes ", unfit, " leads"))
 		return len(done) > 0
 	})
-	check(<-done)
+	lab.Check(<-done)
 }
 
 func drainBesideCut(c *cluster) {
@@ -71,7 +73,7 @@ func drainBesideCut(c *cluster) {
 }
 
 func drainBesideDemoted(c *cluster) {
-	must(balsa(2, "node demote 1"))
+	lab.Must(balsa(2, "node demote 1"))
 	c.drain(3, 1)
 }
 
@@ -80,7 +82,7 @@ func hangIdleDisk(c *cluster) {
 	until("node 2 can stop", canStop)
 	c.delaySyncs(3, time.Minute)
 	until("the delay is in place", func() bool {
-		return !strings.Contains(shell("cat /proc/%d/task/*/status", c.processes[3].Pid), "TracerPid:\t0\n")
+		return !strings.Contains(lab.Shell("cat /proc/%d/task/*/status", c.processes[3].Pid), "TracerPid:\t0\n")
 	})
 	require(!canStop(), "node 2 may be stopped, though no write succeeds without it")
 }

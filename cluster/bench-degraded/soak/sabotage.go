@@ -1,0 +1,45 @@
+// Breaks each rule on the running cluster, to show that each check can fail.
+
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"strings"
+	"time"
+
+	"bench-degraded/lab"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// They must stay referenced, or they would be closed.
+var leaked []*tls.Conn
+
+func (s *soak) sabotage() {
+	// The status cannot name a crash that did not happen, and a frozen majority serves nobody.
+	s.play(episode{victim: 1, fault: fault{name: "false crash", named: "node_unreachable", apply: func(*soak, episode) func() { return func() {} }}})
+	s.play(episode{lasts: 12 * time.Second, fault: fault{name: "frozen majority", resume: afterCrash, apply: func(s *soak, _ episode) func() {
+		ends := []func(){freeze(s, episode{victim: 1}), freeze(s, episode{victim: 2}), freeze(s, episode{victim: 3})}
+		return func() { ends[0](); ends[1](); ends[2]() }
+	}}})
+
+	kafka, keys := s.primary.kafka(), s.primary.etcd()
+	defer kafka.Close()
+	defer keys.Close()
+	for range 2 {
+		lab.Check(kafka.ProduceSync(context.Background(), &kgo.Record{Topic: "results", Key: text(0)}).FirstErr())
+	}
+	s.primary.must("topic trim jobs --partition 0 --before 3")
+
+	for round := range 9 {
+		for range 60 {
+			leaked = append(leaked, lab.Must(tls.Dial("tcp", address(s.survivor), s.primary.tls())))
+		}
+		for number := range 20 {
+			lab.Must(keys.Put(context.Background(), fmt.Sprint("/soak/ballast/", round, "/", number), strings.Repeat("x", 1<<20)))
+		}
+		lab.Shell("fallocate --length 200M %s", s.primary.file("data%d/ballast%d", s.survivor, round))
+		s.samples = append(s.samples, s.measure())
+	}
+}
