@@ -37,10 +37,10 @@ fn the_cluster_refuses_strangers_from_its_first_request_and_each_listener_names_
     expect(&administrator("rights off"), 0, &[]);
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     let text = fs::read_to_string(&cluster.nodes[2].config).unwrap();
-    fs::write(&cluster.nodes[2].config, format!("listeners.other.advertise = '{}'\n{text}", other(2))).unwrap();
+    fs::write(&cluster.nodes[2].config, format!("listeners.other.advertise = '{}'\n{text}", other(1))).unwrap();
     cluster.nodes.iter_mut().for_each(|node| node.start());
     let rights = wait_for("the restart", || Some(administrator("rights")).filter(|output| output.status.success()));
     assert!(printed(&rights).contains("is off"), "the setting applies only once");
-    let distinct = [other(1), format!("127.0.0.2:{port}"), format!("127.0.0.3:{port}")];
-    wait_for("a shared address to be listed for no node", || addresses(&other(1)).filter(|it| *it == distinct));
+    let distinct = [format!("127.0.0.1:{port}"), other(2), format!("127.0.0.3:{port}")];
+    wait_for("a shared address to be listed for no node", || addresses(&other(2)).filter(|it| *it == distinct));
 }
