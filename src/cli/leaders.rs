@@ -29,6 +29,9 @@ pub(super) struct LeadersArgs {
 
 pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failure> {
     let (client, mut out) = (common.client()?, common.out());
+    if args.follow {
+        client.keep_discovering();
+    }
     let printing = async {
         let following = follow(common, &client, &args, &mut out);
         if args.follow {

@@ -1,9 +1,9 @@
 //! `balsa lock` and `balsa elect`: run a command on one machine at a time.
 //!
-//! The command receives a fencing token in its environment. If the lock is lost, the command gets SIGTERM and then
-//! SIGKILL. The token guards against any writes that it makes in between.
+//! The command receives a fencing token in its environment. If the lock is lost, the command and its descendants get
+//! SIGTERM and then SIGKILL. The token guards against any writes that they make in between.
 
-use super::child::{self, Running};
+use super::child::{self, Tree};
 use super::exit::Failure;
 use super::fence::{OUTER_TOKEN_ENV, TOKEN_ENV};
 use super::{locks, signals, values, Common};
@@ -108,7 +108,9 @@ fn lost(name: &str) -> Failure {
 async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> Result<Campaign, Failure> {
     let mut options = LockOptions::default();
     (options.lease, options.wait) = (holding.lease, holding.wait);
-    let keys = common.client()?.keys();
+    let client = common.client()?;
+    client.keep_discovering();
+    let keys = client.keys();
     let entered = async {
         tokio::select! {
             biased;
@@ -123,9 +125,11 @@ async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> R
             let holder = holder(&keys, name).await.map(|key| format!(": {}", holder_text(&key))).unwrap_or_default();
             Err(Failure::precondition(format!("{name} is held by another client{holder}")))
         }
-        Err(error) => {
-            Err(Failure::from(error).about_if_denied(&format!("cannot use the keys with prefix \"{name}/\"")))
-        }
+        Err(error) => Err(match Failure::from(error) {
+            // The command has not run, and a key that was written expires with its lease.
+            failure if failure.is_transient() => failure.turned_unavailable(),
+            failure => failure.about_if_denied(&format!("cannot use the keys with prefix \"{name}/\"")),
+        }),
     }
 }
 
@@ -166,8 +170,9 @@ async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Fai
     if let Some(outer) = std::env::var_os(TOKEN_ENV) {
         starts.env(OUTER_TOKEN_ENV, outer);
     }
-    let mut running = match Running::start(&mut starts) {
-        Ok(running) => running,
+    // Only in our process group can the command read from a terminal, and receive its Ctrl-C.
+    let mut running = match Tree::start(&mut starts, !std::io::stdin().is_terminal()) {
+        Ok((running, _)) => running,
         Err(error) => {
             let _ = place.resign().await; // else it ends by itself
             return Err(Failure::failed(format!("cannot run {:?}: {error}", command[0])));
@@ -175,36 +180,35 @@ async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Fai
     };
     let status = tokio::select! {
         biased;
-        status = running.ended() => status,
         () = place.lost() => {
             eprintln!("balsa: {name} was lost; terminating {:?}", command[0]);
             end(&mut running, &place).await
         }
         () = signals::stop_asked() => end(&mut running, &place).await,
+        status = running.exited() => status,
     };
     // Also where it ended by itself: it may not have been alone.
     if place.is_lost() {
         return Err(lost(name));
     }
     let _ = place.resign().await; // else it ends by itself
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::of_command(child::code_of(status))),
-        Err(error) => Err(Failure::failed(format!("cannot wait for {:?}: {error}", command[0]))),
+    match status.success() {
+        true => Ok(()),
+        false => Err(Failure::of_command(child::code_of(status))),
     }
 }
 
-/// Asks it to end, and makes it once the lock is lost: until then it may take its time.
-async fn end(running: &mut Running, place: &Campaign) -> std::io::Result<ExitStatus> {
-    running.ask_to_end();
+/// Terminates the command and its descendants. They may take their time until the lock is lost.
+async fn end(running: &mut Tree, place: &Campaign) -> ExitStatus {
+    running.terminate();
     let enough = async {
         place.lost().await;
         tokio::time::sleep(GRACE).await;
     };
     tokio::select! {
         biased;
-        status = running.ended() => return status,
-        () = enough => running.end(),
+        status = running.all_exited() => return status,
+        () = enough => running.kill_all().await,
     }
-    running.ended().await
+    running.exited().await
 }

@@ -52,6 +52,7 @@ pub(super) async fn wait<F>(client: &Client, undo: &str, look: impl Fn() -> F) -
 where
     F: Future<Output = Result<Standing, ClientError>>,
 {
+    client.keep_discovering(); // the node that responds may be the one that leaves
     let watching = async {
         let (mut most, mut shown) = (0, None);
         loop {

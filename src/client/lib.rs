@@ -22,6 +22,7 @@ mod compaction;
 #[doc(hidden)]
 pub mod connections;
 mod consumers;
+mod discovery;
 mod error;
 #[cfg(not(madsim))]
 mod greeting;

@@ -142,6 +142,11 @@ impl Failure {
         Failure { code: UNKNOWN, ..self }
     }
 
+    /// The same failure, as something that is safe to repeat.
+    pub fn turned_unavailable(self) -> Failure {
+        Failure { code: UNAVAILABLE, ..self }
+    }
+
     /// The same failure, once it was told in another way.
     pub fn without_words(self) -> Failure {
         Failure::new(self.code, "")

@@ -121,6 +121,7 @@ async fn answer(common: &Common, client: &Client, view: &Arc<View>, args: &ViewA
                 false => list(&mut printer, view, prefix)?,
             };
             if *follow {
+                client.keep_discovering();
                 signals::while_wanted(go_on(&mut printer, view, changes)).await?;
             }
         }

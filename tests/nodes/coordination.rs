@@ -131,26 +131,50 @@ async fn fences_take_the_holders_of_locks_after_the_keys_were_made_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_runs_once_at_a_time_and_its_code_is_passed_on() {
     let mut cluster = Cluster::start("lock", 3).await;
-    let mut held =
-        begin(&cluster, &["lock", "it", "--lease", "6s", "--", "sh", "-c", "echo $BALSA_LOCK_TOKEN; exec sleep 600"]);
+    cluster.client().keys().put("x", "", 0).await.expect("it is put");
+    let leader = json_lines(&cluster.balsa(&["status", "-o", "json"]))[0]["partitions"][0]["leader"].as_u64();
+    let leader = leader.expect("the keys have a leader") as usize - 1;
+    let (server, command) = (&cluster.servers()[leader], "echo $BALSA_LOCK_TOKEN; exec sleep 600");
+    let mut held = begin(&cluster, &["lock", "it", "--servers", server, "--lease", "6s", "--", "sh", "-c", command]);
     let mut told = lines(&mut held);
     let first: u64 = told.next().expect("its token").parse().expect("a number");
     let (holder, token) = (format!("process {} on ", held.id()), format!("fencing token {first}"));
     expect(&cluster.balsa(&["lock", "it", "--wait", "200ms", "--", "true"]), 4, &[&holder, &token]);
-    // A change of leader does not cost the lock.
-    let leader = json_lines(&cluster.balsa(&["status", "-o", "json"]))[0]["partitions"][0]["leader"].as_u64();
-    let leader = leader.expect("the keys have a leader") as usize - 1;
+    // Losing the leader does not cost the lock, even if the holder was given only its address.
     cluster.nodes[leader].kill();
     wait_until("another leader", || async { cluster.client().keys().get("x").await.ok() }).await;
     expect(&cluster.balsa(&["lock", "it", "--wait", "7s", "--", "true"]), 4, &["held by another client"]);
     cluster.nodes[leader].start();
     send_signal(held.id(), Signal::Terminate);
     held.wait().expect("it ends");
-    let next = cluster.balsa(&["lock", "it", "--", "sh", "-c", "echo $BALSA_LOCK_TOKEN; exit 42"]);
+    let next = cluster.balsa(&["lock", "it", "--wait", "1ms", "--", "sh", "-c", "echo $BALSA_LOCK_TOKEN; exit 42"]);
     assert_eq!(next.status.code(), Some(42), "{}", said(&next));
     assert!(printed(&next).trim().parse::<u64>().expect("a number") > first, "tokens only rise");
     expect(&cluster.balsa(&["lock", "it", "--", "/nowhere/to/be/found"]), 1, &["cannot run"]);
     cluster.nobody_panicked();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_process_of_a_terminated_command_outlives_its_lock() {
+    let cluster = Cluster::start("lock-children", 1).await;
+    let done = cluster.scratch.0.join("done").display().to_string();
+    let job = format!("(trap '' TERM; echo begun; until [ -e {done} ]; do sleep 0.02; done); :");
+    for signal in [Signal::Kill, Signal::Terminate] {
+        let name = format!("{signal:?}");
+        let mut held = Command::new(BALSA);
+        let held = held.args(["lock", &name, "--", "sh", "-c", &job]).env("BALSA_SERVERS", cluster.servers().join(","));
+        let mut held = held.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the command runs");
+        let mut output = lines(&mut held);
+        assert_eq!(output.next().as_deref(), Some("begun"));
+        send_signal(held.id(), signal);
+        if name == "Terminate" {
+            expect(&cluster.balsa(&["lock", &name, "--wait", "200ms", "--", "true"]), 4, &["held"]);
+            fs::write(&done, "").expect("written");
+        }
+        let closed = std::thread::spawn(move || output.count());
+        wait_for("all processes to close their output", || closed.is_finished().then_some(()));
+        held.wait().expect("it ends");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

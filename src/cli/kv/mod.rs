@@ -146,7 +146,8 @@ async fn execute(common: &Common, args: KvArgs) -> Result<(), Failure> {
     if matches!(args.verb, Verb::Import(_)) {
         options.attempt_timeout *= 10;
     }
-    let keys = common.client_with(options)?.keys();
+    let client = common.client_with(options)?;
+    let keys = client.keys();
     let mut out = common.out();
     match args.verb {
         Verb::Get { key, prefix: true, revision, limit } => {
@@ -185,6 +186,7 @@ async fn execute(common: &Common, args: KvArgs) -> Result<(), Failure> {
         Verb::Txn => transact(&keys, &mut out).await?,
         Verb::Watch { key, prefix, revision } => {
             let range = range(&key, prefix)?;
+            client.keep_discovering();
             signals::while_wanted(watch(common, &keys, range, revision, &mut out)).await?;
         }
     }

@@ -2,7 +2,6 @@
 //!
 //! This file configures the group, and acquires as many records as there are free slots. `job` handles one record.
 
-mod descendants;
 mod input;
 mod job;
 mod process;
@@ -151,6 +150,7 @@ pub(super) async fn run(common: &Common, args: WorkArgs) -> Result<(), Failure> 
         return Err(Failure::usage(format!("{} cannot be its own dead-letter topic", args.topic)));
     }
     let (client, args) = (common.client()?, Arc::new(args));
+    client.keep_discovering();
     let decoder = args.decode.then(|| Decoder::new(&client).into());
     let control = Arc::new(Control { decoder, ..Control::default() });
     let worker = client.worker(&args.topic, &args.group).await?;

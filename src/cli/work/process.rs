@@ -2,6 +2,7 @@
 
 use super::input::Input;
 use super::supervisor::{self, Report};
+use crate::child;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -127,7 +128,7 @@ fn forward(mut pipe: ChildStderr, end: &watch::Sender<Vec<u8>>) {
 pub(super) async fn reap_children() {
     if let Ok(mut exits) = signal(SignalKind::child()) {
         loop {
-            supervisor::reap(None);
+            child::reap(|_, _| ());
             exits.recv().await;
         }
     }

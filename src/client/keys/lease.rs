@@ -4,7 +4,7 @@
 //! that do.
 
 use super::Keys;
-use crate::{Client, ClientError, Outcome, Repeat};
+use crate::{Client, ClientError, Repeat};
 use balsa_common::clock::Moment;
 use balsa_common::watch;
 use balsa_common::wire::etcd::etcdserverpb::{
@@ -126,9 +126,7 @@ impl Keys {
         let call = |channel, request| async move { LeaseClient::new(channel).lease_revoke(request).await };
         match self.client.call(None, Repeat::Harmless, request, call).await {
             // It has ended, maybe by an earlier try of the same call.
-            Err(ClientError::Refused { outcome: Outcome::DidNotHappen, message, .. }) if message.ends_with(GONE) => {
-                Ok(())
-            }
+            Err(ClientError::Refused { message, .. }) if message.ends_with(GONE) => Ok(()),
             revoked => revoked.map(drop),
         }
     }

@@ -12,6 +12,7 @@ use balsa_common::wire::etcd::v3electionpb::{
     election_client::ElectionClient, CampaignRequest, LeaderKey, ProclaimRequest,
 };
 use bytes::Bytes;
+use futures::FutureExt;
 use std::time::Duration;
 
 /// How a lock is taken.
@@ -20,7 +21,7 @@ use std::time::Duration;
 pub struct LockOptions {
     /// A holder that is not heard of for so long has lost it.
     pub lease: Duration,
-    /// Gives up after having waited so long.
+    /// Gives up if another client still holds the lock after this time.
     pub wait: Option<Duration>,
 }
 
@@ -64,17 +65,17 @@ impl Keys {
         options: &LockOptions,
     ) -> Result<Campaign, ClientError> {
         let deadline = options.wait.map(|wait| tokio::time::Instant::now() + wait);
-        let (name, value) = (Bytes::copy_from_slice(name.as_bytes()), value.into());
+        let value = value.into();
         loop {
             let lease = self.lease(options.lease).await?;
-            let request = CampaignRequest { name: name.clone(), lease: lease.id(), value: value.clone() };
+            let request = CampaignRequest { name: name.to_owned().into(), lease: lease.id(), value: value.clone() };
             let won = self.campaign(&request);
             let leader = tokio::select! {
                 biased;
                 leader = won => leader?,
                 // The place in the queue has gone with it.
                 () = lease.lost() => continue,
-                () = sleep_until(deadline) => {
+                () = sleep_until(deadline).then(|()| self.held_by_another(name, &lease, options.lease)) => {
                     let after_ms = options.wait.unwrap_or_default().as_millis() as u64;
                     let last = "another client holds the lock".to_owned();
                     return Err(match lease.revoke().await {
@@ -85,6 +86,19 @@ impl Keys {
             };
             return Ok(Campaign { client: self.client.clone(), lease, leader });
         }
+    }
+
+    /// Completes once another client is seen to hold the lock, or after `patience`. A short wait can end before the request
+    /// for a free lock is answered.
+    async fn held_by_another(&self, name: &str, own: &Lease, patience: Duration) {
+        let is_free = |holder: Option<KeyEntry>| holder.is_none_or(|key| key.lease == own.id());
+        let seen = async {
+            let mut backoff = Backoff::default();
+            while self.leader(name).await.is_ok_and(is_free) {
+                tokio::time::sleep(backoff.next(self.client.shared.jitter.next())).await;
+            }
+        };
+        let _ = tokio::time::timeout(patience, seen).await;
     }
 
     /// Waits in the queue, failing over between servers. A retry under the same lease keeps its position.

@@ -171,6 +171,10 @@ impl StandIn {
             let fields = notation::written(&DynamicMessage::decode(of, request).expect("a request"));
             self.answer_to(format!("{} {fields}", method.name()).trim_end().to_owned() + caller)
         };
+        // Commands ask for the nodes in the background, so a script cannot say when.
+        if method.name() == "MemberList" {
+            return vec![step_of(method, "-")];
+        }
         if method.name() != "AppendStream" {
             let answer = answer_to(method.input(), message);
             return answer.split(" ; ").map(|text| step_of(method, text)).collect();

@@ -1,0 +1,143 @@
+//! Runs the user's command, and terminates it together with its descendants.
+//!
+//! A process group is not enough: `timeout` and `setsid` leave it, and a command that reads from a terminal cannot have
+//! its own. On Linux this process therefore becomes a subreaper, so that orphans stay its descendants.
+
+mod descendants;
+mod watchdog;
+
+use descendants::{descendants, Descendant};
+use rustix::process::{
+    getpgid, kill_process, kill_process_group, test_kill_process_group, wait, Pid, Signal, WaitOptions,
+};
+use std::io;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{ChildStdin, Command, ExitStatus};
+use std::time::Duration;
+use watchdog::Watchdog;
+
+/// The longest pause between checks for an exit.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(20);
+
+/// A command and its descendants. This process must have no other children. Dropping it kills a command that still runs.
+pub(crate) struct Tree {
+    command: Pid,
+    is_group: bool,
+    status: Option<ExitStatus>,
+    watchdog: Option<Watchdog>,
+}
+
+impl Tree {
+    /// With `is_group`, the command leads its own process group. Also returns its input, if that is a pipe.
+    pub fn start(command: &mut Command, is_group: bool) -> io::Result<(Tree, Option<ChildStdin>)> {
+        // Where this is refused, only orphans outside the command's process group escape.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+        let mut watchdog = Watchdog::start()?;
+        if is_group {
+            command.process_group(0);
+        }
+        let mut child = command.spawn()?;
+        if let Some(watchdog) = &mut watchdog {
+            watchdog.watch(&child, is_group);
+        }
+        Ok((Tree { command: Pid::from_child(&child), is_group, status: None, watchdog }, child.stdin.take()))
+    }
+
+    /// Reaps all children that have exited, and returns the command's status if it has.
+    pub fn reap(&mut self) -> Option<ExitStatus> {
+        self.has_children();
+        self.status
+    }
+
+    fn has_children(&mut self) -> bool {
+        reap(|pid, status| {
+            if pid == self.command {
+                self.status.get_or_insert(status);
+            }
+        })
+    }
+
+    pub async fn exited(&mut self) -> ExitStatus {
+        poll(|| self.reap()).await
+    }
+
+    /// Waits for the command's descendants too.
+    pub async fn all_exited(&mut self) -> ExitStatus {
+        let has_group = |tree: &Tree| tree.is_group && test_kill_process_group(tree.command).is_ok();
+        poll(|| self.reap().filter(|_| !has_group(self) && self.descendants().is_empty())).await
+    }
+
+    /// Sends SIGTERM once to each process.
+    pub fn terminate(&self) {
+        self.signal(Signal::TERM);
+    }
+
+    pub fn kill(&self) {
+        self.signal(Signal::KILL);
+    }
+
+    /// Returns once no descendant is left, except those of other users, which cannot be killed.
+    pub async fn kill_all(&mut self) {
+        if self.is_group {
+            let _ = kill_process_group(self.command, Signal::KILL);
+        }
+        self.watchdog = None;
+        // Repeated, because a process can fork during the search for descendants.
+        poll(|| (!(self.has_children() && self.signal(Signal::KILL))).then_some(())).await;
+    }
+
+    /// Returns whether it reached a child of this process. Processes that have exited meanwhile are fine.
+    fn signal(&self, signal: Signal) -> bool {
+        let (covered, others): (Vec<_>, Vec<_>) = self.descendants().into_iter().partition(|it| match self.is_group {
+            true => getpgid(Some(it.pid)) == Ok(self.command),
+            false => it.pid == self.command,
+        });
+        let is_sent = match self.is_group {
+            true => kill_process_group(self.command, signal).is_ok(),
+            false => self.status.is_none() && kill_process(self.command, signal).is_ok(),
+        };
+        let reached = others.iter().filter(|it| kill_process(it.pid, signal).is_ok());
+        reached.chain(covered.iter().filter(|_| is_sent)).filter(|it| it.is_child).count() > 0
+    }
+
+    fn descendants(&self) -> Vec<Descendant> {
+        let watchdog = self.watchdog.as_ref().map(Watchdog::pid);
+        descendants().into_iter().filter(|it| Some(it.pid) != watchdog).collect()
+    }
+}
+
+impl Drop for Tree {
+    fn drop(&mut self) {
+        if self.status.is_none() {
+            self.kill();
+        }
+    }
+}
+
+async fn poll<T>(mut check: impl FnMut() -> Option<T>) -> T {
+    let mut pause = Duration::from_millis(1);
+    loop {
+        if let Some(result) = check() {
+            return result;
+        }
+        tokio::time::sleep(pause).await;
+        pause = POLL_INTERVAL_MAX.min(pause * 2);
+    }
+}
+
+/// Reaps all children that have exited, and returns whether others are left.
+pub(crate) fn reap(mut exited: impl FnMut(Pid, ExitStatus)) -> bool {
+    loop {
+        match wait(WaitOptions::NOHANG) {
+            Ok(Some((pid, exit))) => exited(pid, ExitStatus::from_raw(exit.as_raw())),
+            running => return running.is_ok(),
+        }
+    }
+}
+
+/// Its exit code; as a shell says it where a signal has ended it.
+pub(super) fn code_of(status: ExitStatus) -> Option<u8> {
+    let by_signal = status.signal().map(|signal| 128 + signal);
+    status.code().or(by_signal).and_then(|code| u8::try_from(code).ok())
+}
