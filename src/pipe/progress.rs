@@ -16,6 +16,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Progress {
     group: String,
     topic: String,
+    topic_id: String,
     /// Behind the last record written, which may wait to be printed.
     written: BTreeMap<u32, Offset>,
     printed: BTreeMap<u32, Offset>,
@@ -44,7 +45,7 @@ impl Progress {
                 "consumer group {group} has active members ({members}); choose another name, or stop them"
             )));
         }
-        let mut begins = BTreeMap::new();
+        let (topic_id, mut begins) = (client.describe_topic(topic).await?.id, BTreeMap::new());
         for partition in partitions {
             let is_its = |one: &&GroupPosition| one.topic == topic && one.partition == *partition;
             let position = known.as_ref().and_then(|known| known.positions.iter().find(is_its));
@@ -62,7 +63,7 @@ impl Progress {
         }
         let (group, topic, last_commit) = (group.to_string(), topic.to_string(), Instant::now());
         let committed = BTreeMap::new();
-        Ok(Progress { group, topic, written: begins.clone(), printed: begins, committed, last_commit })
+        Ok(Progress { group, topic, topic_id, written: begins.clone(), printed: begins, committed, last_commit })
     }
 
     /// Where to read on, by partition.
@@ -106,6 +107,10 @@ impl Progress {
         };
         let positions: Vec<GroupPosition> = moved.map(position).collect();
         if !positions.is_empty() {
+            // A commit names the topic, and would skip records of a new one with that name.
+            if client.describe_topic(topic).await?.id != self.topic_id {
+                client.check_topic_is(topic, &self.topic_id).await?;
+            }
             client.set_positions_of_type(&self.group, Some(false), &positions).await?;
             self.committed.clone_from(&self.printed);
         }

@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// With --follow, a filter's warnings appear once no record has come for this long.
 const WARNS_AFTER: Duration = Duration::from_millis(500);
+/// With --follow, added partitions are noticed within this time.
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Print a topic's records, one per line
 #[derive(Debug, Args)]
@@ -163,6 +165,9 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
     let from = OffsetArgument::parse("--from", if args.from_beginning { "earliest" } else { &args.from })?;
     let until = args.until.as_deref().map(|text| OffsetArgument::parse("--until", text)).transpose()?;
     let client = common.client()?;
+    if args.follow {
+        client.keep_discovering();
+    }
     let partitions = from.partitions(&client, &args.topic, args.partition).await?;
     if let Some(until) = &until {
         until.partitions(&client, &args.topic, args.partition).await?; // an offset needs a single partition
@@ -178,7 +183,10 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
         warned: BTreeSet::new(),
     });
     let reading = read(common, &client, &args, (&from, until, partitions), &mut progress, &mut selector);
-    let ended = signals::while_wanted(reading).await;
+    let ended = match args.follow {
+        true => signals::while_wanted(reading).await,
+        false => signals::to_the_end(reading).await,
+    };
     // The corrected filter must see the same records.
     progress.take_if(|_| selector.as_ref().is_some_and(Selector::is_refused));
     if let Some(progress) = &mut progress {
@@ -199,6 +207,7 @@ async fn read(
     progress: &mut Option<Progress>,
     selector: &mut Option<Selector>,
 ) -> Result<(), Failure> {
+    let partition_count = partitions.len() as u32;
     let mut records = match (args.last, &progress) {
         (Some(last), _) => open_last(client, args, &partitions, last).await?,
         (None, Some(progress)) => {
@@ -210,6 +219,10 @@ async fn read(
         }
         (None, None) => open(client, args, partitions, from.at, args.count_max()).await?,
     };
+    if args.follow && args.partition.is_none() {
+        let options = subscription_options(args, Vec::new(), ReadFrom::Earliest, args.count_max());
+        records = stream::select(records, added_partitions(client, &args.topic, partition_count, options)).boxed();
+    }
     let mut out = common.out();
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
@@ -275,17 +288,41 @@ async fn open(
     from: ReadFrom,
     count_max: Option<u64>,
 ) -> Result<Records, ClientError> {
-    let options = SubscriptionOptions {
-        partitions: Some(partitions),
-        from,
-        follow: args.follow,
-        count_max,
-        stale: args.stale,
-        ..SubscriptionOptions::default()
-    };
-    let records = Subscription::open_reporting_gaps(client, &args.topic, options).await?;
+    subscribe(client, &args.topic, subscription_options(args, partitions, from, count_max)).await
+}
+
+fn subscription_options(
+    args: &ReadArgs,
+    partitions: Vec<u32>,
+    from: ReadFrom,
+    count_max: Option<u64>,
+) -> SubscriptionOptions {
+    let (partitions, follow, stale) = (Some(partitions), args.follow, args.stale);
+    SubscriptionOptions { partitions, from, follow, count_max, stale, ..SubscriptionOptions::default() }
+}
+
+async fn subscribe(client: &Client, topic: &str, options: SubscriptionOptions) -> Result<Records, ClientError> {
+    let records = Subscription::open_reporting_gaps(client, topic, options).await?;
     let next = |mut records: Subscription| async move { records.next().await.map(|next| (next, records)) };
     Ok(stream::unfold(records, next).boxed())
+}
+
+/// The records of all partitions that the topic gains after its first `count`.
+fn added_partitions(client: &Client, topic: &str, count: u32, options: SubscriptionOptions) -> Records {
+    let next = |(client, topic, count, options): (Client, String, u32, SubscriptionOptions)| async move {
+        loop {
+            tokio::time::sleep(PARTITION_CHECK_INTERVAL).await;
+            // The other partitions' subscriptions report an outage, or a deleted topic.
+            let new_count = client.describe_topic(&topic).await.map_or(0, |topic| topic.partitions.len() as u32);
+            if new_count > count {
+                let added = SubscriptionOptions { partitions: Some((count..new_count).collect()), ..options.clone() };
+                if let Ok(records) = subscribe(&client, &topic, added).await {
+                    return Some((records, (client, topic, new_count, options)));
+                }
+            }
+        }
+    };
+    stream::unfold((client.clone(), topic.to_owned(), count, options), next).flatten_unordered(None).boxed()
 }
 
 /// For partitions that each have their own start or end.

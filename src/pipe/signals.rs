@@ -45,3 +45,13 @@ pub async fn while_wanted(printing: impl Future<Output = Result<(), Failure>>) -
         ended = printing => ended,
     }
 }
+
+/// Like [`while_wanted`], but a signal is a failure, so that a script does not take partial output for all of it.
+pub async fn to_the_end(printing: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    tokio::select! {
+        biased;
+        () = stop_asked() => Err(Failure::failed("interrupted; the output is incomplete")),
+        () = reader_gone() => Ok(()),
+        ended = printing => ended,
+    }
+}

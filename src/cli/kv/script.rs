@@ -18,15 +18,21 @@ pub(super) fn read(text: &str) -> Result<Transaction, String> {
     let (mut transaction, mut block) = (Transaction::new(), 0);
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut is_begun = false;
+    // The line after two empty ones that follow the conditions.
+    let (mut empty_lines, mut ambiguous_line) = (0, None);
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if line.is_empty() {
             // The first block may be empty: it takes one line all the same.
             block += usize::from(is_begun || block == 0);
-            is_begun = false;
+            (is_begun, empty_lines) = (false, empty_lines + 1);
             continue;
         }
-        is_begun = true;
+        if !is_begun {
+            ambiguous_line =
+                Some(number).filter(|_| block == 1 && empty_lines > 1 && transaction != Transaction::new());
+        }
+        (is_begun, empty_lines) = (true, 0);
         let read = match block {
             0 => condition(line).map(|(key, is, condition)| transaction.clone().when(key, is, condition)),
             1 => operation(line).map(|operation| transaction.clone().then(operation)),
@@ -37,6 +43,13 @@ pub(super) fn read(text: &str) -> Result<Transaction, String> {
             }
         };
         transaction = read.map_err(|error| format!("line {number}: {error}"))?;
+    }
+    // To etcdctl that is an empty success block, and to earlier releases a spare line. Either guess can run the wrong block.
+    if let Some(number) = ambiguous_line {
+        return Err(format!(
+            "line {number}: after two empty lines, it is unclear whether this runs on success or on failure; for success \
+             remove an empty line, and for failure put an operation such as `get KEY` into the success block"
+        ));
     }
     if transaction == Transaction::new() {
         return Err("the transaction is empty; see `balsa kv txn --help`".to_owned());
@@ -141,7 +154,8 @@ mod tests {
             .otherwise(Operation::Delete(KeyRange::one("a")));
         assert_eq!(read(text), Ok(expected));
         assert_eq!(read("\nput a 1"), Ok(Transaction::new().then(put("a", "1"))), "nothing must hold");
-        assert_eq!(read("lease(a) = 0\n\n\nput a 1"), read("lease(a) = 0\n\nput a 1"), "more empty lines are one");
+        let three_blocks = |gap: &str| read(&["lease(a) = 0", "put a 1", "get a", ""].join(gap)).unwrap();
+        assert_eq!(three_blocks("\n\n\n"), three_blocks("\n\n"), "more empty lines are one");
     }
 
     #[test]
@@ -153,6 +167,7 @@ mod tests {
             ("size(a) = 1", "expected value, version"),
             ("version(a) = x", "not an integer"),
             ("\nput a", "line 2"),
+            ("lease(a) = 0\n\n\nput a 1\nget a\n\n", "line 4: after two empty lines"),
             ("\nput a \"b", "not closed"),
             ("\nput \"a\"b c", "a space is missing"),
             ("version(a) = 1\n\nget a\n\nget a\n\nget a", "line 7: a transaction has at most three blocks"),

@@ -118,7 +118,10 @@ pub(super) async fn appended(
             args.topic
         ))),
         _ if unverified > 0 => {
-            eprintln!("balsa: warning: cannot verify {} to be skipped: {why}", counted(unverified, "record"));
+            eprintln!(
+                "balsa: warning: cannot verify {} to be skipped: {why}\n  if the input has changed, use a new --session name",
+                counted(unverified, "record")
+            );
             Ok(all)
         }
         _ => Ok(all),

@@ -367,6 +367,9 @@ async fn a_follower_sees_what_is_appended_later_and_ends_when_asked() {
     assert_eq!(counted.wait().code(), Some(0), "{}", counted.said());
     assert_eq!(counted.printed().lines().count(), 3);
     wait_for("the newest record", || (all.printed() == "old\nnew\nnewer\n").then_some(()));
+    expect(&cluster.balsa(&["topic", "alter", "t", "--partitions", "3"]), 0, &[]);
+    expect(&cluster.balsa(&["append", "t", "added", "--partition", "2"]), 0, &[]);
+    wait_for("the added partition", || all.printed().ends_with("added\n").then_some(()));
     assert_eq!(all.interrupt(), Some(0));
     assert_eq!(all.said(), "");
 

@@ -78,6 +78,12 @@ impl Columns {
             && self.names.iter().filter(|name| is_named(name)).count() > usize::from(!is_first && !self.has_index)
     }
 
+    /// Whether a row has the column names in any order.
+    pub fn has_all_names(&self, cells: &[Cow<'_, str>]) -> bool {
+        let is_named = |name: &String| cells.iter().any(|cell| cell.trim_start_matches('\u{feff}').trim() == name);
+        self.names.iter().all(is_named) && self.names.iter().filter(|name| !name.is_empty()).count() > 1
+    }
+
     pub fn resembles_header(&self, cells: &[Cow<'_, str>]) -> bool {
         let mut named = cells.iter().zip(&self.names).filter(|(_, name)| *name != OMITTED);
         named.all(|(cell, name)| cell.eq_ignore_ascii_case(name))

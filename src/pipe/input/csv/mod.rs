@@ -143,6 +143,9 @@ impl Csv {
             }
             return Ok(());
         }
+        if rules.columns.is_empty() && columns.has_all_names(&cells) {
+            return Err(at_line("repeats the column names in another order; append each file separately".into()));
+        }
         columns.check(&cells).map_err(at_line)?;
         if is_first && columns.resembles_header(&cells) {
             block
