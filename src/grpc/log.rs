@@ -119,7 +119,7 @@ impl wire::log_server::Log for GrpcService {
             leader: self.service.leader(&target).map(encode::leader),
             compacted_through: compaction.through.0,
             tombstone_horizon: compaction.horizon.0,
-            dense_from: if self.service.transactions().has_had_transactions(&target) {
+            dense_from: if self.service.transactions().may_have_gaps(&target) {
                 point.tail.0
             } else {
                 compaction.clean.0

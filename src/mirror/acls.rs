@@ -180,7 +180,7 @@ impl Mirror {
         self.notes.update(NoteKind::Acl, &before, &after).await?;
         findings.extend(withheld.iter().map(|(rule, is_added)| {
 let change = rule.change(*is_added);
-let text = format!("a change of ACLs affects promoted topics, or needs one that does; check it, and make it yourself: {change}");
+let text = format!("a change of ACLs affects promoted topics or the target's own, or needs one that does; check it, and make it yourself: {change}");
             Weight::Acceptable.finding(ACLS, "promoted", text)
         }));
         if !local.is_empty() {

@@ -7,7 +7,7 @@ use balsa_client::Client;
 use balsa_common::wire::internal::{mirror_note::Kind, target_topic::Stage, MirrorNote};
 use futures::{stream, StreamExt};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// With the longest names, they still fit into one command.
 const NOTES_AT_ONCE: usize = 100;
@@ -71,7 +71,8 @@ impl Notes {
     /// A topic whose origin cannot be read counts too.
     pub(crate) async fn promoted(&self) -> Result<Promoted> {
         let mut topics = self.target.mirror_targets().await?;
-        let local = topics.iter().filter(|it| it.stage() == Stage::Local).map(|it| it.name.clone()).collect();
+        let mut local =
+            BTreeSet::from_iter(topics.iter().filter(|it| it.stage() == Stage::Local).map(|it| it.name.clone()));
         topics.retain(|topic| topic.stage() == Stage::Promoted);
         let unknown = Vec::from_iter(topics.iter().filter(|it| !self.origins.borrow().contains_key(&it.id[..])));
         let lookups = stream::iter(unknown).for_each_concurrent(PARTITIONS_AT_ONCE, async |topic| {
@@ -81,7 +82,8 @@ impl Notes {
             }
         });
         lookups.await;
-        topics.retain(|topic| self.origins.borrow().get(&topic.id[..]) != Some(&false));
+        let foreign = topics.extract_if(.., |topic| self.origins.borrow().get(&topic.id[..]) == Some(&false));
+        local.extend(foreign.map(|topic| topic.name));
         Ok(Promoted { topics: topics.into_iter().map(|topic| topic.name).collect(), local })
     }
 }

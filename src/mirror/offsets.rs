@@ -4,7 +4,7 @@ use crate::decisions::copies::Items;
 use crate::decisions::offsets::{Checkpoint, Checkpoints, Committed, Groups, Offsets};
 use crate::decisions::report::{Finding, Part, Weight, OFFSETS};
 use crate::plan::Action;
-use crate::source::{Bound, SourceGroup, SourceGroups, SourcePartition};
+use crate::source::{Bound, SourceGroup, SourceGroups, SourcePartition, SourceTopic};
 use crate::supervisor::{Key, Mirror};
 use crate::target::{self, TargetGroup, PARTITIONS_AT_ONCE};
 use crate::Result;
@@ -40,6 +40,8 @@ pub(crate) struct Reading {
     pub queues: Vec<ConsumerGroup>,
     pub queue_notes: Items,
     pub source: SourceGroups,
+    /// Listed after the groups.
+    source_topics: Vec<SourceTopic>,
 }
 
 impl Log {
@@ -94,15 +96,12 @@ impl Mirror {
     async fn offsets_round(&self) -> Result<Vec<Finding>> {
         let reading = self.read_groups(false).await?;
         // A topic may be newer than the last plan.
-        let added = async {
-            let (mut topics, plans) =
-                (self.source.topics(&self.args.source.topics).await?, self.plans.borrow().clone());
-            let left_out = plans.iter().filter(|plan| matches!(plan.action, Action::Promoted | Action::Refuse(_)));
-            let left_out = BTreeSet::from_iter(left_out.map(|plan| &plan.source.name));
-            topics.retain(|topic| !left_out.contains(&topic.name));
-            self.add_checkpoint(&reading, &Vec::from_iter(topics.into_iter().flat_map(|it| it.partitions))).await
-        };
-        let (added, logs) = (added.await, self.logs(&reading));
+        let plans = self.plans.borrow().clone();
+        let left_out = plans.iter().filter(|plan| matches!(plan.action, Action::Promoted | Action::Refuse(_)));
+        let left_out = BTreeSet::from_iter(left_out.map(|plan| &plan.source.name));
+        let topics = reading.source_topics.iter().filter(|topic| !left_out.contains(&topic.name));
+        let partitions = Vec::from_iter(topics.flat_map(|it| it.partitions.clone()));
+        let (added, logs) = (self.add_checkpoint(&reading, &partitions).await, self.logs(&reading));
         let behind = self.checkpoints.borrow_mut().advance(|key| match self.promoted.borrow().contains(key) {
             true => Some(u64::MAX),
             false => Some(logs.get(key)?.offsets.as_ref()?.end),
@@ -121,7 +120,7 @@ impl Mirror {
     pub(crate) async fn read_groups(&self, is_promotion: bool) -> Result<Reading> {
         let (began, plans) = (Instant::now(), self.plans.borrow().clone());
         let copied = plans.iter().filter(|plan| matches!(plan.action, Action::Copy | Action::Retry(_)));
-        let topics = Vec::from_iter(copied.filter_map(|plan| plan.target.clone()));
+        let mut topics = Vec::from_iter(copied.filter_map(|plan| plan.target.clone()));
         let queue_notes = self.notes.load(Kind::Queue).await?;
         let target = target::groups(&self.target, &topics, self.notes.are_stored.get()).await?;
         let mut queues = if queue_notes.is_empty() { Vec::new() } else { self.target.consumer_groups().await? };
@@ -132,7 +131,13 @@ impl Mirror {
         if queue_notes.is_empty() && source.groups.iter().any(|group| group.is_share) {
             queues = self.target.consumer_groups().await?;
         }
-        let reading = Reading { began, topics, target, queues, queue_notes, source };
+        // A source deletes a topic's offsets with it, and the plan may be older than that. The copy must keep its own.
+        let source_topics = self.source.topics(&self.args.source.topics).await?;
+        let ids = BTreeSet::from_iter(source_topics.iter().map(|it| (&it.name, it.id)));
+        let present = plans.iter().map(|plan| &plan.source).filter(|it| ids.contains(&(&it.name, it.id)));
+        let present = BTreeSet::from_iter(present.map(|it| &it.name));
+        topics.retain(|topic| present.contains(&topic.name));
+        let reading = Reading { began, topics, target, queues, queue_notes, source, source_topics };
         self.checkpoints.borrow_mut().lower_to(&reading.latest());
         Ok(reading)
     }

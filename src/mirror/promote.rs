@@ -5,8 +5,10 @@
 
 use crate::command::{Pattern, SourceArgs};
 use crate::decisions::offsets::Committed;
+use crate::decisions::report::Part;
 use crate::offsets::{Log, Logs, Reading};
 use crate::plan::{Action, TopicPlan};
+use crate::queues::repeated_jobs;
 use crate::report;
 use crate::run::{partitions_of, retried};
 use crate::source::{Bound, Source, SourceGroup};
@@ -34,7 +36,9 @@ const UNFINISHED: &str = "the promotion is unfinished; repeat the command";
 
 pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -> Result<()> {
     let copies = status::require_mirrored(client, &args.topics).await?.into_iter().map(async |topic| {
-        let is_restore = client.change_copy(&topic, 0, None).await.is_ok_and(|it| it.source_cluster == target::BACKUP);
+        // An unsafe recovery can undo the promotion that ended a restore.
+        let is_restore = topic.stage() != Stage::Promoted
+            && client.change_copy(&topic, 0, None).await.is_ok_and(|it| it.source_cluster == target::BACKUP);
         if is_restore {
             eprintln!("{} is left out: it comes from a backup", topic.name);
         }
@@ -243,6 +247,7 @@ impl Mirror {
                 None if looked - *since >= QUIET => {
                     self.follow_trims(&partitions).await?;
                     retried(async || self.copy_last(&plans, &reading).await).await?;
+                    self.found(Part::Queues, repeated_jobs(&reading.source.groups, &partitions, &stable));
                     return self.require_complete();
                 }
                 _ => {}

@@ -5,8 +5,9 @@
 
 use crate::decisions::copies::Items;
 use crate::decisions::offsets::{Committed, Offsets};
+use crate::decisions::report::{Finding, Weight, OFFSETS};
 use crate::offsets::{Logs, Reading};
-use crate::source::SourceGroup;
+use crate::source::{SourceGroup, SourcePartition};
 use crate::supervisor::{Key, Mirror};
 use crate::target::OFFSETS_AT_ONCE;
 use crate::Result;
@@ -35,6 +36,22 @@ pub(crate) async fn forget_deliveries(client: &Client, logs: &Logs) -> Result<()
         }
     }
     Ok(())
+}
+
+/// Only a queue's start is copied, so jobs that were finished after an unfinished one would run again.
+pub(crate) fn repeated_jobs(groups: &[SourceGroup], partitions: &[SourcePartition], ends: &[u64]) -> Vec<Finding> {
+    let ends = BTreeMap::from_iter(partitions.iter().map(SourcePartition::key).zip(ends));
+    let finding = |group: &SourceGroup| {
+        let finished = |(key, lag): (&Key, &u64)| ends.get(key)?.checked_sub(group.offsets.get(key)?.offset + lag);
+        let count: u64 = group.lags.iter().filter_map(finished).sum();
+        let text = format!(
+            "share group {:?} would repeat up to {count} jobs that were finished out of order; let its workers finish the \
+             earlier ones in the source",
+            group.name
+        );
+        (count > 0).then(|| Weight::Acceptable.finding(OFFSETS, &group.name, text))
+    };
+    groups.iter().filter_map(finding).collect()
 }
 
 impl Mirror {
@@ -127,7 +144,7 @@ impl Mirror {
         let noted = Items::from_iter(reading.queue_notes.get(&item).map(|value| (item.clone(), value.clone())));
         let is_gone = reading.queues.iter().all(|it| it.name != group.name || !it.is_share_group);
         // Without a queue in these topics, a group that the target has belongs to another wave.
-        if !group.is_share || group.offsets.is_empty() && (!is_gone || group.settings.is_none()) {
+        if (!group.is_share || group.offsets.is_empty()) && (!is_gone || group.settings.is_none()) {
             return if is_gone { self.notes.update(Kind::Queue, &noted, &Items::new()).await } else { Ok(()) };
         }
         let Some(now) = group.settings.as_ref() else {
@@ -147,5 +164,24 @@ impl Mirror {
             self.target.configure_group(&group.name, &changes).await?;
         }
         self.notes.update(Kind::Queue, &noted, &[(item, serde_json::json!(now).to_string())].into()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_is_reported_if_it_has_finished_jobs_after_its_start() {
+        let partition = SourcePartition { topic: "t".into(), topic_id: [1; 16], number: 0, leader: None, epoch: 0 };
+        let group = |(name, lag): (&str, Option<u64>)| SourceGroup {
+            name: name.into(),
+            offsets: [(partition.key(), Committed { offset: 4, metadata: String::new() })].into(),
+            lags: lag.map(|lag| (partition.key(), lag)).into_iter().collect(),
+            ..SourceGroup::default()
+        };
+        let groups = [("in order", Some(6)), ("ahead", Some(5)), ("unknown", None)].map(group);
+        let findings = repeated_jobs(&groups, &[partition], &[10]);
+        assert_eq!(Vec::from_iter(findings.iter().map(|it| (&*it.name, it.weight))), [("ahead", Weight::Acceptable)]);
     }
 }

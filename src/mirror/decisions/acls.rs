@@ -71,8 +71,11 @@ impl Rule {
         match (permission.kind, &permission.names) {
             (Kind::Topic, Names::One(name)) => promoted.scope_of(Some(&String::from_utf8_lossy(name))),
             (Kind::Subject, Names::One(name)) => promoted.scope_of_subject(&String::from_utf8_lossy(name)),
-            (Kind::Topic, names) if !promoted.topics.iter().any(|topic| names.contains(topic.as_bytes())) => {
-                Scope::Standby
+            (Kind::Topic, names) => {
+                match promoted.topics.union(&promoted.local).any(|it| names.contains(it.as_bytes())) {
+                    true => Scope::Shared,
+                    false => Scope::Standby,
+                }
             }
             _ => promoted.scope_of(None),
         }
@@ -100,7 +103,7 @@ pub(crate) fn plan(
     let restricts = |item: &Item| denies(rules[item]) == wanted.contains_key(item);
     let is_member = |item: &Item| matches!(rules[item], Rule::Member { .. });
     let takes_away = |item: &Item| restricts(item) || is_member(item) && !wanted.contains_key(item);
-    // A shared rule on topics includes a promoted one.
+    // A shared rule on topics includes a promoted one, or one of the target's own.
     let is_on_topics = |item: &Item| matches!(rules[item], Rule::Right(it) if it.permission.kind == Kind::Topic);
     let classify = |item: &Item| (rules[item].scope(promoted), takes_away(item) || is_on_topics(item));
     let mut changes = changes(&wanted, noted, &present, classify);

@@ -24,7 +24,7 @@ pub(crate) enum Scope {
 pub(crate) struct Promoted {
     /// Those from this source.
     pub topics: BTreeSet<String>,
-    /// Created in the target, perhaps in place of a promoted one.
+    /// Created in the target, perhaps in place of a promoted one, or promoted from another source.
     pub local: BTreeSet<String>,
 }
 

@@ -3,6 +3,7 @@
 //! A registry counts upwards, so an id near a known one is always looked up. Others share a small rate, and listings find them too.
 
 use balsa_schema::SchemaName;
+use balsa_state::catalog::SCHEMA_ID_GAP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -20,8 +21,9 @@ pub(crate) struct Lookups {
 
 fn distance(name: SchemaName, known: &BTreeSet<SchemaName>) -> u32 {
     match (name, known.range(..name).next_back()) {
-        (SchemaName::Id(id), Some(SchemaName::Id(below))) => id - below,
-        (SchemaName::Id(id), _) => id,
+        // A promotion continues at a multiple of the gap.
+        (SchemaName::Id(id), Some(SchemaName::Id(below))) => (id - below).min(id % SCHEMA_ID_GAP),
+        (SchemaName::Id(id), _) => id % SCHEMA_ID_GAP,
         // Only a serializer writes the header that has a GUID.
         (SchemaName::Guid(_), _) => 0,
     }

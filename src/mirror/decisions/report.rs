@@ -23,6 +23,8 @@ pub(crate) enum Part {
     Topics,
     Machines,
     Offsets,
+    /// Only a planned promotion examines these.
+    Queues,
     Schemas,
     Acls,
     /// What another mirror has found, and this one does not examine.

@@ -115,6 +115,15 @@ fn a_later_wave_neither_changes_a_promoted_topics_acls_nor_grants_past_a_deny_ru
 }
 
 #[test]
+fn a_rule_that_covers_a_topic_of_the_target_is_withheld() {
+    let own = Promoted { local: ["own".into()].into(), ..Promoted::default() };
+    for rule in [false, true].map(|denies| right("User:u", Names::ALL, denies)) {
+        let changes = plan(&[rule.clone()].into(), false, &Items::new(), &Rules::new(), &own);
+        assert_eq!((changes.steps, changes.withheld), (vec![], vec![(rule, true)]));
+    }
+}
+
+#[test]
 fn no_later_wave_allows_what_the_source_denies() {
     let mut all = vec![Rule::Member { user: "u".into(), role: "a".into() }];
     for names in [Names::ALL, Names::one("moved"), Names::one("later")] {
@@ -181,4 +190,5 @@ fn binary_keys_are_looked_up_at_a_low_rate_but_a_likely_id_for_every_later_recor
     assert_eq!(lookups.due(&used, &known, now, now), [Id(501), Id(90_000)]);
     [Id(501), Id(90_000)].into_iter().for_each(|name| lookups.missed(name, &known, now..now));
     assert_eq!([now, soon].map(|written| lookups.due(&used, &known, written, soon)), [vec![], vec![Id(501)]]);
+    assert_eq!(lookups.due(&[Id(2_000_001)].into(), &known, soon, soon), [Id(2_000_001)], "after a promotion");
 }

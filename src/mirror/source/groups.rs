@@ -3,6 +3,7 @@
 use super::{address, check, Source};
 use crate::command::{CopyArgs, Pattern};
 use crate::decisions::offsets::{Committed, Offsets};
+use crate::supervisor::Key;
 use crate::Result;
 use balsa_kafka::messages::*;
 use balsa_kafka::{apis, errors};
@@ -29,7 +30,9 @@ pub(crate) struct SourceGroup {
     pub unstable: Vec<String>,
     /// In the mirrored topics. For a share group, the start offsets of its queues.
     pub offsets: Offsets,
-    /// Those set on a share group, if the source shows them.
+    /// How many offsets of each queue are unfinished, if the source shows that.
+    pub lags: BTreeMap<Key, u64>,
+    /// Those set on a share group, if the source shows them. They can precede the group, and outlast it.
     pub settings: Option<BTreeMap<String, String>>,
     /// Why its offsets cannot be read.
     pub problem: Option<String>,
@@ -95,13 +98,26 @@ impl Source {
                 found.groups.extend(group.map_err(|failure| found.failure = Some(failure)));
             }
         }
+        let mut configured = self.configured_groups(&brokers).await.unwrap_or_else(|failure| {
+            found.failure.get_or_insert(failure);
+            BTreeSet::new()
+        });
+        expected.extend(configured.clone());
         found.groups.iter().for_each(|group| _ = expected.remove(&group.name));
+        configured.retain(|name| expected.contains(name));
         expected.retain(|name| args.groups.matches(name) && found.failure.is_none());
         let names = Vec::from_iter(expected.clone());
         let asked = brokers.iter().map(|broker| self.committed(broker, &names, &args.source.topics, is_final));
         // Only a group's coordinator has an answer.
         let answers = join_all(asked).await.into_iter().flatten().flatten().flatten();
         found.groups.extend(answers.filter(|group| expected.remove(&group.name)));
+        let unlisted = found.groups.iter_mut().filter(|group| configured.contains(&group.name));
+        try_join_all(unlisted.map(async |group| {
+            let is_for_queues = |settings: &BTreeMap<String, _>| settings.keys().any(|name| name.starts_with("share."));
+            group.settings = self.group_settings(&group.name).await?.filter(is_for_queues);
+            Ok::<_, Failure>(())
+        }))
+        .await?;
         let unanswered = expected
             .first()
             .map(|name| Failure::unavailable(format!("group {name:?} has no coordinator in the source")));
@@ -123,6 +139,28 @@ impl Source {
         let found: FindCoordinatorResponse = self.call_any((apis::FIND_COORDINATOR, 1..=3), &request).await?;
         check(found.error_code, || "describe all groups".into())?;
         Ok((SourceGroups::default(), vec![address(&found.host, found.port)]))
+    }
+
+    /// The groups that have settings. Kafka lists them from 4.1, for a user who may describe the cluster's configuration.
+    async fn configured_groups(&self, brokers: &[String]) -> Result<BTreeSet<String>> {
+        let call = (apis::LIST_CONFIG_RESOURCES, 1..=1);
+        let broker = brokers.iter().find(|broker| self.serves(broker, &call));
+        let Some(broker) = broker.filter(|_| !self.hides_configured_groups.get()) else { return Ok(BTreeSet::new()) };
+        let request = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
+        let listed: ListConfigResourcesResponse = self.call(broker, call, &request).await?;
+        match listed.error_code {
+            // Each further attempt would appear in the source's audit log.
+            errors::CLUSTER_AUTHORIZATION_FAILED => self.hides_configured_groups.set(true),
+            code => check(code, || "list the groups that have settings".into())?,
+        }
+        Ok(listed.config_resources.into_iter().map(|it| it.resource_name).collect())
+    }
+
+    async fn group_settings(&self, name: &str) -> Result<Option<BTreeMap<String, String>>> {
+        let described =
+            self.describe_configs(GROUP_RESOURCE, &[name]).await?.pop().filter(|it| it.error_code == errors::NONE);
+        let own = |it: DescribedConfig| Some((it.name, it.value.filter(|_| it.config_source == SET_ON_GROUP)?));
+        Ok(described.map(|it| it.configs.into_iter().filter_map(own).collect()))
     }
 
     async fn list_groups(&self, broker: &str) -> Result<Vec<ListedGroup>> {
@@ -172,21 +210,24 @@ impl Source {
         let partition = |DescribedShareOffset { partition_index, start_offset, error_code, .. }| {
             OffsetFetchedPartition { partition_index, committed_offset: start_offset, error_code, ..Default::default() }
         };
+        let mut lags = BTreeMap::new();
         let fetched = response.map(|mut response: DescribeShareGroupOffsetsResponse| {
             let DescribedShareOffsetsGroup { group_id, topics, error_code, .. } =
                 response.groups.pop().unwrap_or_default();
+            for topic in &topics {
+                let key = |number| (topic.topic_name.as_str().into(), number);
+                let lag = |it: &DescribedShareOffset| Some((key(it.partition_index), u64::try_from(it.lag).ok()?));
+                lags.extend(topic.partitions.iter().filter_map(lag));
+            }
             let topics = topics.into_iter().map(|it| OffsetFetchedTopic {
                 name: TopicRef::Name(it.topic_name),
                 partitions: it.partitions.into_iter().map(partition).collect(),
             });
             OffsetFetchedGroup { group_id, topics: topics.collect(), error_code }
         });
-        let mut group = SourceGroup { is_share: true, ..SourceGroup::of(name, fetched, topics)? };
+        let mut group = SourceGroup { is_share: true, lags, ..SourceGroup::of(name, fetched, topics)? };
         if group.problem.is_none() {
-            let described =
-                self.describe_configs(GROUP_RESOURCE, &[name]).await?.pop().filter(|it| it.error_code == errors::NONE);
-            let own = |it: DescribedConfig| Some((it.name, it.value.filter(|_| it.config_source == SET_ON_GROUP)?));
-            group.settings = described.map(|it| it.configs.into_iter().filter_map(own).collect());
+            group.settings = self.group_settings(name).await?;
         }
         Ok(group)
     }

@@ -2,6 +2,7 @@
 
 mod config;
 mod connection;
+mod fenced;
 mod groups;
 mod keystore;
 mod links;
@@ -23,6 +24,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+const METADATA: connection::Call = (apis::METADATA, 7..=12);
 const TOPIC_RESOURCE: i8 = 2;
 const CONFIGS_AT_ONCE: usize = 200;
 /// The topic id of a source that has none.
@@ -37,6 +39,8 @@ pub(crate) struct Source {
     links: RefCell<BTreeMap<String, Rc<links::Link>>>,
     /// When to describe each group again, and the topics that its members read.
     assignments: RefCell<BTreeMap<String, (std::time::Instant, Vec<String>)>>,
+    /// The source has refused to list the groups that have settings.
+    hides_configured_groups: std::cell::Cell<bool>,
 }
 
 pub(crate) struct SourceTopic {
@@ -57,6 +61,7 @@ impl Source {
             servers,
             links: RefCell::default(),
             assignments: RefCell::default(),
+            hides_configured_groups: false.into(),
         };
         let metadata = source.metadata(Some(&[])).await;
         let metadata = metadata.map_err(|it| it.advised("check --from, and the security settings in --from-config"))?;
@@ -86,10 +91,10 @@ impl Source {
 
     /// Fails with a precondition if another cluster has taken the source's place.
     async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse> {
-        let named = |name: &&str| MetadataRequestTopic { name: Some(name.to_string()), topic_id: NO_ID };
-        let topics = topics.map(|names| names.iter().map(named).collect());
-        let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..MetadataRequest::default() };
-        let metadata: MetadataResponse = self.call_any((apis::METADATA, 7..=12), &request).await?;
+        let mut metadata: MetadataResponse = self.call_any(METADATA, &metadata_request(topics)).await?;
+        if topics.is_none() {
+            metadata = self.newest_metadata(metadata).await;
+        }
         if metadata.brokers.is_empty() {
             return Err(Failure::unavailable("the source has no active broker"));
         }
@@ -166,6 +171,12 @@ impl Source {
         let response: DescribeConfigsResponse = self.call_any((apis::DESCRIBE_CONFIGS, 1..=4), &request).await?;
         Ok(response.results)
     }
+}
+
+fn metadata_request(topics: Option<&[&str]>) -> MetadataRequest {
+    let named = |name: &&str| MetadataRequestTopic { name: Some(name.to_string()), topic_id: NO_ID };
+    let topics = topics.map(|names| names.iter().map(named).collect());
+    MetadataRequest { topics, allow_auto_topic_creation: false, ..MetadataRequest::default() }
 }
 
 fn address(host: &str, port: i32) -> String {

@@ -130,11 +130,15 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     ] {
         done(source, line);
     }
+    let setting = ("share.auto.offset.reset", Some("earliest"));
+    source.client().configure_group("unstarted", &[setting]).await.unwrap();
     assert_eq!(json_lines(&pair.mirror("run --dry-run", 0, &[]))[0]["groups"], json!(["early", "gone", "late"]));
     assert!(target.client().list_topics().await.unwrap().is_empty());
     pair.catch_up();
     let status = pair.status();
     assert!(status["start"] == 5 && status["end"] == 24 && status["missed_offsets"] == 0, "{status}");
+    assert_eq!(target.client().group_settings("unstarted").await.unwrap()[setting.0], "earliest");
+    assert_eq!(run(target, "read t --last 3").stdout, run(source, "read t --last 3").stdout);
     assert_eq!(committed(target, "late", "t").await, Some(8));
     for line in
         ["append t x", "topic trim t -p 0 --before 7", "topic alter t --compact", "topic alter t --partitions 3"]

@@ -122,10 +122,10 @@ impl Service {
 }
 
 impl Transactions<'_> {
-    /// Whether the local replica may contain markers or aborted records.
+    /// Whether the local replica may contain markers or aborted records, or the gaps of a mirrored log.
     #[must_use]
-    pub fn has_had_transactions(self, target: &Target) -> bool {
-        self.router.partition(target.group()).is_none_or(|view| view.transactions.is_some())
+    pub fn may_have_gaps(self, target: &Target) -> bool {
+        self.router.partition(target.group()).is_none_or(|view| view.transactions.is_some() || view.mirror.is_some())
     }
 
     /// A new id for a client that names none. Clients cannot choose one, because they may share a random seed.
