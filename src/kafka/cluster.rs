@@ -60,9 +60,18 @@ impl Handlers {
         }
     }
 
+    /// The id under which clients see this node. Nodes that share their one address all use the lowest of their ids, because
+    /// a load balancer gives each connection another node.
+    fn own_broker(&self) -> NodeId {
+        let me = self.service.node();
+        let nodes = if self.options.one_address { self.service.nodes().nodes_known().1 } else { Vec::new() };
+        let own = nodes.iter().find(|(node, _)| *node == me).map(|(_, address)| address);
+        nodes.iter().filter(|(_, address)| Some(address) == own).map(|(node, _)| *node).min().unwrap_or(me)
+    }
+
     pub(super) fn brokers(&self) -> (String, Vec<Broker>) {
-        let (cluster, mut nodes) = self.service.nodes().nodes_known();
-        nodes.retain(|(node, _)| !self.options.one_address || *node == self.service.node());
+        let ((cluster, mut nodes), own) = (self.service.nodes().nodes_known(), self.own_broker());
+        nodes.retain(|(node, _)| !self.options.one_address || *node == own);
         nodes.retain(|(_, address)| !address.is_empty());
         let broker = |(node, address): (NodeId, String)| {
             let (host, port) = dialled(&address);
@@ -105,7 +114,7 @@ impl Handlers {
         if topics.is_empty() || !header.caller.is_librdkafka.load(Relaxed) {
             self.omit_unreachable(&mut brokers, &topics);
         }
-        let controller_id = number(self.service.node());
+        let controller_id = number(self.own_broker());
         MetadataResponse { brokers, cluster_id: Some(cluster), controller_id, topics, ..MetadataResponse::default() }
     }
 
@@ -113,7 +122,7 @@ impl Handlers {
     /// reaches no majority may itself be cut off, so it lists all others.
     fn omit_unreachable(&self, brokers: &mut Vec<Broker>, topics: &[MetadataTopic]) {
         let mut listed: BTreeSet<i32> = self.service.up().into_iter().map(number).collect();
-        if listed.len() > brokers.len() / 2 {
+        if listed.len() > brokers.len() / 2 && !self.options.one_address {
             listed.extend(topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.leader_id));
             brokers.retain(|broker| listed.contains(&broker.node_id));
         }
@@ -157,16 +166,17 @@ impl Handlers {
     }
 
     fn to_metadata(&self, topic: Topic) -> MetadataTopic {
-        let (up, health) = (self.service.up(), self.service.health());
+        let (up, health, own) = (self.service.up(), self.service.health(), self.own_broker());
         let partition = |partition: Partition| {
             // A leader that lacks the client's listener counts as none.
             let mut leader = partition.leader.filter(|leader| self.options.one_address || !leader.address.is_empty());
             let mut replicas = self.service.nodes().replicas_in_order(partition.group, partition.replicas);
             if self.options.one_address {
-                replicas = vec![self.service.node()];
-                leader.iter_mut().for_each(|leader| leader.node = self.service.node());
+                replicas = vec![own];
+                leader.iter_mut().for_each(|leader| leader.node = own);
             }
-            let is_running = |node: &&NodeId| up.contains(node) || health.is_cut(self.service.node(), **node);
+            let is_running =
+                |node: &&NodeId| **node == own || up.contains(node) || health.is_cut(self.service.node(), **node);
             let (mut here, away): (Vec<NodeId>, Vec<NodeId>) = replicas.iter().partition(is_running);
             here.retain(|node| leader.as_ref().is_none_or(|leader| !health.lags(partition.group, leader.node, *node)));
             let ids = |nodes: &[NodeId]| nodes.iter().map(|node| number(*node)).collect::<Vec<_>>();
@@ -194,7 +204,7 @@ impl Handlers {
         request: DescribeClusterRequest,
     ) -> DescribeClusterResponse {
         let (cluster_id, brokers) = self.brokers();
-        let (controller_id, mut live) = (number(self.service.node()), brokers.clone());
+        let (controller_id, mut live) = (number(self.own_broker()), brokers.clone());
         self.omit_unreachable(&mut live, &[]);
         let brokers = brokers.into_iter().map(|Broker { node_id, host, port, rack }| ClusterBroker {
             broker_id: node_id,

@@ -233,8 +233,9 @@ impl Handlers {
         topic: String,
         EpochPartition { partition, leader_epoch, .. }: EpochPartition,
     ) -> EpochEnd {
-        // A request without an epoch gets the end offset.
-        let asked = Term(u64::try_from(leader_epoch).unwrap_or(u64::MAX));
+        // A request without an epoch gets the end offset. So does epoch 0, which no leader has: some clients commit it for
+        // none, and a consumer that resumes there would rewind to the start.
+        let asked = Term(u64::try_from(leader_epoch).ok().filter(|epoch| *epoch > 0).unwrap_or(u64::MAX));
         let end = async {
             self.service.reads().term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await
         };

@@ -1,6 +1,6 @@
 //! Requests by hand: what makes no sense ends its connection, and nothing else.
 
-use crate::support::{admit_heavy, json_lines, noise, wait_for, wait_until, Cluster, Node};
+use crate::support::{admit_heavy, free_ports, json_lines, noise, wait_for, wait_until, Cluster, Node};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, NewTopic};
 use balsa::ids::TimestampMs;
@@ -197,6 +197,28 @@ async fn an_answer_has_no_more_bytes_than_were_wanted_or_one_batch() {
     }
 }
 
+#[tokio::test]
+async fn nodes_behind_one_load_balancer_are_one_broker() {
+    let (mut cluster, port) = (Cluster::laid_out_with("kafka-balanced", 2, "one_address = true"), free_ports(2));
+    let listeners = [0, 1].map(|node| SocketAddr::from(([127, 0, 0, 1], port + node)));
+    for (node, address) in cluster.nodes.iter_mut().zip(listeners) {
+        let text = std::fs::read_to_string(&node.config).unwrap();
+        let listener = format!("listeners.shared = {{listen = '{address}', advertise = 'balancer:9092'}}");
+        std::fs::write(&node.config, format!("{listener}\n{text}")).unwrap();
+        node.start();
+    }
+    cluster.wait_until_up().await;
+    cluster.client().create_topic("t", &NewTopic::default()).await.expect("it is created");
+    for address in listeners {
+        wait_for("the same broker", || {
+            let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
+            let told: MetadataResponse = ask(&mut TcpStream::connect(address).ok()?, METADATA, &request);
+            let ids = [told.brokers.last()?.node_id, told.controller_id, told.topics.first()?.partitions[0].leader_id];
+            (ids == [1; 3]).then_some(())
+        });
+    }
+}
+
 /// kafka-python asks after each change of leader, and reads no more of a partition until it is told.
 #[tokio::test]
 async fn what_was_read_is_valid_under_every_leader() {
@@ -204,12 +226,14 @@ async fn what_was_read_is_valid_under_every_leader() {
     let (client, anywhere) = (cluster.client(), AppendConditions::default());
     client.create_topic("read", &NewTopic::default()).await.expect("it is created");
     let leader_epoch = client.append("read", 0, batch(10), &anywhere).await.expect("it is taken").term.0 as i32;
-    let partition = |partition| EpochPartition { partition, current_leader_epoch: 9, leader_epoch };
-    let topics = vec![EpochTopic { topic: "read".into(), partitions: vec![partition(0), partition(7)] }];
+    let partition = |(partition, leader_epoch)| EpochPartition { partition, current_leader_epoch: 9, leader_epoch };
+    // kafka-go commits epoch 0 for none.
+    let partitions = [(0, leader_epoch), (7, leader_epoch), (0, 0)].map(partition).into();
+    let topics = vec![EpochTopic { topic: "read".into(), partitions }];
     let request = EpochEndsRequest { topics, ..EpochEndsRequest::default() };
     let told: EpochEndsResponse = ask(&mut connect(cluster.nodes[0].client), OFFSET_FOR_LEADER_EPOCH, &request);
     let ends = told.topics[0].partitions.iter().map(|end| (end.error_code, end.leader_epoch, end.end_offset));
-    assert_eq!(ends.collect::<Vec<_>>(), [(0, leader_epoch, 1), (3, -1, -1)]);
+    assert_eq!(ends.collect::<Vec<_>>(), [(0, leader_epoch, 1), (3, -1, -1), (0, 0, 1)]);
 
     let mut terms = vec![leader_epoch];
     for _ in 0..2 {
