@@ -89,8 +89,11 @@ pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failur
             let (survivors, mut out) = (read(&copier()?, &dirs).await?, common.out());
             tell_endings(&mut out, &survivors.surviving_data, &survivors.endings)?;
             out.flush()?;
-            let next =
-                if survivors.has_majority { HAS_MAJORITY } else { "run `balsa recover apply` with --dir to recover" };
+            let next = match survivors.surviving_data.catalog.archive() {
+                _ if survivors.has_majority => HAS_MAJORITY,
+                Some(_) => "run `balsa recover apply` with --dir to recover, and --with-archive to keep what only the archive has",
+                None => "run `balsa recover apply` with --dir to recover",
+            };
             eprintln!("nothing was changed; {next}");
             Ok(())
         }

@@ -177,7 +177,7 @@ impl ArchivedTopic {
             let mut intact = inventory.clone();
             bucket.leave_out_damaged(folder, &mut intact, checks_all).await.map(|damage| (intact, damage))
         };
-        let (inventory, damaged_end) = retried(intact).await?;
+        let (listed, (inventory, damaged_end)) = (&inventory.objects, retried(intact).await?);
         let is_forked = retried(|| bucket.has_two_histories(folder, &inventory.objects)).await?;
         let mut rows = retried(|| bucket.history(folder, &inventory)).await?;
         let mut partition =
@@ -188,8 +188,12 @@ impl ArchivedTopic {
         partition.view = log.machine().view().partition();
         let start = partition.view.as_ref().map_or(Offset::ZERO, |view| view.start);
         rows.retain(|row| row.to.offset > start || *row == last);
-        let gaps = rows.windows(2).filter(|pair| pair[0].to.offset < pair[1].from.offset);
-        let gaps = Vec::from_iter(gaps.map(|pair| format!("{} to {}", pair[0].to.offset, pair[1].from.offset.0 - 1)));
+        // Retention may have deleted the objects before the first, but one that is still there is damaged.
+        let follows_damage = listed.iter().any(|it| !it.is_page && it.last == rows[0].from.index);
+        let first = follows_damage.then_some(start..rows[0].from.offset);
+        let gaps = first.into_iter().chain(rows.windows(2).map(|pair| pair[0].to.offset..pair[1].from.offset));
+        let gaps =
+            Vec::from_iter(gaps.filter(|it| !it.is_empty()).map(|it| format!("{} to {}", it.start, it.end.0 - 1)));
         (ending.tail, ending.agreed, ending.time) = (last.to.offset, last.to.offset, Some(last.to.time));
         (ending.lacking, ending.stable) = (start..start.max(rows[0].from.offset), log.machine().unstable_from());
         let lost = (!gaps.is_empty()).then(|| format!("the objects with offsets {} are lost", gaps.join(", ")));

@@ -5,9 +5,9 @@ use super::copy::{Layout, LogCopy};
 use super::{Copier, RecoveryError};
 use balsa_common::ids::ClusterId;
 use balsa_group::machine::StateMachine;
-use balsa_server::archive::{Bucket, Folder, Salvage};
+use balsa_server::archive::{continuation, last_run, Bucket, Folder, Salvage};
 use balsa_state::catalog::{Catalog, CatalogPartition};
-use balsa_state::partition::{Archive, Row, Upload};
+use balsa_state::partition::Upload;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ impl Copier {
         let (folder, group, clusters) = (Folder::of(partition), partition.group, catalog.archive_clusters());
         let Salvage { newest: Some(_), inventory, .. } = salvage else { return Ok(None) };
         let rows = bucket.history(folder, inventory).await?;
-        let Some(run) = rows.chunk_by(|one, next| one.to == next.from).next_back() else { return Ok(None) };
-        let log = bucket.state_after(folder, &run[run.len() - 1]).await?;
+        let run @ [.., newest] = last_run(&rows) else { return Ok(None) };
+        let log = bucket.state_after(folder, newest).await?;
         // The last state's own list also covers lost objects, so those before them stay readable.
         let list = log.machine().view().partition().and_then(|view| view.archive).map(Arc::unwrap_or_clone);
         let continuation = list.as_ref().and_then(|list| continuation(list, run, &clusters));
@@ -37,10 +37,4 @@ impl Copier {
         let copy = self.begin((group, Layout::Replicas, dirs), &log.base(), Path::new("the archive")).await?;
         Ok(Some(copy.with_list(ListFate::Found(list, first))))
     }
-}
-
-/// The rows that follow a list. A restored log may still list the objects of the cluster that was backed up.
-fn continuation<'a>(list: &Archive, run: &'a [Row], clusters: &[ClusterId]) -> Option<&'a [Row]> {
-    let at = run.iter().position(|row| row.from == list.end())?;
-    list.rows().iter().all(|row| clusters.contains(&row.upload.cluster)).then(|| &run[at..])
 }

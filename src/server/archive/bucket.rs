@@ -230,6 +230,9 @@ impl Bucket {
         lookup: impl Future<Output = Result<T, SegmentsError>>,
     ) -> Result<T, SegmentsError> {
         let mut lookup = std::pin::pin!(lookup);
+        // A silence that ended in a failure says nothing about the store once that failure is old.
+        let failed = locked(&self.outage).as_ref().map(|it| it.last).filter(|last| last.elapsed() > SILENCE_MAX);
+        locked(&self.silent_since).take_if(|since| failed.is_some_and(|failed| *since <= failed));
         loop {
             let left =
                 || SILENCE_MAX.saturating_sub(locked(&self.silent_since).map_or(Duration::ZERO, |at| at.elapsed()));

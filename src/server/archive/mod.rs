@@ -33,7 +33,7 @@ pub use keys::Folder;
 pub use manifest::Manifest;
 pub use object::ObjectBuilder;
 pub use reader::{ArchiveReader, Wanted};
-pub use recovery::Salvage;
+pub use recovery::{continuation, last_run, Salvage};
 pub use scan::Inventory;
 
 use balsa_state::partition::Upload;

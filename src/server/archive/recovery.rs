@@ -7,7 +7,7 @@ use super::keys::{Note, StoredObject};
 use super::{Bucket, Folder, Inventory};
 use balsa_common::ids::{ClusterId, Offset, Term};
 use balsa_group::machine::StateMachine;
-use balsa_state::partition::Row;
+use balsa_state::partition::{Archive, Row};
 use balsa_storage::journal::base::Base;
 use balsa_storage::segments::SegmentsError;
 use std::ops::Range;
@@ -25,6 +25,19 @@ pub struct Salvage {
     pub term: Term,
     /// Why the recovery leaves out records that were archived.
     pub unused: Option<String>,
+}
+
+/// The rows after the last gap.
+#[must_use]
+pub fn last_run(rows: &[Row]) -> &[Row] {
+    rows.chunk_by(|one, next| one.to == next.from).next_back().unwrap_or_default()
+}
+
+/// The rows that follow a list. A restored log may still list the objects of the cluster that was backed up.
+#[must_use]
+pub fn continuation<'a>(list: &Archive, run: &'a [Row], clusters: &[ClusterId]) -> Option<&'a [Row]> {
+    let at = run.iter().position(|row| row.from == list.end())?;
+    list.rows().iter().all(|row| clusters.contains(&row.upload.cluster)).then(|| &run[at..])
 }
 
 impl Bucket {
@@ -49,18 +62,50 @@ impl Bucket {
             newest.take_if(|_| end.tail > Offset::ZERO);
         }
         if let Some(row) = &newest {
-            let gap = self.first_gap(folder, &inventory, row).await?.map(|Range { start, end }| {
+            let view = self.state_after(folder, row).await?.machine().view().partition();
+            let (start, list) = view.map_or((Offset::ZERO, None), |view| (view.start, view.archive));
+            let gap = self.first_gap(folder, &inventory, row, start).await?.map(|Range { start, end }| {
                 format!("no object has offsets {start} to {}; a survivor's files may", end.0 - 1)
             });
-            unused = [gap, unused].into_iter().flatten().reduce(|gap, rest| gap + "; " + &rest);
+            let cut = self.start_of_last_run(folder, &inventory, list.as_deref(), clusters).await?;
+            let cut = cut.filter(|cut| *cut > start).map(|cut| {
+                format!(
+                    "the partition loses offsets {start} to {}, because the last object among them is lost or damaged; to \
+                     keep them, first restore it in the bucket, or copy the others with `balsa archive rebuild`",
+                    cut.0 - 1
+                )
+            });
+            unused = [gap, cut, unused].into_iter().flatten().reduce(|gap, rest| gap + "; " + &rest);
         }
         Ok(Salvage { newest, inventory, term, unused })
     }
 
-    /// The first offsets before the end of `newest` that are neither trimmed nor in an object. Names show where to look.
-    async fn first_gap(&self, folder: Folder, inventory: &Inventory, newest: &Row) -> Read<Option<Range<Offset>>> {
-        let view = self.state_after(folder, newest).await?.machine().view().partition();
-        let start = view.map_or(Offset::ZERO, |view| view.start);
+    /// Where a recovered partition starts if lost objects separate the newest ones from `list`, that of the last state.
+    async fn start_of_last_run(
+        &self,
+        folder: Folder,
+        inventory: &Inventory,
+        list: Option<&Archive>,
+        clusters: &[ClusterId],
+    ) -> Read<Option<Offset>> {
+        if let Some(list) = list {
+            let mut unlisted = inventory.clone();
+            unlisted.objects.retain(|it| it.last > list.end().index);
+            if continuation(list, last_run(&self.history(folder, &unlisted).await?), clusters).is_some() {
+                return Ok(None);
+            }
+        }
+        Ok(last_run(&self.history(folder, inventory).await?).first().map(|row| row.from.offset))
+    }
+
+    /// The first offsets from `start` to the end of `newest` that are in no object. Names show where to look.
+    async fn first_gap(
+        &self,
+        folder: Folder,
+        inventory: &Inventory,
+        newest: &Row,
+        start: Offset,
+    ) -> Read<Option<Range<Offset>>> {
         let mut objects =
             Vec::from_iter(inventory.objects.iter().filter(|it| !it.is_page && it.last <= newest.to.index));
         objects.sort_by_key(|it| it.first);

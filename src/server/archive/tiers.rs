@@ -13,6 +13,7 @@ use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// So many are tried in order. A longer run, as a lifecycle rule leaves it, is bisected.
 const LOST_OBJECTS_MAX: usize = 16;
 
 type Read<T> = Result<T, SegmentsError>;
@@ -209,7 +210,7 @@ impl Router {
         Ok(first == list.first || next <= first.index)
     }
 
-    /// The base of the first readable object that begins after an entry, if one of the next few is.
+    /// The base of the first readable object that begins after an entry.
     pub(crate) async fn archived_base_after(&self, group: GroupId, entry: LogIndex) -> Option<Base> {
         let reader = self.archive_reader(group, &self.partition(group)?.archive?).ok()?;
         let search = async {
@@ -223,7 +224,17 @@ impl Router {
                     base => return base.map(Some),
                 }
             }
-            Ok(None)
+            let end = reader.list.end().index;
+            let (mut unknown, mut found) = (row.map_or(end, |lost| lost.to.index).0..end.0, None);
+            while !unknown.is_empty() {
+                let middle = LogIndex(unknown.start.midpoint(unknown.end));
+                let Some(row) = reader.object(Wanted::After(middle)).await? else { break };
+                match reader.base_of(&row).await {
+                    Err(error) if super::is_damage(&error) => unknown.start = row.to.index.0,
+                    base => (unknown.end, found) = (row.from.index.0, Some(base?)),
+                }
+            }
+            Ok(found)
         };
         reader.bucket.unless_silent(search).await.ok()?
     }

@@ -112,6 +112,11 @@ async fn a_topic_is_rebuilt_from_the_bucket_alone_with_its_offsets_and_only_comm
     new.done(&format!("{again} --force"));
     assert_eq!(new.offsets("again"), [committed[0], committed[2]]);
 
+    *store.objects() = before.clone();
+    let first = before.iter().find(|(_, contents)| contents.len() > 9_000).unwrap().0;
+    store.objects().get_mut(first).unwrap().truncate(9_000);
+    expect(&new.output(&format!("{rebuild} t --as late")), 7, &["offsets 0 to"]);
+
     *store.objects() = before;
     let last = store.keys(".seg").pop().unwrap();
     store.objects().insert(last.clone(), vec![0; 100]);
@@ -155,6 +160,7 @@ async fn a_lost_page_is_rebuilt_and_a_lost_object_leaves_a_gap_in_backups_until_
     }
     site.await_eviction();
     wait_for("free space", || (site.figure("local_bytes")? < 6 << 20).then_some(()));
+    let expired = store.keys(".seg")[..20].to_vec();
     let (page, lost) = (store.keys(".page").remove(0), store.keys(".seg").remove(3));
     let contents = store.objects().remove(&page);
     site.restart(":");
@@ -176,6 +182,12 @@ async fn a_lost_page_is_rebuilt_and_a_lost_object_leaves_a_gap_in_backups_until_
     site.done("backup backups");
     site.done("restore backups --topic t --as whole");
     assert_eq!(site.offsets("whole").len(), 70);
+
+    // As a lifecycle rule would.
+    store.objects().retain(|key, _| !expired.contains(key));
+    site.restart(":");
+    site.0.wait_until_up().await;
+    expect(&site.output("backup later"), 7, &["t/0 lacks offsets 0 to 19"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,6 +4,7 @@ use super::Archives;
 use crate::archive::Damage;
 use crate::service::{Problem, ProblemKind};
 use balsa_common::ids::GroupId;
+use balsa_peers::health::ArchiveReach;
 use balsa_state::catalog::Catalog;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -126,6 +127,8 @@ impl<'a> Archives<'a> {
         let outage = catalog
             .archive()
             .and_then(|_| self.router.bucket().map_or_else(|error| Some(error.to_string()), |it| it.outage()));
+        let reach = self.service.health().reports.get(&self.service.node()).map(|report| report.archive());
+        let outage = outage.or((reach == Some(ArchiveReach::Failing)).then(|| "it cannot use the store".into()));
         let unreadable = outage.map(|detail| Problem { node, detail, ..Problem::new(ProblemKind::ArchiveUnreachable) });
         // Only a restore leaves topics in this state.
         let is_waiting = catalog.archive().is_none() && catalog.opted_in().next().is_some();

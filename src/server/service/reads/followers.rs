@@ -89,7 +89,9 @@ impl Reads<'_> {
         routes.lock().insert(group, Route::OnLeaderUntil(now + REDIRECT_BACKOFF));
         let mut nodes = position.target.partition.nodes();
         nodes.retain(|node| self.service.nodes().rack_of(*node).as_deref() == Some(zone));
-        if nodes.is_empty() || before == Some(Route::RedirectedAt(position.offset)) {
+        // A leader gives way if it cannot reach the archive, but a follower would keep failing.
+        let is_archived = self.router.is_remote(group, position.offset);
+        if nodes.is_empty() || is_archived || before == Some(Route::RedirectedAt(position.offset)) {
             return None;
         }
         // Clients accept only the leader's word that an offset is out of range, so such a fetch stays here.

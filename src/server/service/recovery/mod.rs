@@ -171,8 +171,12 @@ impl Recovery<'_> {
         partition: &CatalogPartition,
         best: Option<&Survivor>,
     ) -> Result<(Option<Ending>, Term, String), SegmentsError> {
-        if !catalog.is_archived(partition.topic) || !catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
+        if !catalog.is_archived(partition.topic) {
             return Ok(Default::default());
+        }
+        if !catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
+            let why = ", although the archive may have more, which a recovery uses only from feature level 6";
+            return Ok((None, Term::ZERO, why.into()));
         }
         let (bucket, folder, clusters) = (self.router.bucket()?, Folder::of(partition), catalog.archive_clusters());
         let (end, agreed) = best.map(|it| (it.end.base.clone(), it.end.agreed)).unwrap_or_default();
