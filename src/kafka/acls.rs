@@ -33,7 +33,7 @@ impl Handlers {
     }
 
     pub(super) async fn change_access(&self, changes: Vec<AccessChange>) -> Result<(), Refusal> {
-        self.service.access().change_access(changes).await.map(drop).map_err(to_refusal)
+        self.newest_login().access().change_access(changes).await.map(drop).map_err(to_refusal)
     }
 
     pub(super) async fn describe_acls(&self, _: &Header, filter: AclFilter) -> DescribeAclsResponse {

@@ -39,6 +39,11 @@ impl Handlers {
         Some(self.renewal.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// For operations that check the login's expiry again.
+    pub(super) fn newest_login(&self) -> Service {
+        self.renewal().map_or_else(|| self.service.clone(), |renewal| renewal.newest.clone())
+    }
+
     fn has_login_ended(&self) -> bool {
         self.renewal().is_some_and(|renewal| renewal.newest.access().check_login().is_err())
     }

@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::output::Table;
 use crate::Common;
 use balsa_client::Client;
-use balsa_common::access::{AccessChange, GroupRole, Issuer, IssuerOptions, Subject, ROOT};
+use balsa_common::access::{issuer_of, AccessChange, GroupRole, Issuer, IssuerOptions, Right, Subject, ROOT};
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_common::telemetry::listed;
@@ -205,10 +205,7 @@ pub(crate) async fn run(common: &Common, args: IssuerArgs) -> Result<(), Failure
         IssuerCommand::Alter { settings, remove_role, unlock, force } => {
             alter(common, client, &settings, &remove_role, &unlock, force).await
         }
-        IssuerCommand::Remove { name } => {
-            let done = format!("removed issuer {name}");
-            change(common, client, &[AccessChange::RemoveIssuer(name.into())], &done).await
-        }
+        IssuerCommand::Remove { name } => remove(common, client, &name).await,
         IssuerCommand::List => list(common, client).await,
         IssuerCommand::Check { file } => check(common, client, &file).await,
     }
@@ -220,6 +217,19 @@ async fn change(common: &Common, client: &Client, changes: &[AccessChange], done
         "a change is empty" => Failure::usage("issuers need Balsa 0.5.0 or later on every node"),
         _ => failure,
     })
+}
+
+async fn remove(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
+    let rules = client.describe_access().await.unwrap_or_default();
+    change(common, client, &[AccessChange::RemoveIssuer(name.into())], &format!("removed issuer {name}")).await?;
+    let options = rules.issuers.iter().filter(|it| it.name == name).flat_map(|it| &it.options);
+    let locked_out = options.flat_map(|it| &it.locked_users);
+    let denials = rules.rights.iter().filter(|it| it.denies).filter_map(|it| Right::try_from(it.clone()).ok());
+    let denials = denials.filter(|it| matches!(&it.subject, Subject::User(user) if issuer_of(user) == Some(name)));
+    for rule in locked_out.map(|user| format!("--lock-out {user}")).chain(denials.map(|it| it.to_string())) {
+        eprintln!("balsa: warning: if you add the issuer again, this no longer applies: {rule}");
+    }
+    Ok(())
 }
 
 /// An older node would drop the options silently.
@@ -279,6 +289,13 @@ async fn alter(
         eprintln!("balsa: members of {group} are now administrators, so deny rules for roles and for '*' do not apply to them");
     }
     let old = rules.issuers.iter().find(|it| it.name == *name);
+    let differs = |new: &Option<String>, old: &String| new.as_ref().is_some_and(|new| new != old);
+    if old.is_some_and(|it| differs(&settings.url, &it.url) || differs(&settings.user_claim, &it.user_claim)) {
+        eprintln!(
+            "balsa: warning: roles, permissions and lock-outs stay with the names {name}:USER, which may now belong to other \
+             people; check `balsa rights` and `balsa issuer list`"
+        );
+    }
     let is_new_claim = settings.groups_claim.as_ref().is_some_and(|new| old.is_some_and(|it| it.groups_claim != *new));
     if is_new_claim && rules.rights.iter().any(is_shared_denial) {
         eprintln!("balsa: deny rules for roles now apply only to the groups in the new claim; `balsa issuer check` shows a token's");

@@ -92,7 +92,15 @@ pub(crate) async fn run(common: &Common, args: UserArgs) -> Result<(), Failure> 
             (set_password(&name, &password_file)?.into(), format!("{name} has a new password"))
         }
         UserCommand::Remove { name } => {
-            change(common, &client, &[AccessChange::RemoveUser(name.clone())], &format!("removed user {name}")).await?;
+            let is_external = super::is_external(&client.describe_access().await.unwrap_or_default(), &name);
+            let done = format!("removed {}user {name}", if is_external { "the roles and permissions of " } else { "" });
+            change(common, &client, &[AccessChange::RemoveUser(name.clone())], &done).await?;
+            if let Some((issuer, user)) = name.split_once(':').filter(|_| is_external) {
+                eprintln!(
+                    "balsa: warning: {name} can still log in, with the roles of its groups; to prevent that, run\n  \
+                     balsa issuer alter {issuer} --lock-out {user}"
+                );
+            }
             // An administrator who has removed itself can't ask any more.
             let denials = denials_of(&client, &Subject::User(name)).await.unwrap_or_default();
             denials.iter().for_each(|denial| {

@@ -14,6 +14,8 @@ pub(super) struct Encoder {
     pub subject: String,
     id: u32,
     schema: Arc<Schema>,
+    /// If the request names one.
+    version: Option<u32>,
     message: Option<String>,
 }
 
@@ -31,7 +33,13 @@ impl Encoder {
         if message.is_some() && schema.format() != Format::Protobuf {
             return Err(Failure::invalid(format!("{subject} is not a Protobuf schema, so it has no messages")));
         }
-        Ok(Some(Encoder { subject, id, schema, message }))
+        Ok(Some(Encoder { subject, id, schema, version, message }))
+    }
+
+    /// The parameters besides the subject, which a retry must repeat.
+    pub fn parameters(&self) -> String {
+        let version = self.version.map(|version| version.to_string()).unwrap_or_default();
+        format!("{version} {}", self.message.as_deref().unwrap_or_default())
     }
 
     /// The error continues "the key" or "the value".

@@ -119,7 +119,7 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     let mut plan = routing.plan(&service, &topic, &records).await?;
     if let Some(key) = key {
         let partitions;
-        Claim { fingerprint, partitions } = claim(&service, &topic, key, fingerprint, format).await?;
+        Claim { fingerprint, partitions } = claim(&service, &topic, key, fingerprint, format, &encoders).await?;
         if partitions != routing.partitions {
             plan = Routing { partitions, ..routing }.plan(&service, &topic, &records).await?;
         }
@@ -171,8 +171,11 @@ async fn claim(
     key: IdempotencyKey,
     content: u64,
     format: [u8; 2],
+    encoders: &Encoders,
 ) -> Result<Claim, Failure> {
-    let with_format = IdempotencyKey::of([&content.to_le_bytes()[..], &format]).to_number();
+    let [of_key, of_value] = encoders.each_ref().map(|it| it.as_ref().map(Encoder::parameters).unwrap_or_default());
+    let parts = [&content.to_le_bytes()[..], &format, of_key.as_bytes(), of_value.as_bytes()];
+    let with_format = IdempotencyKey::of(parts).to_number();
     let fingerprint = if service.supports(LEVEL_OF_FORMATS) { with_format } else { content };
     match service.appends().claim_key(topic, key, fingerprint).await {
         Ok(first) if [content, with_format].contains(&first.fingerprint) => Ok(first),

@@ -19,6 +19,7 @@ pub use issuers::{LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
 use crate::catalog::validate_topic_name;
 use balsa_common::access::{Issuer, Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
 use balsa_common::ids::Revision;
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -76,6 +77,23 @@ pub fn check_topics(names: &Names) -> Result<(), String> {
     let example = if matches!(names, Names::Prefix(_)) { format!("{start}x") } else { start.to_string() };
     let hint = "* is allowed only at the end; with kafka-acls, specify a prefix with --resource-pattern-type prefixed";
     validate_topic_name(&example).map_err(|_| format!("no topic can be named {:?}; {hint}", names.to_string()))
+}
+
+/// One subject's rules on a kind: those for single names, or for `only` that one, then those for prefixes and ranges. It
+/// searches, because a listing of all topics asks once for each, and a role may have thousands of rules.
+fn rules_on<'a>(
+    rules: &'a BTreeSet<Right>,
+    kind: Kind,
+    only: Option<&'a Bytes>,
+) -> impl Iterator<Item = &'a Right> + Clone {
+    let from = |names| {
+        let permission = Permission { kind, names, operation: Operation::Unspecified };
+        let first = rules.first().map(|any| Right { subject: any.subject.clone(), permission, denies: false });
+        let later = first.map(|first| rules.range(first..)).into_iter().flatten();
+        later.take_while(move |right| right.permission.kind == kind)
+    };
+    let is_single = move |right: &&Right| matches!(&right.permission.names, Names::One(name) if only.is_none_or(|only| only == name));
+    from(Names::One(only.cloned().unwrap_or_default())).take_while(is_single).chain(from(Names::ALL))
 }
 
 impl Access {
@@ -144,24 +162,35 @@ impl Access {
 
     /// Those that count for a user: its own, its roles', and those of all users.
     fn rights_of<'a>(&'a self, user: &Arc<str>, groups: &'a [String]) -> impl Iterator<Item = &'a Right> + Clone {
+        self.rule_sets_of(user, groups).flatten().chain(self.issuer_wide_denials(user))
+    }
+
+    fn rule_sets_of<'a>(
+        &'a self,
+        user: &Arc<str>,
+        groups: &'a [String],
+    ) -> impl Iterator<Item = &'a BTreeSet<Right>> + Clone {
         let roles = self.roles_of(user, groups).filter_map(|role| self.roles.get(role)).cloned().map(Subject::Role);
         let subjects = [Subject::User(user.clone()), Subject::AllUsers].into_iter().chain(roles);
-        subjects.filter_map(|subject| self.rights.get(&subject)).flatten().chain(self.issuer_wide_denials(user))
+        subjects.filter_map(|subject| self.rights.get(&subject))
     }
 
     /// Those that decide on one kind, and whether the user is an administrator. Only an issuer's administrator can be denied
-    /// anything, and only by name.
+    /// anything, and only by name. With `only`, rules for other single names are left out.
     fn deciding<'a>(
         &'a self,
         user: &Arc<str>,
         groups: &'a [String],
         kind: Kind,
+        only: Option<&'a Bytes>,
     ) -> (impl Iterator<Item = &'a Right> + Clone, bool) {
         let (is_external, is_locked) = (self.issuer_of(user).is_some(), self.is_locked_out(user));
         let is_root = !is_locked && self.roles_of(user, groups).any(|role| role == ROOT);
         let binds =
             move |right: &Right| !is_locked && (!is_root || is_external && matches!(right.subject, Subject::User(_)));
-        (self.rights_of(user, groups).filter(move |right| right.permission.kind == kind && binds(right)), is_root)
+        let rights = self.rule_sets_of(user, groups).flat_map(move |rules| rules_on(rules, kind, only));
+        let rights = rights.chain(self.issuer_wide_denials(user).filter(move |right| right.permission.kind == kind));
+        (rights.filter(move |right| binds(right)), is_root)
     }
 
     /// Whether a user may do something to every one of these names, were the rights on.
@@ -173,7 +202,8 @@ impl Access {
     /// The same for a member of its issuer's `groups`.
     #[must_use]
     pub fn permits_member(&self, user: &Arc<str>, groups: &[String], wanted: &Permission) -> bool {
-        let (rights, is_root) = self.deciding(user, groups, wanted.kind);
+        let only = if let Names::One(name) = &wanted.names { Some(name) } else { None };
+        let (rights, is_root) = self.deciding(user, groups, wanted.kind, only);
         let denies = |right: &Right| right.forbids(wanted.operation) && right.permission.names.overlaps(&wanted.names);
         let is_withheld = self.possible_denials(user, groups, wanted.kind).any(denies);
         let counts =
@@ -185,7 +215,7 @@ impl Access {
     /// Whether some right allows a user an operation on a name of a kind that is not denied to it.
     #[must_use]
     pub fn permits_some(&self, user: &Arc<str>, groups: &[String], operation: Operation, kind: Kind) -> bool {
-        let (rights, is_root) = self.deciding(user, groups, kind);
+        let (rights, is_root) = self.deciding(user, groups, kind, None);
         let is_left = |names: &Names, is_for_all: bool| {
             let denied = rights.clone().chain(self.possible_denials(user, groups, kind).filter(move |_| is_for_all));
             !names.is_covered_by(denied.filter(|it| it.forbids(operation)).map(|it| &it.permission.names))

@@ -213,6 +213,8 @@ async fn the_node_and_the_command_line_find_the_same_decoded_records() {
     }
     let with_key = |query| post(node, query, "idempotency-key: k\r\n", &order(0)).0;
     assert_eq!(["", "schema=a/b"].map(with_key), [200, 422], "with a schema it is another request");
+    let with_key = |query| post(node, query, "idempotency-key: l\r\n", &order(0)).0;
+    assert_eq!(["schema=a/b", "schema=a/b&schema_version=1"].map(with_key), [200, 422]);
     assert_eq!(http::get(node, "/topics/t/records?where=total=").0, 400);
     expect(&cluster.balsa(&["read", "t", "--where", "total="]), 2, &[]);
 }

@@ -1,15 +1,15 @@
 //! Tokens of identity providers, on every protocol.
 
 use super::caller::{base64, Caller, Kafka};
-use super::cases::kafka::{batch, fetch};
+use super::cases::kafka::{batch, fetch, reading_acl};
 use super::provider::{in_seconds, Provider};
 use super::streams::{code_of, open};
 use crate::support::secure::{Secure, ADMINISTRATOR};
 use crate::support::{expect, json_lines, printed, said, wait_for, wait_until, Cluster, Scratch, BALSA};
 use balsa::client::{Client, Tls};
-use balsa::kafka::apis::FETCH;
+use balsa::kafka::apis::{CREATE_ACLS, FETCH};
 use balsa::kafka::errors::SASL_AUTHENTICATION_FAILED;
-use balsa::kafka::messages::FetchResponse;
+use balsa::kafka::messages::{CreateAclsResponse, FetchResponse};
 use futures::future::join_all;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
@@ -155,7 +155,10 @@ async fn an_external_user_has_its_own_name_in_permissions_quotas_and_the_audit_l
     secure.administer("issuer alter corp --remove-role devs=apps --role root=root");
     assert_eq!(ann.http(RECORDS, None).await.0, 403);
     assert!(secure.administer("rights").contains("group root of corp"), "it is listed among the administrators");
-    expect(&with_token(&secure, &admin, "issuer remove corp"), 0, &[]);
+    secure.administer("user add corp:eve");
+    expect(&secure.balsa_as(ADMINISTRATOR, "user remove corp:eve"), 0, &["--lock-out eve"]);
+    secure.administer("issuer alter corp --lock-out eve");
+    expect(&with_token(&secure, &admin, "issuer remove corp"), 0, &["--lock-out eve"]);
     assert_eq!(ann.http(RECORDS, None).await.0, 401);
 }
 
@@ -165,6 +168,7 @@ async fn expiry_ends_streams_on_every_node_and_connections_unless_they_renew() {
     let (secure, provider) = &start("issuers-expiry", 4).await;
     let administrator = Caller::administrator(secure).await;
     administrator.call("/etcdserverpb.Lease/LeaseGrant", &json!({"ID": 7, "TTL": 3_600})).await.unwrap();
+    secure.administer("grant role:apps alter cluster");
     let (expires, long) = (in_seconds(15.0), &provider.token(1, json!({})));
     let short = &provider.token(1, json!({"exp": expires}));
     let on_node = |node| async move {
@@ -196,6 +200,8 @@ async fn expiry_ends_streams_on_every_node_and_connections_unless_they_renew() {
         events.until(r#""status":401"#).await;
         assert_eq!(late.bear(long).await.unwrap().error_code, 0);
         assert_eq!(join_all([&mut early, &mut late, &mut never].map(fetched)).await, [Some(0), Some(0), None]);
+        let created: CreateAclsResponse = early.ask(CREATE_ACLS, &reading_acl("User:bob", "b")).await.unwrap();
+        assert_eq!(created.results[0].error_code, 0);
         assert!(early.bear(&provider.token(1, json!({"groups": []}))).await.is_none(), "it must not keep its groups");
     };
     join_all((0..4).map(on_node)).await;
