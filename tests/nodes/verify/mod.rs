@@ -226,7 +226,7 @@ async fn damage_in_a_stopped_node_s_directory_is_named_with_the_records_that_are
     cluster.client().trim(TOPIC, 0, Offset(4)).await.expect("trimmed");
     // A node knows of the trim without its journal once its base has moved, as it does for each new segment.
     let before = segments(&cluster, 0).len();
-    append(&cluster, 30).await;
+    append(&cluster, 50).await; // more than two need, because the last ones may stay in the journal
     wait_for("two more segments", || (segments(&cluster, 0).len() >= before + 2).then_some(()));
     assert_eq!(looked_through(&cluster, 0, 4), Vec::<Value>::new(), "it runs");
     for node in &mut cluster.nodes {
