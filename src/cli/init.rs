@@ -8,6 +8,8 @@
 //!
 //! It connects to nothing. The nodes turn permissions on by themselves, so the cluster is never open to anybody.
 
+mod template;
+
 use super::certificate::{place, Folder};
 use super::credentials::Credentials;
 use super::exit::Failure;
@@ -24,9 +26,14 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use template::Template;
+use toml::Value;
+
+const DATA_DIR: &str = "/var/lib/balsa/node";
+const LOCAL_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 
 /// Write the files of a secure cluster
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Writes a CA, each node's configuration and certificate, and an administrator's
 credentials into a new directory, and prints the remaining steps. The cluster
@@ -43,12 +50,12 @@ pub(super) struct InitArgs {
     /// A new or empty directory for the files
     #[arg(long, value_name = "DIR", default_value = "balsa-cluster", value_parser = folder())]
     dir: PathBuf,
-    /// The client port; the peer port is one higher
-    #[arg(long, default_value_t = PORT_DEFAULT, value_parser = values::between::<u16>(1, 65_534))]
-    port: u16,
-    /// The data directory on each host
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/balsa/node", value_parser = folder())]
-    data_dir: PathBuf,
+    /// The client port; the peer port is one higher [default: 7400]
+    #[arg(long, value_parser = values::between::<u16>(1, 65_534))]
+    port: Option<u16>,
+    /// The data directory on each host [default: /var/lib/balsa/node]
+    #[arg(long, value_name = "DIR", value_parser = folder())]
+    data_dir: Option<PathBuf>,
     /// The hosts' availability zones or racks, in the same order
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = zone)]
     zones: Vec<String>,
@@ -56,6 +63,8 @@ pub(super) struct InitArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = node_host)]
     alias: Vec<String>,
     /// Write the files of nodes that join the cluster in --dir
+    ///
+    /// They get the port, data directory, aliases and named listeners of its first node, unless you specify others.
     #[arg(long)]
     add: bool,
 }
@@ -88,7 +97,7 @@ fn unusable(dir: &Path) -> impl Fn(io::Error) -> Failure + '_ {
 
 pub(super) fn run(common: &Common, args: &InitArgs) -> Result<(), Failure> {
     args.check()?;
-    let dir = &args.dir;
+    let (dir, mut args) = (&args.dir, args.clone());
     if args.add {
         args.add_nodes()?;
     } else {
@@ -122,9 +131,13 @@ impl InitArgs {
         Folder::new(&self.dir).node_dir(&file_name(host))
     }
 
+    fn port(&self) -> u16 {
+        self.port.unwrap_or(PORT_DEFAULT)
+    }
+
     /// The client address with an `offset` of 0, and the peer address with 1.
     fn address(&self, host: &str, offset: u16) -> String {
-        format!("{host}:{}", self.port + offset)
+        format!("{host}:{}", self.port() + offset)
     }
 
     fn create_cluster(&self) -> Result<(), Failure> {
@@ -146,21 +159,32 @@ impl InitArgs {
         Ok(())
     }
 
-    fn add_nodes(&self) -> Result<(), Failure> {
-        let servers = Credentials::read(&self.dir.join("credentials.toml"))?.servers;
+    fn add_nodes(&mut self) -> Result<(), Failure> {
+        let file = self.dir.join("credentials.toml");
+        let servers = Credentials::read(&file)?.servers;
         if let Some(dir) = self.hosts.iter().map(|host| self.node_dir(host)).find(|dir| dir.exists()) {
             return Err(Failure::precondition(format!("{} exists already", dir.display())));
         }
-        self.write_nodes(&servers).inspect_err(|_| {
+        let first = Folder::new(&self.dir).node_dirs().into_iter().next().map(|dir| Template::read(&dir));
+        let first = first.unwrap_or_default();
+        (self.port, self.data_dir) = (self.port.or(first.port), self.data_dir.take().or(first.data_dir));
+        if self.alias.is_empty() {
+            self.alias = first.names.into_iter().skip(1).filter(|name| !LOCAL_NAMES.contains(&&**name)).collect();
+        }
+        self.write_nodes(&servers, &first.listeners).inspect_err(|_| {
             self.hosts.iter().for_each(|host| drop(fs::remove_dir_all(self.node_dir(host))));
-        })
+        })?;
+        // The cluster may outlive its initial members. A list that was edited is left alone.
+        let all = Vec::from_iter(servers.iter().cloned().chain(self.hosts.iter().map(|host| self.address(host, 0))));
+        let text = fs::read_to_string(&file).map_err(unusable(&file))?;
+        place(&file, &text.replacen(&format!("servers = {servers:?}"), &format!("servers = {all:?}"), 1), true)
     }
 
     /// The hosts are the initial members, unless there are servers to `join`.
-    fn write_nodes(&self, join: &[String]) -> Result<(), Failure> {
+    fn write_nodes(&self, join: &[String], listeners: &str) -> Result<(), Failure> {
         for (at, host) in self.hosts.iter().enumerate() {
-            place(&self.node_dir(host).join("node.toml"), &self.configuration(at, join), false)?;
-            let others = self.alias.iter().map(|alias| bare(alias)).chain(["localhost", "127.0.0.1"]);
+            place(&self.node_dir(host).join("node.toml"), &(self.configuration(at, join) + listeners), false)?;
+            let others = self.alias.iter().map(|alias| bare(alias)).chain(LOCAL_NAMES);
             let names = [bare(host)].into_iter().chain(others.filter(|name| *name != bare(host)));
             Folder::new(&self.dir).make_node(&Vec::from_iter(names.map(String::from)))?;
         }
@@ -170,7 +194,7 @@ impl InitArgs {
     fn write_cluster(&self) -> Result<(), Failure> {
         let certificates = Folder::new(&self.dir);
         certificates.make_authority(None)?;
-        self.write_nodes(&[])?;
+        self.write_nodes(&[], "")?;
         certificates.make_client(ADMINISTRATOR)?;
         let servers = Vec::from_iter(self.hosts.iter().map(|host| self.address(host, 0)));
         let credentials = format!(
@@ -188,17 +212,20 @@ impl InitArgs {
             Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
             _ => Ipv4Addr::UNSPECIFIED.into(),
         };
-        let [client, peer] = [0, 1].map(|offset| SocketAddr::new(ip, self.port + offset));
-        let data_dir = toml::Value::from(self.data_dir.display().to_string());
+        let [client, peer] = [0, 1].map(|offset| SocketAddr::new(ip, self.port() + offset));
+        let data_dir = Value::from(self.data_dir.as_ref().map_or(DATA_DIR.into(), |dir| dir.display().to_string()));
         let zone = self.zones.get(at).map(|zone| format!("zone = \"{zone}\"\n")).unwrap_or_default();
-        let first = if join.is_empty() { format!("node_id = {}", at + 1) } else { format!("join = {join:?}") };
+        let (first, administrator) = match join {
+            [] => (format!("node_id = {}", at + 1), format!("initial_administrator = \"{ADMINISTRATOR}\"\n")),
+            _ => (format!("join = {join:?}"), String::new()),
+        };
         let mut text = format!(
             "{first}\ndata_dir = {data_dir}\n{zone}\n\
              tls = \"only\"\ntls_nodes = \"only\"\n\
              tls_certificate = \"{name}.pem\"\ntls_key = \"{name}.key\"\ntls_ca = \"ca.pem\"\n\n\
              # Clients log in with a certificate, a password or a token.\n\
              tls_clients_ca = \"ca.pem\"\ntls_clients_certificate = \"optional\"\n\
-             initial_administrator = \"{ADMINISTRATOR}\"\n\n\
+             {administrator}\n\
              [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\n"
         );
         let addresses = |host| format!("client = {:?}\npeer = {:?}\n", self.address(host, 0), self.address(host, 1));
@@ -231,8 +258,8 @@ impl InitArgs {
                   balsa status",
             nodes = counted(self.hosts.len() as u64, "node"),
             dir = self.dir.display(),
-            client = self.port,
-            peer = self.port + 1,
+            client = self.port(),
+            peer = self.port() + 1,
             copies = String::from_iter(copies),
             credentials = quoted(credentials),
         )
@@ -292,14 +319,20 @@ mod tests {
         for wrong in ["a:7400", "..", "0.0.0.0", "a/b", "a,,b"] {
             assert!(parse(&format!("init {wrong}")).is_err(), "{wrong}");
         }
-        init(&dir, "a").unwrap();
+        init(&dir, "a --port 9000 --data-dir /big").unwrap();
         let key = fs::read(dir.0.join("ca.key")).unwrap();
         assert!(dir.refusal(init(&dir, "a")).starts_with("4: "));
         assert!(dir.refusal(init(&dir, "--add b a")).starts_with("4: ") && !dir.0.join("nodes/b").exists());
+        let first = dir.0.join("nodes/a/node.toml");
+        let listeners = "listeners = {any.listen = '0.0.0.0:1', own.listen = '10.0.0.1:2'}\n".to_owned();
+        fs::write(&first, listeners + &fs::read_to_string(&first).unwrap()).unwrap();
         init(&dir, "--add b").unwrap();
         assert_eq!(fs::read(dir.0.join("ca.key")).unwrap(), key);
         let added = read_config(&dir.0.join("nodes/b/node.toml"), None).unwrap();
-        assert_eq!((&added.join[..], &*added.me.peer), (&["a:7400".to_owned()][..], "b:7401"));
+        assert_eq!((&added.join[..], &*added.me.peer), (&["a:9000".to_owned()][..], "b:9001"));
+        assert_eq!((added.data_dir.to_str(), &added.initial_administrator), (Some("/big"), &None));
+        assert_eq!(Credentials::read(&dir.0.join("credentials.toml")).unwrap().servers, ["a:9000", "b:9000"]);
+        assert_eq!(Vec::from_iter(added.listeners.iter().map(|it| &*it.advertised)), ["b:1"]);
         assert_eq!(balsa_server::tls::check(added.tls.as_ref().unwrap(), &added.advertised()), Ok(None));
     }
 }

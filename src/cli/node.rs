@@ -213,7 +213,10 @@ async fn can_stop(common: &Common, client: &Client, node: u32) -> Result<(), Fai
 
 /// What the operator does next with a node that is now declared lost.
 async fn after_replace(client: &Client, node: NodeId, force: bool) -> String {
-    let start = format!("start node {node} with an empty directory: it rejoins, and its replicas are rebuilt");
+    let start = format!(
+        "start node {node} with an empty directory: it rejoins, and its replicas are rebuilt\n  if its [[nodes]] lists no \
+         other node, first replace that with join = [\"HOST:PORT\"]"
+    );
     let (true, Ok(status)) = (force, client.status(false).await) else { return start };
     let is_up = |id: &&NodeId| status.nodes.iter().any(|known| known.id == **id && known.state == NodeState::Up);
     let lost = status

@@ -9,6 +9,8 @@
 //! A member may receive a genesis that contains its own incarnation. It then had sent that incarnation to another
 //! member and crashed before syncing its own genesis, so it adopts the received one unchanged.
 //!
+//! A sole initial member has nobody to ask. It listens for a moment instead, because nodes that joined it keep calling.
+//!
 //! Members that disagree on the member list exit with an error that shows both lists.
 
 use super::identity::{DataDir, Genesis, IdentityError, InitialMember};
@@ -22,12 +24,15 @@ use balsa_peers::{introduce, is_address, Founder, Introduction, PeerServer};
 use futures::future::join_all;
 use slog::{info, Logger};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{timeout, Instant};
 
 /// How long one introduction may take.
 const INTRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Twice the longest pause between a peer's attempts to connect.
+const CALLS_AWAITED_FOR: Duration = Duration::from_secs(2);
 /// How often to log who is missing.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
@@ -93,6 +98,13 @@ pub enum BootstrapError {
         /// What it was known under.
         known: Incarnation,
     },
+    /// A sole initial member was wiped after other nodes had joined it.
+    #[error(
+        "node {node}'s directory is empty, but nodes of an existing cluster are calling {address}; to rejoin them, run \
+         `balsa node replace {node}`, and replace [[nodes]] in this node's configuration with join = [\"HOST:PORT\"]; to \
+         start a new cluster, stop them first"
+    )]
+    Called { node: NodeId, address: String },
     /// A genesis whose cluster id does not match its initial members.
     #[error(
         "node {witness} reports cluster id {cluster}, which does not match its initial members; its identity \
@@ -130,6 +142,11 @@ pub async fn found(
         None => {
             let founding = Bootstrapper::new(dir, options)?;
             peer_server.introduce_as(founding.me.clone());
+            // A local cluster must start at once.
+            let listens = founding.others.is_empty() && !is_loopback(&options.peer_address);
+            if listens && timeout(CALLS_AWAITED_FOR, peer_server.called()).await.is_ok() {
+                return Err(BootstrapError::Called { node: dir.node(), address: options.peer_address.clone() });
+            }
             let genesis = founding.agree(peer_server.tls(), log, PROGRESS_EVERY).await?;
             dir.record_genesis(genesis.clone()).await?;
             info!(log, "cluster bootstrapped"; "cluster" => %genesis.cluster_id, "founders" => genesis.founders.len());
@@ -138,6 +155,10 @@ pub async fn found(
     };
     peer_server.introduce_as(introduction(dir.node(), &genesis));
     Ok(genesis)
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:") || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
 }
 
 /// Initial members may change address but not id: a configuration that lists other ids belongs to another cluster.
@@ -285,7 +306,6 @@ mod tests {
     use balsa_common::level::Level;
     use balsa_storage::disk::sim::SimDisk;
     use std::sync::Arc;
-    use tokio::time::timeout;
 
     /// The directory of node 1, as [`genesis`] knows it.
     async fn first() -> DataDir {

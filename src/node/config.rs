@@ -231,7 +231,7 @@ impl NodeConfig {
         let needs = |setting, mode| (mode != TlsMode::Only && !raw.insecure_beyond_loopback).then_some(setting);
         let client = checker.listen("listen.client", &raw.listen.client, needs("tls", clients))?;
         let peer = checker.listen("listen.peer", &raw.listen.peer, needs("tls_nodes", nodes))?;
-        if client == peer {
+        if listeners::overlap(client, peer) {
             let problem = "is also the listen address for clients";
             return Err(checker.refuse(
                 "listen.peer",

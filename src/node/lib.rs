@@ -159,7 +159,9 @@ impl Node {
                 return std::future::pending().await; // `left` stops the node
             }
             self.service.access().recall_access(self.joined).await;
-            if let Some(name) = &self.initial_administrator {
+            self.service.access().catch_up_on_access().await;
+            // A node that joins must not change who may use the cluster.
+            if let Some(name) = self.initial_administrator.as_ref().filter(|_| self.joined == Revision::ZERO) {
                 self.service.access().add_initial_administrator(name).await;
             }
             if self.needs_access_control && !self.service.access().rights_are_on(Kind::Cluster) {
@@ -290,6 +292,7 @@ async fn start(
     service.monitoring().set_client_ports(ClientPorts {
         are_beyond_loopback: config.client_ports().any(|(address, _)| !address.ip().is_loopback()),
         are_any_named: !config.listeners.is_empty(),
+        is_one_address: config.one_address,
     });
     let tasks =
         BackgroundTasks::start(reconciler, elected, &service, world.clock.clone(), world.disk.clone(), journal_dir);

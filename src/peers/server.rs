@@ -54,6 +54,8 @@ struct State {
     fetches: Arc<Semaphore>,
     introduction: Mutex<Option<Introduction>>,
     opened: OnceLock<Arc<Shared>>,
+    /// A peer has asked for a link, which only members of a cluster do.
+    is_called: watch::Sender<bool>,
 }
 
 impl PeerServer {
@@ -70,7 +72,8 @@ impl PeerServer {
         let (introduction, opened) = Default::default();
         let greetings = Arc::new(Semaphore::new(GREETINGS_MAX));
         let fetches = Arc::new(Semaphore::new(FETCHES_MAX));
-        let state = Arc::new(State { log: log.clone(), greetings, fetches, introduction, opened });
+        let is_called = watch::channel(false).0;
+        let state = Arc::new(State { log: log.clone(), greetings, fetches, introduction, opened, is_called });
         let service = PeersServer::new(PeerService { state: state.clone() })
             .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
@@ -103,6 +106,11 @@ impl PeerServer {
     /// What to say to those who introduce themselves from now on.
     pub fn introduce_as(&self, introduction: Introduction) {
         *self.state.introduction.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(introduction);
+    }
+
+    /// Completes once a member of some cluster has tried to reach a node at this address.
+    pub async fn called(&self) {
+        let _ = self.state.is_called.subscribe().wait_for(|is_called| *is_called).await.is_ok();
     }
 
     /// Lets links in.
@@ -162,6 +170,7 @@ impl Peers for PeerService {
     type ForwardStream = forwarded::ForwardStream;
 
     async fn link(&self, frames: Request<Streaming<wire::LinkFrame>>) -> Result<Response<Self::LinkStream>, Status> {
+        self.state.is_called.send_replace(true);
         let (shared, turn) = (self.opened()?, self.greeting()?);
         let accepted = inbound::accept(shared, turn, frames.into_inner()).await;
         accepted.map(Response::new).inspect_err(|status| self.log_ended("link", status))
@@ -228,7 +237,9 @@ mod tests {
         };
         let again = |text: &str| [(); 2].map(|()| Some((Code::Unavailable, text.to_owned())));
         let both = || [true, false].map(|is_link| silent(is_link).0);
+        assert!(server.called().now_or_never().is_none());
         assert_eq!(both(), again("the node is still starting; its cluster may not be bootstrapped yet"));
+        assert!(server.called().now_or_never().is_some());
         let _node = Node::behind(server, 1, 2);
         let mut waiting = Vec::from_iter((0..32).map(|number| silent(number < 16)));
         assert_eq!(both(), again("32 handshakes are already pending; retry later"));

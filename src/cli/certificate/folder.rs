@@ -86,12 +86,23 @@ impl Folder {
         self.dir.join("nodes").join(name)
     }
 
+    pub fn node_dirs(&self) -> Vec<PathBuf> {
+        let mut dirs = entries(&self.dir.join("nodes"));
+        dirs.retain(|dir| dir.is_dir());
+        dirs.sort();
+        dirs
+    }
+
+    /// The nodes' copies come first, so that an interrupted rotation can be repeated.
+    pub(super) fn place_authorities(&self, pem: &str) -> Result<(), Failure> {
+        let copies = self.node_dirs().into_iter().map(|dir| dir.join("ca.pem"));
+        copies.chain([self.file(AUTHORITY, "pem")]).try_for_each(|file| place(&file, pem, false))
+    }
+
     /// The certificates that have a key, but for the CA's.
     pub(super) fn issued(&self) -> Vec<PathBuf> {
-        let entries =
-            |dir: &Path| Vec::from_iter(fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path()));
         let mut files = entries(&self.dir);
-        files.extend(entries(&self.dir.join("nodes")).iter().flat_map(|dir| entries(dir)));
+        files.extend(self.node_dirs().iter().flat_map(|dir| entries(dir)));
         files.retain(|file| file.extension().is_some_and(|it| it == "pem") && file.with_extension("key").exists());
         files.retain(|file| ![AUTHORITY, NEXT_AUTHORITY].iter().any(|name| *file == self.file(name, "pem")));
         files.sort();
@@ -115,6 +126,10 @@ impl Folder {
                 .advised("create one with `balsa certificate authority`, or specify its directory with --dir")
         })
     }
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path()).collect()
 }
 
 fn write(dir: &Path, name: &str, issued: &Issued) -> Result<Pair, Failure> {
@@ -143,6 +158,10 @@ fn replace(file: &Path, text: &str, is_secret: bool) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, if is_secret { 0o600 } else { 0o644 });
     let mut written = options.open(&new)?;
+    // Whatever the umask, the node's user must be able to read what is not secret.
+    if !is_secret {
+        written.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
+    }
     written.write_all(text.as_bytes())?;
     written.sync_all()?;
     fs::rename(new, file)?;

@@ -7,6 +7,7 @@ mod renew;
 mod rotate;
 
 pub(super) use folder::{place, Folder};
+pub(super) use renew::names_of_node;
 
 use super::exit::Failure;
 use super::local::folder;

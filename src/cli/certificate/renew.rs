@@ -36,6 +36,11 @@ pub(super) fn run(folder: &Folder) -> Result<Vec<Pair>, Failure> {
     holders.iter().map(renew).collect()
 }
 
+pub(crate) fn names_of_node(certificate: &Path) -> Option<Vec<String>> {
+    let Holder::Node(names) = holder_of(certificate)? else { return None };
+    Some(names)
+}
+
 /// `None` also if the file has another name than a renewal would give it.
 fn holder_of(file: &Path) -> Option<Holder> {
     let der = tls::certificates(&fs::read(file).ok()?).ok()?.into_iter().next()?;

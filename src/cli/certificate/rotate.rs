@@ -135,7 +135,7 @@ impl Held {
             Step::Trust => {
                 let new = folder.new_authority(None)?;
                 place(&next_key, &new.key, true)?;
-                place(&file, &(issuer + &new.certificate), false)?;
+                folder.place_authorities(&(issuer + &new.certificate))?;
                 format!(
                     "added a new CA to {shown}: copy the file to all nodes and clients, then run `balsa certificate \
                  rotate switch`"
@@ -150,7 +150,7 @@ impl Held {
                     .to_owned()
             }
             Step::Retire => {
-                place(&file, &issuer, false)?;
+                folder.place_authorities(&issuer)?;
                 format!("{shown} now contains only the new CA: copy it to all nodes and clients")
             }
         })
@@ -160,6 +160,19 @@ impl Held {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_files_for_the_nodes_trust_the_same_authorities_after_each_step() {
+        let dir = crate::tests::TempDir::new("rotate");
+        let folder = Folder::new(&dir.0);
+        folder.make_authority(None).unwrap();
+        std::fs::create_dir_all(folder.node_dir("a")).unwrap();
+        for _ in 0..3 {
+            Held::read(&folder).unwrap().take_step(&folder).unwrap();
+            let copy = std::fs::read(folder.node_dir("a").join("ca.pem")).unwrap();
+            assert_eq!(copy, folder.read(AUTHORITY, "pem").unwrap());
+        }
+    }
 
     #[test]
     fn a_node_that_takes_clients_of_the_old_authority_must_take_those_of_the_new_one_before_the_switch() {

@@ -174,17 +174,18 @@ impl<'a> Nodes<'a> {
         Ok((command.spawn().map_err(failed)?, link))
     }
 
-    /// Waits until each node serves, and sees all others and their zones.
+    /// Waits until each node serves, and sees all others of this directory and their zones. A node that was removed from
+    /// the cluster exits by itself.
     pub(crate) async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let began = Instant::now();
         let mut waiting: Vec<u32> = self.cluster.ids().collect();
-        let (clients, zones) = (self.clients()?, self.zones());
+        let (clients, zones, ids) = (self.clients()?, self.zones(), self.cluster.ids());
         // A test uses all features at once. An existing cluster may have to stay at a lower level.
         let level = if self.temporary.is_some() { Level::NEWEST } else { Level::FIRST };
         loop {
             let mut left = Vec::new();
             for id in waiting {
-                if !is_ready(&clients[(id - self.cluster.ids().start) as usize], &zones, level).await {
+                if !is_ready(&clients[(id - self.cluster.ids().start) as usize], &ids, &zones, level).await {
                     left.push(id);
                 }
             }
@@ -192,7 +193,10 @@ impl<'a> Nodes<'a> {
                 return Ok(());
             }
             waiting = left;
-            if self.report_deaths() {
+            self.report_deaths();
+            let has_failed = self.nodes.iter().any(|node| node.ended.is_some_and(|status| !status.success()));
+            waiting.retain(|id| self.nodes.iter().all(|node| node.id != *id || node.ended.is_none()));
+            if has_failed || self.nodes.iter().all(|node| node.ended.is_some()) {
                 let logs = self.cluster.logs();
                 return Err(Failure::failed(format!("the cluster did not start; its logs are in {logs}")));
             }
@@ -209,7 +213,8 @@ impl<'a> Nodes<'a> {
 
     /// Those that don't serve now, or don't see all others.
     pub(crate) async fn unready(&self) -> Result<Vec<u32>, Failure> {
-        let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &[], Level::FIRST))).await;
+        let ids = self.cluster.ids();
+        let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &ids, &[], Level::FIRST))).await;
         Ok(self.cluster.ids().zip(ready).filter(|(_, is_ready)| !is_ready).map(|(id, _)| id).collect())
     }
 
@@ -287,9 +292,10 @@ pub(crate) fn probe_options() -> ClientOptions {
     }
 }
 
-async fn is_ready(client: &Client, zones: &[(u32, &str)], level: Level) -> bool {
+async fn is_ready(client: &Client, ids: &std::ops::Range<u32>, zones: &[(u32, &str)], level: Level) -> bool {
     let status = client.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await;
-    let nodes = status.map(|status| status.nodes).unwrap_or_default();
+    let mut nodes = status.map(|status| status.nodes).unwrap_or_default();
+    nodes.retain(|node| ids.contains(&node.id));
     let has_zones = nodes.iter().all(|node| zones.iter().all(|(id, zone)| node.id != *id || node.zone() == *zone));
     let has_level = nodes.iter().all(|node| Program::registered(&node.version).written >= level);
     !nodes.is_empty() && has_zones && has_level && nodes.iter().all(|node| node.state() == NodeState::Up)

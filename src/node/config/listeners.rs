@@ -67,7 +67,7 @@ impl Checker<'_> {
 }
 
 /// `[::]` takes IPv4 addresses too.
-fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let covers = |all: SocketAddr, it: SocketAddr| all.ip().is_unspecified() && (all.is_ipv6() || it.is_ipv4());
-    one == other || one.port() == other.port() && (covers(one, other) || covers(other, one))
+    one == other || one.port() == other.port() && one.port() != 0 && (covers(one, other) || covers(other, one))
 }

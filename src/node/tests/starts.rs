@@ -280,7 +280,9 @@ async fn a_node_looks_at_the_rights_once_it_has_tried_its_peers_and_knows_the_ca
         let node = start(local(1), world(), stub.log.clone(), pin!(pending())).await.unwrap().unwrap();
         let (service, peers, joined) = (stub.service.clone(), stub.router.peers().clone(), Revision(joined));
         let mut node = Node { needs_access_control: true, service, peers, joined, ..node };
-        assert!(tokio::task::coop::unconstrained(node.serve(pending())).now_or_never().is_none());
+        tokio::time::pause();
+        assert!(tokio::time::timeout(Duration::from_millis(400), node.serve(pending())).await.is_err());
+        tokio::time::resume();
         assert_eq!(stub.logged("access control is off").len(), warnings, "{nodes}, {joined}, {are_on}");
     }
 }

@@ -35,6 +35,10 @@ use slog::Logger;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+/// A node warns from this many days before its certificate expires.
+pub(crate) const WARN_DAYS: u64 = 14;
+
 /// What a node's configuration says of TLS. All files are PEM.
 ///
 /// The simulation reads no files: `TlsOptions { nodes: TlsMode::Only, ..Default::default() }` makes a node count as one

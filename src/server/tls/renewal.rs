@@ -1,7 +1,7 @@
 //! Reloads the certificates every few seconds, so that renewing them needs no restart.
 
 use super::certificates::{Certificates, Files};
-use super::{Advertised, TlsError, TlsMode, TlsOptions};
+use super::{Advertised, TlsError, TlsMode, TlsOptions, DAY_MS, WARN_DAYS};
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
 use balsa_common::metrics::Metrics;
@@ -12,9 +12,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// From so many days on, the log warns once a day of a certificate that ends.
-const WARN_DAYS: u64 = 14;
 
 /// A node's certificates as they are now.
 pub(super) struct Renewal {

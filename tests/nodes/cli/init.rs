@@ -43,4 +43,5 @@ fn the_cluster_refuses_strangers_from_its_first_request_and_each_listener_names_
     assert!(printed(&rights).contains("is off"), "the setting applies only once");
     let distinct = [format!("127.0.0.1:{port}"), other(2), format!("127.0.0.3:{port}")];
     wait_for("a shared address to be listed for no node", || addresses(&other(2)).filter(|it| *it == distinct));
+    wait_for("a note", || printed(&administrator("status")).contains("same address").then_some(()));
 }

@@ -115,6 +115,13 @@ async fn revoke_names_who_has_not_heard_and_without_a_majority_known_users_get_i
     secure.cluster.nodes[..2].iter_mut().for_each(Node::start);
     wait_for("a majority", || at(&secure, 2, "rights check").status.success().then_some(()));
     assert!(secure.administer("rights").ends_with("admin\nUser:ann may read keys '/a'\n"));
+
+    // Beside a majority, even its first response follows what changed while it was down.
+    secure.cluster.nodes[2].kill();
+    wait_for("two nodes to agree", || at(&secure, 0, "topic list").status.success().then_some(()));
+    expect(&at(&secure, 0, "revoke ann read keys /a"), 0, &[]);
+    secure.cluster.nodes[2].start();
+    expect(&secure.balsa_at(&servers[2], "ann", "kv get /a", b""), REFUSED, &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

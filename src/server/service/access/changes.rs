@@ -18,10 +18,11 @@ use balsa_state::access::{Access, AccessCommand, AccessFault};
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How long a change waits for the nodes.
 const NODES_TIMEOUT: Duration = Duration::from_secs(3);
+const CATCH_UP_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How long they may take to list their refusals.
 const LIST_TIMEOUT: Duration = Duration::from_millis(700);
 
@@ -159,6 +160,20 @@ impl AccessControl<'_> {
         if !recalled {
             std::future::pending().await // the node is ending
         }
+    }
+
+    /// Waits until a node that starts has the changes that it missed, or for some seconds if it finds no majority.
+    pub async fn catch_up_on_access(self) {
+        // Permissions cannot have been turned on while a node accepts plaintext.
+        if !self.applied_access().is_on() && !self.nodes_without_tls().is_empty() {
+            return;
+        }
+        let caught_up = async {
+            while self.service.newest_catalog().await.is_err() {
+                sleep(CATCH_UP_RETRY_INTERVAL).await;
+            }
+        };
+        let _ = timeout(NODES_TIMEOUT, caught_up).await;
     }
 
     /// Waits until the rights of a revision hold on this node.

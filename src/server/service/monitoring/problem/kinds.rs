@@ -117,8 +117,16 @@ kinds! {
         text: "permissions are off, but nodes listen beyond loopback: every client that can connect has full access; \
                see docs/security.md",
     }
-    ListenerMissing = "listener_missing", NOTE => {
+    ListenerMissing = "listener_missing", WARNING => {
         text: "the listener {detail} is missing on these nodes, so its Kafka clients cannot use what they lead: {nodes}",
+        advice: "Add the [listeners.NAME] section to their configuration, and restart them.",
+    }
+    ListenerShared = "listener_shared", NOTE.local() => {
+        text: "node {node} and another advertise the same address for the listener {detail}, so its Kafka clients cannot \
+               find the leaders; they need another `advertise`, or `one_address`",
+    }
+    CertificateExpiring = "certificate_expiring", NOTE.local() => {
+        text: "the certificate of node {node} expires in {age}; see docs/tls.md#changing-certificates",
     }
     ListenersClosed = "listeners_closed", NOTE.local() => {
         text: "named listeners stay closed until the cluster has feature level 6",

@@ -1,7 +1,9 @@
-//! Notes on the client ports: those that are open to anybody, and named listeners that some nodes lack.
+//! Notes on the client ports: those that are open to anybody, named listeners that clients cannot use, and a certificate
+//! that expires soon.
 
 use crate::service::monitoring::Monitoring;
 use crate::service::{Problem, ProblemKind as Kind};
+use crate::tls::{DAY_MS, WARN_DAYS};
 use balsa_common::ids::NodeId;
 use balsa_state::catalog::{Catalog, LEVEL_OF_LISTENERS};
 use std::collections::BTreeSet;
@@ -11,6 +13,7 @@ use std::collections::BTreeSet;
 pub struct ClientPorts {
     pub are_beyond_loopback: bool,
     pub are_any_named: bool,
+    pub is_one_address: bool,
 }
 
 impl Monitoring<'_> {
@@ -28,6 +31,13 @@ impl Monitoring<'_> {
         if ports.are_any_named && !catalog.supports(LEVEL_OF_LISTENERS) {
             problems.push(Problem::new(Kind::ListenersClosed));
         }
+        let (node, end_ms) = (self.service.node(), self.service.metrics().certificate_end_ms.get());
+        let shared = shared_listeners(catalog, node).filter(|_| !ports.is_one_address);
+        problems.extend(shared.map(|detail| Problem { detail, ..Problem::of_node(Kind::ListenerShared, node) }));
+        let left_ms = end_ms.saturating_sub(self.service.clock().now().0);
+        if (1..WARN_DAYS * DAY_MS).contains(&left_ms) {
+            problems.push(Problem { age_ms: Some(left_ms), ..Problem::of_node(Kind::CertificateExpiring, node) });
+        }
         problems
     }
 }
@@ -40,4 +50,12 @@ fn missing_listeners(catalog: &Catalog) -> Vec<Problem> {
         (!nodes.is_empty()).then(|| Problem { nodes, detail: name.to_string(), ..Problem::new(Kind::ListenerMissing) })
     });
     problems.collect()
+}
+
+/// The listeners for which another node advertises the same address as `node`.
+fn shared_listeners(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = String> + '_ {
+    let shared = catalog.listeners_of(node).iter().filter(move |(name, address)| {
+        catalog.nodes().any(|other| other.id != node && catalog.listeners_of(other.id).get(*name) == Some(address))
+    });
+    shared.map(|(name, _)| name.to_string())
 }
