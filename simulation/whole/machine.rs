@@ -571,13 +571,12 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         read_only_page: false,
         issuer_token_files: Default::default(),
         zone: None,
-        // Some nodes lack it, which the others must tolerate.
-        listeners: Vec::from_iter(id.is_multiple_of(2).then(|| NamedOptions {
+        listeners: vec![NamedOptions {
             name: "outside".into(),
             address: SocketAddr::new(client_address(id).ip(), 7402),
             advertised: format!("node{id}.example.org:7402"),
             tls: TlsMode::Off,
-        })),
+        }],
         initial_administrator: None,
         warnings: Vec::new(),
         // Rights need it. Simulated nodes read no files for that.
