@@ -79,7 +79,9 @@ impl<S: StateMachine> Host<S> {
     fn set_may_lead(&mut self, may_lead: bool) {
         for hosted in self.groups.values_mut() {
             hosted.replica.rank_contacts(&self.node.conditions.health);
-            hosted.replica.set_may_lead(may_lead);
+            // Nobody could succeed a sole voter, and its next election would need the slow disk too.
+            let is_sole = !self.node.stopping && hosted.replica.voters() == [hosted.id];
+            hosted.replica.set_may_lead(may_lead || is_sole);
             self.node.dirty.push(hosted.group);
         }
     }

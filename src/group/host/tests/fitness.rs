@@ -85,6 +85,15 @@ fn a_node_whose_sync_hangs_hands_over_and_may_lead_again_afterwards() {
 }
 
 #[test]
+fn a_sole_voter_keeps_leading_while_its_sync_hangs() {
+    let mut cluster = Cluster::of(1);
+    cluster[1].is_slow = true;
+    cluster.propose(1, &record()).unwrap();
+    cluster.ticks(SLOW_TICKS + 25);
+    assert_eq!((cluster[1].host.is_retired(), cluster.leader()), (true, Some(1)));
+}
+
+#[test]
 fn a_node_that_stops_hands_over_and_never_leads_again() {
     let (mut cluster, other) = (Cluster::of(3), GroupId(8));
     cluster[1].host.stop_leading();
