@@ -93,7 +93,7 @@ impl Watch for EtcdService {
         let (name, value) = REQUIRE_LEADER;
         let requires_leader = request.metadata().get(name).is_some_and(|given| given == value);
         let keys = self.keys().await?;
-        if requires_leader && !keys.has_leader().await {
+        if requires_leader && (keys.is_stalled() || !keys.has_leader().await) {
             return Err(NO_LEADER.into());
         }
         keys.recent().await; // who watches from now on is told of nothing older
@@ -159,7 +159,8 @@ impl Watching {
                 () = &mut timer => Ok(()),
             };
             let now = Instant::now();
-            leaderless_since = if self.keys.leader().is_some() { None } else { leaderless_since.or(Some(now)) };
+            let follows_leader = self.keys.leader().is_some() && !self.keys.is_stalled();
+            leaderless_since = if follows_leader { None } else { leaderless_since.or(Some(now)) };
             let step = match step {
                 Ok(()) if leaderless.is_some_and(|at| now >= at) && leaderless_since.is_some() => {
                     Err(Ended(Some(NO_LEADER.into())))

@@ -28,6 +28,11 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
+    /// A leader refuses commands during a transfer. Without one, this does nothing.
+    pub(super) fn abort_transfer(&mut self) {
+        self.raw_node.raft.abort_leader_transfer();
+    }
+
     /// The connection to `node` broke and could not be made again. A follower of a leader there campaigns soon, one
     /// after the other by rank: it must drop its leader first, since check-quorum makes it ignore candidates while it
     /// believes in one.

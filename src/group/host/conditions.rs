@@ -51,6 +51,10 @@ impl Common {
 impl<S: StateMachine> Hosted<S> {
     pub(super) fn adapt(&mut self, node: &Common) {
         self.replica.set_links(|peer| node.link_to(peer));
+        // A node whose sync hangs does not campaign, and its slow writes would only prolong the transfer.
+        if self.replica.next_leader().is_some_and(|next| node.conditions.health.is_retired(next)) {
+            self.replica.abort_transfer();
+        }
         let ticks = if node.conditions.has_slow_writes { self.majority_write_ticks(node) } else { 0 };
         self.replica.set_write_ticks(ticks);
     }

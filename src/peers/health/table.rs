@@ -40,6 +40,12 @@ pub struct HealthTable {
 }
 
 impl HealthTable {
+    /// Whether a node reports that it has stopped leading because a sync hangs.
+    #[must_use]
+    pub fn is_retired(&self, node: NodeId) -> bool {
+        self.reports.get(&node).is_some_and(|report| report.is_retired)
+    }
+
     #[must_use]
     pub fn rank(&self, node: NodeId) -> Rank {
         let faults = || self.bad_links.iter().filter(|(ends, _)| ends.0 == node || ends.1 == node).map(|it| *it.1);

@@ -97,9 +97,10 @@ fn a_node_that_stepped_down_for_a_hung_sync_does_not_lead_when_the_others_hang_t
 
 #[test]
 fn a_transfer_waits_longer_for_a_slow_disk_or_a_congested_link_but_not_for_ever() {
-    for (write_ms, congested, waits) in [(0, 3, false), (1_200, 3, true), (0, 2, true)] {
+    let cases = [(0, false, 3, false), (1_200, false, 3, true), (0, false, 2, true), (5_000, true, 3, false)];
+    for (write_ms, is_retired, congested, waits) in cases {
         let mut cluster = Cluster::of(3);
-        let reports = [(NodeId(2), HealthReport { write_ms, ..Default::default() })].into();
+        let reports = [(NodeId(2), HealthReport { write_ms, is_retired, ..Default::default() })].into();
         cluster[1].host.set_health(Arc::new(HealthTable { reports, ..Default::default() }));
         cluster[1].host.set_congested(vec![NodeId(congested)]);
         cluster.silent.insert(2);

@@ -234,6 +234,13 @@ impl LocalKeys {
         self.leader().is_some() || asked.await
     }
 
+    /// Whether this replica knows a leader, but cannot apply its changes because a sync hangs.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        let node = self.service.node();
+        self.leader().is_some_and(|leader| leader != node) && self.service.health().is_retired(node)
+    }
+
     /// The node that leads, as far as this replica knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

@@ -511,6 +511,9 @@ impl Nodes<'_> {
                 Cause::Invalid(format!("node {to} is demoted; first run: balsa node demote {to} --undo")).into()
             );
         }
+        if self.service.health().is_retired(to) {
+            return Err(Cause::Invalid(format!("node {to} cannot lead while a sync of its disk hangs")).into());
+        }
         let group = target.group();
         let partition = catalog.partition(group).unwrap_or(&target.partition);
         let mut voters = partition.nodes();
