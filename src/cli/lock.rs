@@ -9,8 +9,10 @@ use super::fence::{OUTER_TOKEN_ENV, TOKEN_ENV};
 use super::{locks, signals, values, Common};
 use balsa_client::{Campaign, ClientError, KeyEntry, Keys, LockOptions, Outcome};
 use clap::Args;
+use futures::FutureExt;
 use std::convert::Infallible;
 use std::io::IsTerminal;
+use std::pin::pin;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
@@ -170,6 +172,11 @@ async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Fai
     if let Some(outer) = std::env::var_os(TOKEN_ENV) {
         starts.env(OUTER_TOKEN_ENV, outer);
     }
+    // The first poll starts to listen, so that no signal is lost while the command starts.
+    let mut stop = pin!(signals::stop_asked());
+    if stop.as_mut().now_or_never().is_some() {
+        return Err(Failure::unavailable(format!("interrupted while waiting for {name}")));
+    }
     // Only in our process group can the command read from a terminal, and receive its Ctrl-C.
     let mut running = match Tree::start(&mut starts, !std::io::stdin().is_terminal()) {
         Ok((running, _)) => running,
@@ -184,7 +191,7 @@ async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Fai
             eprintln!("balsa: {name} was lost; terminating {:?}", command[0]);
             end(&mut running, &place).await
         }
-        () = signals::stop_asked() => end(&mut running, &place).await,
+        () = stop => end(&mut running, &place).await,
         status = running.exited() => status,
     };
     // Also where it ended by itself: it may not have been alone.

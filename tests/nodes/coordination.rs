@@ -158,18 +158,19 @@ async fn a_command_runs_once_at_a_time_and_its_code_is_passed_on() {
 async fn no_process_of_a_terminated_command_outlives_its_lock() {
     let cluster = Cluster::start("lock-children", 1).await;
     let done = cluster.scratch.0.join("done").display().to_string();
-    let job = format!("(trap '' TERM; echo begun; until [ -e {done} ]; do sleep 0.02; done); :");
-    for signal in [Signal::Kill, Signal::Terminate] {
-        let name = format!("{signal:?}");
+    let job = format!("(trap 'echo terminated' TERM; echo begun; until [ -e {done} ]; do sleep 0.02; done); :");
+    for name in ["killed", "finished"] {
         let mut held = Command::new(BALSA);
-        let held = held.args(["lock", &name, "--", "sh", "-c", &job]).env("BALSA_SERVERS", cluster.servers().join(","));
-        let mut held = held.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the command runs");
+        let held = held.args(["lock", name, "--", "sh", "-c", &job]).env("BALSA_SERVERS", cluster.servers().join(","));
+        let mut held = held.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it runs");
         let mut output = lines(&mut held);
         assert_eq!(output.next().as_deref(), Some("begun"));
-        send_signal(held.id(), signal);
-        if name == "Terminate" {
-            expect(&cluster.balsa(&["lock", &name, "--wait", "200ms", "--", "true"]), 4, &["held"]);
-            fs::write(&done, "").expect("written");
+        send_signal(held.id(), Signal::Terminate);
+        assert_eq!(output.next().as_deref(), Some("terminated"));
+        expect(&cluster.balsa(&["lock", name, "--wait", "200ms", "--", "true"]), 4, &["held"]);
+        match name {
+            "killed" => send_signal(held.id(), Signal::Kill),
+            _ => fs::write(&done, "").expect("written"),
         }
         let closed = std::thread::spawn(move || output.count());
         wait_for("all processes to close their output", || closed.is_finished().then_some(()));
