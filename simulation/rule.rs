@@ -204,7 +204,7 @@ rules! {
             "idle leases and unknown consumer groups add no work to a cluster at rest, and such groups no memory; whole world only",
         LEADS_ALONE = "leads-alone" => "a leader that reaches no majority steps down; core world only",
         HUNG_DISK_LEADS = "hung-disk-leads" =>
-            "a node whose disk has completed no write for a long time leads no group; whole world only",
+            "a node whose disk has completed no write for a long time leads no group that has other voters; whole world only",
         WIPED_NODE_REFUSED = "wiped-node-refused" =>
             "a node that restarts with an empty directory hosts no group until the cluster has retired the old \
              directory; whole world only",

@@ -66,6 +66,13 @@ impl Rules {
         let last = |replica| model.replicas.get(&replica).map_or(0, |replica| replica.durable_end());
         promoted.map(|replica| (replica, last(replica))).collect()
     }
+
+    /// By its committed configuration.
+    #[must_use]
+    pub fn has_sole_voter(&self, group: GroupId) -> bool {
+        let configuration = self.groups.get(&group).map(|model| model.agreed.configuration());
+        configuration.is_some_and(|it| it.voters.len() == 1 && it.voters_outgoing.is_empty())
+    }
 }
 
 impl GroupModel {

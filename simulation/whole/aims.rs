@@ -232,7 +232,7 @@ impl Aims {
         let is_another_slow = seen.hung.len() > 1
             || seen.slow_until_us.iter().any(|(node, until)| *node != machine.id && now_us() < *until);
         drop(seen);
-        if leads && too_long && !is_another_slow {
+        if leads && too_long && !is_another_slow && !self.stage.lock().rules.has_sole_voter(group) {
             let what =
                 format!("node {} leads group {group}, though its disk has answered no write for long", machine.id);
             self.stage.broke(rule::HUNG_DISK_LEADS, what, &[machine.id]);
