@@ -23,12 +23,12 @@ pub(crate) enum Part {
     Topics,
     Machines,
     Offsets,
-    /// Only a planned promotion examines these.
-    Queues,
     Schemas,
     Acls,
     /// What another mirror has found, and this one does not examine.
     Inherited,
+    /// Only a planned promotion examines these, so a report is complete without them.
+    Queues,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -118,7 +118,7 @@ impl Report {
 
     /// Until then it must not replace the stored report.
     pub(crate) fn has_all_parts(&self) -> bool {
-        self.parts.len() == Part::Inherited as usize + 1
+        self.parts.range(..=Part::Inherited).count() == Part::Inherited as usize + 1
     }
 
     /// For a command that has waited for whatever passes.

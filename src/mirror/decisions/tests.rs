@@ -184,6 +184,16 @@ fn a_finding_is_missing_unless_it_is_accepted_or_may_still_pass_and_a_restart_do
 }
 
 #[test]
+fn a_report_can_be_stored_once_it_has_all_that_a_running_mirror_examines() {
+    let mut report = Report::new(Vec::new(), Instant::now());
+    for part in [Part::Topics, Part::Machines, Part::Offsets, Part::Schemas, Part::Acls, Part::Inherited] {
+        assert!(!report.has_all_parts());
+        report.set(part, Vec::new(), Instant::now());
+    }
+    assert!(report.has_all_parts());
+}
+
+#[test]
 fn binary_keys_are_looked_up_at_a_low_rate_but_a_likely_id_for_every_later_record() {
     let (mut lookups, known, now) = (Lookups::default(), BTreeSet::from([Id(500)]), Instant::now());
     let (used, soon) = (BTreeSet::from([Id(500), Id(501), Id(90_000)]), now + Duration::from_millis(10));
