@@ -131,6 +131,9 @@ async fn apply(
     if let Some((store, archive)) = store.zip(survivors.surviving_data.catalog.archive()) {
         copier.archive = Some(store.archive(&archive.location)?.into());
     }
+    if store.is_none() && survivors.surviving_data.catalog.archive().is_some() {
+        eprintln!("balsa: warning: the archive may have newer records than these nodes; --with-archive keeps them");
+    }
     let founded = new.found(&copier, &survivors.surviving_data).await.map_err(advised)?;
     for (dir, error) in survivors.give_up(&*copier.disk, founded.0.cluster).await {
         eprintln!("cannot mark {} as retired ({error}): never start a node with it", dir.display());

@@ -259,7 +259,8 @@ async fn create(client: &Client, name: &str, source: &BackedUpTopic, offsets: Of
     };
     // Not repeated: after a lost response, an existing topic may be somebody else's.
     let topic = client.create_topic(name, &new).await?;
-    let (marker, plain) = (marker_of(&topic, source, offsets), NewTopic::default());
+    let (marker, plain) =
+        (marker_of(&topic, source, offsets), NewTopic { replication: new.replication, ..NewTopic::default() });
     repeat(Some(Reason::TopicExists), || client.create_topic(&marker, &plain)).await?;
     Ok(topic)
 }

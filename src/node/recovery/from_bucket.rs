@@ -21,13 +21,19 @@ impl Copier {
     ) -> Result<Option<LogCopy>, RecoveryError> {
         let (folder, group, clusters) = (Folder::of(partition), partition.group, catalog.archive_clusters());
         let Salvage { newest: Some(_), inventory, .. } = salvage else { return Ok(None) };
-        let rows = bucket.history(folder, inventory).await?;
+        let rows = bucket.bridged_history(folder, inventory).await?;
         let run @ [.., newest] = last_run(&rows) else { return Ok(None) };
         let log = bucket.state_after(folder, newest).await?;
         // The last state's own list also covers lost objects, so those before them stay readable.
         let list = log.machine().view().partition().and_then(|view| view.archive).map(Arc::unwrap_or_clone);
         let continuation = list.as_ref().and_then(|list| continuation(list, run, &clusters));
-        let first = continuation.map_or(&run[0], |_| &rows[0]).from.offset;
+        // A damaged object before the first intact one stays listed too: it can be repaired.
+        let has_earlier = inventory.objects.iter().any(|it| !it.is_page && it.last <= rows[0].from.index);
+        let first = match list.as_ref().zip(continuation) {
+            Some((list, _)) if has_earlier => list.first.offset,
+            Some(_) => rows[0].from.offset,
+            None => run[0].from.offset,
+        };
 
         // A repeated attempt writes the same pages under the same names.
         let upload = Upload { cluster, group, ..Upload::default() };

@@ -224,8 +224,8 @@ fn forked(one: &Path, other: &Path, rolled_back: &BTreeSet<NodeId>) -> RecoveryE
 fn head(cluster: ClusterId, nodes: &BTreeMap<NodeId, PathBuf>, given_up: &[NodeId]) -> String {
     let given_up = if given_up.is_empty() { "none".to_owned() } else { listed(given_up) };
     format!(
-        "recovered from cluster {cluster}, using the surviving data of nodes: {}; declared lost: {given_up}. Any \
-         writes after these end points are lost:",
+        "recovered from cluster {cluster}, using the surviving data of nodes: {}; declared lost: {given_up}. Check \
+         the users and permissions, whose last changes may be undone. Any writes after these end points are lost:",
         listed(nodes.keys())
     )
 }

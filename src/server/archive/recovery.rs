@@ -40,7 +40,30 @@ pub fn continuation<'a>(list: &Archive, run: &'a [Row], clusters: &[ClusterId]) 
     list.rows().iter().all(|row| clusters.contains(&row.upload.cluster)).then(|| &run[at..])
 }
 
+/// Adds a row for each gap that lost objects leave. Where a damaged object fills the gap, the row has its name.
+fn bridged(rows: &[Row], objects: &[StoredObject]) -> Vec<Row> {
+    let mut all: Vec<Row> = Vec::new();
+    for row in rows {
+        let bridge = all.last().and_then(|before| {
+            let fills =
+                |it: &&StoredObject| !it.is_page && (it.first, it.last) == (before.to.index.next(), row.from.index);
+            let named = objects.iter().filter(fills).find(|it| it.upload.cluster == row.upload.cluster);
+            Row::lost_between(before, row, named.map_or(row.upload, |it| it.upload))
+        });
+        all.extend(bridge.into_iter().chain([*row]));
+    }
+    all
+}
+
 impl Bucket {
+    /// The newest history, with rows for its lost objects.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn bridged_history(&self, folder: Folder, inventory: &Inventory) -> Read<Vec<Row>> {
+        Ok(bridged(&self.history(folder, inventory).await?, &inventory.objects))
+    }
+
     /// `end` is that of the best survivor, which knows its records before `agreed` to be committed.
     ///
     /// # Errors
@@ -67,35 +90,48 @@ impl Bucket {
             let gap = self.first_gap(folder, &inventory, row, start).await?.map(|Range { start, end }| {
                 format!("no object has offsets {start} to {}; a survivor's files may", end.0 - 1)
             });
-            let cut = self.start_of_last_run(folder, &inventory, list.as_deref(), clusters).await?;
-            let cut = cut.filter(|cut| *cut > start).map(|cut| {
+            let intact = self.unlisted_history(folder, &inventory, list.as_deref(), clusters).await?;
+            let rows = bridged(&intact, &inventory.objects);
+            let is_hole = |row: &&Row| {
+                row.to.offset > start.max(row.from.offset)
+                    && intact.binary_search_by_key(&row.to.index, |it| it.to.index).is_err()
+            };
+            let hole = last_run(&rows).iter().find(is_hole).map(|Row { from, to, .. }| {
+                format!(
+                    "offsets {} to {} stay unreadable until you trim past them, because their object is lost or damaged; to keep \
+                     them, first restore it in the bucket",
+                    start.max(from.offset),
+                    to.offset.0 - 1
+                )
+            });
+            let cut = last_run(&rows).first().map(|row| row.from.offset).filter(|cut| *cut > start).map(|cut| {
                 format!(
                     "the partition loses offsets {start} to {}, because the last object among them is lost or damaged; to \
                      keep them, first restore it in the bucket, or copy the others with `balsa archive rebuild`",
                     cut.0 - 1
                 )
             });
-            unused = [gap, cut, unused].into_iter().flatten().reduce(|gap, rest| gap + "; " + &rest);
+            unused = [gap, hole, cut, unused].into_iter().flatten().reduce(|gap, rest| gap + "; " + &rest);
         }
         Ok(Salvage { newest, inventory, term, unused })
     }
 
-    /// Where a recovered partition starts if lost objects separate the newest ones from `list`, that of the last state.
-    async fn start_of_last_run(
+    /// The history, unless the newest objects continue `list`, that of the last state, without a gap.
+    async fn unlisted_history(
         &self,
         folder: Folder,
         inventory: &Inventory,
         list: Option<&Archive>,
         clusters: &[ClusterId],
-    ) -> Read<Option<Offset>> {
+    ) -> Read<Vec<Row>> {
         if let Some(list) = list {
             let mut unlisted = inventory.clone();
             unlisted.objects.retain(|it| it.last > list.end().index);
             if continuation(list, last_run(&self.history(folder, &unlisted).await?), clusters).is_some() {
-                return Ok(None);
+                return Ok(Vec::new());
             }
         }
-        Ok(last_run(&self.history(folder, inventory).await?).first().map(|row| row.from.offset))
+        self.history(folder, inventory).await
     }
 
     /// The first offsets from `start` to the end of `newest` that are in no object. Names show where to look.

@@ -222,6 +222,34 @@ async fn a_recovery_continues_from_the_objects_unless_they_contradict_the_surviv
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; run: cargo test --test nodes archive:: -- --ignored"]
+async fn a_recovery_keeps_the_records_before_a_damaged_object_that_no_state_lists() {
+    let mut site = Site::with_topic(&Store::start()).await;
+    site.done("archive pause t");
+    site.restart(r#"cp -R "$0" "$0.behind""#);
+    site.0.wait_until_up().await;
+    (0..4).for_each(|_| drop(site.done("append t record")));
+    site.done("archive resume t");
+    site.await_eviction();
+    site.0.nodes[0].kill();
+    let damaged = site.1.keys(".seg").remove(2);
+    site.1.objects().insert(damaged, vec![0; 100]);
+
+    let (dir, config) = (site.0.nodes[0].dir.display(), site.0.nodes[0].config.display());
+    let report = site.done(&format!("recover apply {dir}.behind --dir new --with-archive --force --config {config}"));
+    assert!(report.contains("offsets 2 to 2"), "{report}");
+    site.0.nodes[0].config = site.0.scratch.0.join("new/node1001/node.toml");
+    site.0.nodes[0].start();
+    wait_for("the node", || site.output("read t --from 3").status.success().then_some(()));
+    let read = site.output("read t -o json");
+    expect(&read, 7, &[]);
+    assert_eq!(printed(&read).lines().count(), 2, "the records before the damage are read, and it is not skipped");
+    site.await_status("archive_damaged");
+    site.done("topic trim t --partition 0 --before 3");
+    assert_eq!(site.offsets("t"), [3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; run: cargo test --test nodes archive:: -- --ignored"]
 async fn objects_of_another_history_are_recognized_even_below_a_trim() {
     let store = Store::start();
     let mut site = Site::with_topic(&store).await;

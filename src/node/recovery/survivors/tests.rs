@@ -321,8 +321,8 @@ async fn directories_on_a_disk_that_is_read_only_need_no_lock_and_all_of_them_gi
     fail(io::ErrorKind::ReadOnlyFilesystem);
     let Survivors { surviving_data, .. } = plan(&disk, &["/1", "/2", "/3", "/4"]).await.unwrap();
     let head = format!(
-        "recovered from cluster {}, using the surviving data of nodes: 1, 2, 3, 4; declared lost: none. Any \
-         writes after these end points are lost:",
+        "recovered from cluster {}, using the surviving data of nodes: 1, 2, 3, 4; declared lost: none. Check \
+         the users and permissions, whose last changes may be undone. Any writes after these end points are lost:",
         "07".repeat(16)
     );
     assert_eq!((surviving_data.head, surviving_data.time.0, surviving_data.gives_up), (head, 1_000, true));

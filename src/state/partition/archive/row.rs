@@ -176,6 +176,16 @@ impl Row {
         (Row { upload, height, from, to, newest, directory: Extent::of(0, &into) }, into.freeze())
     }
 
+    /// Stands for lost objects between two rows, so that a list can keep the earlier one. Reading it reports damage. `None` if
+    /// the rows cannot be in one list.
+    #[must_use]
+    pub fn lost_between(before: &Row, after: &Row, upload: Upload) -> Option<Row> {
+        let (from, to, log) = (before.to, after.from, |row: &Row| (row.upload.cluster, row.upload.group));
+        // No object matches this directory, and no two gaps share it.
+        let row = Row { upload, height: 0, from, to, newest: to.newest, directory: Extent::of(0, &to.chain.0) };
+        (log(before) == log(after) && from.index < to.index && from.precedes(&to)).then_some(row)
+    }
+
     /// The same row, with all of its object's bytes counted. Nodes of 0.5.0 cannot repair such an object.
     #[must_use]
     pub fn with_full_size(self) -> Row {

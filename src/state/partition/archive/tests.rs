@@ -39,6 +39,19 @@ fn release(objects: u64) -> ArchiveCommand {
     ArchiveCommand::Release(mark(objects).into())
 }
 
+#[test]
+fn a_row_for_lost_objects_joins_only_rows_of_one_log_with_a_gap_between_them() {
+    let lost = Row::lost_between(&row(0), &row(3), UPLOAD).unwrap();
+    let list =
+        [row(0), lost, row(3)].into_iter().try_fold(None, |list, row| Archive::with(list.as_ref(), row).map(Some));
+    assert_eq!(list.flatten().map(|list| list.objects()), Some(4));
+    let of_another_group = Row { upload: Upload { group: GroupId(5), ..UPLOAD }, ..row(3) };
+    let counted_anew = Row { from: Mark { objects: 0, ..mark(3) }, ..row(3) };
+    for after in [row(1), of_another_group, counted_anew] {
+        assert_eq!(Row::lost_between(&row(0), &after, UPLOAD), None);
+    }
+}
+
 pub fn random_command(rng: &mut StdRng, partition: &PartitionMachine) -> PartitionCommand {
     let objects = partition.archive.as_ref().map_or(0, |list| list.end().objects);
     PartitionCommand::Archive(match rng.gen_range(0..20) {
