@@ -159,6 +159,9 @@ pub struct HealthReport {
     pub links: ::prost::alloc::vec::Vec<LinkReport>,
     #[prost(enumeration = "ArchiveReach", tag = "10")]
     pub archive: i32,
+    /// for how long its oldest running operation on segments has run
+    #[prost(uint32, tag = "11")]
+    pub segment_io_ms: u32,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

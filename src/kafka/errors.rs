@@ -170,7 +170,9 @@ pub fn code_of(error: &ServiceError) -> i16 {
         Cause::Unknown { .. } => REQUEST_TIMED_OUT,
         Cause::Command { source, .. } => match source {
             error if error.may_have_happened() => REQUEST_TIMED_OUT,
-            CommandError::NotHosted(_) | CommandError::ShuttingDown { .. } => NOT_LEADER_OR_FOLLOWER,
+            CommandError::NotHosted(_) | CommandError::DiskHangs | CommandError::ShuttingDown { .. } => {
+                NOT_LEADER_OR_FOLLOWER
+            }
             CommandError::DiskFull { .. } => KAFKA_STORAGE_ERROR,
             CommandError::JournalFull | CommandError::Propose(_) => NOT_ENOUGH_REPLICAS,
         },

@@ -49,6 +49,21 @@ async fn leaked_connections_leave_descriptors_for_files_operators_and_new_client
 }
 
 #[tokio::test]
+#[ignore = "slow; run: cargo test --test nodes overload:: -- --ignored"]
+async fn a_node_writes_more_partitions_than_it_has_descriptors() {
+    let mut cluster = Cluster::laid_out("overload-files", 1);
+    cluster.nodes[0].wrapped_in = ["/bin/sh", "-c", r#"ulimit -n 256 && exec "$@""#, "sh"].map(String::from).into();
+    cluster.nodes[0].start();
+    cluster.wait_until_up().await;
+    run(&cluster, "topic create t --partitions 400", "");
+    run(&cluster, "append t --key-field 1", &String::from_iter((0..8_000).map(|key| format!("{key}\n"))));
+    assert!(cluster.nodes[0].stop().success(), "it could write all segments");
+    cluster.nodes[0].start();
+    cluster.wait_until_up().await;
+    assert_eq!(printed(&cluster.balsa(&["read", "t"])).lines().count(), 8_000);
+}
+
+#[tokio::test]
 async fn any_node_lists_a_client_that_does_not_read_and_names_the_owner_of_many_leases() {
     let cluster = Cluster::start("overload-owners", 2).await;
     let address = cluster.nodes[1].client;

@@ -46,7 +46,9 @@ fn failure(error: &CommandError) -> wire::Failure {
         error if error.may_have_happened() => FailureCode::Unknown,
         CommandError::DiskFull { .. } => FailureCode::DiskFull,
         CommandError::JournalFull => FailureCode::Overloaded,
-        CommandError::NotHosted(_) | CommandError::ShuttingDown { .. } => FailureCode::NotLeader,
+        CommandError::NotHosted(_) | CommandError::DiskHangs | CommandError::ShuttingDown { .. } => {
+            FailureCode::NotLeader
+        }
         CommandError::Propose(error) if error.is_overload() => FailureCode::Overloaded,
         CommandError::Propose(error) if error.is_not_leader() => FailureCode::NotLeader,
         CommandError::Propose(_) => FailureCode::Refused,

@@ -444,7 +444,9 @@ impl<S: StateMachine> Driver<S> {
     fn on_tick(&mut self) {
         self.stalls.ticked(&self.log);
         self.health.tick();
-        self.host.set_health(self.peers.health());
+        let health = self.peers.health();
+        self.shell.cold_reads.set_shedding(health.sheds_readers(self.options.node));
+        self.host.set_health(health);
         let state = self.host.tick();
         if state == SyncState::Hung {
             let waited_ms = self.options.sync_hung_ticks * self.options.replica.tick_ms;
@@ -456,7 +458,7 @@ impl<S: StateMachine> Driver<S> {
         if self.host.set_retired(retired) && self.siblings.is_first() {
             match retired {
                 true => {
-                    warn!(self.log, "a WAL sync is taking too long; this node steps down as leader of all its partitions";
+                    warn!(self.log, "a WAL sync is taking too long; other nodes lead where they can";
                     "advice" => "check this node's disk; see docs/troubleshooting.md#a-slow-or-hanging-disk")
                 }
                 false => info!(self.log, "WAL syncs have resumed; this node can be a leader again"),

@@ -11,27 +11,58 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 use std::future::Future;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
-use tokio::sync::{oneshot, Semaphore};
+use std::time::Duration;
+use tokio::sync::{oneshot, watch, Semaphore};
+use tokio::time::sleep;
 
 /// Enough to keep the disk's threads busy.
 const COLD_READS_MAX: usize = 6;
+/// Enough for a file that does not hang, and for the leaders to move.
+const SHEDDING_DELAY: Duration = Duration::from_secs(2);
 
 /// Limits the reads that wait for the disk, or for the runtime to take their results. Segment writes queue behind the
 /// former, and the journal's syncs behind the latter, so a crowd of readers would slow down every append.
 #[derive(Clone)]
-pub(super) struct ColdReads(Arc<Semaphore>);
+pub(super) struct ColdReads {
+    turns: Arc<Semaphore>,
+    is_shedding: watch::Sender<bool>,
+}
 
 impl Default for ColdReads {
     fn default() -> ColdReads {
-        ColdReads(Arc::new(Semaphore::new(COLD_READS_MAX)))
+        ColdReads { turns: Arc::new(Semaphore::new(COLD_READS_MAX)), is_shedding: watch::Sender::new(false) }
     }
 }
 
 impl ColdReads {
-    async fn run<T>(&self, read: impl Future<Output = T>) -> T {
-        let _turn = self.0.acquire().await;
-        read.await
+    /// While this is set, readers that wait for the disk are sent to other nodes.
+    pub fn set_shedding(&self, is_shedding: bool) {
+        self.is_shedding.send_if_modified(|old| std::mem::replace(old, is_shedding) != is_shedding);
+    }
+
+    async fn run<T: Send + 'static>(&self, read: impl Future<Output = T> + Send + 'static) -> Result<T, CommandError> {
+        let mut is_shedding = self.is_shedding.subscribe();
+        let mut shed = pin!(async {
+            let _ = is_shedding.wait_for(|is_shedding| *is_shedding).await.is_ok();
+            sleep(SHEDDING_DELAY).await;
+        });
+        let turn = tokio::select! {
+            biased;
+            turn = self.turns.clone().acquire_owned() => turn,
+            () = &mut shed => return Err(CommandError::DiskHangs),
+        };
+        let mut read = Box::pin(async move { (read.await, drop(turn)).0 });
+        tokio::select! {
+            biased;
+            found = &mut read => Ok(found),
+            () = shed => {
+                // It keeps its turn, or retries would pile up in the disk's queue.
+                tokio::spawn(read);
+                Err(CommandError::DiskHangs)
+            }
+        }
     }
 }
 
@@ -57,10 +88,11 @@ pub(super) fn read<S: StateMachine>(
             let (group, cold_reads) = (hosted.group, cold_reads.clone());
             tokio::spawn(async move {
                 let outcome = match cold_reads.run(read.run()).await {
-                    Ok(batches) => ReadOutcome::Batches(batches),
-                    Err(error) => failure(group, error, damage).await,
+                    Ok(Ok(batches)) => Ok(ReadOutcome::Batches(batches)),
+                    Ok(Err(error)) => Ok(failure(group, error, damage).await),
+                    Err(error) => Err(error),
                 };
-                let _ = reply.send(Ok(outcome));
+                let _ = reply.send(outcome);
             });
             return;
         }
@@ -89,10 +121,11 @@ pub(super) fn entries<S: StateMachine>(
             let cold_reads = cold_reads.clone();
             tokio::spawn(async move {
                 let found = match cold_reads.run(read.run()).await {
-                    Ok(entries) => data(entries),
-                    Err(error) => Err(failure(group, error, damage).await),
+                    Ok(Ok(entries)) => Ok(data(entries)),
+                    Ok(Err(error)) => Ok(Err(failure(group, error, damage).await)),
+                    Err(error) => Err(error),
                 };
-                let _ = reply.send(Ok(found));
+                let _ = reply.send(found);
             });
             return;
         }
@@ -163,6 +196,17 @@ mod tests {
         let mut next = Box::pin(reads.run(async {}));
         assert_eq!((&mut next).now_or_never(), None);
         stuck.pop();
-        assert_eq!(next.now_or_never(), Some(()));
+        assert_eq!(next.now_or_never(), Some(Ok(())));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readers_of_a_hung_disk_are_released_but_their_reads_keep_their_turns() {
+        let reads = ColdReads::default();
+        reads.set_shedding(true);
+        for _ in 0..COLD_READS_MAX {
+            assert_eq!(reads.run(async {}).await, Ok(()), "other files are still read");
+            assert_eq!(reads.run(std::future::pending::<()>()).await, Err(CommandError::DiskHangs));
+        }
+        assert_eq!(reads.run(async {}).await, Err(CommandError::DiskHangs));
     }
 }

@@ -67,6 +67,9 @@ pub enum CommandError {
     /// The journal holds as much as it may until segments are synced. It did not happen.
     #[error("the WAL's backlog is at its limit; the disk cannot keep up")]
     JournalFull,
+    /// A read has waited for this node's disk in vain.
+    #[error("this node's disk hangs; read from another node")]
+    DiskHangs,
     /// The node is stopping. If the command was handed over before, it may have happened.
     #[error("the node is shutting down")]
     ShuttingDown {
@@ -89,7 +92,10 @@ impl CommandError {
         match self {
             CommandError::Propose(error) => error.may_have_happened(),
             CommandError::ShuttingDown { handed_over } => *handed_over,
-            CommandError::NotHosted(_) | CommandError::DiskFull { .. } | CommandError::JournalFull => false,
+            CommandError::NotHosted(_)
+            | CommandError::DiskFull { .. }
+            | CommandError::JournalFull
+            | CommandError::DiskHangs => false,
         }
     }
 
@@ -98,7 +104,7 @@ impl CommandError {
     pub fn is_not_leader(&self) -> bool {
         match self {
             CommandError::Propose(error) => error.is_not_leader(),
-            CommandError::NotHosted(_) => true,
+            CommandError::NotHosted(_) | CommandError::DiskHangs => true,
             CommandError::DiskFull { .. } | CommandError::JournalFull | CommandError::ShuttingDown { .. } => false,
         }
     }

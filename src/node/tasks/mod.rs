@@ -56,9 +56,11 @@ impl BackgroundTasks {
         let sweep = Sweep { router: router.clone(), log: log.clone(), seen: Default::default() };
         let groups_dir = journal_dir.with_file_name("groups");
         let previous_logs = PreviousLogs { router: router.clone(), disk: disk.clone(), groups_dir, log: log.clone() };
+        let monitored = disk.clone();
+        let segment_io = Box::new(move || monitored.longest_bulk_operation());
         BackgroundTasks(vec![
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
-            tokio::spawn(router.peers().monitor_health(service.metrics().clone())),
+            tokio::spawn(router.peers().monitor_health(service.metrics().clone(), segment_io)),
             tokio::spawn(reconciler.run(elected)),
             tokio::spawn(service.access().follow_access()),
             tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),

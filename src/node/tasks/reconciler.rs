@@ -198,7 +198,7 @@ impl Reconciler {
         let internal =
             [TopicKind::Keys, TopicKind::Consumers, TopicKind::Schemas].map(|kind| catalog.internal_group(kind));
         self.router.peers().set_coordination_groups(internal.into_iter().flatten().chain([GroupId::CATALOG]).collect());
-        self.router.peers().set_demoted(catalog.demoted());
+        self.router.peers().set_unfit(catalog.demoted(), catalog.nodes_lacking_listeners());
         if std::mem::replace(&mut self.copy_limit, catalog.copy_limit()) != catalog.copy_limit() {
             let _ = self.router.driver().set_copy_limit(self.copy_limit).await;
         }

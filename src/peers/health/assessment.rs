@@ -3,7 +3,7 @@
 //! Each node assesses only itself, and reports the result, so all nodes agree on it. It must be slow both absolutely and
 //! beside a majority: 3 ms beside 1 ms harms nobody, and if all disks are slow there is no better leader.
 
-use super::{Cause, HealthReport, HealthTable, LinkFault, Slowness};
+use super::{Cause, HealthReport, HealthTable, LinkFault, Slowness, SEGMENT_IO_MS_MAX};
 use balsa_common::ids::NodeId;
 use std::collections::BTreeMap;
 
@@ -114,7 +114,7 @@ impl Assessment {
         table.reports.entry(self.me).or_default().slowness = self.alarm.is_raised().then_some(self.last_symptom);
 
         let mut slow = Vec::from_iter(table.reports.iter().filter_map(|(node, it)| Some((*node, it.slowness?))));
-        slow.sort_by_key(|(_, slowness)| slowness.is_over);
+        slow.sort_by_key(|(node, slowness)| (slowness.is_over, !table.has_hung_segments(*node)));
         table.slow = slow.into_iter().take((nodes - 1) / 2).collect();
         table.bad_links = self.bad_links(&table, &delays);
         table
@@ -142,6 +142,7 @@ impl Assessment {
             .or_else(|| compare(Cause::Disk, SYNC_MS_MIN * disk_factor, &|it| it.sync_ms))
             // A sync that hangs gives no sample.
             .or_else(|| compare(Cause::Disk, SYNC_MS_MIN, &|it| it.write_ms).filter(|_| own.is_retired))
+            .or_else(|| compare(Cause::Disk, SEGMENT_IO_MS_MAX, &|it| it.segment_io_ms))
     }
 
     fn bad_links(

@@ -34,6 +34,9 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// An older report is dropped.
 const AGE_MAX: Duration = Duration::from_secs(3);
 
+/// An operation on segments hangs once it has run for this long.
+const SEGMENT_IO_MS_MAX: u32 = 3_000;
+
 /// What one event loop adds to this node's report.
 #[derive(Default)]
 pub struct LoopReport {
@@ -101,11 +104,12 @@ impl Peers {
         *lock(&self.shared.health.archive) = reach;
     }
 
-    /// Names the nodes that an operator has demoted.
-    pub fn set_demoted(&self, nodes: &BTreeSet<NodeId>) {
+    /// Names the nodes that an operator has demoted, and those that lack a listener.
+    pub fn set_unfit(&self, demoted: &BTreeSet<NodeId>, lacking_listeners: BTreeSet<NodeId>) {
         let mut table = lock(&self.shared.health.table);
-        if table.demoted != *nodes {
-            Arc::make_mut(&mut table).demoted.clone_from(nodes);
+        if (&table.demoted, &table.lacking_listeners) != (demoted, &lacking_listeners) {
+            let table = Arc::make_mut(&mut table);
+            (table.demoted, table.lacking_listeners) = (demoted.clone(), lacking_listeners);
         }
     }
 }

@@ -55,6 +55,7 @@ struct Outage {
 struct Monitor {
     shared: Arc<Shared>,
     metrics: Arc<Metrics>,
+    segment_io: Box<dyn Fn() -> Duration + Send>,
     totals: Totals,
     syncs: SyncTimes,
     /// How late this task's timer fired.
@@ -65,12 +66,17 @@ struct Monitor {
 }
 
 impl Peers {
-    /// Keeps [`Peers::health`] up to date, until it is dropped.
-    pub fn monitor_health(&self, metrics: Arc<Metrics>) -> impl Future<Output = ()> {
+    /// Keeps [`Peers::health`] up to date, until it is dropped. `segment_io` is the age of the oldest running operation on
+    /// segments.
+    pub fn monitor_health(
+        &self,
+        metrics: Arc<Metrics>,
+        segment_io: Box<dyn Fn() -> Duration + Send>,
+    ) -> impl Future<Output = ()> {
         let (shared, assessment) =
             (self.shared.clone(), Assessment::new(self.shared.me.node_id, self.timeout_factor()));
         let (totals, syncs, stalls, busy_periods, outages) = Default::default();
-        Monitor { shared, metrics, totals, syncs, stalls, busy_periods, outages, assessment }.run()
+        Monitor { shared, metrics, segment_io, totals, syncs, stalls, busy_periods, outages, assessment }.run()
     }
 }
 
@@ -124,6 +130,7 @@ impl Monitor {
             node_id: self.shared.me.node_id.0,
             sync_ms: self.syncs.typical_ms(self.busy_periods > 0),
             write_ms: loops.values().map(|it| it.write_ms).max().unwrap_or(0),
+            segment_io_ms: (self.segment_io)().as_millis().try_into().unwrap_or(u32::MAX),
             is_busy: self.busy_periods > 0,
             is_retired: loops.values().any(|it| it.is_retired),
             is_full: self.shared.report.reserve_reached.load(Relaxed),
@@ -176,7 +183,11 @@ impl Monitor {
             warn!(log, "a link between two nodes is bad; leaders move to nodes that reach both";
                 "nodes" => format!("{one} and {other}"), "advice" => ADVICE);
         }
-        *old = Arc::new(HealthTable { demoted: old.demoted.clone(), ..new });
+        *old = Arc::new(HealthTable {
+            demoted: old.demoted.clone(),
+            lacking_listeners: old.lacking_listeners.clone(),
+            ..new
+        });
     }
 }
 

@@ -1,6 +1,6 @@
 //! The cluster's health as one node knows it, and the ranking that decides where leaders go.
 
-use super::{ArchiveReach, Cause, HealthReport, LinkReport, Slowness};
+use super::{ArchiveReach, Cause, HealthReport, LinkReport, Slowness, SEGMENT_IO_MS_MAX};
 use balsa_common::ids::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,8 @@ pub struct Rank {
     cannot_write: bool,
     /// Requests through the other end of such a link would fail, which is worse than a slow leader.
     cut_links: u8,
+    /// The clients of that listener cannot reach it.
+    lacks_listener: bool,
     lacks_archive: bool,
     is_slow: bool,
     is_demoted: bool,
@@ -35,6 +37,8 @@ pub struct HealthTable {
     pub slow: BTreeMap<NodeId, Slowness>,
     /// Demoted by an operator.
     pub demoted: BTreeSet<NodeId>,
+    /// Without a named listener that most nodes have.
+    pub lacking_listeners: BTreeSet<NodeId>,
     /// The lower node id comes first.
     pub bad_links: BTreeMap<(NodeId, NodeId), LinkFault>,
 }
@@ -46,12 +50,25 @@ impl HealthTable {
         self.reports.get(&node).is_some_and(|report| report.is_retired)
     }
 
+    /// Whether a read or a write of a node's segments hangs.
+    #[must_use]
+    pub fn has_hung_segments(&self, node: NodeId) -> bool {
+        self.reports.get(&node).is_some_and(|report| report.segment_io_ms >= SEGMENT_IO_MS_MAX)
+    }
+
+    /// Whether its leaders are leaving for that reason, so that its readers should follow them.
+    #[must_use]
+    pub fn sheds_readers(&self, node: NodeId) -> bool {
+        self.has_hung_segments(node) && self.slow.contains_key(&node)
+    }
+
     #[must_use]
     pub fn rank(&self, node: NodeId) -> Rank {
         let faults = || self.bad_links.iter().filter(|(ends, _)| ends.0 == node || ends.1 == node).map(|it| *it.1);
         Rank {
             cannot_write: self.reports.get(&node).is_some_and(|report| report.is_retired || report.is_full),
             cut_links: faults().filter(|fault| *fault == LinkFault::Cut).count() as u8,
+            lacks_listener: self.lacking_listeners.contains(&node),
             lacks_archive: false,
             is_demoted: self.demoted.contains(&node),
             is_slow: self.slow.contains_key(&node),
@@ -117,7 +134,7 @@ impl HealthTable {
     #[must_use]
     pub fn describe(slowness: &Slowness) -> String {
         let symptom = match slowness.cause() {
-            Cause::Disk => "its disk syncs take",
+            Cause::Disk => "its disk takes",
             Cause::Cpu => "it lacks CPU time, which delays its responses by",
             Cause::Network => "its network delays its responses by",
         };

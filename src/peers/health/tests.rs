@@ -69,6 +69,18 @@ fn a_node_whose_disk_has_hung_for_seconds_does_not_lead_again_at_once() {
 }
 
 #[test]
+fn leaders_and_readers_leave_hung_segments_unless_the_other_nodes_are_no_better() {
+    for (segment_io_ms, leave) in [([9_000, 0, 5], true), ([2_000, 0, 0], false), ([9_000, 8_000, 0], false)] {
+        let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+        (1..).zip(segment_io_ms).for_each(|(node, ms)| cluster.node(node).segment_io_ms = ms);
+        let table = cluster.after(4);
+        assert_eq!([table.rank(ME) > Rank::default(), table.sheds_readers(ME)], [leave; 2], "{segment_io_ms:?}");
+        cluster.node(1).segment_io_ms = 0;
+        assert!(!cluster.after(1).sheds_readers(ME));
+    }
+}
+
+#[test]
 fn a_node_returns_later_each_time_until_it_has_been_healthy_for_an_hour() {
     let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
     for (healthy_before, hold) in [(0, 30), (10, 60), (10, 120), (3_600, 30)] {

@@ -94,7 +94,7 @@ impl ServiceError {
             Cause::ShuttingDown => Failure::ShuttingDown,
             Cause::Command { source, .. } => match source {
                 error if error.may_have_happened() => Failure::TimedOut,
-                CommandError::NotHosted(_) => Failure::NoLeader,
+                CommandError::NotHosted(_) | CommandError::DiskHangs => Failure::NoLeader,
                 CommandError::DiskFull { .. } => Failure::DiskFull,
                 CommandError::JournalFull => Failure::Overloaded,
                 CommandError::ShuttingDown { .. } => Failure::ShuttingDown,

@@ -13,7 +13,7 @@ use balsa_common::level::Level;
 use balsa_common::limits::{ADDRESS_BYTES_MAX, LISTENERS_BYTES_MAX, LISTENERS_MAX, NODES_MAX};
 use balsa_common::results::Rejection;
 use bytes::{BufMut, Bytes, BytesMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub const LEVEL_OF_LISTENERS: Level = Level(6);
@@ -96,6 +96,16 @@ impl Catalog {
         listener.map_or(Some(&node.client_address), |name| self.listeners_of(node.id).get(name))
     }
 
+    /// The nodes without a listener that most nodes have. One that is being added or removed affects only a minority at a time.
+    #[must_use]
+    pub fn nodes_lacking_listeners(&self) -> BTreeSet<NodeId> {
+        let names = BTreeSet::from_iter(self.listeners.values().flat_map(Listeners::keys));
+        let lacking = names.into_iter().map(|name| {
+            Vec::from_iter(self.nodes().map(|node| node.id).filter(|node| !self.listeners_of(*node).contains_key(name)))
+        });
+        lacking.filter(|nodes| 2 * nodes.len() < self.nodes.len()).flatten().collect()
+    }
+
     pub(super) fn set_listeners(&mut self, command: &Bytes) -> Result<u64, Rejection> {
         let SetListeners { node, incarnation, listeners } =
             SetListeners::decode(command).map_err(|_| Rejection::Malformed)?;
@@ -170,6 +180,16 @@ mod tests {
         story.apply(&set(2, &[]).encode());
         story.apply(&set(3, &[]).encode());
         assert_eq!(CatalogMachine::level_of_snapshot(&story.machine.snapshot()), Level::FIRST);
+    }
+
+    #[test]
+    fn a_node_lacks_a_listener_only_if_most_nodes_have_it() {
+        let mut story = Story::of(4);
+        let lacking = [1, 2, 3, 4].map(|id| {
+            story.apply(&set(id, &["a"]).encode());
+            Vec::from_iter(story.machine.catalog().nodes_lacking_listeners())
+        });
+        assert_eq!(lacking, [vec![], vec![], vec![NodeId(4)], vec![]]);
     }
 
     #[test]

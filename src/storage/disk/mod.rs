@@ -13,6 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[cfg(not(madsim))]
 mod deletion;
@@ -81,6 +82,14 @@ pub trait Disk: Send + Sync + 'static {
     /// Takes an exclusive lock on a file, creating it; held until the guard is dropped or the process ends. Fails with
     /// `WouldBlock` while another process holds it.
     fn lock(&self, path: &Path) -> BoxFuture<io::Result<Box<dyn LockGuard>>>;
+    /// For how long the oldest running operation of [`Lane::Bulk`] has run.
+    fn longest_bulk_operation(&self) -> Duration {
+        Duration::ZERO
+    }
+    /// Whether so many files are open that idle ones should be closed.
+    fn is_short_of_descriptors(&self) -> bool {
+        false
+    }
     /// Whether `path` is in an object store, where each file that is read costs a request.
     fn is_remote(&self, _path: &Path) -> bool {
         false

@@ -14,6 +14,7 @@
 //! data in the drive's cache.
 
 use super::deletion::{self, Deletions};
+use super::descriptors::Counted;
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
 use super::{descriptors, memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
 use balsa_common::directories;
@@ -26,6 +27,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 const JOURNAL_THREADS: usize = 1;
@@ -98,7 +100,14 @@ impl RealDisk {
                 OpenMode::CreateNew => LastWrite::long_ago(),
                 OpenMode::Existing | OpenMode::ReadOnly => LastWrite::now(),
             });
-            let opened = Opened { file, blocks, direct, direct_refused: AtomicBool::new(false), last_write };
+            let opened = Opened {
+                file,
+                _counted: Counted::new(),
+                blocks,
+                direct,
+                direct_refused: AtomicBool::new(false),
+                last_write,
+            };
             Ok(Arc::new(RealFile { opened: Arc::new(opened), threads }) as Arc<dyn DiskFile>)
         })
     }
@@ -190,6 +199,14 @@ impl Disk for RealDisk {
         let path = path.to_owned();
         self.bulk.run(move || Ok(Box::new(FileLock::try_acquire(&path)?) as Box<dyn LockGuard>))
     }
+
+    fn longest_bulk_operation(&self) -> Duration {
+        self.bulk.longest_running()
+    }
+
+    fn is_short_of_descriptors(&self) -> bool {
+        descriptors::are_scarce()
+    }
 }
 
 impl LockGuard for FileLock {}
@@ -224,9 +241,10 @@ impl Blocks {
 /// A file, and a second descriptor of it that goes past the page cache, once something is to be written so.
 struct Opened {
     file: File,
+    _counted: Counted,
     blocks: Blocks,
     /// `None` inside if the file system knows no such thing.
-    direct: OnceLock<Option<File>>,
+    direct: OnceLock<Option<(File, Counted)>>,
     /// The disk has larger blocks than ours, or the file system does not serve what it opened.
     direct_refused: AtomicBool,
     /// Where the journals' syncs go before what is written here.
@@ -367,8 +385,8 @@ impl Opened {
     }
 
     fn direct(&self) -> Option<&File> {
-        let direct = self.direct.get_or_init(|| open_direct(&self.file)).as_ref();
-        direct.filter(|_| !self.direct_refused.load(Ordering::Relaxed))
+        let direct = self.direct.get_or_init(|| open_direct(&self.file).map(|file| (file, Counted::new()))).as_ref();
+        direct.map(|(file, _)| file).filter(|_| !self.direct_refused.load(Ordering::Relaxed))
     }
 }
 

@@ -501,3 +501,21 @@ fn the_disk_freezes_after_so_many_operations() {
     assert!(now(file.write_at(1, vec![Bytes::from_static(b"2")])).is_err());
     assert_eq!(content(&disk.restart(), &path), b"1");
 }
+
+#[tokio::test]
+async fn a_job_that_hangs_ages_while_others_pass_it() {
+    let (threads, (release, released)) = (Threads::start("test", 2).unwrap(), std::sync::mpsc::channel::<()>());
+    let hung = threads.run(move || Ok(released.recv()));
+    while threads.longest_running().is_zero() {
+        std::thread::yield_now();
+    }
+    let began = Instant::now();
+    threads.run(|| Ok(())).await.unwrap();
+    assert!(began.elapsed() <= threads.longest_running());
+    drop(release);
+    hung.await.unwrap().unwrap_err();
+    while !threads.longest_running().is_zero() {
+        assert!(began.elapsed() < Duration::from_secs(60), "a finished job still counts");
+        std::thread::yield_now();
+    }
+}

@@ -36,6 +36,8 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct QueueState {
     jobs: VecDeque<Job>,
+    /// When each running job began, oldest first.
+    running: Vec<Instant>,
     closed: bool,
 }
 
@@ -52,6 +54,11 @@ impl Threads {
 
     pub(super) fn queue(&self) -> Arc<Queue> {
         self.queue.clone()
+    }
+
+    /// For how long the oldest running job has run.
+    pub(super) fn longest_running(&self) -> Duration {
+        self.queue.lock().running.first().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// Queues `work` at once; the future only waits for its outcome.
@@ -102,8 +109,8 @@ impl Queue {
 
     /// Runs jobs until the queue is closed and empty.
     fn serve(&self) {
+        let mut state = self.lock();
         loop {
-            let mut state = self.lock();
             let job = loop {
                 if let Some(job) = state.jobs.pop_front() {
                     break job;
@@ -113,8 +120,13 @@ impl Queue {
                 }
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
             };
+            let began = Instant::now();
+            state.running.push(began);
             drop(state);
             job();
+            state = self.lock();
+            let own = state.running.partition_point(|other| *other < began);
+            state.running.remove(own);
         }
     }
 }

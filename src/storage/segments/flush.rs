@@ -231,6 +231,8 @@ impl FlushJob {
 impl Part {
     async fn write(&mut self, disk: &dyn Disk, sync: bool) -> Result<(), SegmentsError> {
         let path = self.path.clone();
+        // A file is synced before it is closed, because the kernel may forget a failed write of a file that nobody has open.
+        let closes = disk.is_short_of_descriptors();
         let file = self.open(disk).await?;
         if self.seal.is_none() && self.end > self.allocated {
             let ahead = self.end.clamp(*ALLOCATE_BYTES.start(), *ALLOCATE_BYTES.end());
@@ -246,12 +248,13 @@ impl Part {
             file.set_len(self.end).await.map_err(|error| SegmentsError::write(&path, error))?;
             file.sync().await.map_err(|error| SegmentsError::sync(&path, error))?;
             write_index(disk, &path, index).await?;
-        } else if sync {
+        } else if sync || closes {
             file.sync().await.map_err(|error| SegmentsError::sync(&path, error))?;
             if let Some(index) = self.index_so_far.take() {
                 self.indexed = write_index_so_far(disk, &path.with_extension("idx"), index).await?;
             }
         }
+        self.handle.take_if(|_| closes);
         Ok(())
     }
 

@@ -34,7 +34,7 @@ async fn the_first_loop_tells_once_that_a_sync_of_another_is_slow_and_that_it_ha
     loops.of(1, GROUP).on_report(JournalReport::Synced { through: 0 });
     assert_eq!([(); 3].map(|()| tick(&mut loops)), [([true, false], 1), (none, 2), (none, 2)]);
     let expected = [
-        "WARN a WAL sync is taking too long; this node steps down as leader of all its partitions",
+        "WARN a WAL sync is taking too long; other nodes lead where they can",
         "INFO WAL syncs have resumed; this node can be a leader again",
     ];
     assert_eq!(node.lines.with("WAL"), expected);

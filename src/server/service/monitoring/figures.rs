@@ -157,8 +157,7 @@ impl Monitoring<'_> {
         }
         match timeout(ANSWER_TIMEOUT, self.router.driver().status()).await {
             Ok(Ok(DriverStatus { retired: true, .. })) => {
-                complaints
-                    .push("a WAL sync is taking too long; the node leads no partitions until it completes".into());
+                complaints.push("a WAL sync is taking too long; other nodes lead where they can".into());
             }
             Ok(Ok(_)) => {}
             Ok(Err(error)) => complaints.push(error.to_string()),
@@ -298,7 +297,7 @@ mod tests {
         stub.node.driver().group(GroupId::CATALOG).elect(Some(replica(2, 1)));
         let complaints = [
             "the cluster metadata has no leader: without nodes 2, 3 there is no majority",
-            "a WAL sync is taking too long; the node leads no partitions until it completes",
+            "a WAL sync is taking too long; other nodes lead where they can",
         ];
         assert_eq!(stub.service.monitoring().complaints().await, complaints);
         assert!(!stub.service.monitoring().figures().await.catalog_led);

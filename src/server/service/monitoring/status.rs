@@ -25,6 +25,8 @@ use tokio::time::timeout;
 
 /// How long the other nodes may take to add what they see to a status.
 const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
+/// A majority whose disks hang confirms no catalog, but does not fail at once either.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions that are looked at before others have a turn: appends would wait for all of a thousand.
 const PARTITIONS_PER_TURN: usize = 128;
 
@@ -63,7 +65,10 @@ impl<'a> Monitoring<'a> {
     {
         let catalog = match scope {
             // Without a majority, what this node sees is what an operator needs to see.
-            Scope::Newest => self.router.fresh_catalog().await.unwrap_or_else(|_| self.router.catalog()),
+            Scope::Newest => match timeout(CATALOG_TIMEOUT, self.router.fresh_catalog()).await {
+                Ok(Ok(catalog)) => catalog,
+                _ => self.router.catalog(),
+            },
             Scope::Here | Scope::Now => self.router.catalog(),
         };
         // Where others are asked, they alone vouch for the leaders of what is not hosted here.

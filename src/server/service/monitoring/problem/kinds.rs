@@ -80,7 +80,7 @@ kinds! {
         advice: "`balsa topic trim` and `balsa topic delete` work on a full disk. Appends resume automatically.",
     }
     DiskHangs = "disk_hangs", WARNING.public() => {
-        text: "a disk sync hangs on node {node}, which has stopped leading",
+        text: "the disk of node {node} hangs; other nodes lead where they can",
         advice: DEGRADED,
     }
     DiskSlow = "disk_slow", NOTE.public() => {

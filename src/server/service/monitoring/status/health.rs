@@ -14,7 +14,7 @@ pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
         problems.push(Problem { detail: HealthTable::describe(slowness), ..Problem::of_node(kind, *node) });
     }
     for (node, report) in &health.reports {
-        if report.is_retired {
+        if report.is_retired || health.has_hung_segments(*node) {
             problems.push(Problem::of_node(Kind::DiskHangs, *node));
         } else if report.sync_ms >= SLOW_SYNC_MS && !health.slow.contains_key(node) {
             problems.push(Problem { count: Some(report.sync_ms.into()), ..Problem::of_node(Kind::DiskSlow, *node) });
