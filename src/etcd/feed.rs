@@ -113,16 +113,23 @@ impl Watched {
 
     /// Gives each change to the watches that it concerns.
     fn tell<'a>(&mut self, told: i64, changes: impl Iterator<Item = &'a Change>) {
-        let mut matches: Vec<(WatchAt, &Change)> = Vec::new();
-        for change in changes {
-            let key = &change.shared_key();
+        let mut matches: Vec<((WatchAt, usize), &Change)> = Vec::new();
+        let mut by_key: Vec<(Bytes, usize, &Change)> = Vec::new();
+        for (place, change) in changes.enumerate() {
+            let key = change.shared_key();
             let on_it = (key.clone(), (0, i64::MIN))..=(key.clone(), (u64::MAX, i64::MAX));
-            let singles = self.singles.range(on_it).map(|(_, watch)| watch);
-            let ranges = self.ranges.iter().filter(|(_, range)| range.contains(key)).map(|(watch, _)| watch);
-            matches.extend(singles.chain(ranges).map(|watch| (*watch, change)));
+            matches.extend(self.singles.range(on_it).map(|(_, watch)| ((*watch, place), change)));
+            by_key.extend((!self.ranges.is_empty()).then_some((key, place, change)));
         }
-        // The sort is stable, so each watch's changes keep their order.
-        matches.sort_by_key(|(watch, _)| *watch);
+        // One revision may delete 100,000 keys, so a range finds its changes by a binary search.
+        by_key.sort_by(|(one, ..), (other, ..)| one.cmp(other));
+        for (watch, range) in self.ranges.iter().filter(|_| !by_key.is_empty()) {
+            let from = by_key.partition_point(|(key, ..)| *key < range.start);
+            let within = by_key[from..].iter().take_while(|(key, ..)| range.contains(key));
+            matches.extend(within.map(|(_, place, change)| ((*watch, *place), *change)));
+        }
+        matches.sort_unstable_by_key(|(order, _)| *order);
+        let matches = Vec::from_iter(matches.into_iter().map(|((watch, _), change)| (watch, change)));
         for of_stream in matches.chunk_by(|((one, _), _), ((next, _), _)| one == next) {
             let ((stream, _), _) = of_stream[0];
             let Some(stream) = self.streams.get_mut(&stream) else { continue };
@@ -259,6 +266,17 @@ mod tests {
         drop(streams);
         let watched = feed.watched();
         assert!(watched.singles.is_empty() && watched.ranges.is_empty() && watched.streams.is_empty());
+    }
+
+    #[test]
+    fn a_range_gets_only_its_changes_and_in_their_order() {
+        let (feed, mut machine) = (feed(), KeysMachine::default());
+        let mut stream = Subscription::new(feed.clone());
+        stream.watch(1, &KeyRange::new(&"b".into(), &"d".into()), &machine.view());
+        let [.., keys] = ["d", "c", "a", "b", "c"].map(|key| put(&mut machine, key));
+        feed.watched().advance_to(&keys);
+        let news = stream.news.try_recv().unwrap();
+        assert_eq!(Vec::from_iter(news.changes[0].1.iter().map(|change| change.shared_key())), ["c", "b", "c"]);
     }
 
     #[test]

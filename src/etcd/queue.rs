@@ -100,6 +100,7 @@ impl Queue {
         let mut waiting = Waiting { keys: keys.clone(), place: Some((place.key.clone(), place.taken)) };
         let mut view = keys.follow();
         let mut leaderless_since: Option<Instant> = None;
+        let mut predecessor: Option<KeyValue> = None;
         loop {
             let known = keys.local();
             self.permit(keys).map_err(to_status)?;
@@ -107,11 +108,16 @@ impl Queue {
                 waiting.place = None;
                 return Err(LOST.into());
             }
-            if self.first(&known, None).is_none_or(|first| first.create_revision >= place.revision) {
-                waiting.place = None;
-                return Ok(());
+            // Every change of any key wakes all waiters, so only the one whose predecessor has left scans the queue.
+            predecessor.take_if(|it| known.get(&it.key).is_none_or(|now| now.create_revision != it.create_revision));
+            if predecessor.is_none() {
+                if self.first(&known, None).is_none_or(|first| first.create_revision >= place.revision) {
+                    waiting.place = None;
+                    return Ok(());
+                }
+                predecessor = self.last_before(&known, place.revision);
             }
-            leaderless_since = leaderless_since.or(Some(Instant::now())).filter(|_| keys.leader().is_none());
+            leaderless_since = leaderless_since.or(Some(Instant::now())).filter(|_| !keys.follows_leader());
             let unable = tokio::select! {
                 biased;
                 () = async {}, if keys.is_paused() => Some(STOPPED),
@@ -138,6 +144,20 @@ impl Queue {
             sort_target: SortTarget::Create as i32,
             sort_order: SortOrder::Ascend as i32,
             limit: 1,
+            ..RangeRequest::default()
+        };
+        keys.range(&request).ok()?.kvs.pop()
+    }
+
+    fn last_before(&self, keys: &Keys, revision: i64) -> Option<KeyValue> {
+        let request = RangeRequest {
+            key: self.prefix.clone(),
+            range_end: self.end(),
+            max_create_revision: revision - 1,
+            sort_target: SortTarget::Create as i32,
+            sort_order: SortOrder::Descend as i32,
+            limit: 1,
+            keys_only: true,
             ..RangeRequest::default()
         };
         keys.range(&request).ok()?.kvs.pop()

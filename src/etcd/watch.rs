@@ -133,10 +133,11 @@ impl Watching {
         let (mut view, mut signals) = (self.keys.follow(), self.signals(requests));
         let mut progress = Instant::now() + PROGRESS_EVERY;
         let mut timer = pin!(tokio::time::sleep_until(progress));
-        let mut leaderless_since: Option<Instant> = None;
+        let (mut leaderless_since, mut check): (Option<Instant>, _) = (None, Instant::now() + LEADERLESS);
         loop {
             let leaderless = leaderless_since.filter(|_| self.requires_leader).map(|since| since + LEADERLESS);
-            let wakes = leaderless.map_or(progress, |at| at.min(progress));
+            // A replica that stalls publishes no view.
+            let wakes = leaderless.or(self.requires_leader.then_some(check)).map_or(progress, |at| at.min(progress));
             if timer.deadline() != wakes {
                 timer.as_mut().reset(wakes);
             }
@@ -159,8 +160,10 @@ impl Watching {
                 () = &mut timer => Ok(()),
             };
             let now = Instant::now();
-            let follows_leader = self.keys.leader().is_some() && !self.keys.is_stalled();
-            leaderless_since = if follows_leader { None } else { leaderless_since.or(Some(now)) };
+            if now >= check {
+                check = now + LEADERLESS;
+            }
+            leaderless_since = if self.keys.follows_leader() { None } else { leaderless_since.or(Some(now)) };
             let step = match step {
                 Ok(()) if leaderless.is_some_and(|at| now >= at) && leaderless_since.is_some() => {
                     Err(Ended(Some(NO_LEADER.into())))

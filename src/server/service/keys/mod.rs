@@ -234,11 +234,18 @@ impl LocalKeys {
         self.leader().is_some() || asked.await
     }
 
-    /// Whether this replica knows a leader, but cannot apply its changes because a sync hangs.
+    /// Whether this replica knows a leader, but gets none of its changes because a sync hangs or their link is cut.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
-        let node = self.service.node();
-        self.leader().is_some_and(|leader| leader != node) && self.service.health().is_retired(node)
+        let (node, health) = (self.service.node(), self.service.health());
+        self.leader().is_some_and(|leader| leader != node && (health.is_retired(node) || health.is_cut(node, leader)))
+    }
+
+    /// Whether a leader's changes reach this replica. A leader that hears no acknowledgements sends only heartbeats.
+    #[must_use]
+    pub fn follows_leader(&self) -> bool {
+        let (node, health) = (self.service.node(), self.service.health());
+        self.leader().is_some_and(|leader| leader == node || !(health.is_retired(node) || health.is_down(node, leader)))
     }
 
     /// The node that leads, as far as this replica knows.

@@ -53,9 +53,13 @@ pub struct Topics<'a> {
     is_mirror: bool,
 }
 
+const QUICK_LISTING_PARTITIONS_MAX: usize = 256;
+
 #[derive(Default)]
 pub(super) struct TopicsState {
     compactions: std::sync::Mutex<compaction::Reports>,
+    /// Held while a large listing waits for its turn.
+    listing: tokio::sync::Mutex<()>,
 }
 
 impl Service {
@@ -150,7 +154,13 @@ impl Topics<'_> {
     /// # Errors
     /// If no majority of the catalog's group answers.
     pub async fn list_topics(self) -> Result<Vec<Topic>, ServiceError> {
-        self.service.newest_catalog().await?;
+        let newest = self.service.newest_catalog().await;
+        // A listing of many partitions takes milliseconds. Other requests run between any two, also during a storm of them.
+        if self.router.catalog().partition_count() > QUICK_LISTING_PARTITIONS_MAX {
+            let _turn = self.state.listing.lock().await;
+            tokio::task::yield_now().await;
+        }
+        newest?;
         Ok(self.topics_known())
     }
 
