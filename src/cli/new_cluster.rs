@@ -20,7 +20,9 @@ use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use toml::Table;
 
 /// The settings that name a file, relative to the configuration's folder.
@@ -33,7 +35,7 @@ pub(super) struct NewClusterArgs {
     dir: PathBuf,
     /// One configuration file per new node [default: local nodes, for `balsa up`]
     ///
-    /// You can use the old nodes' files. DIR receives copies with the new node ids.
+    /// You can use the files of old nodes that are gone. DIR receives copies with the new node ids.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["nodes", "port"])]
     config: Vec<PathBuf>,
     /// Number of local nodes [default: as in the old cluster]
@@ -243,6 +245,15 @@ fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> 
     let config = read_config(file, None)?;
     if has_rights && !is_tls_only(&config) {
         return Err(Failure::usage(format!("access control is on, so {} needs tls_nodes = \"only\"", file.display())));
+    }
+    let mut addresses = config.me.client.to_socket_addrs().into_iter().flatten();
+    if addresses.any(|address| TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok()) {
+        eprintln!(
+            "balsa: warning: a server runs at {}, which {} advertises: Kafka's clients of the new cluster would be sent there\n  \
+             stop that server before you start the new node; for a drill, omit --config",
+            config.me.client,
+            file.display()
+        );
     }
     let mut settings: Table = fs::read_to_string(file).unwrap_or_default().parse().unwrap_or_default();
     for (_, value) in settings.iter_mut().filter(|(key, _)| FILES.contains(&key.as_str())) {

@@ -1,10 +1,14 @@
-//! A connection that attaches the user's credentials and the client id to every request.
+//! A connection that attaches the user's credentials, the client id and the expected cluster to every request.
 
 #[cfg(not(madsim))]
 use super::connections::{CLIENT_ID_HEADER, THROTTLE_NOTICES_HEADER};
+#[cfg(not(madsim))]
+use super::identity::{KnownCluster, ANY_CLUSTER, CLUSTER_HEADER};
 use super::{Client, ClientError, Reason};
 #[cfg(not(madsim))]
 use futures::future::{ok, BoxFuture, Either};
+#[cfg(not(madsim))]
+use tonic::codegen::Service;
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
 
@@ -42,43 +46,64 @@ pub(super) use tonic::transport::Channel;
 
 #[cfg(not(madsim))]
 #[derive(Clone, Debug)]
-pub(super) struct Channel(tonic::transport::Channel, Authorization, Option<http::HeaderValue>);
+pub(super) struct Channel {
+    pub connection: tonic::transport::Channel,
+    pub authorization: Authorization,
+    pub client_id: Option<http::HeaderValue>,
+    pub cluster: KnownCluster,
+    /// The user gave its address.
+    pub is_given: bool,
+}
 
-impl Authorization {
-    #[cfg_attr(madsim, allow(unused_variables))]
-    pub(super) fn on(self, connection: tonic::transport::Channel, client_id: Option<&str>) -> Channel {
-        #[cfg(not(madsim))]
-        return Channel(connection, self, client_id.and_then(|id| id.parse().ok()));
-        #[cfg(madsim)]
-        connection
+#[cfg(not(madsim))]
+impl Channel {
+    fn send(&mut self, mut request: http::Request<tonic::body::Body>) -> ResponseFuture {
+        if !self.is_given {
+            request
+                .headers_mut()
+                .extend(self.cluster.get().map(|id| (http::HeaderName::from_static(CLUSTER_HEADER), id)));
+            return Either::Left(self.connection.call(request));
+        }
+        request.headers_mut().insert(CLUSTER_HEADER, http::HeaderValue::from_static(ANY_CLUSTER));
+        let (response, cluster) = (self.connection.call(request), self.cluster.clone());
+        Either::Right(Box::pin(async move {
+            response
+                .await
+                .inspect(|response| response.headers().get(CLUSTER_HEADER).into_iter().for_each(|id| cluster.set(id)))
+        }))
     }
 }
 
 #[cfg(not(madsim))]
-impl tonic::codegen::Service<http::Request<tonic::body::Body>> for Channel {
+type ResponseFuture = Either<
+    tonic::transport::channel::ResponseFuture,
+    BoxFuture<'static, Result<http::Response<tonic::body::Body>, tonic::transport::Error>>,
+>;
+
+#[cfg(not(madsim))]
+impl Service<http::Request<tonic::body::Body>> for Channel {
     type Response = http::Response<tonic::body::Body>;
     type Error = tonic::transport::Error;
-    type Future =
-        Either<tonic::transport::channel::ResponseFuture, BoxFuture<'static, Result<Self::Response, Self::Error>>>;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, context: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), Self::Error>> {
-        self.0.poll_ready(context)
+        self.connection.poll_ready(context)
     }
 
     fn call(&mut self, mut request: http::Request<tonic::body::Body>) -> Self::Future {
-        if let Some(client_id) = &self.2 {
+        if let Some(client_id) = &self.client_id {
             request.headers_mut().insert(CLIENT_ID_HEADER, client_id.clone());
         }
         if request.uri().path() == "/balsa.v1.Log/AppendStream" {
             request.headers_mut().insert(THROTTLE_NOTICES_HEADER, http::HeaderValue::from_static("1"));
         }
-        let Authorization(Some(source)) = self.1.clone() else { return Either::Left(self.0.call(request)) };
+        let Authorization(Some(source)) = self.authorization.clone() else { return self.send(request) };
         let header = match source(false) {
             Ok(header) => header,
             Err(why) => return Either::Right(Box::pin(ok(retried(why).into_http()))),
         };
         request.headers_mut().insert(http::header::AUTHORIZATION, header.clone());
-        let response = self.0.call(request);
+        let response = self.send(request);
         Either::Right(Box::pin(async move {
             let response = response.await?;
             let code = response.headers().get("grpc-status").map(|code| tonic::Code::from_bytes(code.as_bytes()));

@@ -7,6 +7,10 @@ use super::channel::{Authorization, Channel};
 use super::error::{check_address, innermost_of, ClientError};
 #[cfg(not(madsim))]
 use super::greeting::connect;
+#[cfg(not(madsim))]
+use super::identity::KnownCluster;
+#[cfg(not(madsim))]
+pub use super::identity::{ANY_CLUSTER, CLUSTER_HEADER};
 use super::types::{Leader, Topic};
 use balsa_common::ids::Term;
 use balsa_common::tls::Connector;
@@ -85,7 +89,12 @@ pub(super) struct Connections {
     /// `None`: servers are spoken with in clear.
     tls: Option<Connector>,
     authorization: Authorization,
+    #[cfg_attr(madsim, allow(dead_code))]
     client_id: Option<String>,
+    /// How many of the servers the user gave.
+    given: usize,
+    #[cfg(not(madsim))]
+    cluster: KnownCluster,
 }
 
 impl Connections {
@@ -102,6 +111,9 @@ impl Connections {
         }
         servers.iter().try_for_each(|address| check_address(address))?;
         Ok(Connections {
+            given: servers.len(),
+            #[cfg(not(madsim))]
+            cluster: KnownCluster::default(),
             known: Mutex::new(Known { servers, ..Known::default() }),
             connect_timeout,
             tls,
@@ -123,6 +135,9 @@ impl Connections {
             tls: self.tls.clone(),
             authorization: self.authorization.clone(),
             client_id: Some(client_id.to_owned()),
+            given: self.given,
+            #[cfg(not(madsim))]
+            cluster: self.cluster.clone(),
         }
     }
 
@@ -172,11 +187,17 @@ impl Connections {
             return Ok(Err(attempt.clone()));
         }
         let (endpoint, to, tls) = (self.endpoint(address)?, address.to_string(), self.tls.clone());
-        let (authorization, client_id) = (self.authorization.clone(), self.client_id.clone());
+        #[cfg(not(madsim))]
+        let wrap = {
+            let (authorization, cluster) = (self.authorization.clone(), self.cluster.clone());
+            let (client_id, is_given) =
+                (self.client_id.as_ref().and_then(|id| id.parse().ok()), known.servers[..self.given].contains(&to));
+            move |connection| Channel { connection, authorization, client_id, cluster, is_given }
+        };
         let connected = async move {
-            let connected = connect(endpoint, tls.as_ref())
-                .await
-                .map(|connection| authorization.on(connection, client_id.as_deref()));
+            let connected = connect(endpoint, tls.as_ref()).await;
+            #[cfg(not(madsim))]
+            let connected = connected.map(wrap);
             connected.map_err(|why| ClientError::Unreachable { tried: vec![(to, why)] })
         };
         let attempt = connected.boxed().shared();

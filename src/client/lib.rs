@@ -26,6 +26,8 @@ mod discovery;
 mod error;
 #[cfg(not(madsim))]
 mod greeting;
+#[cfg(not(madsim))]
+mod identity;
 #[cfg(all(feature = "server", not(madsim)))]
 #[doc(hidden)]
 pub mod json_record;

@@ -320,6 +320,9 @@ impl Reader {
                 handed_on = self.next;
                 backoff.reset();
                 time_left = self.client.options().timeout;
+            } else if self.out.capacity() == 0 {
+                // The streams that wait for a slow caller fill the connection's window, and starve this one.
+                time_left = self.client.options().timeout;
             }
             let trimmed = error.reason() == Some(Reason::OffsetTrimmed);
             if trimmed && self.may_start_later && backoff.tries() < 8 {

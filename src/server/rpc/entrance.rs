@@ -10,6 +10,8 @@ use crate::arrival::Port;
 use crate::budget::OpenConnections;
 use crate::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::service::{table, Service, ServiceError};
+#[cfg(not(madsim))]
+use balsa_client::connections::{ANY_CLUSTER, CLUSTER_HEADER};
 use std::future::{ready, Future};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -71,6 +73,8 @@ pub struct Entrance(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     service: OnceLock<Service>,
+    #[cfg(not(madsim))]
+    cluster_id: OnceLock<http::HeaderValue>,
     opened: Notify,
     connections: OpenConnections,
     /// Each request at the nodes' port reads it until it has its answer. True once no more are taken.
@@ -117,7 +121,16 @@ impl Entrance {
         }
     }
 
-    /// The same if that is within a moment.
+    /// `None` until this node knows it.
+    #[cfg(not(madsim))]
+    fn cluster_id(&self) -> Option<&http::HeaderValue> {
+        self.0.cluster_id.get().or_else(|| {
+            let id = self.service()?.cluster_id()?.to_string().parse().ok()?;
+            Some(self.0.cluster_id.get_or_init(|| id))
+        })
+    }
+
+    /// The service, if the node serves within a moment.
     async fn opened(&self) -> Option<&Service> {
         tokio::time::timeout(OPENING_TIMEOUT, self.serving()).await.ok()
     }
@@ -188,6 +201,22 @@ impl<P: Protocol, S: Handler> HttpService<Request> for Guarded<P, S> {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
+        #[cfg(not(madsim))]
+        if let Some((expected, own)) = transport::header(&request, CLUSTER_HEADER)
+            .and_then(|expected| Some((expected, self.entrance.cluster_id().filter(|_| self.port == Port::Clients)?)))
+        {
+            if expected == ANY_CLUSTER {
+                let (own, answer) =
+                    (own.clone(), transport::in_time(request, P::expiry(), |request| self.clone().answer(request)));
+                return Box::pin(async move {
+                    let mut answer = answer.await?;
+                    answer.headers_mut().insert(CLUSTER_HEADER, own);
+                    Ok(answer)
+                });
+            } else if own != expected {
+                return Box::pin(ready(transport::refused(CallError::OtherCluster.into())));
+            }
+        }
         transport::in_time(request, P::expiry(), |request| self.clone().answer(request))
     }
 }

@@ -35,6 +35,10 @@ pub enum CallError {
     NotServing,
     #[error("this node has reached its limit of connections; `balsa clients` shows who has them")]
     TooManyConnections,
+    #[error(
+        "this address belongs to another cluster than the client's servers; check the nodes' advertised addresses"
+    )]
+    OtherCluster,
     /// The client's own deadline is over.
     #[error("the request's deadline was exceeded; it may have happened")]
     Expired,
@@ -80,7 +84,9 @@ impl From<CallError> for Status {
             CallError::Lost(Lost { may_have_happened: false, .. }) => (Code::Unavailable, Reason::NoLeader, 0, 0),
             // Programs know no reason of its own for a node that starts; what they do about one that stops is right
             // here, too.
-            CallError::NotServing | CallError::TooManyConnections => (Code::Unavailable, Reason::ShuttingDown, 0, 0),
+            CallError::NotServing | CallError::TooManyConnections | CallError::OtherCluster => {
+                (Code::Unavailable, Reason::ShuttingDown, 0, 0)
+            }
             CallError::Lost(_) | CallError::Expired => (Code::DeadlineExceeded, Reason::TimedOut, 0, 0),
         };
         to_status(code, text(&error), to_detail(row, code == Code::DeadlineExceeded, None))

@@ -18,6 +18,12 @@ impl Service {
         self.router().node()
     }
 
+    /// `None` until a joining node has the cluster metadata.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<balsa_common::ids::ClusterId> {
+        self.router().catalog().cluster().map(|cluster| cluster.id)
+    }
+
     /// The way to another node, for a request that it has to answer. It speaks for the caller there.
     #[must_use]
     pub fn hop(&self, node: NodeId) -> Hop {
