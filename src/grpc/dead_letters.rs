@@ -186,12 +186,15 @@ impl GrpcService {
         failed_ms: Option<u64>,
     ) -> Result<Option<wire::Record>, Status> {
         let described = self.describe_topic(Request::new(wire::DescribeTopicRequest { name: topic.into() })).await?;
-        if Some(described.get_ref().created_ms) > failed_ms {
+        // A topic that is younger than the letter has other records at these offsets, unless it is a copy.
+        let is_younger = Some(described.get_ref().created_ms) > failed_ms;
+        if is_younger && !self.service.mirrors().is_copy(topic) {
             return Ok(None);
         }
+        let is_job = |record: &wire::Record| record.offset == offset && (!is_younger || record.time_ms <= failed_ms);
         match self.records_at(topic, partition, offset, 1).await {
             Err(status) if status.code() == Code::OutOfRange => Ok(None),
-            found => Ok(found?.records.into_iter().find(|record| record.offset == offset)),
+            found => Ok(found?.records.into_iter().find(is_job)),
         }
     }
 

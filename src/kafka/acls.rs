@@ -151,7 +151,17 @@ pub fn to_right(acl: AclCreation) -> Result<Right, String> {
     if kind == Kind::Topic {
         check_topics(&permission.names)?;
     }
+    if acl.permission_type == DENY && is_distinguished_name(&acl.principal) {
+        return Err("a certificate's user is its common name, not its whole subject: deny User:NAME".into());
+    }
     Ok(Right { subject: acl.principal.parse()?, permission, denies: acl.permission_type == DENY })
+}
+
+/// Whether a principal is written as Kafka names a certificate by default, as in `User:CN=shop,O=example`.
+#[must_use]
+pub fn is_distinguished_name(principal: &str) -> bool {
+    let mut parts = principal.strip_prefix("User:").unwrap_or_default().split(',');
+    parts.any(|part| part.trim_start().get(..3).is_some_and(|start| start.eq_ignore_ascii_case("CN=")))
 }
 
 fn finds(filter: &AclFilter, acl: &MatchingAcl) -> bool {

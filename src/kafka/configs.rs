@@ -18,6 +18,8 @@ use balsa_state::catalog::{
 const OF_TOPIC: i8 = 2;
 const OF_BROKER: i8 = 4;
 const OF_GROUP: i8 = 32;
+/// Balsa's mirror describes this to make a node catch up with the cluster metadata. Without a majority, it times out.
+pub const MAJORITY_RESOURCE: (i8, &str) = (OF_BROKER, "majority");
 
 /// Where a value comes from.
 const SET: i8 = 1;
@@ -117,6 +119,10 @@ impl Handlers {
             let mut found = match resource_type {
                 OF_TOPIC => self.configs_of(&resource_name).await.map_err(|it| to_refusal_of_topic(&resource_name, it)),
                 OF_GROUP => self.configs_of_group(&resource_name).await.map_err(to_refusal),
+                _ if (resource_type, &*resource_name) == MAJORITY_RESOURCE => {
+                    let confirmed = self.service.mirrors().confirm_catalog().await;
+                    confirmed.map(|()| Vec::new()).map_err(|error| (errors::REQUEST_TIMED_OUT, error.to_string()))
+                }
                 OF_BROKER => self.configs_of_node(&resource_name).map_err(to_refusal),
                 _ => Err((errors::INVALID_REQUEST, "only topics, groups and nodes have a configuration".into())),
             };

@@ -48,6 +48,7 @@ use balsa_common::ids::{NodeId, Offset};
 use balsa_server::rpc::Entrance;
 use balsa_server::service::Service;
 use balsa_state::catalog::TopicDefaults;
+pub use configs::MAJORITY_RESOURCE;
 use queues::{ConnectionSessions, ShareSessions};
 use std::sync::atomic::AtomicU32;
 use std::sync::Arc;

@@ -6,8 +6,8 @@ use crate::supervisor::Mirror;
 use crate::Result;
 use balsa_common::access::{AccessChange, Kind, Names, Operation, Right, Subject, ROOT};
 use balsa_common::telemetry::listed_up_to;
-use balsa_common::wire::{internal::mirror_note::Kind as NoteKind, AccessRules};
-use balsa_kafka::acls::{to_right, ANY, DENY};
+use balsa_common::wire::{internal::mirror_note::Kind as NoteKind, AccessRules, Issuer};
+use balsa_kafka::acls::{is_distinguished_name, to_right, ANY, DENY};
 use balsa_kafka::messages::{AclCreation, AclEntry, AclFilter, DescribeAclsResponse};
 use balsa_kafka::{apis, errors};
 use balsa_pipe::exit::Failure;
@@ -51,6 +51,11 @@ fn from_kafka(response: DescribeAclsResponse, target: &AccessRules) -> SourceAcl
                 principal.replace("User:", ""),
                 format!("{principal} from host {host} on {:?}", resource.resource_name),
             );
+            if permission_type != DENY && is_distinguished_name(&principal) {
+                let text =
+                    format!("the ACL for {about} does not apply to a certificate, whose user is its common name");
+                acls.findings.push(Weight::Remark.finding(ACLS, &name, text));
+            }
             let (resource_type, resource_pattern_type) = (resource.resource_type, resource.pattern_type);
             let resource_name = resource.resource_name.clone();
             let acl = AclCreation {
@@ -90,7 +95,10 @@ fn from_balsa(source: &AccessRules, target: &AccessRules) -> SourceAcls {
         let text = "permissions are on in the source, but off in the target";
         acls.findings.push(Weight::Acceptable.finding(ACLS, "off", text));
     }
-    for issuer in source.issuers.iter().filter(|issuer| !target.issuers.contains(issuer)) {
+    // Each cluster counts its own revisions, and fetches the keys itself.
+    let settings = |issuer: &Issuer| Issuer { revision: 0, published: None, ..issuer.clone() };
+    for issuer in source.issuers.iter().filter(|it| !target.issuers.iter().any(|other| settings(other) == settings(it)))
+    {
         let text =
             format!("issuer {} is absent or different in the target, so its users would have other roles", issuer.name);
         acls.findings.push(Weight::Acceptable.finding(ACLS, &issuer.name, text));
@@ -100,7 +108,10 @@ fn from_balsa(source: &AccessRules, target: &AccessRules) -> SourceAcls {
 
 impl Mirror {
     pub(crate) async fn source_acls(&self, target: &AccessRules) -> Result<SourceAcls> {
-        let own = if self.source.is_balsa() { Some(self.source.balsa()?.describe_access().await?) } else { None };
+        let own = match self.source.is_balsa() {
+            true => Some(self.source.balsa(vec![self.source.current_server().await?])?.describe_access().await?),
+            false => None,
+        };
         // Balsa is asked too. Its own call shows only part of the rules to a user who lacks the permission, and does not fail.
         let filter = AclFilter {
             resource_type_filter: ANY,
@@ -119,7 +130,9 @@ impl Mirror {
 
     /// A source omits what the mirror may not describe. Balsa at least shows a user its own permissions.
     async fn find_hidden(&self) -> Vec<Finding> {
-        let asked = async { self.source.is_balsa().then(|| self.source.balsa())?.ok()?.describe_access().await.ok() };
+        let asked = async {
+            self.source.is_balsa().then(|| self.source.balsa(self.source.servers()))?.ok()?.describe_access().await.ok()
+        };
         let access = tokio::time::timeout(PERMISSIONS_TIMEOUT, asked).await.ok().flatten().unwrap_or_default();
         let roles = Vec::from_iter(access.users.iter().filter(|it| it.name == access.caller).flat_map(|it| &it.roles));
         let applies = |subject: &Subject| match subject {
@@ -130,14 +143,17 @@ impl Mirror {
         let rights =
             Vec::from_iter(access.rights.iter().cloned().flat_map(Right::try_from).filter(|it| applies(&it.subject)));
         let is_restricted = access.is_on_for_rest && roles.iter().all(|role| *role != ROOT);
-        let kinds = [(Kind::Group, OFFSETS, "groups"), (Kind::Subject, SCHEMAS, "subjects")];
-        let hidden = kinds.into_iter().filter(|(kind, ..)| {
+        let kinds = [
+            (Kind::Group, Operation::Describe, OFFSETS, "groups"),
+            (Kind::Subject, Operation::Read, SCHEMAS, "subjects"),
+        ];
+        let hidden = kinds.into_iter().filter(|(kind, needed, ..)| {
             let of_kind = || rights.iter().filter(|it| it.permission.kind == *kind);
-            let is_denied = of_kind().any(|it| it.forbids(Operation::Describe));
-            is_restricted && (is_denied || !of_kind().any(|it| !it.denies && it.permission.names == Names::ALL))
+            let is_denied = of_kind().any(|it| it.forbids(*needed));
+            is_restricted && (is_denied || !of_kind().any(|it| it.allows(*needed) && it.permission.names == Names::ALL))
         });
         let text = |what| format!("the source may hide some {what} from user {}; those are not copied", access.caller);
-        hidden.map(|(_, area, what)| Weight::Remark.finding(area, "", text(what))).collect()
+        hidden.map(|(_, _, area, what)| Weight::Remark.finding(area, "", text(what))).collect()
     }
 
     pub(crate) async fn copy_acls(&self) -> Result<Vec<Finding>> {

@@ -197,6 +197,13 @@ impl Mirror {
         for (key, committed) in latest.iter().filter(|(key, _)| !present.own.contains_key(key)) {
             let (Some(log), copied) = (logs.get(key), present.copied.get(key)) else { continue };
             let wanted = self.checkpoints.borrow().wanted((name, key), committed, copied, log.offsets.as_ref());
+            // A group that has moved must not repeat its work only because another copy begins again.
+            if !is_final
+                && !present.own.is_empty()
+                && copied.is_some_and(|it| wanted.offset < it.offset && it.offset <= committed.offset)
+            {
+                continue;
+            }
             if is_final && wanted.offset < committed.offset {
                 let ((topic, number), offset, end) = (key, committed.offset, wanted.offset);
                 self.warn(&format!(

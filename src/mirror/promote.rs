@@ -277,6 +277,17 @@ impl Mirror {
         if let Some(why) = group_in_use(&reading.source.groups, &plans) {
             return Err(Failure::precondition(format!("in the source, {why}")));
         }
+        let has_copy = |plan: &TopicPlan| {
+            topics
+                .iter()
+                .any(|it| it.name == plan.source.name && it.partitions as usize >= plan.source.partitions.len())
+        };
+        if let Some(plan) = plans.iter().find(|plan| matches!(plan.action, Action::Copy) && !has_copy(plan)) {
+            return Err(Failure::precondition(format!(
+                "in the source, topic {} is new or has new partitions",
+                plan.source.name
+            )));
+        }
         note_source_ends(&self.source, pattern, &mut copies).await?;
         check_nothing_is_left(&copies, |phase| phase == Phase::Copying)?;
         self.add_checkpoint(&reading, &[]).await?;

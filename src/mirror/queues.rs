@@ -1,7 +1,7 @@
 //! Copies share groups: their settings, and the start offset of each queue.
 //!
 //! A queue may always move forward, because the source has finished those jobs. One that is ahead of the source moves back only
-//! if this process has put it there. Otherwise workers may have used it.
+//! if this process has put it there, and it has no workers. Otherwise workers may have used it.
 
 use crate::decisions::copies::Items;
 use crate::decisions::offsets::{Committed, Offsets};
@@ -12,9 +12,10 @@ use crate::supervisor::{Key, Mirror};
 use crate::target::OFFSETS_AT_ONCE;
 use crate::Result;
 use balsa_client::Client;
+use balsa_common::telemetry::listed_up_to;
 use balsa_common::wire::internal::{mirror_note::Kind, target_topic::Stage, CopyOffsetsRequest};
 use balsa_pipe::exit::Failure;
-use balsa_state::catalog::GROUP_SETTINGS;
+use balsa_state::catalog::{GroupSettings, GROUP_SETTINGS};
 use std::collections::{BTreeMap, BTreeSet};
 
 const STALE: &str =
@@ -51,7 +52,23 @@ pub(crate) fn repeated_jobs(groups: &[SourceGroup], partitions: &[SourcePartitio
         );
         (count > 0).then(|| Weight::Acceptable.finding(OFFSETS, &group.name, text))
     };
-    groups.iter().filter_map(finding).collect()
+    groups.iter().flat_map(|group| finding(group).into_iter().chain(unknown_starts(group, &ends))).collect()
+}
+
+/// Kafka shows no start for a queue that has had no job yet. Its copy begins with the partition, so that it skips nothing.
+fn unknown_starts(group: &SourceGroup, ends: &BTreeMap<Key, &u64>) -> Option<Finding> {
+    let start = group.settings.as_ref().and_then(|settings| settings.get(GroupSettings::START));
+    let topics = BTreeSet::from_iter(group.offsets.keys().filter(|_| group.is_share).map(|(topic, _)| topic));
+    let unknown =
+        ends.iter().filter(|(key, end)| ***end > 0 && topics.contains(&key.0) && !group.offsets.contains_key(*key));
+    let unknown = Vec::from_iter(unknown.map(|((topic, number), _)| format!("{topic}/{number}")));
+    let text = format!(
+        "share group {:?} would get all records of {}, where the source shows no start offset; reset it there first",
+        group.name,
+        listed_up_to(8, unknown.iter())
+    );
+    (!unknown.is_empty() && start.is_none_or(|it| it != "earliest"))
+        .then(|| Weight::Acceptable.finding(OFFSETS, &group.name, text))
 }
 
 impl Mirror {
@@ -121,7 +138,8 @@ impl Mirror {
             }
             let wanted =
                 self.checkpoints.borrow().wanted((name, key), committed, copied.as_ref(), log.offsets.as_ref());
-            if start > Some(wanted.offset) && start != followed.get(key).copied() {
+            let has_workers = local.is_some_and(|it| !it.members.is_empty());
+            if start > Some(wanted.offset) && (has_workers || start != followed.get(key).copied()) {
                 is_stale = true;
                 continue;
             }
@@ -183,5 +201,25 @@ mod tests {
         let groups = [("in order", Some(6)), ("ahead", Some(5)), ("unknown", None)].map(group);
         let findings = repeated_jobs(&groups, &[partition], &[10]);
         assert_eq!(Vec::from_iter(findings.iter().map(|it| (&*it.name, it.weight))), [("ahead", Weight::Acceptable)]);
+    }
+
+    #[test]
+    fn a_queue_without_a_start_is_reported_if_its_partition_has_records_that_it_might_skip() {
+        let partitions = [0, 1].map(|number| SourcePartition {
+            topic: "t".into(),
+            topic_id: [1; 16],
+            number,
+            leader: None,
+            epoch: 0,
+        });
+        for (start, end, count) in [("latest", 5, 1), ("earliest", 5, 0), ("latest", 0, 0)] {
+            let group = SourceGroup {
+                is_share: true,
+                offsets: [(partitions[0].key(), Committed::default())].into(),
+                settings: Some([(GroupSettings::START.into(), start.into())].into()),
+                ..SourceGroup::default()
+            };
+            assert_eq!(repeated_jobs(&[group], &partitions, &[0, end]).len(), count, "{start}, {end}");
+        }
     }
 }

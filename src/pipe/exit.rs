@@ -108,7 +108,7 @@ impl Failure {
         Failure::new(code.unwrap_or(FAILED), "")
     }
 
-    pub(super) fn is_denied(&self) -> bool {
+    pub fn is_denied(&self) -> bool {
         self.code == DENIED
     }
 

@@ -105,9 +105,10 @@ async fn acls_become_rights_and_one_that_makes_no_sense_is_refused_alone() {
         creation((TOPIC, "x", LITERAL, "bob", READ, ALLOW)),
         creation((TOPIC, "x", LITERAL, "User:bob", ANY, ALLOW)),
         creation((TOPIC, "x", LITERAL, "User:bob", READ, ANY)),
+        creation((TOPIC, "x", LITERAL, "User:O=example, CN=bob", READ, DENY)),
     ];
     let codes = create(&mut client, senseless.into_iter().chain([creation(new)]).collect()).await;
-    assert_eq!((&codes[..9], codes[9]), (&[INVALID_REQUEST; 9][..], NONE));
+    assert_eq!((&codes[..10], codes[10]), (&[INVALID_REQUEST; 10][..], NONE));
     let expected = [
         "Role:ops may alter cluster",
         "Role:ops may not write topic 'logs'",

@@ -211,7 +211,15 @@ impl Schemas {
             );
             if is_replaced(item) { Weight::Acceptable } else { Weight::Remark }.finding(SCHEMAS, subject, text)
         });
-        self.withheld.replace(withheld.collect());
+        let hidden = refused.iter().filter(|(item, failure)| !source.contains_key(item) && failure.is_denied());
+        let hidden = hidden.map(|((subject, _), failure)| {
+            Weight::Acceptable.finding(
+                SCHEMAS,
+                subject,
+                format!("subject {subject} is no longer copied: {}", failure.message()),
+            )
+        });
+        self.withheld.replace(withheld.chain(hidden).collect());
         self.refused.replace(findings);
         self.copied.replace(summaries(&source));
         Ok(())
@@ -231,7 +239,11 @@ impl Schemas {
                 self.import(subject, version).await.map(|()| self.names.borrow_mut().extend(names_of(version)))
             }
             None if is_replaced => Ok(()),
-            None => delete(false).await,
+            None => {
+                // A listing omits what the mirror may not read. This request is refused instead.
+                self.source.get(&format!("/subjects/{}/versions/{number}?deleted=true", escaped(subject))).await?;
+                delete(false).await
+            }
         }
     }
 

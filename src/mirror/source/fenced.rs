@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{timeout_at, Instant};
 
-/// One of them may be the broker that has answered, and another may be cut off with it.
-const BROKERS_ASKED: usize = 3;
 /// A hung broker must not hold up the mirror.
 const PATIENCE: Duration = Duration::from_millis(700);
+/// A new connection with TLS and SCRAM takes this many round trips until its first response.
+const ROUND_TRIPS: u32 = 8;
+const PATIENCE_MAX: Duration = Duration::from_secs(5);
 
 fn broker_ids(metadata: &MetadataResponse) -> BTreeSet<i32> {
     metadata.brokers.iter().map(|broker| broker.node_id).collect()
@@ -30,15 +31,16 @@ fn is_newer(other: &MetadataResponse, first: &MetadataResponse) -> bool {
 }
 
 impl Source {
-    /// The others no longer list a fenced broker. Only then is their whole metadata needed.
-    pub(super) async fn newest_metadata(&self, first: MetadataResponse) -> MetadataResponse {
-        let brokers = first.brokers.iter().filter(|_| first.brokers.len() > 1).take(BROKERS_ASKED);
+    /// The others no longer list a fenced broker. Only then is their whole metadata needed. All are asked, because a whole
+    /// zone may be cut off. `took` is the time that the first response took.
+    pub(super) async fn newest_metadata(&self, first: MetadataResponse, took: Duration) -> MetadataResponse {
+        let brokers = first.brokers.iter().filter(|_| first.brokers.len() > 1);
         let brokers = Vec::from_iter(brokers.map(|it| address(&it.host, it.port)));
         let mut lists = FuturesUnordered::from_iter(brokers.into_iter().map(async |broker| {
             let listed = self.call::<MetadataResponse>(&broker, METADATA, &metadata_request(Some(&[]))).await;
             Some((broker, broker_ids(&listed.ok()?)))
         }));
-        let (ids, deadline) = (broker_ids(&first), Instant::now() + PATIENCE);
+        let (ids, deadline) = (broker_ids(&first), Instant::now() + PATIENCE_MAX.min(PATIENCE + took * ROUND_TRIPS));
         while let Ok(Some(listed)) = timeout_at(deadline, lists.next()).await {
             let Some((broker, _)) = listed.filter(|(_, other_ids)| *other_ids != ids) else { continue };
             let other = self.call::<MetadataResponse>(&broker, METADATA, &metadata_request(None)).await;

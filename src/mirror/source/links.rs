@@ -101,14 +101,27 @@ impl Source {
     }
 
     pub(crate) async fn call_any<T: Field>(&self, call: Call, request: &impl Field) -> Result<T> {
-        let ask = async |server: String| self.call::<T>(&server, call.clone(), request).await.map(|it| (server, it));
+        Ok(self.call_first(call, request, |_| Ok(())).await?.1)
+    }
+
+    /// Returns the first response that passes `check`, with its server.
+    pub(super) async fn call_first<T: Field>(
+        &self,
+        call: Call,
+        request: &impl Field,
+        check: impl Fn(&T) -> Result<()>,
+    ) -> Result<(String, T)> {
+        let ask = async |server: String| {
+            let response = self.call::<T>(&server, call.clone(), request).await?;
+            check(&response).map(|()| (server, response))
+        };
         let (mut servers, mut asked, mut first_failure) = (self.servers().into_iter(), FuturesUnordered::new(), None);
         loop {
             asked.extend(servers.next().map(&ask));
             match timeout(NEXT_SERVER_AFTER, asked.next()).await {
                 Ok(Some(Ok((server, response)))) => {
                     self.servers.borrow_mut().sort_by_key(|other| *other != server);
-                    return Ok(response);
+                    return Ok((server, response));
                 }
                 Ok(Some(Err(failure))) => first_failure = first_failure.or(Some(failure)),
                 Ok(None) => return Err(first_failure.expect("there is a server")),

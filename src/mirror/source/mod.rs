@@ -6,6 +6,7 @@ mod fenced;
 mod groups;
 mod keystore;
 mod links;
+mod majority;
 mod partitions;
 mod properties;
 
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 const METADATA: connection::Call = (apis::METADATA, 7..=12);
+const DESCRIBE_CONFIGS: connection::Call = (apis::DESCRIBE_CONFIGS, 1..=4);
 const TOPIC_RESOURCE: i8 = 2;
 const CONFIGS_AT_ONCE: usize = 200;
 /// The topic id of a source that has none.
@@ -78,8 +80,8 @@ impl Source {
     }
 
     /// For what Kafka's protocol hides.
-    pub fn balsa(&self) -> Result<Client> {
-        let (servers, options) = (self.servers(), ClientOptions::default());
+    pub fn balsa(&self, servers: Vec<String>) -> Result<Client> {
+        let options = ClientOptions::default();
         let Some(mut tls) = self.settings.tls.clone().map(Tls::through) else {
             return Ok(Client::connect(servers, options)?);
         };
@@ -91,9 +93,10 @@ impl Source {
 
     /// Fails with a precondition if another cluster has taken the source's place.
     async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse> {
+        let began = std::time::Instant::now();
         let mut metadata: MetadataResponse = self.call_any(METADATA, &metadata_request(topics)).await?;
         if topics.is_none() {
-            metadata = self.newest_metadata(metadata).await;
+            metadata = self.newest_metadata(metadata, began.elapsed()).await;
         }
         if metadata.brokers.is_empty() {
             return Err(Failure::unavailable("the source has no active broker"));
@@ -156,21 +159,33 @@ impl Source {
     /// The effective settings, by topic.
     pub async fn configs(&self, topics: &[SourceTopic]) -> Result<BTreeMap<String, DescribedConfigs>> {
         let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-        let described = names.chunks(CONFIGS_AT_ONCE).map(|names| self.describe_configs(TOPIC_RESOURCE, names));
+        let server = if self.is_balsa() { Some(self.current_server().await?) } else { None };
+        let described = names.chunks(CONFIGS_AT_ONCE).map(async |names| match &server {
+            Some(server) => {
+                let request = configs_request(TOPIC_RESOURCE, names);
+                Ok(self.call::<DescribeConfigsResponse>(server, DESCRIBE_CONFIGS, &request).await?.results)
+            }
+            None => self.describe_configs(TOPIC_RESOURCE, names).await,
+        });
         let described = futures::future::try_join_all(described).await?.into_iter().flatten();
         Ok(described.map(|it| (it.resource_name.clone(), it)).collect())
     }
 
     async fn describe_configs(&self, resource_type: i8, names: &[&str]) -> Result<Vec<DescribedConfigs>> {
-        let resource = |name: &&str| DescribeConfigsResource {
-            resource_type,
-            resource_name: name.to_string(),
-            configuration_keys: None,
-        };
-        let request = DescribeConfigsRequest { resources: names.iter().map(resource).collect(), ..Default::default() };
-        let response: DescribeConfigsResponse = self.call_any((apis::DESCRIBE_CONFIGS, 1..=4), &request).await?;
-        Ok(response.results)
+        Ok(self
+            .call_any::<DescribeConfigsResponse>(DESCRIBE_CONFIGS, &configs_request(resource_type, names))
+            .await?
+            .results)
     }
+}
+
+fn configs_request(resource_type: i8, names: &[&str]) -> DescribeConfigsRequest {
+    let resource = |name: &&str| DescribeConfigsResource {
+        resource_type,
+        resource_name: name.to_string(),
+        configuration_keys: None,
+    };
+    DescribeConfigsRequest { resources: names.iter().map(resource).collect(), ..Default::default() }
 }
 
 fn metadata_request(topics: Option<&[&str]>) -> MetadataRequest {

@@ -249,3 +249,42 @@ async fn a_schema_arrives_before_its_records_and_an_id_never_gets_two_meanings()
     pair.mirror("promote --force", 0, &[]);
     assert!(register(target, "later", "bytes") > 1_000_000, "ids leave room for those of the source");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; run: cargo test --test nodes mirror:: -- --ignored"]
+async fn dead_letters_find_their_jobs_after_a_promotion() {
+    let pair = Pair::start("dead-letters", 1).await;
+    for line in ["topic create t", "topic create t-failed", "append t job"] {
+        done(&pair.source, line);
+    }
+    let setting = [("errors.deadletterqueue.topic.name", Some("t-failed"))];
+    pair.source.client().configure_group("g", &setting).await.unwrap();
+    pair.source.balsa(&["work", "t", "--as", "g", "--until-empty", "--", "sh", "-c", "exit 65"]);
+    wait_for("the letter", || (records(&pair.source, "t-failed").len() == 1).then_some(()));
+    pair.mirror("run --once", 0, &[]);
+    pair.mirror("promote", 0, &[]);
+    done(&pair.target, "consumers requeue g");
+    assert_eq!(done(&pair.target, "read t"), "job\njob\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; run: cargo test --test nodes mirror:: -- --ignored"]
+async fn settings_are_not_copied_from_a_node_without_a_majority() {
+    let source = Cluster::start_with("mirror-stale-source", 3, support::FAST_ELECTIONS).await;
+    let mut pair = Pair { source, target: Cluster::start("mirror-stale", 1).await };
+    done(&pair.source, "topic create t --retention 1h");
+    assert!(pair.source.nodes[0].stop().success());
+    done(&pair.source, "topic alter t --retention 100d");
+    pair.mirror("run --once", 0, &[]);
+    let retention =
+        |pair: &Pair| json_lines(&run(&pair.target, "topic describe t -o json"))[0]["retention_ms"].as_u64();
+    pair.source.nodes[1..].iter_mut().for_each(|node| node.kill());
+    pair.source.nodes[0].start();
+    let mut command = Command::new(BALSA);
+    command.args(pair.line("run").split(' ')).env("BALSA_SERVERS", pair.target.servers().join(","));
+    let log = pair.target.scratch.0.join("mirror.log");
+    wait_for("the node", || pair.source.balsa(&["status"]).status.success().then_some(()));
+    let _mirror = Running(command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
+    wait_for("the refusal", || std::fs::read_to_string(&log).unwrap().contains("no majority").then_some(()));
+    assert_eq!(retention(&pair), Some(100 * 86_400_000));
+}

@@ -75,6 +75,21 @@ impl Mirrors<'_> {
         Ok(visible.map(|topic| (topic.clone(), catalog.mirror_stage(topic.id))).collect())
     }
 
+    /// Waits until this node has all that the cluster metadata has committed.
+    ///
+    /// # Errors
+    /// Without a majority.
+    pub async fn confirm_catalog(self) -> Result<(), ServiceError> {
+        Ok(self.service.newest_catalog().await.map(drop)?)
+    }
+
+    /// Whether a topic got its first offsets from a mirror or a restore.
+    #[must_use]
+    pub fn is_copy(self, topic: &str) -> bool {
+        let catalog = self.router.catalog();
+        catalog.topic(topic).is_some_and(|topic| catalog.mirror_stage(topic.id).is_some())
+    }
+
     /// Changes when this cluster, its schemas or its committed offsets are restored, recovered or deleted.
     #[must_use]
     pub fn history(self) -> u64 {

@@ -71,7 +71,10 @@ impl Mirrors<'_> {
         self.permit(&target.topic.name)?;
         at_most("the source's cluster id in bytes", source.cluster.len(), MIRROR_TEXT_BYTES_MAX)?;
         match self.catalog().await?.mirror_stage(target.topic_id()) {
-            Some(MirrorStage::Copying) => self.commit(target, vec![MirrorCommand::Begin { source, start }]).await,
+            // An unfinished promotion may still need a partition that was added. Those that it has promoted refuse.
+            Some(MirrorStage::Copying | MirrorStage::Promoting) => {
+                self.commit(target, vec![MirrorCommand::Begin { source, start }]).await
+            }
             Some(_) => Err(refused(&target.to_string(), MirrorRejection::Promoted)),
             None => Err(refused(&target.to_string(), MirrorRejection::NotACopy)),
         }
