@@ -30,6 +30,13 @@ use template::Template;
 use toml::Value;
 
 const DATA_DIR: &str = "/var/lib/balsa/node";
+const SHARED_SETTINGS: &str = r#"tls = "only"
+tls_nodes = "only"
+tls_ca = "ca.pem"
+# Clients log in with a certificate, a password or a token.
+tls_clients_ca = "ca.pem"
+tls_clients_certificate = "optional"
+"#;
 const LOCAL_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 
 /// Write the files of a secure cluster
@@ -64,7 +71,7 @@ pub(super) struct InitArgs {
     alias: Vec<String>,
     /// Write the files of nodes that join the cluster in --dir
     ///
-    /// They get the port, data directory, aliases and named listeners of its first node, unless you specify others.
+    /// They get the settings of its first node, and its port, data directory and aliases unless you specify others.
     #[arg(long)]
     add: bool,
 }
@@ -167,11 +174,12 @@ impl InitArgs {
         }
         let first = Folder::new(&self.dir).node_dirs().into_iter().next().map(|dir| Template::read(&dir));
         let first = first.unwrap_or_default();
-        (self.port, self.data_dir) = (self.port.or(first.port), self.data_dir.take().or(first.data_dir));
+        (self.port, self.data_dir) = (self.port.or(first.port), self.data_dir.take().or(first.data_dir.clone()));
         if self.alias.is_empty() {
-            self.alias = first.names.into_iter().skip(1).filter(|name| !LOCAL_NAMES.contains(&&**name)).collect();
+            self.alias =
+                first.names.iter().skip(1).filter(|name| !LOCAL_NAMES.contains(&name.as_str())).cloned().collect();
         }
-        self.write_nodes(&servers, &first.listeners).inspect_err(|_| {
+        self.write_nodes(&servers, &first).inspect_err(|_| {
             self.hosts.iter().for_each(|host| drop(fs::remove_dir_all(self.node_dir(host))));
         })?;
         // The cluster may outlive its initial members. A list that was edited is left alone.
@@ -181,9 +189,11 @@ impl InitArgs {
     }
 
     /// The hosts are the initial members, unless there are servers to `join`.
-    fn write_nodes(&self, join: &[String], listeners: &str) -> Result<(), Failure> {
+    fn write_nodes(&self, join: &[String], first: &Template) -> Result<(), Failure> {
         for (at, host) in self.hosts.iter().enumerate() {
-            place(&self.node_dir(host).join("node.toml"), &(self.configuration(at, join) + listeners), false)?;
+            let text =
+                self.configuration(at, join, first.settings.as_deref().unwrap_or(SHARED_SETTINGS)) + &first.listeners;
+            place(&self.node_dir(host).join("node.toml"), &text, false)?;
             let others = self.alias.iter().map(|alias| bare(alias)).chain(LOCAL_NAMES);
             let names = [bare(host)].into_iter().chain(others.filter(|name| *name != bare(host)));
             Folder::new(&self.dir).make_node(&Vec::from_iter(names.map(String::from)))?;
@@ -194,7 +204,7 @@ impl InitArgs {
     fn write_cluster(&self) -> Result<(), Failure> {
         let certificates = Folder::new(&self.dir);
         certificates.make_authority(None)?;
-        self.write_nodes(&[], "")?;
+        self.write_nodes(&[], &Template::default())?;
         certificates.make_client(ADMINISTRATOR)?;
         let servers = Vec::from_iter(self.hosts.iter().map(|host| self.address(host, 0)));
         let credentials = format!(
@@ -204,7 +214,7 @@ impl InitArgs {
         place(&self.dir.join("credentials.toml"), &credentials, true)
     }
 
-    fn configuration(&self, at: usize, join: &[String]) -> String {
+    fn configuration(&self, at: usize, join: &[String], shared: &str) -> String {
         let (host, name) = (&self.hosts[at], file_name(&self.hosts[at]));
         // An address behind NAT is not the machine's own.
         let ip = match ip_of(host) {
@@ -221,11 +231,8 @@ impl InitArgs {
         };
         let mut text = format!(
             "{first}\ndata_dir = {data_dir}\n{zone}\n\
-             tls = \"only\"\ntls_nodes = \"only\"\n\
-             tls_certificate = \"{name}.pem\"\ntls_key = \"{name}.key\"\ntls_ca = \"ca.pem\"\n\n\
-             # Clients log in with a certificate, a password or a token.\n\
-             tls_clients_ca = \"ca.pem\"\ntls_clients_certificate = \"optional\"\n\
-             {administrator}\n\
+             tls_certificate = \"{name}.pem\"\ntls_key = \"{name}.key\"\n\
+             {shared}{administrator}\n\
              [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\n"
         );
         let addresses = |host| format!("client = {:?}\npeer = {:?}\n", self.address(host, 0), self.address(host, 1));
@@ -325,12 +332,18 @@ mod tests {
         assert!(dir.refusal(init(&dir, "--add b a")).starts_with("4: ") && !dir.0.join("nodes/b").exists());
         let first = dir.0.join("nodes/a/node.toml");
         let listeners = "listeners = {any.listen = '0.0.0.0:1', own.listen = '10.0.0.1:2'}\n".to_owned();
-        fs::write(&first, listeners + &fs::read_to_string(&first).unwrap()).unwrap();
+        let stricter =
+            fs::read_to_string(&first).unwrap().replace(r#""optional""#, "'required'\ntls_clients_names = ['UID=*']");
+        fs::write(&first, listeners + &stricter).unwrap();
         init(&dir, "--add b").unwrap();
         assert_eq!(fs::read(dir.0.join("ca.key")).unwrap(), key);
         let added = read_config(&dir.0.join("nodes/b/node.toml"), None).unwrap();
         assert_eq!((&added.join[..], &*added.me.peer), (&["a:9000".to_owned()][..], "b:9001"));
         assert_eq!((added.data_dir.to_str(), &added.initial_administrator), (Some("/big"), &None));
+        let [first, second] = [first, dir.0.join("nodes/b/node.toml")].map(|file| fs::read_to_string(file).unwrap());
+        for key in ["tls", "tls_clients_certificate", "tls_clients_names"] {
+            assert_eq!(first.parse::<toml::Table>().unwrap()[key], second.parse::<toml::Table>().unwrap()[key]);
+        }
         assert_eq!(Credentials::read(&dir.0.join("credentials.toml")).unwrap().servers, ["a:9000", "b:9000"]);
         assert_eq!(Vec::from_iter(added.listeners.iter().map(|it| &*it.advertised)), ["b:1"]);
         assert_eq!(balsa_server::tls::check(added.tls.as_ref().unwrap(), &added.advertised()), Ok(None));

@@ -381,7 +381,7 @@ async fn print_matches(
     count_max: u64,
 ) -> Result<u64, Failure> {
     let mut printed = 0;
-    for (record, seen) in chunk.records().zip(1..) {
+    for record in chunk.records() {
         if let Some(filter) = filter {
             if !is_match(filter, &record, decoder).await? {
                 continue;
@@ -393,7 +393,8 @@ async fn print_matches(
         }
         printed += 1;
         if printed == count_max {
-            chunk.count = seen;
+            // It counts offsets, and a compacted batch lacks some.
+            chunk.count = record.offset.0 + 1 - chunk.first.0;
             break;
         }
     }

@@ -68,9 +68,10 @@ impl Tree {
         poll(|| self.reap().filter(|_| !has_group(self) && self.descendants().is_empty())).await
     }
 
-    /// Sends SIGTERM once to each process.
+    /// Sends SIGTERM once to each process. One that is stopped, as by reading from a terminal, needs SIGCONT to act on it.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
+        self.signal(Signal::CONT);
     }
 
     pub fn kill(&self) {

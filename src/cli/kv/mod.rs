@@ -13,6 +13,7 @@ use super::json_record::texts;
 use super::output::Out;
 use super::{signals, values, Common};
 use balsa_client::{ClientOptions, KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
+use balsa_common::limits::KEYS_REQUEST_BYTES_MAX;
 use balsa_common::telemetry::listed;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
@@ -95,7 +96,8 @@ Example:
     /// Run an atomic transaction from standard input
     #[command(after_help = "\
 The input has three blocks, separated by empty lines: conditions, operations on
-success, and operations on failure. The last two are optional.
+success, and operations on failure. The last two are optional. The
+success block cannot be empty if a failure block follows; use a `get`.
 
   value(KEY) = VALUE      also version, created, modified and lease; and != < >
   put KEY VALUE           get KEY, delete KEY; both take --prefix
@@ -204,13 +206,17 @@ fn range(key: &str, is_prefix: bool) -> Result<KeyRange, Failure> {
 fn from_stdin() -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     // One byte more than there may be: the server says what is too large.
-    let read = io::stdin().lock().take(balsa_common::limits::KEYS_REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut value);
+    let read = io::stdin().lock().take(KEYS_REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut value);
     read.map_err(|error| Failure::failed(format!("cannot read standard input: {error}")))?;
     Ok(value)
 }
 
 async fn transact(keys: &Keys, out: &mut Out) -> Result<(), Failure> {
-    let text = String::from_utf8(from_stdin()?)
+    let input = from_stdin()?;
+    if input.len() > KEYS_REQUEST_BYTES_MAX {
+        return Err(Failure::usage(format!("the transaction's text is longer than {KEYS_REQUEST_BYTES_MAX} bytes")));
+    }
+    let text = String::from_utf8(input)
         .map_err(|_| Failure::usage("standard input is not UTF-8; see `balsa kv txn --help`"))?;
     let transaction = script::read(&text).map_err(Failure::usage)?;
     let done = keys.transact(&transaction).await.map_err(|error| {

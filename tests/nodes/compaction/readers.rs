@@ -52,6 +52,8 @@ async fn the_command_line_passes_gaps_and_counts_records() {
         ("--last 9", &[51, 99, 3, 4, 20, 50, 51, 99, 100]),
         ("-p 0 --as billing --count 3", &KEPT[..3]),
         ("-p 0 --as billing", &KEPT[3..]),
+        ("-p 0 --as paging --where key!=none --count 3", &KEPT[..3]),
+        ("-p 0 --as paging --where key!=none", &KEPT[3..]),
     ] {
         assert_eq!(offsets(&json(&cluster, &format!("read t {options}"))), expected, "{options}");
     }

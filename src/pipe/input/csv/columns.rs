@@ -72,7 +72,8 @@ impl Columns {
     pub fn is_header(&self, cells: &[Cow<'_, str>], is_first: bool) -> bool {
         let cells = cells.iter().map(|cell| cell.trim_start_matches('\u{feff}').trim_matches('"').trim());
         let is_named = |name: &String| name != OMITTED && !name.is_empty();
-        let equal = cells.zip(&self.names).take_while(|(cell, name)| cell == name || *name == OMITTED).count();
+        let is_same = |cell: &str, name: &str| cell == name || !is_first && cell.eq_ignore_ascii_case(name);
+        let equal = cells.zip(&self.names).take_while(|(cell, name)| is_same(cell, name) || *name == OMITTED).count();
         equal > 1
             && equal == self.names.len()
             && self.names.iter().filter(|name| is_named(name)).count() > usize::from(!is_first && !self.has_index)
@@ -80,7 +81,9 @@ impl Columns {
 
     /// Whether a row has the column names in any order.
     pub fn has_all_names(&self, cells: &[Cow<'_, str>]) -> bool {
-        let is_named = |name: &String| cells.iter().any(|cell| cell.trim_start_matches('\u{feff}').trim() == name);
+        let is_named = |name: &String| {
+            cells.iter().any(|cell| cell.trim_start_matches('\u{feff}').trim().eq_ignore_ascii_case(name))
+        };
         self.names.iter().all(is_named) && self.names.iter().filter(|name| !name.is_empty()).count() > 1
     }
 

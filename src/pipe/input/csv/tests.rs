@@ -109,7 +109,7 @@ fn input_that_would_be_misread_is_rejected_with_its_line() {
 fn titles_repeated_headers_empty_rows_and_omitted_columns_are_left_out() {
     let expected = Ok(vec![("1".to_owned(), r#"{"a":"1","b":"2"}"#.to_owned())]);
     assert_eq!(parse(keyed("a"), "a,b,\n,,\n\u{feff}a,b,\n1,2,\n"), expected);
-    assert!(parse(keyed("a"), "a,b\n1,2\nb,a\n2,1").unwrap_err().contains("another order"));
+    assert!(parse(keyed("a"), "a,b\n1,2\nB,a\n2,1").unwrap_err().contains("another order"));
     assert_eq!(parse(CsvRules { skip_lines: 2, ..keyed("a") }, "\"title\r\nx,y\r\na;b\r\n1;2"), expected);
     assert_eq!(parse(CsvRules { columns: ["-", "a", "b"].map(String::from).into(), ..keyed("a") }, "0,1,2"), expected);
 }
