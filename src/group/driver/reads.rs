@@ -6,6 +6,7 @@ use super::CommandError;
 use crate::host::Hosted;
 use crate::machine::StateMachine;
 use balsa_common::ids::{GroupId, LogIndex, Offset, TimestampMs};
+use balsa_common::watch;
 use balsa_storage::segments::{Located, LocatedEntries, MadeLocated, SegmentsError, TimeLocated};
 use bytes::Bytes;
 use raft::eraftpb::Entry;
@@ -14,7 +15,7 @@ use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch, Semaphore};
+use tokio::sync::{oneshot, Semaphore};
 use tokio::time::sleep;
 
 /// Enough to keep the disk's threads busy.
@@ -27,12 +28,12 @@ const SHEDDING_DELAY: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(super) struct ColdReads {
     turns: Arc<Semaphore>,
-    is_shedding: watch::Sender<bool>,
+    is_shedding: Arc<watch::Sender<bool>>,
 }
 
 impl Default for ColdReads {
     fn default() -> ColdReads {
-        ColdReads { turns: Arc::new(Semaphore::new(COLD_READS_MAX)), is_shedding: watch::Sender::new(false) }
+        ColdReads { turns: Arc::new(Semaphore::new(COLD_READS_MAX)), is_shedding: Arc::new(watch::Sender::new(false)) }
     }
 }
 

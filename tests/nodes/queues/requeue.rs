@@ -93,7 +93,9 @@ async fn progress_is_committed_up_to_a_blocked_letter_and_applies_to_no_other_to
     assert!(cluster.client().requeue(RequeueRequest { remaining, ..request }).await.is_err());
     cluster.client().trim("failed", 0, balsa::ids::Offset(4)).await.unwrap();
     let sent = requeue(&cluster, &[]);
-    assert!(sent["requeued"] == 56 && sent["trimmed"] == 4, "{sent}");
+    // A call that times out is repeated, and counts its jobs as `repeated`.
+    let jobs = cluster.client().tail("t", 0, false).await.unwrap().tail.0;
+    assert!(jobs == 50 + 56 && sent["trimmed"] == 4, "{jobs} jobs; {sent}");
 
     add_letters("t", 3);
     add_letters("missing", 1);
