@@ -111,15 +111,16 @@ impl Source {
         request: &impl Field,
         check: impl Fn(&T) -> Result<()>,
     ) -> Result<(String, T)> {
-        let ask = async |server: String| {
-            let response = self.call::<T>(&server, call.clone(), request).await?;
-            check(&response).map(|()| (server, response))
-        };
+        let ask = async |server: String| self.call::<T>(&server, call.clone(), request).await.map(|it| (server, it));
         let (mut servers, mut asked, mut first_failure) = (self.servers().into_iter(), FuturesUnordered::new(), None);
         loop {
             asked.extend(servers.next().map(&ask));
             match timeout(NEXT_SERVER_AFTER, asked.next()).await {
                 Ok(Some(Ok((server, response)))) => {
+                    if let Err(failure) = check(&response) {
+                        first_failure = Some(failure); // it says more than a refused connection
+                        continue;
+                    }
                     self.servers.borrow_mut().sort_by_key(|other| *other != server);
                     return Ok((server, response));
                 }

@@ -70,9 +70,9 @@ impl Source {
         Ok(Source { cluster: metadata.cluster_id.unwrap_or_default(), ..source })
     }
 
-    /// Kafka's cluster ids are in Base64.
+    /// Balsa's cluster ids have 32 hexadecimal digits. Kafka's are in Base64, or have dashes.
     pub fn is_balsa(&self) -> bool {
-        uuid::Uuid::try_parse(&self.cluster).is_ok()
+        self.cluster.len() == 32 && uuid::Uuid::try_parse(&self.cluster).is_ok()
     }
 
     pub fn servers(&self) -> Vec<String> {

@@ -231,7 +231,7 @@ async fn a_recovery_keeps_the_records_before_a_damaged_object_that_no_state_list
     site.done("archive resume t");
     site.await_eviction();
     site.0.nodes[0].kill();
-    let damaged = site.1.keys(".seg").remove(2);
+    let damaged = site.1.keys(".seg").into_iter().nth_back(1).unwrap();
     site.1.objects().insert(damaged, vec![0; 100]);
 
     let (dir, config) = (site.0.nodes[0].dir.display(), site.0.nodes[0].config.display());

@@ -280,11 +280,7 @@ async fn settings_are_not_copied_from_a_node_without_a_majority() {
         |pair: &Pair| json_lines(&run(&pair.target, "topic describe t -o json"))[0]["retention_ms"].as_u64();
     pair.source.nodes[1..].iter_mut().for_each(|node| node.kill());
     pair.source.nodes[0].start();
-    let mut command = Command::new(BALSA);
-    command.args(pair.line("run").split(' ')).env("BALSA_SERVERS", pair.target.servers().join(","));
-    let log = pair.target.scratch.0.join("mirror.log");
     wait_for("the node", || pair.source.balsa(&["status"]).status.success().then_some(()));
-    let _mirror = Running(command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
-    wait_for("the refusal", || std::fs::read_to_string(&log).unwrap().contains("no majority").then_some(()));
+    pair.mirror("run --once", 5, &["no majority"]);
     assert_eq!(retention(&pair), Some(100 * 86_400_000));
 }
