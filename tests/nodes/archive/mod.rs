@@ -227,12 +227,12 @@ async fn a_recovery_keeps_the_records_before_a_damaged_object_that_no_state_list
     site.done("archive pause t");
     site.restart(r#"cp -R "$0" "$0.behind""#);
     site.0.wait_until_up().await;
-    (0..4).for_each(|_| drop(site.done("append t record")));
+    (0..4).for_each(|number| drop(site.done(&format!("append t record{number}"))));
     site.done("archive resume t");
     site.await_eviction();
     site.0.nodes[0].kill();
-    let damaged = site.1.keys(".seg").into_iter().nth_back(1).unwrap();
-    site.1.objects().insert(damaged, vec![0; 100]);
+    let is_third = |object: &&mut Vec<u8>| object.windows(7).any(|bytes| bytes == b"record2");
+    site.1.objects().values_mut().find(is_third).unwrap().truncate(100);
 
     let (dir, config) = (site.0.nodes[0].dir.display(), site.0.nodes[0].config.display());
     let report = site.done(&format!("recover apply {dir}.behind --dir new --with-archive --force --config {config}"));

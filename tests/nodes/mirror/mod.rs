@@ -276,11 +276,9 @@ async fn settings_are_not_copied_from_a_node_without_a_majority() {
     assert!(pair.source.nodes[0].stop().success());
     done(&pair.source, "topic alter t --retention 100d");
     pair.mirror("run --once", 0, &[]);
-    let retention =
-        |pair: &Pair| json_lines(&run(&pair.target, "topic describe t -o json"))[0]["retention_ms"].as_u64();
     pair.source.nodes[1..].iter_mut().for_each(|node| node.kill());
     pair.source.nodes[0].start();
     wait_for("the node", || pair.source.balsa(&["status"]).status.success().then_some(()));
     pair.mirror("run --once", 5, &["no majority"]);
-    assert_eq!(retention(&pair), Some(100 * 86_400_000));
+    assert_eq!(pair.target.client().retention("t").await.unwrap().age_ms, Some(100 * 86_400_000));
 }
