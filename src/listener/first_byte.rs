@@ -15,6 +15,7 @@ use balsa_common::tls::{why_broken, Plain};
 use balsa_kafka::Kafka;
 use balsa_server::arrival::Port;
 use balsa_server::tls::{Tls, TlsMode};
+use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -43,15 +44,13 @@ type Accepted = io::Result<Connection<Stream>>;
 type ForHttp = io::Result<HttpConnection>;
 
 impl Dispatcher {
-    /// Serves Kafka connections, and returns a stream of the HTTP connections.
-    pub(crate) fn dispatch_all(self, mut acceptor: Acceptor) -> ReceiverStream<ForHttp> {
+    /// Returns a stream of the HTTP connections, and the future that accepts all connections and serves Kafka's.
+    /// That future never completes. Dropping it closes the port.
+    pub(crate) fn dispatch_all(self, mut acceptor: Acceptor) -> (ReceiverStream<ForHttp>, impl Future<Output = ()>) {
         let (http, http_end) = mpsc::channel(ACCEPTED_QUEUED_MAX);
-        tokio::spawn(async move {
-            while let Some((stream, arrival)) = tokio::select! {
-                biased;
-                () = http.closed() => None,
-                accepted = acceptor.next() => Some(accepted),
-            } {
+        let accepting = async move {
+            loop {
+                let (stream, arrival) = acceptor.next().await;
                 // Read the mode once, so that a plaintext connection is either refused now or closed when TLS
                 // is enforced.
                 let mode = if self.port == Port::Nodes { self.tls.nodes() } else { self.tls.clients() };
@@ -61,8 +60,8 @@ impl Dispatcher {
                 let connection = self.connections.admit(Stream::Left(plain), arrival);
                 drop(tokio::spawn(self.clone().receive(connection, mode, http.clone())));
             }
-        });
-        ReceiverStream::new(http_end)
+        };
+        (ReceiverStream::new(http_end), accepting)
     }
 
     /// An error closes only this connection.

@@ -88,7 +88,16 @@ pub(super) async fn serve(
         .initial_connection_window_size(connection_window)
         .max_frame_size(HTTP2_FRAME_BYTES_MAX);
     let routes = Metering { routes: Receiving(routes.prepare()), entrance: entrance.clone() };
-    let serving = server.serve_with_incoming_shutdown(routes, dispatcher.dispatch_all(acceptor), stopping);
+    let (incoming, accepting) = dispatcher.dispatch_all(acceptor);
+    // This task owns the socket, so the port is free when the node has stopped.
+    let stopping = async {
+        tokio::select! {
+            biased;
+            () = stopping => {}
+            () = accepting => {}
+        }
+    };
+    let serving = server.serve_with_incoming_shutdown(routes, incoming, stopping);
     let renewing = async {
         if renews_certificates {
             tls.keep_current(&log).await;

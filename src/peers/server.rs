@@ -128,10 +128,10 @@ impl PeerServer {
     pub(super) async fn close(&self) {
         self.stop();
         let server = self.server.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
-        if let Some(server) = server {
-            let aborting = server.abort_handle();
-            if tokio::time::timeout(FLUSH_TIMEOUT, server).await.is_err() {
-                aborting.abort();
+        if let Some(mut server) = server {
+            if tokio::time::timeout(FLUSH_TIMEOUT, &mut server).await.is_err() {
+                server.abort();
+                let _ = server.await; // the port is free then
             }
         }
     }

@@ -392,12 +392,15 @@ async fn a_partition_that_is_trimmed_to_few_records_soon_takes_the_room_of_few()
     running.stop().await;
 
     let disk: Arc<dyn Disk> = Arc::new(sim.restart());
-    let running = start_alone(&disk, node);
+    let mut running = start_alone(&disk, node);
     let kept = wait_until("the partition", || async {
         client.tail(TOPIC, 0, false).await.ok()?;
         Some(read_offsets(&client).await)
     });
-    assert_eq!(kept.await, [(0, offset), (0, offset + 1)]);
+    tokio::select! {
+        kept = kept => assert_eq!(kept, [(0, offset), (0, offset + 1)]),
+        ended = &mut running.ended => panic!("the node ended: {ended:?}"),
+    }
     running.stop().await;
 }
 
