@@ -9,6 +9,7 @@ use balsa_state::keys::{Change, KeyRange, Keys};
 use balsa_state::stepped::SteppedState;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::mpsc;
 
@@ -22,8 +23,21 @@ type WatchAt = (u64, i64);
 pub(super) struct News {
     /// The keys behind the changes.
     pub keys: Arc<Keys>,
-    /// By watch, in their order.
-    pub changes: Vec<(i64, Vec<Change>)>,
+    /// The revision before the changes.
+    pub told: i64,
+    /// For each watch, where its changes are in `by_key`.
+    pub matches: Vec<(i64, Range<usize>)>,
+    /// All changes, each with its place in time. The streams share them.
+    by_key: Arc<[(usize, Change)]>,
+}
+
+impl News {
+    /// The changes of one watch, oldest first.
+    pub fn changes(&self, matching: &Range<usize>) -> Vec<&Change> {
+        let mut changes = Vec::from_iter(&self.by_key[matching.clone()]);
+        changes.sort_unstable_by_key(|(place, _)| *place);
+        changes.into_iter().map(|(_, change)| change).collect()
+    }
 }
 
 /// The watches of this node on one replica of the keys.
@@ -111,33 +125,33 @@ impl Watched {
         }
     }
 
-    /// Gives each change to the watches that it concerns.
+    /// Tells each stream which changes concern its watches. One revision may delete 100,000 keys, so the work for a watch
+    /// does not depend on the number of its changes.
     fn tell<'a>(&mut self, told: i64, changes: impl Iterator<Item = &'a Change>) {
-        let mut matches: Vec<((WatchAt, usize), &Change)> = Vec::new();
-        let mut by_key: Vec<(Bytes, usize, &Change)> = Vec::new();
-        for (place, change) in changes.enumerate() {
-            let key = change.shared_key();
-            let on_it = (key.clone(), (0, i64::MIN))..=(key.clone(), (u64::MAX, i64::MAX));
-            matches.extend(self.singles.range(on_it).map(|(_, watch)| ((*watch, place), change)));
-            by_key.extend((!self.ranges.is_empty()).then_some((key, place, change)));
-        }
-        // One revision may delete 100,000 keys, so a range finds its changes by a binary search.
+        let mut by_key = Vec::from_iter(changes.enumerate().map(|(place, it)| (it.shared_key(), place, it)));
         by_key.sort_by(|(one, ..), (other, ..)| one.cmp(other));
+        let (mut matches, mut end): (Vec<(WatchAt, Range<usize>)>, _) = (Vec::new(), 0);
+        for of_key in by_key.chunk_by(|(one, ..), (next, ..)| one == next) {
+            let key = &of_key[0].0;
+            let on_it = (key.clone(), (0, i64::MIN))..=(key.clone(), (u64::MAX, i64::MAX));
+            end += of_key.len();
+            matches.extend(self.singles.range(on_it).map(|(_, watch)| (*watch, end - of_key.len()..end)));
+        }
         for (watch, range) in self.ranges.iter().filter(|_| !by_key.is_empty()) {
             let from = by_key.partition_point(|(key, ..)| *key < range.start);
-            let within = by_key[from..].iter().take_while(|(key, ..)| range.contains(key));
-            matches.extend(within.map(|(_, place, change)| ((*watch, *place), *change)));
+            let count = by_key[from..].partition_point(|(key, ..)| range.contains(key));
+            matches.extend((count > 0).then_some((*watch, from..from + count)));
         }
-        matches.sort_unstable_by_key(|(order, _)| *order);
-        let matches = Vec::from_iter(matches.into_iter().map(|((watch, _), change)| (watch, change)));
+        if matches.is_empty() {
+            return;
+        }
+        matches.sort_unstable_by_key(|(watch, _)| *watch);
+        let by_key: Arc<[_]> = by_key.into_iter().map(|(_, place, change)| (place, change.clone())).collect();
         for of_stream in matches.chunk_by(|((one, _), _), ((next, _), _)| one == next) {
             let ((stream, _), _) = of_stream[0];
             let Some(stream) = self.streams.get_mut(&stream) else { continue };
-            let changes = of_stream.chunk_by(|(one, _), (next, _)| one == next).map(|of_watch| {
-                let ((_, id), _) = of_watch[0];
-                (id, of_watch.iter().map(|&(_, change)| change.clone()).collect())
-            });
-            let news = News { keys: self.keys.clone(), changes: changes.collect() };
+            let matches = of_stream.iter().map(|((_, id), matching)| (*id, matching.clone())).collect();
+            let news = News { keys: self.keys.clone(), told, matches, by_key: by_key.clone() };
             if stream.queue.as_ref().is_some_and(|queue| queue.try_send(news).is_err()) {
                 stream.leave_out(told);
             }
@@ -233,6 +247,11 @@ mod tests {
         machine.view()
     }
 
+    /// The changes of its first watch.
+    fn first(news: &News) -> Vec<&Change> {
+        news.changes(&news.matches[0].1)
+    }
+
     fn key(number: i64) -> String {
         format!("key-{number}")
     }
@@ -257,7 +276,7 @@ mod tests {
         assert_eq!(passed, KEYS + 2, "each change once, for a thousand watches");
         for stream in &mut streams {
             let news = stream.news.try_recv().expect("something concerns it");
-            let changes = BTreeMap::from_iter(news.changes);
+            let changes = BTreeMap::from_iter(news.matches.iter().map(|(id, matching)| (*id, news.changes(matching))));
             let told = |id| changes[&id].iter().map(|change| change.shared_key()).collect::<Vec<Bytes>>();
             (0..KEYS).for_each(|id| assert_eq!(told(id), [key(id)]));
             assert_eq!(told(KEYS), (0..=KEYS).map(key).collect::<Vec<String>>());
@@ -276,7 +295,7 @@ mod tests {
         let [.., keys] = ["d", "c", "a", "b", "c"].map(|key| put(&mut machine, key));
         feed.watched().advance_to(&keys);
         let news = stream.news.try_recv().unwrap();
-        assert_eq!(Vec::from_iter(news.changes[0].1.iter().map(|change| change.shared_key())), ["c", "b", "c"]);
+        assert_eq!(Vec::from_iter(first(&news).iter().map(|change| change.shared_key())), ["c", "b", "c"]);
     }
 
     #[test]
@@ -288,13 +307,13 @@ mod tests {
         (0..puts).for_each(|_| feed.watched().advance_to(&put(&mut machine, "a")));
         let mut told = Vec::new();
         while let Ok(news) = slow.news.try_recv() {
-            told.extend(news.changes[0].1.iter().map(|change| change.mod_revision()));
+            told.extend(self::first(&news).iter().map(|change| change.mod_revision()));
         }
         let (through, keys) = slow.come_back().expect("the keys are there");
         assert_eq!((told.len(), told.last()), (NEWS_QUEUED_MAX, Some(&through)));
         told.extend(keys.changes_from(through + 1).map(|change| change.mod_revision()));
         feed.watched().advance_to(&put(&mut machine, "a"));
-        told.extend(slow.news.try_recv().expect("it is back").changes[0].1.iter().map(|change| change.mod_revision()));
+        told.extend(self::first(&slow.news.try_recv().expect("it is back")).iter().map(|change| change.mod_revision()));
         assert_eq!(told, (first..=first + puts).collect::<Vec<i64>>());
     }
 

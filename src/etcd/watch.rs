@@ -6,19 +6,22 @@
 //! which resumes later. The client is notified if the missed revisions were compacted. A blocked stream keeps old
 //! versions in memory, so it is closed after a minute if the keys are large.
 
+mod watcher;
+
 use super::errors::{to_status, COMPACTED, NO_LEADER, STALLED, STOPPED};
 use super::feed::{Feed, News, Subscription};
 use super::outlet::STALL_MAX;
 use super::{header, EtcdService};
 use balsa_common::access::Operation;
-use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX, REQUEST_BYTES_MAX};
+use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_INLINE_VISITS_MAX, REQUEST_BYTES_MAX};
 use balsa_common::wire::etcd::etcdserverpb::{
     watch_create_request::FilterType, watch_request::RequestUnion, watch_server::Watch, ResponseHeader,
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use balsa_common::wire::etcd::mvccpb::{event::EventType, Event};
-use balsa_server::rpc::{streaming, Reply};
-use balsa_server::service::{Cause, LocalKeys, ServiceError};
+use balsa_server::budget::{Reservation, SMALL_CLAIM_BYTES};
+use balsa_server::rpc::streaming::{self, Outgoing};
+use balsa_server::rpc::Reply;
+use balsa_server::service::{Cause, LocalKeys, Reserved, ServiceError};
 use balsa_state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
 use futures::stream::{once, select_all, unfold, BoxStream, SelectAll, StreamExt};
@@ -31,11 +34,10 @@ use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
+use watcher::{Collected, Watcher};
 
 /// Answers that wait for the client before the stream waits.
 const ANSWERS_QUEUED_MAX: usize = 16;
-/// Bytes of events in one answer, unless those of one revision are more: they are told together.
-const ANSWER_BYTES: usize = 64 << 10;
 const FRAGMENT_BYTES: usize = 1 << 20;
 /// A response with more events waits until the stream's queue is empty.
 const QUEUED_EVENTS_MAX: usize = 16;
@@ -49,31 +51,17 @@ const NONE: i64 = -1;
 /// What clients send to be told when there is no leader.
 const REQUIRE_LEADER: (&str, &str) = ("hasleader", "true");
 
-/// One watch.
-struct Watcher {
-    range: KeyRange,
-    /// As the request had it.
-    range_end: Bytes,
-    /// The first revision that it may not have been told; those that are news it will be.
-    next: i64,
-    without_puts: bool,
-    without_deletions: bool,
-    with_previous: bool,
-    in_fragments: bool,
-    wants_progress: bool,
-    /// It was told of something since the last time for progress.
-    is_told: bool,
-}
-
 /// A stream of watches.
 struct Watching {
     keys: LocalKeys,
     feed: Subscription,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
-    answers: mpsc::Sender<Result<WatchResponse, Status>>,
+    answers: mpsc::Sender<Result<Outgoing<WatchResponse>, Status>>,
     requires_leader: bool,
 }
+
+type Place<'a> = mpsc::Permit<'a, Result<Outgoing<WatchResponse>, Status>>;
 
 /// What a stream must react to, besides changes to keys.
 enum Signal {
@@ -102,7 +90,7 @@ impl Watch for EtcdService {
         let watching = Watching { keys, feed, watchers: BTreeMap::new(), next_id: 0, answers, requires_leader };
         tokio::spawn(watching.run(request.into_inner()));
         let memory = (self.service.budgets().key_responses.clone(), self.service.account().clone());
-        Ok(streaming::respond(ReceiverStream::new(told).boxed(), Some(memory)))
+        Ok(streaming::respond_reserved(ReceiverStream::new(told).boxed(), Some(memory)))
     }
 }
 
@@ -181,21 +169,26 @@ impl Watching {
     }
 
     async fn send(&self, answer: WatchResponse) -> Result<(), Ended> {
-        let places = if answer.events.len() > QUEUED_EVENTS_MAX { ANSWERS_QUEUED_MAX } else { 1 };
-        if let Some(permit) = self.answers.try_reserve_many(places).ok().and_then(|mut permits| permits.next()) {
-            permit.send(Ok(answer));
-            return Ok(());
-        }
-        let sent = async {
-            drop(self.answers.reserve_many(places).await);
-            self.answers.send(Ok(answer)).await
+        self.send_reserved((answer, None)).await
+    }
+
+    async fn send_reserved(&self, outgoing: Outgoing<WatchResponse>) -> Result<(), Ended> {
+        let places = if outgoing.0.events.len() > QUEUED_EVENTS_MAX { ANSWERS_QUEUED_MAX } else { 1 };
+        self.await_room(places).await?.send(Ok(outgoing));
+        Ok(())
+    }
+
+    /// Waits until the queue has so many free places, and returns one.
+    async fn await_room(&self, places: usize) -> Result<Place<'_>, Ended> {
+        let mut free = match self.answers.try_reserve_many(places) {
+            Ok(free) => free,
+            Err(_) if self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64 => {
+                let free = tokio::time::timeout(STALL_MAX, self.answers.reserve_many(places)).await;
+                free.map_err(|_| Ended(Some(STALLED.into())))?.map_err(|_| Ended(None))?
+            }
+            Err(_) => self.answers.reserve_many(places).await.map_err(|_| Ended(None))?,
         };
-        let may_stall = self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64;
-        let sent = match may_stall {
-            true => tokio::time::timeout(STALL_MAX, sent).await.map_err(|_| Ended(Some(STALLED.into())))?,
-            false => sent.await,
-        };
-        sent.map_err(|_| Ended(None))
+        free.next().ok_or(Ended(None))
     }
 
     /// An answer without events about a watch.
@@ -307,8 +300,13 @@ impl Watching {
     }
 
     async fn tell(&mut self, news: &News) -> Result<(), Ended> {
-        for (id, changes) in &news.changes {
-            self.notify_watch(*id, &news.keys, Some(changes)).await?;
+        for (id, matching) in &news.matches {
+            if matching.len() <= KEYS_INLINE_VISITS_MAX {
+                self.notify_watch(*id, &news.keys, Some(&news.changes(matching))).await?;
+            } else if let Some(watcher) = self.watchers.get_mut(id) {
+                watcher.next = watcher.next.max(news.told + 1);
+                self.notify_watch(*id, &news.keys, None).await?;
+            }
         }
         Ok(())
     }
@@ -350,61 +348,69 @@ impl Watching {
     }
 
     /// Tells a watch of changes that came as news, or of all that it has not been told.
-    async fn notify_watch(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Result<(), Ended> {
-        while let Some(answer) = self.next_answer(id, keys, news) {
-            if news.is_none() && answer.header.is_some_and(|header| header.revision < keys.revision()) {
+    async fn notify_watch(&mut self, id: i64, keys: &Arc<Keys>, news: Option<&[&Change]>) -> Result<(), Ended> {
+        while let Some(watcher) = self.watchers.get(&id).filter(|watcher| watcher.next <= keys.revision()) {
+            if news.is_none() && watcher.next < keys.compacted() {
+                return self.cancel_as_compacted(id, keys, keys.compacted()).await;
+            }
+            let (Collected { events, through, .. }, memory) = self.collect(watcher, keys, news).await?;
+            let Some(events) = events else {
+                return self.cancel_as_compacted(id, keys, through + 1).await; // the client lists the keys again
+            };
+            if news.is_none() && through < keys.revision() {
                 tokio::task::yield_now().await;
             }
-            if answer.events.is_empty() && !answer.canceled {
-                continue;
-            }
-            if !self.judge(id).await? {
+            if !events.is_empty() && !self.judge(id).await? {
                 break;
             }
-            let in_fragments = self.watchers.get(&id).is_some_and(|watcher| watcher.in_fragments);
-            for part in parts(answer, in_fragments) {
-                self.send(part).await?;
+            let about = self.about(id, keys);
+            let Some(watcher) = self.watchers.get_mut(&id) else { break };
+            watcher.next = through + 1;
+            if events.is_empty() {
+                continue;
+            }
+            watcher.is_told = true;
+            let header = about.header.map(|header| ResponseHeader { revision: through, ..header });
+            let memory = memory.map(Arc::new);
+            for part in parts(WatchResponse { header, events, ..about }, watcher.in_fragments) {
+                self.send_reserved((part, memory.clone())).await?;
             }
         }
         Ok(())
     }
 
-    /// The next answer to a watch, unless it is up to date. It has no events if none of the next changes match.
-    fn next_answer(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Option<WatchResponse> {
-        if self.watchers.get(&id)?.next > keys.revision() {
-            return None;
-        }
-        let about = self.about(id, keys);
-        let watcher = self.watchers.get_mut(&id)?;
-        if news.is_none() && watcher.next < keys.compacted() {
-            self.forget(id);
-            return Some(WatchResponse { canceled: true, compact_revision: keys.compacted(), ..about });
-        }
-        let (mut events, mut bytes) = (Vec::with_capacity(1), 0);
-        let mut through = keys.revision();
-        let (first, read) = (watcher.next, news.is_none().then(|| keys.changes_from(watcher.next)));
-        let news = news.into_iter().flatten().filter(|change| change.mod_revision() >= first);
-        let (visits_max, mut revision) = (if read.is_some() { KEYS_INLINE_VISITS_MAX } else { usize::MAX }, first);
-        for (visits, change) in read.into_iter().flatten().chain(news).enumerate() {
-            let is_next_revision = std::mem::replace(&mut revision, change.mod_revision()) < change.mod_revision();
-            if is_next_revision && (bytes >= ANSWER_BYTES || visits >= visits_max) {
-                through = change.mod_revision() - 1;
-                break;
+    async fn cancel_as_compacted(&mut self, id: i64, keys: &Keys, compact_revision: i64) -> Result<(), Ended> {
+        self.forget(id);
+        self.send(WatchResponse { canceled: true, compact_revision, ..self.about(id, keys) }).await
+    }
+
+    /// A watch's next events, and their memory if they are large. That is reserved only after the client has taken the
+    /// earlier responses, so that no reservation waits behind a response that has none.
+    async fn collect(
+        &self,
+        watcher: &Watcher,
+        keys: &Arc<Keys>,
+        news: Option<&[&Change]>,
+    ) -> Result<(Collected, Option<Reservation>), Ended> {
+        if news.is_some() || !watcher.meets_wide_revision(keys) {
+            let (collected, service) = (watcher.collect(keys, news), self.keys.service());
+            let mut memory = None;
+            while collected.bytes > SMALL_CLAIM_BYTES && collected.events.is_some() && memory.is_none() {
+                self.await_room(ANSWERS_QUEUED_MAX).await?;
+                memory = service.budgets().key_responses.take(service.account(), collected.bytes).await.ok();
             }
-            if let Some(event) = watcher.event(change, keys) {
-                bytes += event.encoded_len();
-                events.push(event);
+            return Ok((collected, memory));
+        }
+        loop {
+            self.await_room(ANSWERS_QUEUED_MAX).await?;
+            let (watcher, known) = (watcher.clone(), keys.clone());
+            let collect = move || Ok::<_, ServiceError>(watcher.collect(&known, None));
+            match self.keys.scan(keys.changes_len(), collect).await {
+                Ok(Reserved { response, memory }) => return Ok((response, memory)),
+                Err(error) if matches!(error.cause, Cause::Overloaded(_)) => {}
+                Err(_) => return Err(Ended(Some(STOPPED.into()))),
             }
         }
-        // A deletion with its previous values can be as large as all keys. The client lists them again instead.
-        if bytes > KEYS_HELD_BYTES_MAX && !watcher.in_fragments {
-            self.forget(id);
-            return Some(WatchResponse { canceled: true, compact_revision: through + 1, ..about });
-        }
-        watcher.next = through + 1;
-        watcher.is_told |= !events.is_empty();
-        let header = about.header.map(|header| ResponseHeader { revision: through, ..header });
-        Some(WatchResponse { header, events, ..about })
     }
 
     /// Tells watches that asked for it, and were told nothing lately, how far they are.
@@ -417,20 +423,6 @@ impl Watching {
             self.send(self.about(id, &keys)).await?;
         }
         Ok(())
-    }
-}
-
-impl Watcher {
-    /// A change as this watch is told of it, if it is.
-    fn event(&self, change: &Change, keys: &Keys) -> Option<Event> {
-        let deleted = change.is_deletion();
-        let is_filtered = if deleted { self.without_deletions } else { self.without_puts };
-        if is_filtered || !self.range.contains(change.key()) {
-            return None;
-        }
-        let kind = if deleted { EventType::Delete } else { EventType::Put };
-        let prev_kv = if self.with_previous { keys.before(change) } else { None };
-        Some(Event { r#type: kind as i32, kv: Some(change.to_wire()), prev_kv })
     }
 }
 

@@ -1,12 +1,12 @@
-//! Which watches hear of progress, and of which revision.
+//! Which watches hear of progress, and of which revision. What large responses wait for.
 
 use super::*;
 use crate::kv::only_if;
-use balsa_common::wire::etcd::etcdserverpb::{request_op, PutRequest};
-use balsa_server::stub::serving::ServingNode;
+use balsa_common::wire::etcd::etcdserverpb::{request_op, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use balsa_server::stub::serving::{exhaust, ServingNode};
 use balsa_server::stub::{at_once, settle};
 
-type Heard = mpsc::Receiver<Result<WatchResponse, Status>>;
+type Heard = mpsc::Receiver<Result<Outgoing<WatchResponse>, Status>>;
 
 /// A stream without watches, of whose answers so many can wait.
 fn watching(keys: &LocalKeys, queued_max: usize) -> (Watching, Heard) {
@@ -21,7 +21,7 @@ async fn put(keys: &LocalKeys, key: &'static str) {
 }
 
 /// Its watch, its revision and the number of its events.
-fn outline(answer: WatchResponse) -> (i64, i64, usize) {
+fn outline((answer, _): Outgoing<WatchResponse>) -> (i64, i64, usize) {
     (answer.watch_id, answer.header.unwrap().revision, answer.events.len())
 }
 
@@ -34,7 +34,7 @@ async fn progress_is_for_watches_that_asked_have_begun_and_were_told_nothing_sin
         [("busy", true, 0), ("quiet", true, 0), ("quiet", false, 0), ("quiet", true, 9)]
     {
         let watch = WatchCreateRequest { key: key.into(), progress_notify, start_revision, ..Default::default() };
-        assert!(stream.create(watch).await.is_ok() && heard.try_recv().unwrap().unwrap().created);
+        assert!(stream.create(watch).await.is_ok() && heard.try_recv().unwrap().unwrap().0.created);
     }
     put(&keys, "busy").await;
     for expected in [[(0, 2, 1), (1, 2, 0)], [(0, 2, 0), (1, 2, 0)]] {
@@ -63,4 +63,28 @@ async fn a_request_for_progress_is_answered_though_more_is_changed_while_its_cli
         }
     };
     assert!(futures::join!(stream.asked(request), client).0.is_ok());
+}
+
+#[tokio::test]
+async fn the_events_of_a_wide_deletion_wait_for_memory_and_keep_it_until_they_are_sent() {
+    let (stub, count) = (ServingNode::with_keys(1).await, 3 * KEYS_INLINE_VISITS_MAX);
+    let keys = stub.keys().await;
+    let put = |number| PutRequest { key: format!("k{number}").into(), ..PutRequest::default() };
+    let success = (0..count).map(|it| RequestOp { request: Some(request_op::Request::RequestPut(put(it))) }).collect();
+    keys.transact(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
+    let (mut stream, mut heard) = watching(&keys, ANSWERS_QUEUED_MAX);
+    let watch = WatchCreateRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    assert!(stream.create(watch).await.is_ok() && heard.try_recv().is_ok());
+    let delete = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    keys.transact(only_if(Vec::new(), request_op::Request::RequestDeleteRange(delete))).await.unwrap();
+
+    let budgets = keys.service().budgets();
+    let (before, taken) = (budgets.key_responses.available(), exhaust(&budgets.key_scans));
+    let mut telling = pin!(stream.tell_all());
+    assert!(futures::poll!(&mut telling).is_pending() && heard.try_recv().is_err());
+    drop(taken);
+    assert!(telling.await.is_ok());
+    let response = heard.try_recv().unwrap().unwrap();
+    assert!(before - budgets.key_responses.available() >= size_of_val(&response.0.events[..]));
+    assert_eq!((outline(response), budgets.key_responses.available()), ((0, 3, count), before));
 }

@@ -3,19 +3,34 @@
 //! tonic keeps a buffer of the size of a stream's largest message until the stream ends, so 3,000 idle watchers of a large
 //! value would keep gigabytes. Simulated messages are values, and are not encoded.
 
-use crate::budget::{Account, Budget};
-use futures::stream::BoxStream;
+use crate::budget::{Account, Budget, Reservation};
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use std::sync::Arc;
 use tonic::{Response, Status};
 
 type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
+/// A message, and the memory that was reserved for it, if any. That is released once the message is encoded.
+pub type Outgoing<M> = (M, Option<Arc<Reservation>>);
+
+/// A large message waits for `memory` before it is encoded.
+pub fn respond<M: prost::Message + 'static>(
+    messages: Messages<M>,
+    memory: Option<(Budget, Account)>,
+) -> Response<Messages<M>> {
+    respond_reserved(messages.map_ok(|message| (message, None)).boxed(), memory)
+}
+
 #[cfg(madsim)]
-pub fn respond<M>(messages: Messages<M>, _: Option<(Budget, Account)>) -> Response<Messages<M>> {
-    Response::new(messages)
+pub fn respond_reserved<M: 'static>(
+    messages: Messages<Outgoing<M>>,
+    _: Option<(Budget, Account)>,
+) -> Response<Messages<M>> {
+    Response::new(messages.map_ok(|(message, _)| message).boxed())
 }
 
 #[cfg(not(madsim))]
-pub use encoded::{respond, take_over};
+pub use encoded::{respond_reserved, take_over};
 
 #[cfg(not(madsim))]
 mod encoded {
@@ -23,11 +38,11 @@ mod encoded {
     use super::super::transport::{trailers, Answer};
     use super::*;
     use bytes::{BufMut, Bytes};
-    use futures::{stream, FutureExt, StreamExt};
+    use futures::{stream, FutureExt};
     use http_body::Frame;
     use http_body_util::StreamBody;
     use prost::Message;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Mutex;
     use tonic::body::Body;
 
     /// Messages that are ready share a frame up to this size.
@@ -37,14 +52,15 @@ mod encoded {
     #[derive(Clone)]
     struct Diverted(Arc<dyn Fn() -> Body + Send + Sync>);
 
-    /// A large message waits for `memory` before it is encoded. Messages that have reserved their own need none.
-    pub fn respond<M: Message + 'static>(
-        messages: Messages<M>,
+    /// Like [`respond`], but a message that has reserved its own memory does not wait for more.
+    pub fn respond_reserved<M: Message + 'static>(
+        messages: Messages<Outgoing<M>>,
         memory: Option<(Budget, Account)>,
     ) -> Response<Messages<M>> {
         let shared = Arc::new(Mutex::new(Some(messages)));
         let take = move || shared.lock().ok().and_then(|mut it| it.take()).unwrap_or_else(|| stream::empty().boxed());
-        let mut response = Response::new(stream::iter(std::iter::once_with(take.clone())).flatten().boxed());
+        let plain = stream::iter(std::iter::once_with(take.clone())).flatten().map_ok(|(message, _)| message);
+        let mut response = Response::new(plain.boxed());
         response.extensions_mut().insert(Diverted(Arc::new(move || {
             let encoder = Encoder { messages: take(), peeked: None, memory: memory.clone() };
             Body::new(StreamBody::new(
@@ -63,8 +79,8 @@ mod encoded {
     }
 
     struct Encoder<M> {
-        messages: Messages<M>,
-        peeked: Option<Option<Result<M, Status>>>,
+        messages: Messages<Outgoing<M>>,
+        peeked: Option<Option<Result<Outgoing<M>, Status>>>,
         memory: Option<(Budget, Account)>,
     }
 
@@ -74,16 +90,15 @@ mod encoded {
                 Some(next) => next,
                 None => self.messages.next().await,
             };
-            let first = match next.unwrap_or_else(|| Err(Status::ok(""))) {
+            let (first, mut reserved) = match next.unwrap_or_else(|| Err(Status::ok(""))) {
                 Ok(message) => message,
                 Err(status) => return (trailers(&status), None),
             };
             // `metering` counts the frame from its return on.
-            let mut reserved = None;
             let len = first.encoded_len();
             if let Some((budget, account)) = self.memory.as_ref().filter(|_| len > BATCH_BYTES) {
                 while reserved.is_none() {
-                    reserved = budget.take(account, len).await.ok();
+                    reserved = budget.take(account, len).await.ok().map(Arc::new);
                 }
                 budget.await_turn(len).await;
             }
@@ -91,7 +106,9 @@ mod encoded {
             append(&first, &mut frame);
             while frame.len() < BATCH_BYTES && self.peeked.is_none() {
                 match self.messages.next().now_or_never() {
-                    Some(Some(Ok(message))) if message.encoded_len() <= BATCH_BYTES => append(&message, &mut frame),
+                    Some(Some(Ok((message, _)))) if message.encoded_len() <= BATCH_BYTES => {
+                        append(&message, &mut frame)
+                    }
                     Some(other) => self.peeked = Some(other),
                     None => break,
                 }
