@@ -215,6 +215,8 @@ pub const STRANGER_MS_MAX: u64 = 30_000;
 
 /// Producer sessions open in one partition.
 pub const SESSIONS_MAX: usize = bound(1_024, 12);
+/// From level 6, this many sessions without a name can be open however many have one. Named ones last for days.
+pub const UNNAMED_SESSIONS_RESERVED: usize = bound(256, 2);
 /// Batches that a producer session remembers, hence how many it may have in flight; a retry of an older one is answered
 /// with a typed error.
 pub const SESSION_WINDOW_BATCHES: usize = bound(256, 16);

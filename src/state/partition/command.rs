@@ -20,6 +20,7 @@
 //! idempotency   27 and 28, see `idempotency`
 //! mirrors       29 and 30, see `mirror`
 //! archive       31, see `archive`
+//! open unnamed  32                                                                             from level 6 on
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -58,6 +59,10 @@ const KIND_PRODUCE_ON: u8 = 10;
 const KIND_JUMP: u8 = 11;
 const KIND_TAKEN_OVER: u8 = 12;
 const KIND_SET_TIMESTAMP_TYPE: u8 = 13;
+const KIND_OPEN_UNNAMED: u8 = 32;
+
+/// From this feature level, named sessions cannot take the place of all unnamed ones.
+pub const LEVEL_OF_SESSION_RESERVE: Level = Level(6);
 
 /// From this feature level, a producer can continue its sequence in a partition that has never seen it.
 pub const LEVEL_OF_PRODUCE_ON: Level = Level(3);
@@ -98,6 +103,8 @@ pub enum PartitionCommand {
         /// 1 to `NAME_BYTES_MAX` bytes.
         name: Option<Arc<str>>,
     },
+    /// Like `OpenSession` without a name, but it may use `UNNAMED_SESSIONS_RESERVED`.
+    OpenUnnamedSession,
     /// Forgets a session, so that its place is free at once. A late retry of one of its batches is then refused as
     /// unknown, never appended twice. `Done { value: producer id, extra: tail after its last append }`.
     CloseSession {
@@ -190,6 +197,7 @@ impl Command for PartitionCommand {
             Some(&KIND_PRODUCE) => Some(Level(2)),
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
+            Some(&KIND_OPEN_UNNAMED) => Some(LEVEL_OF_SESSION_RESERVE),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
@@ -211,7 +219,10 @@ impl Command for PartitionCommand {
     /// A compaction pass checks the disk space itself, because it may be the way out of a full disk.
     fn adds_data(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
-            || matches!(command.first(), Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND)))
+            || matches!(
+                command.first(),
+                Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND | KIND_OPEN_UNNAMED))
+            )
             || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
@@ -247,6 +258,7 @@ impl PartitionCommand {
                     put_text(&mut into, name);
                 }
             }
+            PartitionCommand::OpenUnnamedSession => into.put_u8(KIND_OPEN_UNNAMED),
             PartitionCommand::CloseSession { producer, epoch } => {
                 into.put_u8(KIND_CLOSE_SESSION);
                 into.put_u64_le(producer.0);
@@ -308,6 +320,7 @@ impl PartitionCommand {
                 let named = flags(&mut reader, FLAG_NAME)? != 0;
                 PartitionCommand::OpenSession { name: named.then(|| name("session name", &mut reader)).transpose()? }
             }
+            KIND_OPEN_UNNAMED => PartitionCommand::OpenUnnamedSession,
             KIND_CLOSE_SESSION => PartitionCommand::CloseSession {
                 producer: ProducerId(reader.u64("producer id")?),
                 epoch: reader.u16("epoch")?,

@@ -34,6 +34,7 @@ fn any_command(rng: &mut StdRng, opened: &[(u64, u16)]) -> Bytes {
             append.fence = rng.gen_bool(0.2).then(|| fence(rng));
             PartitionCommand::Append(append)
         }
+        12 if rng.gen_bool(0.3) => PartitionCommand::OpenUnnamedSession,
         10..=12 => PartitionCommand::OpenSession {
             name: rng.gen_bool(0.7).then(|| format!("s{}", rng.gen_range(0..3)).into()),
         },

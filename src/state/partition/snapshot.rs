@@ -52,7 +52,7 @@ use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use balsa_common::ids::{GroupId, Offset, ProducerId, Revision, TimestampMs};
 use balsa_common::limits::{
     FENCES_MAX, NAME_BYTES_MAX, PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES,
-    SNAPSHOT_BYTES_MAX,
+    SNAPSHOT_BYTES_MAX, UNNAMED_SESSIONS_RESERVED,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -95,7 +95,8 @@ const LEN_MAX: usize = HEADER_LEN
     + (1 + JUMPS_MAX * JUMP_LEN)
     + (1 + 4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN))
     + (4 + FENCES_MAX * (FENCE_LEN_MIN + NAME_BYTES_MAX))
-    + (4 + SESSIONS_MAX * (SESSION_LEN_MIN + NAME_BYTES_MAX + SESSION_WINDOW_BATCHES * BATCH_LEN));
+    + (4 + SESSIONS_MAX * (SESSION_LEN_MIN + NAME_BYTES_MAX + SESSION_WINDOW_BATCHES * BATCH_LEN))
+    + UNNAMED_SESSIONS_RESERVED * (SESSION_LEN_MIN + SESSION_WINDOW_BATCHES * BATCH_LEN);
 // One byte stays for the tag that tells a partition's snapshot from the catalog's.
 const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 // A partition never has both.
@@ -359,7 +360,7 @@ impl PartitionMachine {
     }
 
     fn decode_sessions(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        for _ in 0..reader.count("sessions", SESSIONS_MAX, SESSION_LEN_MIN)? {
+        for _ in 0..reader.count("sessions", SESSIONS_MAX + UNNAMED_SESSIONS_RESERVED, SESSION_LEN_MIN)? {
             let producer = ProducerId(reader.u64("producer id")?);
             let last = self.sessions.last_key_value().map(|(last, _)| *last);
             ensure(last < Some(producer), || format!("producer id {producer} is out of order"))?;

@@ -23,7 +23,9 @@ use super::transactions::{Transactions, LEVEL_OF_TRANSACTIONS};
 use balsa_batch::{self as batch, BatchProducer};
 use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
 use balsa_common::level::Level;
-use balsa_common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS};
+use balsa_common::limits::{
+    BATCH_RECORDS_MAX, FENCES_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS, UNNAMED_SESSIONS_RESERVED,
+};
 use balsa_common::results::{CommandResult, Rejection};
 use balsa_group::machine::{Applied, EntryStamp, StateMachine};
 use balsa_storage::segments::Needed;
@@ -328,12 +330,14 @@ impl PartitionMachine {
         Ok(CommandResult::Done { value: fence.token, extra: self.tail.0 })
     }
 
-    fn open(&mut self, index: LogIndex, name: Option<Arc<str>>) -> Result<CommandResult, Rejection> {
+    /// It succeeds beyond the limit while fewer than `reserved` sessions have no name.
+    fn open(&mut self, index: LogIndex, name: Option<Arc<str>>, reserved: usize) -> Result<CommandResult, Rejection> {
         self.clear_expired();
+        let is_full = self.sessions.len() >= SESSIONS_MAX && self.sessions.len() - self.names.len() >= reserved;
         let known = name.as_ref().and_then(|name| self.names.get(name).copied());
         let producer = match known {
             Some(producer) => self.reopen(index, producer)?,
-            None if self.sessions.len() >= SESSIONS_MAX => return Err(Bound::Sessions.reached(SESSIONS_MAX as u64)),
+            None if is_full => return Err(Bound::Sessions.reached(SESSIONS_MAX as u64)),
             None => {
                 let producer = self.next_producer(index)?;
                 self.insert(producer, Session::new(name, self.timestamp));
@@ -535,7 +539,8 @@ impl StateMachine for PartitionMachine {
                 batch_at = Some(append.batch_at() as u32);
                 self.append(&append)
             }
-            Ok(PartitionCommand::OpenSession { name }) => self.open(place.index, name),
+            Ok(PartitionCommand::OpenSession { name }) => self.open(place.index, name, 0),
+            Ok(PartitionCommand::OpenUnnamedSession) => self.open(place.index, None, UNNAMED_SESSIONS_RESERVED),
             Ok(PartitionCommand::CloseSession { producer, epoch }) => self.close(producer, epoch),
             Ok(PartitionCommand::QuerySession { producer }) => self.query(producer),
             Ok(PartitionCommand::RaiseFence(fence)) => self.raise_fence(&fence),

@@ -8,7 +8,7 @@ use balsa_common::limits::{NAME_BYTES_MAX, PRODUCERS_MAX};
 
 impl Story {
     #[track_caller]
-    fn assert_restored(&self) {
+    pub(super) fn assert_restored(&self) {
         let restored = PartitionMachine::restore(&self.partition.snapshot()).expect("it is read");
         assert!(restored == self.partition, "the partition is another one behind its snapshot");
     }
