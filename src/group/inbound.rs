@@ -37,6 +37,12 @@ pub(crate) fn overloads(cap: &JournalCap, group: GroupId, message: &Message) -> 
     brings_entries(message) && group != GroupId::CATALOG && cap.is_behind(group, bytes)
 }
 
+/// Whether a message brings more entries than its Raft group may add to a journal that is over its cap. Otherwise they
+/// are counted.
+pub(crate) fn exceeds_share(cap: &mut JournalCap, group: GroupId, message: &Message) -> bool {
+    brings_entries(message) && !cap.take_share(group, message.entries.iter().map(|entry| entry.data.len()).sum())
+}
+
 /// Whether a message brings any. Those that ask for a read, and that answer it, carry its context as an entry.
 #[must_use]
 pub(crate) fn brings_entries(message: &Message) -> bool {

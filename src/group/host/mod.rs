@@ -561,6 +561,13 @@ impl<S: StateMachine> Host<S> {
         if inbound::overloads(&node.cap, group, &message) {
             return;
         }
+        // Slow segments must not fill the memory. A flush needs no commit, so followers cannot block each other here.
+        let is_stuck = node.cap.is_passed()
+            && hosted.flushing
+            && node.tick - node.over_cap_since >= node.options.replica.election_ticks as u64;
+        if is_stuck && is_for_clients(group) && inbound::exceeds_share(&mut node.cap, group, &message) {
+            return;
+        }
         if inbound::brings_entries(&message) && is_for_clients(group) && hosted.votes() {
             node.note_appended(message.entries.iter().map(|entry| entry.data.len() as u64).sum());
         }

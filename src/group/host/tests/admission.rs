@@ -159,6 +159,22 @@ fn a_follower_is_needed_if_another_one_is_full_too() {
 }
 
 #[test]
+fn a_follower_that_stays_beyond_its_cap_during_a_flush_lags_until_the_flush_ends() {
+    let mut cluster = Cluster::of(3);
+    cluster.append(1);
+    cluster[3].holds_jobs = true;
+    cluster[3].move_base();
+    report_cap(&mut cluster[3], true);
+    cluster.append(1);
+    assert_eq!(cluster[3].notes().tail, 2, "a short wait is no reason");
+    cluster.ticks(cluster[3].host.node.options.replica.election_ticks as u64);
+    cluster.append(1);
+    assert_eq!([1, 3].map(|node| cluster[node].notes().tail), [3, 2]);
+    cluster.release(3);
+    cluster.until(|cluster| cluster[3].notes().tail == 3);
+}
+
+#[test]
 fn a_follower_beyond_its_cap_takes_records_unless_its_disk_is_full() {
     let mut cluster = Cluster::of(3);
     report_cap(&mut cluster[3], true);
