@@ -176,6 +176,8 @@ pub fn main() -> ExitCode {
         // A node's configuration sets the size of its runtime.
         CliCommand::Start(args) => start::run(&cli.common, args),
         CliCommand::Sim(args) => sim::run(&cli.common, args),
+        // A full pipe blocks the command's thread. Its connections must still be served, or their requests time out.
+        CliCommand::Read(_) => Threads(Threads::default().0.max(2)).block_on(Box::pin(run(cli))),
         _ => Threads::default().block_on(Box::pin(run(cli))),
     };
     match result {

@@ -26,6 +26,9 @@ use balsa_pipe::Common;
 use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+
+const SESSIONS_STAY: &str =
+    "Producer sessions were not copied: `balsa append --session` repeats input that the source had.";
 use tokio::time::{sleep, timeout};
 
 /// How long the source's end offsets must stand still.
@@ -57,7 +60,7 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
     eprintln!(
         "promoted {}. Records from END-OFFSET on are missing: at least LAG offsets, and any that the source took in the \
          last LAG-TIME.\nA transaction may be present in only some of its partitions.\nGroups and queues repeat the work after \
-         their last copied offsets.\nKeep all clients away \
+         their last copied offsets.\n{SESSIONS_STAY}\nKeep all clients away \
          from the source if it returns.",
         counted(promoted.len() as u64, "topic")
     );
@@ -198,7 +201,7 @@ impl Mirror {
             .and(check_nothing_is_left(&promoted, |_| true))
             .map_err(|it| it.advised("the topics are promoted all the same"))?;
         self.say(&format!(
-            "promoted {}; start the applications on this cluster",
+            "promoted {}; start the applications on this cluster\n{SESSIONS_STAY}",
             counted(promoted.len() as u64, "topic")
         ));
         Ok(())
