@@ -162,6 +162,12 @@ pub struct HealthReport {
     /// for how long its oldest running operation on segments has run
     #[prost(uint32, tag = "11")]
     pub segment_io_ms: u32,
+    /// the nodes whose advertised client address accepts its connections
+    #[prost(uint32, repeated, tag = "12")]
+    pub client_ports_open: ::prost::alloc::vec::Vec<u32>,
+    /// the running nodes whose address does not
+    #[prost(uint32, repeated, tag = "13")]
+    pub client_ports_closed: ::prost::alloc::vec::Vec<u32>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -249,7 +249,7 @@ fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> 
     let mut addresses = config.me.client.to_socket_addrs().into_iter().flatten();
     if addresses.any(|address| TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok()) {
         eprintln!(
-            "balsa: warning: a server runs at {}, which {} advertises: Kafka's clients of the new cluster would be sent there\n  \
+            "balsa: warning: a server runs at {}, which {} advertises: clients of the new cluster cannot use that address\n  \
              stop that server before you start the new node; for a drill, omit --config",
             config.me.client,
             file.display()

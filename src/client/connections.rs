@@ -10,7 +10,7 @@ use super::greeting::connect;
 #[cfg(not(madsim))]
 use super::identity::KnownCluster;
 #[cfg(not(madsim))]
-pub use super::identity::{ANY_CLUSTER, CLUSTER_HEADER};
+pub use super::identity::{ANY_CLUSTER, CLUSTER_HEADER, NO_CLUSTER};
 use super::types::{Leader, Topic};
 use balsa_common::ids::Term;
 use balsa_common::tls::Connector;

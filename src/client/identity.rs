@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub const CLUSTER_HEADER: &str = "balsa-cluster-id";
 /// Asks a node for its cluster.
 pub const ANY_CLUSTER: &str = "*";
+/// The same, but the node refuses the request, before it asks for a login.
+pub const NO_CLUSTER: &str = "-";
 
 /// The cluster that a given server named last. It changes if a restored cluster takes over these addresses.
 #[derive(Clone, Debug, Default)]

@@ -3,6 +3,7 @@
 //! A few are ignored: they are slow, soaks, benchmarks, or variants of a test here that need more.
 #![cfg(not(madsim))]
 
+mod addresses;
 mod append;
 mod archive;
 mod bad_input;

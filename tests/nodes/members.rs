@@ -446,20 +446,3 @@ async fn what_is_asked_for_and_taken_back_half_way_loses_nothing() {
     numbers.end(&cluster.servers().join(",")).await;
     cluster.nobody_panicked();
 }
-
-#[tokio::test]
-#[ignore = "slow; run: cargo test --test nodes members:: -- --ignored"]
-async fn a_client_does_not_follow_an_advertised_address_into_another_cluster() {
-    let (other, mut own) = (Cluster::start("address-other", 1).await, Cluster::laid_out("address-own", 1));
-    let text = fs::read_to_string(&own.nodes[0].config).unwrap();
-    let (listening, advertised) = text.rsplit_once(&own.servers()[0]).unwrap();
-    fs::write(&own.nodes[0].config, [listening, &other.servers()[0], advertised].concat()).unwrap();
-    own.nodes[0].start();
-    own.wait_until_up().await;
-    for cluster in [&own, &other] {
-        expect(&cluster.balsa(&["topic", "create", TOPIC]), 0, &[]);
-    }
-    expect(&own.balsa_fed(&["append", TOPIC], b"a\nb\n"), 0, &[]);
-    let counts = [&own, &other].map(|cluster| json_lines(&cluster.balsa(&["read", TOPIC, "-o", "json"])).len());
-    assert_eq!(counts, [2, 0]);
-}

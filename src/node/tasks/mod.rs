@@ -1,5 +1,7 @@
 //! A node's background tasks, which start together and stop together.
 
+#[cfg(not(madsim))] // simulated ports accept no plain connections
+mod addresses;
 mod archive;
 mod compaction;
 mod leaders;
@@ -61,6 +63,8 @@ impl BackgroundTasks {
         BackgroundTasks(vec![
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
             tokio::spawn(router.peers().monitor_health(service.metrics().clone(), segment_io)),
+            #[cfg(not(madsim))]
+            tokio::spawn(addresses::check(service.clone(), router.clone())),
             tokio::spawn(reconciler.run(elected)),
             tokio::spawn(service.access().follow_access()),
             tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),

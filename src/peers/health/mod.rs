@@ -63,6 +63,7 @@ impl Received {
 pub(crate) struct Exchange {
     traffic_bytes: AtomicU64,
     archive: Mutex<ArchiveReach>,
+    client_ports: Mutex<BTreeMap<NodeId, bool>>,
     received: Mutex<BTreeMap<NodeId, Received>>,
     loops: Mutex<BTreeMap<usize, LoopReport>>,
     table: Mutex<Arc<HealthTable>>,
@@ -102,6 +103,11 @@ impl Peers {
 
     pub fn set_archive_reach(&self, reach: ArchiveReach) {
         *lock(&self.shared.health.archive) = reach;
+    }
+
+    /// For each other node that was tried, whether its advertised client address accepts connections.
+    pub fn set_client_ports(&self, are_open: BTreeMap<NodeId, bool>) {
+        *lock(&self.shared.health.client_ports) = are_open;
     }
 
     /// Names the nodes that an operator has demoted, and those that lack a listener.

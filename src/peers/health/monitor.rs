@@ -125,8 +125,11 @@ impl Monitor {
 
     fn own_report(&mut self, peers: &[Arc<Peer>]) -> HealthReport {
         let links = peers.iter().filter_map(|peer| self.link_report(peer)).collect();
-        let loops = lock(&self.shared.health.loops);
+        let (loops, ports) = (lock(&self.shared.health.loops), lock(&self.shared.health.client_ports));
+        let ports = |is_open| ports.iter().filter(|(_, it)| **it == is_open).map(|(node, _)| node.0).collect();
         HealthReport {
+            client_ports_open: ports(true),
+            client_ports_closed: ports(false),
             node_id: self.shared.me.node_id.0,
             sync_ms: self.syncs.typical_ms(self.busy_periods > 0),
             write_ms: loops.values().map(|it| it.write_ms).max().unwrap_or(0),
@@ -186,6 +189,7 @@ impl Monitor {
         *old = Arc::new(HealthTable {
             demoted: old.demoted.clone(),
             lacking_listeners: old.lacking_listeners.clone(),
+            closed_to_clients: new.closed_client_ports(),
             ..new
         });
     }

@@ -19,7 +19,7 @@ pub struct Rank {
     cannot_write: bool,
     /// Requests through the other end of such a link would fail, which is worse than a slow leader.
     cut_links: u8,
-    /// The clients of that listener cannot reach it.
+    /// The clients of a listener cannot reach it.
     lacks_listener: bool,
     lacks_archive: bool,
     is_slow: bool,
@@ -39,6 +39,8 @@ pub struct HealthTable {
     pub demoted: BTreeSet<NodeId>,
     /// Without a named listener that most nodes have.
     pub lacking_listeners: BTreeSet<NodeId>,
+    /// See [`HealthTable::closed_client_ports`].
+    pub closed_to_clients: BTreeSet<NodeId>,
     /// The lower node id comes first.
     pub bad_links: BTreeMap<(NodeId, NodeId), LinkFault>,
 }
@@ -56,6 +58,19 @@ impl HealthTable {
         self.reports.get(&node).is_some_and(|report| report.segment_io_ms >= SEGMENT_IO_MS_MAX)
     }
 
+    /// The nodes whose advertised client address no node can connect to. They count only if they are a minority,
+    /// because nodes often cannot use their clients' addresses at all.
+    pub(super) fn closed_client_ports(&self) -> BTreeSet<NodeId> {
+        let open = BTreeSet::from_iter(self.reports.values().flat_map(|report| &report.client_ports_open));
+        let closed = self.reports.values().flat_map(|report| &report.client_ports_closed);
+        let closed = BTreeSet::from_iter(closed.filter(|node| !open.contains(node)).map(|node| NodeId(*node)));
+        if closed.len() < open.len() {
+            closed
+        } else {
+            BTreeSet::new()
+        }
+    }
+
     /// Whether its leaders are leaving for that reason, so that its readers should follow them.
     #[must_use]
     pub fn sheds_readers(&self, node: NodeId) -> bool {
@@ -68,7 +83,7 @@ impl HealthTable {
         Rank {
             cannot_write: self.reports.get(&node).is_some_and(|report| report.is_retired || report.is_full),
             cut_links: faults().filter(|fault| *fault == LinkFault::Cut).count() as u8,
-            lacks_listener: self.lacking_listeners.contains(&node),
+            lacks_listener: self.lacking_listeners.contains(&node) || self.closed_to_clients.contains(&node),
             lacks_archive: false,
             is_demoted: self.demoted.contains(&node),
             is_slow: self.slow.contains_key(&node),

@@ -189,3 +189,20 @@ fn archived_partitions_avoid_a_node_without_the_store_only_if_another_reaches_it
     cluster.node(2).set_archive(ArchiveReach::Reached);
     assert_eq!([false, true].map(|it| cluster.after(1).rank_for(ME, it) > Rank::default()), [false, true]);
 }
+
+#[test]
+fn a_client_port_is_closed_if_no_node_reaches_it_but_most_others_are_reached() {
+    for (open, closed) in [
+        ([&[2][..], &[1], &[1, 2]], &[NodeId(3)][..]),
+        ([&[2], &[1, 3], &[1, 2]], &[]),
+        ([&[], &[1], &[1]], &[]),
+        ([&[], &[], &[]], &[]),
+    ] {
+        let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
+        for (node, open) in (1..).zip(open) {
+            cluster.node(node).client_ports_open = open.to_vec();
+            cluster.node(node).client_ports_closed = (1..=3).filter(|it| *it != node && !open.contains(it)).collect();
+        }
+        assert_eq!(Vec::from_iter(cluster.after(1).closed_client_ports()), closed, "{open:?}");
+    }
+}

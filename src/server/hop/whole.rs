@@ -2,6 +2,7 @@
 
 use super::{was_sent, Hop, Hops, Lost, ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::arrival::Arrival;
+use balsa_client::connections::{CLUSTER_HEADER, NO_CLUSTER};
 use balsa_common::ids::NodeId;
 use futures::future::ready;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -28,6 +29,19 @@ impl Hops {
 }
 
 impl Hop {
+    /// The id of the cluster that answers. `None` if none does, or it is older than 0.6.0.
+    pub async fn cluster_id(self) -> Option<String> {
+        let request = Request::post("/balsa.v1.Topics/ListTopics").header("content-type", "application/grpc");
+        let request = request.header(CLUSTER_HEADER, NO_CLUSTER).body(Body::empty()).ok()?;
+        let mut channel = self.channel().ok()?;
+        let asked = async {
+            poll_fn(|context| channel.poll_ready(context)).await?;
+            channel.call(request).await
+        };
+        let response = tokio::time::timeout(2 * HEALTH_TIMEOUT, asked).await.ok()?.ok()?;
+        Some(response.headers().get(CLUSTER_HEADER)?.to_str().ok()?.to_owned())
+    }
+
     async fn if_serving(self) -> Option<Hop> {
         let mut health = HealthClient::new(self.channel().ok()?);
         let asked = tokio::time::timeout(HEALTH_TIMEOUT, health.check(HealthCheckRequest::default())).await;

@@ -11,7 +11,7 @@ use crate::budget::OpenConnections;
 use crate::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::service::{table, Service, ServiceError};
 #[cfg(not(madsim))]
-use balsa_client::connections::{ANY_CLUSTER, CLUSTER_HEADER};
+use balsa_client::connections::{ANY_CLUSTER, CLUSTER_HEADER, NO_CLUSTER};
 use std::future::{ready, Future};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -213,8 +213,13 @@ impl<P: Protocol, S: Handler> HttpService<Request> for Guarded<P, S> {
                     answer.headers_mut().insert(CLUSTER_HEADER, own);
                     Ok(answer)
                 });
-            } else if own != expected {
-                return Box::pin(ready(transport::refused(CallError::OtherCluster.into())));
+            }
+            // A restored cluster takes over the clients of one whose id it does not know.
+            let is_restored = || self.entrance.service().is_some_and(Service::is_restored);
+            if own != expected && (expected == NO_CLUSTER || !is_restored()) {
+                let mut refusal = Status::from(CallError::OtherCluster).into_http();
+                refusal.headers_mut().insert(CLUSTER_HEADER, own.clone());
+                return Box::pin(ready(Ok(refusal)));
             }
         }
         transport::in_time(request, P::expiry(), |request| self.clone().answer(request))

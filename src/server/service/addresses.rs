@@ -4,7 +4,8 @@ use super::Service;
 use crate::router::catalog_of;
 use balsa_common::ids::NodeId;
 use balsa_state::catalog::{Catalog, Node};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 impl Service {
     /// The named listener that the caller connected to; `None` for the default listener.
@@ -13,9 +14,18 @@ impl Service {
         self.caller.listener.as_deref()
     }
 
-    /// Where the caller reaches a node. Empty if the node is unknown, or lacks the caller's listener.
+    /// The nodes at whose advertised address another cluster answers.
+    pub fn taken_addresses(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.shared.taken_addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where the caller reaches a node. Empty if the node is unknown or lacks the caller's listener, or if its address
+    /// leads to another cluster.
     #[must_use]
     pub fn client_address(&self, node: NodeId) -> String {
+        if self.taken_addresses().contains(&node) {
+            return String::new();
+        }
         let catalog = self.router().catalog();
         let address = catalog.node(node).and_then(|node| catalog.advertised_address(node, self.listener()));
         address.map(ToString::to_string).unwrap_or_default()

@@ -24,6 +24,12 @@ impl Service {
         self.router().catalog().cluster().map(|cluster| cluster.id)
     }
 
+    /// Whether a restore or a recovery created this cluster.
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        self.router().catalog().is_restored()
+    }
+
     /// The way to another node, for a request that it has to answer. It speaks for the caller there.
     #[must_use]
     pub fn hop(&self, node: NodeId) -> Hop {

@@ -121,6 +121,14 @@ kinds! {
         text: "the listener {detail} is missing on these nodes, so its Kafka clients cannot use what they lead: {nodes}",
         advice: "Add the [listeners.NAME] section to their configuration, and restart them.",
     }
+    ClientPortClosed = "client_port_closed", WARNING.public() => {
+        text: "no node can connect to the client address of node {node}; it leads only where no other node can",
+        advice: "Check its firewall, and the address that it advertises.",
+    }
+    AddressTaken = "address_taken", CRITICAL.public() => {
+        text: "another cluster answers at the client address of these nodes, so clients are not sent there: {nodes}",
+        advice: "Stop the old nodes, or advertise other addresses. For a drill, restore without --config.",
+    }
     ListenerShared = "listener_shared", NOTE.local() => {
         text: "node {node} and another advertise the same address for the listener {detail}, so its Kafka clients cannot \
                find the leaders; they need another `advertise`, or `one_address`",

@@ -9,6 +9,7 @@ const SLOW_SYNC_MS: u32 = 400;
 
 pub(super) fn problems(health: &HealthTable) -> Vec<Problem> {
     let mut problems = Vec::from_iter(health.demoted.iter().map(|node| Problem::of_node(Kind::NodeDemoted, *node)));
+    problems.extend(health.closed_to_clients.iter().map(|node| Problem::of_node(Kind::ClientPortClosed, *node)));
     for (node, slowness) in &health.slow {
         let kind = if slowness.is_over { Kind::NodeRecovering } else { Kind::NodeSlow };
         problems.push(Problem { detail: HealthTable::describe(slowness), ..Problem::of_node(kind, *node) });
