@@ -255,6 +255,11 @@ impl GatedDisk {
 }
 
 impl Disk for GatedDisk {
+    /// For one in eight stretches of operations.
+    fn is_short_of_descriptors(&self) -> bool {
+        self.gate.state().ticket_next / 64 % 8 == 7
+    }
+
     fn open(&self, path: &Path, mode: OpenMode, lane: Lane) -> BoxFuture<io::Result<Arc<dyn DiskFile>>> {
         let kind = if mode == OpenMode::CreateNew { OperationKind::Create } else { OperationKind::Read };
         let (disk, gate, path) = (self.disk.clone(), self.gate.clone(), path.to_owned());
