@@ -315,3 +315,17 @@ async fn what_partitions_take_on_the_disk_is_told() {
         (sizes[0] < 10_000 && sizes[1] > 900_000 && told.results[0].usable_bytes > 0).then_some(())
     });
 }
+
+#[tokio::test]
+#[ignore = "slow; run: cargo test --test nodes two_clusters_give -- --ignored"]
+async fn two_clusters_give_out_different_producer_ids() {
+    let clusters = [Cluster::start("producer-ids-a", 1).await, Cluster::start("producer-ids-b", 1).await];
+    let [one, other] = clusters.each_ref().map(|cluster| {
+        let (mut connection, request) = (connect(cluster.nodes[0].client), InitProducerIdRequest::default());
+        wait_for("a producer id", || {
+            let told: InitProducerIdResponse = ask(&mut connection, apis::INIT_PRODUCER_ID, &request);
+            (told.error_code == errors::NONE).then_some(told.producer_id)
+        })
+    });
+    assert!(one > 0 && other > 0 && one.abs_diff(other) > 1 << 20, "{one} and {other}");
+}

@@ -45,6 +45,14 @@ impl InFlight {
 const IDS_AT_ONCE: u32 = 1_000;
 const _: () = assert!(IDS_AT_ONCE <= PRODUCERS_GIVEN_MAX);
 
+/// Moves a cluster's producer ids to a range of their own. A producer may follow an address into another cluster, as after
+/// a failover. If it shared its id with a producer there, its batches would pass for retries, and be dropped.
+///
+/// The range is above all ids that were given without an offset.
+fn id_offset(cluster: balsa_common::ids::ClusterId) -> u64 {
+    (1 << 60) + (u128::from_le_bytes(cluster.0) % (1 << 59)) as u64
+}
+
 impl Appends<'_> {
     /// The log start offset, as far as this node knows.
     #[must_use]
@@ -152,6 +160,7 @@ impl Appends<'_> {
         }
         let give = CatalogCommand::allocate_producer_ids(IDS_AT_ONCE);
         let ProducerId(first) = self.service.replicate("producer ids", GroupId::CATALOG, give).await?.reply;
+        let first = first + self.service.cluster_id().map_or(0, id_offset);
         // A concurrent call may have reserved another range. Its remaining ids are discarded.
         *self.state.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner) =
             first + 1..first + u64::from(IDS_AT_ONCE);
