@@ -1,9 +1,12 @@
 //! etcd's Election service. The first candidate in the queue is the leader, and publishes a value.
 
-use super::errors::{to_status, STOPPED};
+use super::errors::{to_status, NO_LEADER, STOPPED};
 use super::kv::only_if;
 use super::queue::{created_at, delete, Queue};
+use super::recent_leaders::RecentLeaders;
+use super::watch::{requires_leader, LEADERLESS};
 use super::{header, EtcdService};
+use balsa_common::limits::KEYS_INLINE_VISITS_MAX;
 use balsa_common::wire::etcd::etcdserverpb::{request_op::Request as Operation, PutRequest};
 use balsa_common::wire::etcd::mvccpb::KeyValue;
 use balsa_common::wire::etcd::v3electionpb::{
@@ -15,7 +18,9 @@ use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, LocalKeys};
 use balsa_state::keys::Keys;
 use futures::stream::{self, BoxStream, StreamExt};
-use std::collections::VecDeque;
+use std::sync::Arc;
+use tokio::task::yield_now;
+use tokio::time::{sleep, Instant};
 use tonic::{Code, Request, Response, Status};
 
 /// What clients are told who name no leader's key.
@@ -64,13 +69,14 @@ impl Election for EtcdService {
     type ObserveStream = BoxStream<'static, Result<LeaderResponse, Status>>;
 
     async fn observe(&self, request: Request<LeaderRequest>) -> Reply<Self::ObserveStream> {
+        let (requires_leader, leaders) = (requires_leader(&request), self.leaders.clone());
         let queue = Queue::new(&request.into_inner().name);
         let keys = self.keys().await?;
         queue.permit(&keys).map_err(to_status)?;
         let newest = keys.newest().await.map_err(to_status)?;
-        let last = queue.first(&newest, None);
-        let due = last.iter().map(|first| (newest.revision(), first.clone())).collect();
-        let observing = Observing { queue, seen: newest.revision(), last, due, keys };
+        let last = leaders.at(&queue, &newest, newest.revision());
+        let is_due = last.is_some();
+        let observing = Observing { queue, seen: newest.revision(), last, is_due, keys, leaders, requires_leader };
         let answers = stream::try_unfold(observing, |mut observing| async move {
             let answer = observing.next().await?;
             Ok(Some((answer, observing)))
@@ -94,53 +100,70 @@ struct Observing {
     /// Through which revision it has looked.
     seen: i64,
     last: Option<KeyValue>,
-    due: VecDeque<(i64, KeyValue)>,
+    /// The client has yet to be sent `last`.
+    is_due: bool,
+    leaders: Arc<RecentLeaders>,
+    requires_leader: bool,
 }
 
 impl Observing {
     async fn next(&mut self) -> Result<LeaderResponse, Status> {
-        let mut view = self.keys.follow();
+        let (mut view, mut leaderless_since) = (self.keys.follow(), None::<Instant>);
         loop {
-            self.queue.permit(&self.keys).map_err(to_status)?;
-            if let Some((revision, leader)) = self.due.pop_front() {
-                return Ok(LeaderResponse { header: header(&self.keys, None, revision), kv: Some(leader) });
+            if !self.is_due {
+                self.look().await;
             }
-            self.look();
-            if !self.due.is_empty() {
-                continue;
+            self.queue.permit(&self.keys).map_err(to_status)?;
+            if std::mem::take(&mut self.is_due) {
+                return Ok(LeaderResponse { header: header(&self.keys, None, self.seen), kv: self.last.clone() });
             }
             if self.keys.is_paused() {
                 return Err(STOPPED.into());
+            }
+            leaderless_since = leaderless_since.or(Some(Instant::now())).filter(|_| !self.keys.follows_leader());
+            if self.requires_leader && leaderless_since.is_some_and(|since| since.elapsed() >= LEADERLESS) {
+                return Err(NO_LEADER.into());
             }
             tokio::select! {
                 biased;
                 changed = view.changed() => changed.map_err(|_| Status::from(STOPPED))?,
                 () = self.keys.service().stopped() => return Err(STOPPED.into()),
                 _ = self.keys.service().access().refused(|| self.queue.permit(&self.keys)) => {}
+                () = sleep(LEADERLESS) => {} // a replica that stalls publishes no view
             }
         }
     }
 
-    /// Goes through what has changed, revision by revision.
-    fn look(&mut self) {
+    /// Goes through the new revisions, until one has a leader to send. While there is one, only its own key matters,
+    /// because new candidates queue behind it.
+    async fn look(&mut self) {
         let keys = self.keys.local();
-        if self.seen + 1 < keys.compacted() {
-            // Some of it is forgotten: how it stood at the first revision that is kept has to do.
-            self.look_at(&keys, keys.compacted());
-            self.seen = keys.compacted();
+        if self.last.as_ref().is_some_and(|last| keys.get(&last.key).as_ref() == Some(last)) {
+            self.seen = self.seen.max(keys.revision());
+            return;
         }
-        let changes = keys.changes_from(self.seen + 1).filter(|change| self.queue.has(change.key()));
-        let mut revisions: Vec<i64> = changes.map(|change| change.mod_revision()).collect();
-        revisions.dedup();
-        revisions.into_iter().for_each(|revision| self.look_at(&keys, revision));
+        // If some revisions are compacted, the first one that is kept has to do.
+        if self.seen + 1 < keys.compacted() && self.look_at(&keys, keys.compacted()).await {
+            return;
+        }
+        for (visits, change) in (1..).zip(keys.changes_from(self.seen + 1)) {
+            let matters = self.last.as_ref().map_or(self.queue.has(change.key()), |last| last.key == change.key());
+            if matters && change.mod_revision() > self.seen && self.look_at(&keys, change.mod_revision()).await {
+                return;
+            }
+            if visits % KEYS_INLINE_VISITS_MAX == 0 {
+                yield_now().await;
+            }
+        }
         self.seen = self.seen.max(keys.revision());
     }
 
-    fn look_at(&mut self, keys: &Keys, revision: i64) {
-        let first = self.queue.first(keys, Some(revision));
-        if first != self.last {
-            self.due.extend(first.clone().map(|first| (revision, first)));
-        }
+    /// Returns whether a response is due.
+    async fn look_at(&mut self, keys: &Keys, revision: i64) -> bool {
+        yield_now().await;
+        let first = self.leaders.at(&self.queue, keys, revision);
+        (self.is_due, self.seen) = (first.is_some() && first != self.last, revision);
         self.last = first;
+        self.is_due
     }
 }

@@ -31,6 +31,7 @@ pub struct Etcd(Arc<Shared>);
 #[cfg_attr(madsim, allow(dead_code))] // simulated requests are not passed on whole
 struct Shared {
     feed: Arc<Mutex<Weak<Feed>>>,
+    leaders: Arc<super::recent_leaders::RecentLeaders>,
     others: Vec<String>,
     hops: Hops,
 }
@@ -38,7 +39,7 @@ struct Shared {
 impl Etcd {
     /// Until this node serves, one of the `others` answers: servers of the same cluster, which `hops` lead to.
     pub fn new(others: Vec<String>, hops: Hops) -> Etcd {
-        Etcd(Arc::new(Shared { feed: Arc::default(), others, hops }))
+        Etcd(Arc::new(Shared { feed: Arc::default(), leaders: Arc::default(), others, hops }))
     }
 
     /// Adds all services to what else is at a port.
@@ -79,9 +80,15 @@ impl Protocol for Etcd {
             std::ops::ControlFlow::Continue(request) => request,
             std::ops::ControlFlow::Break(answer) => return Ok(answer),
         };
-        let answer =
-            transport::call(handler(EtcdService { service: service.clone(), feed: self.0.feed.clone() }), request)
-                .await?;
+        let answer = transport::call(
+            handler(EtcdService {
+                service: service.clone(),
+                feed: self.0.feed.clone(),
+                leaders: self.0.leaders.clone(),
+            }),
+            request,
+        )
+        .await?;
         #[cfg(not(madsim))]
         let answer = super::large::encode(service, answer).await;
         Ok(answer)

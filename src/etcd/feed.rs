@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 /// News that wait for a stream before it is left out.
 const NEWS_QUEUED_MAX: usize = 16;
+const LAG_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// A watch: the number of its stream, and its id there.
 type WatchAt = (u64, i64);
@@ -65,6 +66,8 @@ struct Stream {
     queue: Option<mpsc::Sender<News>>,
     /// Through which revision one that was left out has all in its queue.
     told: i64,
+    /// Its entries in [`Watched::singles`], by watch id.
+    singles: BTreeMap<i64, Bytes>,
 }
 
 /// The place of one stream in the feed, until it is dropped.
@@ -100,7 +103,8 @@ impl Feed {
 /// Runs until nobody watches, or the replica is gone or paused. Clients then resume their watches.
 async fn follow(feed: Weak<Feed>, keys: LocalKeys) {
     let mut view = keys.follow();
-    while !keys.is_paused() && view.changed().await.is_ok() {
+    // A replica that lags may publish no view.
+    while !keys.is_paused() && !matches!(tokio::time::timeout(LAG_CHECK_INTERVAL, view.changed()).await, Ok(Err(_))) {
         let Some(feed) = feed.upgrade() else { return };
         feed.watched().advance_to(&keys.local());
     }
@@ -174,7 +178,7 @@ impl Subscription {
         let stream = watched.next_stream;
         watched.next_stream += 1;
         let queue = Some(queue).filter(|_| !watched.is_closed);
-        watched.streams.insert(stream, Stream { queue, told: 0 });
+        watched.streams.insert(stream, Stream { queue, told: 0, singles: BTreeMap::new() });
         drop(watched);
         Subscription { feed, stream, news }
     }
@@ -202,7 +206,10 @@ impl Subscription {
         let (mut watched, watch) = (self.feed.watched(), (self.stream, id));
         watched.advance_to(keys);
         match range.single() {
-            Some(key) => drop(watched.singles.insert((key.clone(), watch))),
+            Some(key) => {
+                watched.singles.insert((key.clone(), watch));
+                watched.streams.entry(self.stream).and_modify(|stream| _ = stream.singles.insert(id, key.clone()));
+            }
             None => drop(watched.ranges.insert(watch, range.clone())),
         }
         watched.keys.clone()
@@ -212,7 +219,10 @@ impl Subscription {
     pub fn forget(&self, id: i64, range: &KeyRange) {
         let (mut watched, watch) = (self.feed.watched(), (self.stream, id));
         match range.single() {
-            Some(key) => drop(watched.singles.remove(&(key.clone(), watch))),
+            Some(key) => {
+                watched.singles.remove(&(key.clone(), watch));
+                watched.streams.entry(self.stream).and_modify(|stream| _ = stream.singles.remove(&id));
+            }
             None => drop(watched.ranges.remove(&watch)),
         }
     }
@@ -221,9 +231,13 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut watched = self.feed.watched();
-        watched.streams.remove(&self.stream);
-        watched.singles.retain(|(_, (stream, _))| *stream != self.stream);
-        watched.ranges.retain(|(stream, _), _| *stream != self.stream);
+        for (id, key) in watched.streams.remove(&self.stream).into_iter().flat_map(|stream| stream.singles) {
+            watched.singles.remove(&(key, (self.stream, id)));
+        }
+        let own = watched.ranges.range((self.stream, i64::MIN)..=(self.stream, i64::MAX));
+        for watch in Vec::from_iter(own.map(|(watch, _)| *watch)) {
+            watched.ranges.remove(&watch);
+        }
     }
 }
 

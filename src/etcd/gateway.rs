@@ -210,6 +210,9 @@ async fn call(mut services: Routes, method: &MethodDescriptor, request: Request)
     if let Some(authorization) = head.headers.remove(AUTHORIZATION) {
         call.headers_mut().insert(AUTHORIZATION, authorization);
     }
+    if let Some(requires_leader) = head.headers.remove("grpc-metadata-hasleader") {
+        call.headers_mut().insert("hasleader", requires_leader);
+    }
     let Ok(answer) = services.call(call).await;
     if let Some(status) = failure(answer.headers()) {
         return Err(status);

@@ -24,6 +24,7 @@ mod maintenance;
 mod outlet;
 mod queue;
 mod range_stream;
+mod recent_leaders;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 mod watch;
@@ -48,6 +49,7 @@ pub struct EtcdService {
     service: Service,
     /// Of the keys that are here now, if anybody watches them.
     feed: Arc<Mutex<Weak<Feed>>>,
+    leaders: Arc<recent_leaders::RecentLeaders>,
 }
 
 impl EtcdService {

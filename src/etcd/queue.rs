@@ -54,6 +54,10 @@ impl Queue {
         Queue { prefix: [name, b"/"].concat().into() }
     }
 
+    pub fn prefix(&self) -> &Bytes {
+        &self.prefix
+    }
+
     fn end(&self) -> Bytes {
         behind(&self.prefix).expect("it ends with a slash")
     }

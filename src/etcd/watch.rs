@@ -21,7 +21,7 @@ use balsa_common::wire::etcd::etcdserverpb::{
 use balsa_server::budget::{Reservation, SMALL_CLAIM_BYTES};
 use balsa_server::rpc::streaming::{self, Outgoing};
 use balsa_server::rpc::Reply;
-use balsa_server::service::{Cause, LocalKeys, Reserved, ServiceError};
+use balsa_server::service::{Cause, LocalKeys, Reserved, ResponseSize, ServiceError};
 use balsa_state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
 use futures::stream::{once, select_all, unfold, BoxStream, SelectAll, StreamExt};
@@ -74,12 +74,16 @@ enum Signal {
 /// The client is gone, or the stream has to end with this error.
 struct Ended(Option<Status>);
 
+pub(super) fn requires_leader<T>(request: &Request<T>) -> bool {
+    let (name, value) = REQUIRE_LEADER;
+    request.metadata().get(name).is_some_and(|given| given == value)
+}
+
 impl Watch for EtcdService {
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Reply<Self::WatchStream> {
-        let (name, value) = REQUIRE_LEADER;
-        let requires_leader = request.metadata().get(name).is_some_and(|given| given == value);
+        let requires_leader = requires_leader(&request);
         let keys = self.keys().await?;
         if requires_leader && (keys.is_stalled() || !keys.has_leader().await) {
             return Err(NO_LEADER.into());
@@ -394,12 +398,21 @@ impl Watching {
     ) -> Result<(Collected, Option<Reservation>), Ended> {
         if news.is_some() || !watcher.meets_wide_revision(keys) {
             let (collected, service) = (watcher.collect(keys, news), self.keys.service());
-            let mut memory = None;
-            while collected.bytes > SMALL_CLAIM_BYTES && collected.events.is_some() && memory.is_none() {
-                self.await_room(ANSWERS_QUEUED_MAX).await?;
-                memory = service.budgets().key_responses.take(service.account(), collected.bytes).await.ok();
+            let (budget, bytes) = (&service.budgets().key_responses, collected.encoded_bytes());
+            if bytes <= SMALL_CLAIM_BYTES {
+                return Ok((collected, None));
             }
-            return Ok((collected, memory));
+            let is_taken = self.answers.capacity() == self.answers.max_capacity();
+            if let Some(memory) = is_taken.then(|| budget.try_take(service.account(), bytes)).flatten() {
+                return Ok((collected, Some(memory)));
+            }
+            drop(collected);
+            loop {
+                self.await_room(ANSWERS_QUEUED_MAX).await?;
+                if let Ok(memory) = budget.take(service.account(), bytes).await {
+                    return Ok((watcher.collect(keys, news), Some(memory)));
+                }
+            }
         }
         loop {
             self.await_room(ANSWERS_QUEUED_MAX).await?;

@@ -208,10 +208,12 @@ impl LocalKeys {
         self.view.clone()
     }
 
-    /// Whether this replica has stopped advancing because its disk is full.
+    /// Whether this replica should serve nobody: its disk is full, or its leader reports that it has lagged for long.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.view.borrow().is_paused
+        let lags = |leader| self.service.health().is_known_to_lag(self.group, leader, self.service.node());
+        let is_full = self.view.borrow().is_paused;
+        is_full || self.leader().is_some_and(lags)
     }
 
     /// The node that serves this one's clients while it is paused.
