@@ -155,7 +155,7 @@ async fn answer(service: Service, read: Read, options: Options) -> Result<String
 async fn snapshot_for_id(service: &Service, id: u32) -> Result<Arc<Registry>> {
     let has_id = |registry: &Registry| permissions::may_read_id(service, registry, id);
     if let Some(recent) = service.schemas().cached_schemas().filter(|recent| has_id(&recent.registry)) {
-        return Ok(recent.registry);
+        return permissions::permit_id(service, &recent.registry, id).map(|()| recent.registry);
     }
     let snapshot = match service.schemas().last_schemas().filter(|last| has_id(&last.registry)) {
         Some(last) => match timeout(REFRESH_TIMEOUT, service.schemas().newest_schemas()).await {

@@ -52,7 +52,9 @@ pub(super) fn may_read_id(service: &Service, registry: &Registry, id: u32) -> bo
 
 /// Allows an unknown id, which has nothing to protect.
 pub(super) fn permit_id(service: &Service, registry: &Registry, id: u32) -> super::Result<()> {
-    let Some(version) = registry.uses(id, None).next().filter(|_| !may_read_id(service, registry, id)) else {
+    // While permissions are off, the check below records what would be denied.
+    let is_granted = registry.uses(id, None).any(|it| service.access().has_on_subject(Operation::Read, &it.subject));
+    let Some(version) = registry.uses(id, None).next().filter(|_| !is_granted) else {
         return Ok(());
     };
     // The audit log names the subject, but the caller must not learn it.

@@ -7,6 +7,7 @@ use crate::support::{expect, json_lines, printed, wait_for, Cluster, Node, Signa
 use balsa::kafka::apis::{CREATE_ACLS, DESCRIBE_ACLS, DESCRIBE_USER_SCRAM_CREDENTIALS};
 use balsa::kafka::messages::*;
 use serde_json::{json, Value};
+use std::collections::BTreeMap;
 use tonic::Code;
 
 /// The exit code of a command that lacks a name or a right.
@@ -216,4 +217,24 @@ async fn what_one_tool_wrote_the_others_show() {
     assert!(secure.administer("rights").starts_with("access control is on, but not for keys"));
     expect(&secure.balsa_as("", "kv put /k v"), 0, &[]);
     expect(&secure.balsa_as("", "topic list"), REFUSED, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; run: cargo test --test nodes a_dry_run_lists_schemas -- --ignored"]
+async fn a_dry_run_lists_schemas_read_by_id_and_the_keys_of_leases() {
+    let secure = Secure::start("rights-dry-run-indirect", 1, "");
+    secure.add_user("ann", &[]);
+    let admin = Caller::at(&secure, 0, ADMINISTRATOR).await;
+    admin.call("/etcdserverpb.Lease/LeaseGrant", &json!({"ID": 7, "TTL": 600})).await.unwrap();
+    admin.call("/etcdserverpb.KV/Put", &json!({"key": base64("/lock"), "lease": 7})).await.unwrap();
+    secure.administer("rights off");
+    expect(&secure.balsa_fed(&["schema", "register", "orders-value", "-", "--format", "avro"], b"\"string\""), 0, &[]);
+    for _ in 0..2 {
+        expect(&secure.balsa_as("ann", "schema get --id 1"), 0, &[]); // the second time from the cache
+    }
+    admin.as_user("ann").call("/etcdserverpb.Lease/LeaseRevoke", &json!({"ID": 7})).await.unwrap();
+    let listed = json_lines(&secure.balsa_as(ADMINISTRATOR, "rights on --dry-run -o json")).remove(0);
+    let of_ann = listed["refusals"].as_array().unwrap().iter().filter(|it| it["user"] == "ann");
+    let counts = BTreeMap::from_iter(of_ann.map(|it| (it["names"].as_str().unwrap(), it["count"].as_u64().unwrap())));
+    assert!(counts.contains_key("/lock") && counts.get("orders-value") >= Some(&2), "{listed}");
 }

@@ -172,6 +172,13 @@ impl AccessControl<'_> {
         self.may(operation, Kind::Subject, subject)
     }
 
+    /// The same as if permissions were on.
+    #[must_use]
+    pub fn has_on_subject(self, operation: Operation, subject: &str) -> bool {
+        !self.applied_access().is_in_use()
+            || self.has(&Permission { kind: Kind::Subject, names: Names::one(subject), operation })
+    }
+
     /// Whether the caller may describe the cluster, which shows the names of all topics.
     #[must_use]
     pub fn may_describe_cluster(self) -> bool {

@@ -85,10 +85,12 @@ impl LocalKeys {
     pub(in crate::service) async fn permit_leases(&self, leases: BTreeSet<i64>) -> Result<(), ServiceError> {
         let service = self.service();
         let writes_all = || service.access().has(&Permission::keys(Operation::Write, Names::ALL));
-        if leases.is_empty() || !service.access().rights_are_on(Kind::Keys) || writes_all() {
+        if leases.is_empty() || !service.access().applied_access().is_in_use() || writes_all() {
             return Ok(());
         }
-        let newest = Box::pin(self.newest()).await?;
+        // While permissions are off, the check only records what would be denied.
+        let is_enforced = service.access().rights_are_on(Kind::Keys);
+        let newest = if is_enforced { Box::pin(self.newest()).await? } else { self.local() };
         leases.into_iter().try_for_each(|lease| service.access().permit_lease(Operation::Write, &newest, lease))
     }
 }
