@@ -59,7 +59,10 @@ impl<S: StateMachine> Replica<S> {
     /// somebody does lead, the others ignore the candidate.
     pub fn campaign_soon(&mut self) {
         let place = self.applied.conf_state.voters.iter().position(|voter| *voter == self.options.id.0);
-        if let Some(rank) = place {
+        // The first voter of a new group may campaign before the others host it. Its second try must precede their first,
+        // or leadership would move under the group's first clients.
+        let is_new = self.raw_node.raft.raft_log.last_index() <= 1;
+        if let Some(rank) = place.map(|place| if is_new && place > 0 { place + 2 } else { place }) {
             self.wake();
             self.elections.hurry_once(rank as u64, self.raw_node.raft.term);
         }

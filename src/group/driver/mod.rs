@@ -434,11 +434,12 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Updates the replicas' time if the clock has jumped since the last tick.
-    fn check_clock(&mut self) {
+    fn check_clock(&mut self) -> crate::host::Present {
         let (present, changed) = self.health.check_clock(self.clock.now(), || self.peers.status().len() + 1);
         if changed {
             self.host.set_present(present);
         }
+        present
     }
 
     fn on_tick(&mut self) {
@@ -513,7 +514,12 @@ impl<S: StateMachine> Driver<S> {
             return waiter.answer(count, Err(error));
         }
         let token = self.shell.wait_for_commands(waiter, count);
-        self.host.act(group, |hosted| hosted.replica.propose(commands, token));
+        // The last tick's time would be earlier than the request, so a lookup by time could miss its records.
+        let crate::host::Present { time, trust } = self.check_clock();
+        self.host.act(group, |hosted| {
+            hosted.replica.check_clock(time, trust);
+            hosted.replica.propose(commands, token);
+        });
     }
 
     /// A leader's decision is invalid once the term has changed, even if this node is leader again: another node may
