@@ -80,6 +80,10 @@ impl Progress {
         self.printed.clone_from(&self.written);
     }
 
+    pub(super) fn is_due(&self) -> bool {
+        self.last_commit.elapsed() >= COMMIT_INTERVAL
+    }
+
     /// Waits for `next`, and commits what was printed when that is due: no further record may ever come.
     pub(super) async fn keep_until<T>(
         &mut self,

@@ -262,6 +262,12 @@ async fn read(
                 }
                 if let Some(progress) = progress {
                     progress.wrote(&chunk);
+                    // During a backlog the next chunk is always ready.
+                    if progress.is_due() && !selector.as_ref().is_some_and(Selector::is_refused) {
+                        out.flush()?;
+                        progress.flushed();
+                        progress.commit(client).await?;
+                    }
                 }
             }
             Some(Err(error)) => {

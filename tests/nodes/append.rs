@@ -204,3 +204,28 @@ async fn a_topic_is_copied_as_json_with_all_that_its_records_hold() {
     expect(&cluster.balsa(&["append", "one", "--json", "{\"value\":\"a\"}{\"value\":\"b\"}"]), 2, &["one record"]);
     cluster.nobody_panicked();
 }
+
+#[tokio::test]
+#[ignore = "slow; run: cargo test --test nodes append:: -- --ignored"]
+async fn a_refused_record_leaves_no_session_open() {
+    let cluster = Cluster::start("append-refused", 1).await;
+    expect(&cluster.balsa(&["topic", "create", "t", "--compact"]), 0, &[]);
+    let sessions = || crate::support::metrics::scrape(cluster.nodes[0].client)["balsa_producer_sessions"];
+    for _ in 0..3 {
+        assert!(!cluster.balsa(&["append", "t", "no key"]).status.success());
+    }
+    expect(&cluster.balsa_fed(&["append", "t", "--key", "k", "--session", "stays"], b"v\n"), 0, &[]);
+    crate::support::wait_for("one session", || (sessions() == 1.0).then_some(()));
+}
+
+#[tokio::test]
+#[ignore = "slow; run: cargo test --test nodes append:: -- --ignored"]
+async fn a_read_from_a_time_finds_the_record_that_was_appended_right_after_it() {
+    let cluster = Cluster::start("append-time", 1).await;
+    expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
+    for number in (0..10).map(|number| number.to_string()) {
+        let before = format!("@{}", std::time::UNIX_EPOCH.elapsed().unwrap().as_millis());
+        expect(&cluster.balsa(&["append", "t", &number]), 0, &[]);
+        assert_eq!(printed(&cluster.balsa(&["read", "t", "--from", &before])).lines().last(), Some(&*number));
+    }
+}

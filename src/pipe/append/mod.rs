@@ -447,14 +447,17 @@ async fn append_to(
         builder.producer(opened.producer_id.into(), opened.epoch, opened.next_sequence);
         session = Some(opened);
     }
-    builder.push(record).map_err(ClientError::Record)?;
     let expected_offset = args.expected_offset.map(Offset);
     let conditions = AppendConditions { expected_offset, fence: args.fence.clone() };
-    let receipt = client.append(&args.topic, partition, builder.build(), &conditions).await?;
+    let appended = match builder.push(record) {
+        Ok(_) => client.append(&args.topic, partition, builder.build(), &conditions).await,
+        Err(error) => Err(ClientError::Record(error)),
+    };
     if let Some(session) = session {
-        // Otherwise it expires by itself; the record is in the log either way.
+        // Also after a refusal, or a script that keeps failing would use up the partition's sessions.
         let _ = tokio::time::timeout(CLOSE, client.close_session(&args.topic, partition, &session)).await;
     }
+    let receipt = appended?;
     eprintln!("appended to {}/{partition} at offset {}", args.topic, receipt.offset);
     Ok(receipt)
 }
