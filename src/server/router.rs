@@ -249,11 +249,12 @@ impl Router {
         peers.chain([self.node]).collect()
     }
 
-    /// Makes a proposal give each of its new partitions a majority on nodes that reach each other.
+    /// Makes a proposal give each of its new partitions a majority on nodes that reach each other, and are not full.
     pub(crate) fn placed<R>(&self, proposal: Proposal<R>) -> Proposal<R> {
         let (health, mut connected) = (self.peers.health(), BTreeSet::new());
         for node in self.up() {
-            if connected.iter().all(|other| !health.is_cut(node, *other)) {
+            let is_full = health.reports.get(&node).is_some_and(|report| report.is_full);
+            if !is_full && connected.iter().all(|other| !health.is_cut(node, *other)) {
                 connected.insert(node);
             }
         }

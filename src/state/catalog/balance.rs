@@ -376,7 +376,7 @@ impl<'a> Balance<'a> {
             };
             let may_go = nodes.contains(&full) && !nodes.contains(&empty) && (shares(full) || !shares(empty));
             let may_go = may_go && !self.catalog.zones().worsens(&nodes, full, empty);
-            partition.plan.wanted.is_none() && may_go && self.room.fits(partition.group, empty)
+            partition.plan.wanted.is_none() && may_go && self.room.fits_amply(partition.group, full, empty)
         };
         let partition = self.catalog.partitions().find(movable)?.clone();
         self.moved(&partition, full, empty)

@@ -3,6 +3,9 @@
 use balsa_common::ids::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
+/// For the journal, and for the partitions that a node has already.
+const HEADROOM_BYTES: u64 = 1 << 30;
+
 /// What fits where.
 #[derive(Clone, Debug, Default)]
 pub struct DiskSpace {
@@ -18,6 +21,15 @@ impl DiskSpace {
     pub fn fits(&self, group: GroupId, node: NodeId) -> bool {
         let size = self.sizes.get(&group).copied().unwrap_or_default();
         self.free.get(&node).is_none_or(|free| size <= *free)
+    }
+
+    /// Whether a move that only evens out the load leaves its target room to grow, or half of what its source has.
+    #[must_use]
+    pub fn fits_amply(&self, group: GroupId, from: NodeId, to: NodeId) -> bool {
+        let size = self.sizes.get(&group).copied().unwrap_or_default();
+        let headroom =
+            self.free.get(&from).map_or(0, |free| (free / 2).min(HEADROOM_BYTES.max(size.saturating_mul(4))));
+        self.free.get(&to).is_none_or(|free| size.saturating_add(headroom) <= *free)
     }
 
     /// A partition is on its way to a node.

@@ -278,6 +278,26 @@ fn replicas_go_to_other_machines_first_and_never_to_a_node_that_is_away() {
 }
 
 #[test]
+fn evening_out_leaves_a_new_node_room_to_grow_unless_the_old_one_has_little_either() {
+    for (size_mib, old_mib, new_mib, moves) in [
+        (10, 50_000, 1_033, false),
+        (10, 50_000, 1_034, true),
+        (1_000, 50_000, 4_999, false),
+        (1_000, 50_000, 5_000, true),
+        (10, 400, 209, false),
+        (10, 400, 210, true),
+    ] {
+        let mut cluster = Cluster::on(&[1]);
+        cluster.topic("a", 4, 1);
+        cluster.room.sizes = cluster.machine.catalog().partitions().map(|it| (it.group, size_mib << 20)).collect();
+        cluster.room.free = BTreeMap::from([(NodeId(1), old_mib << 20), (NodeId(2), new_mib << 20)]);
+        cluster.join(2, 2);
+        cluster.settle();
+        assert_eq!(cluster.machine.catalog().partitions_on(NodeId(2)).count() > 0, moves, "{old_mib} to {new_mib}");
+    }
+}
+
+#[test]
 fn a_partition_goes_to_no_disk_that_is_too_small_for_it_nor_several_that_are_together() {
     let mut cluster = Cluster::on(&[1, 2, 3]);
     cluster.topic("a", 4, 1);
