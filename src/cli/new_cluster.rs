@@ -15,14 +15,13 @@ use balsa_common::limits::NODES_MAX;
 use balsa_node::config::{ConfigFile, NodeConfig};
 use balsa_node::recovery::{self, Copier, CreatedCluster, NewNode, SurvivingData};
 use balsa_server::tls::TlsMode;
+use balsa_state::catalog::Catalog;
 use balsa_state::loss::{Absent, Ending};
 use clap::Args;
 use serde_json::{json, Value};
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use toml::Table;
 
 /// The settings that name a file, relative to the configuration's folder.
@@ -126,6 +125,10 @@ impl NewClusterArgs {
                 "specify at most {NODES_MAX} configuration files, with different addresses in each"
             )));
         }
+        configs
+            .iter()
+            .take(self.config.len())
+            .for_each(|(config, _)| warn_of_inherited_addresses(config, &surviving_data.catalog));
         let planned = (first..).zip(configs).map(|(id, (config, settings))| {
             let (dir, is_tls_only) = (node_dir(&self.dir, id).join("data"), is_tls_only(&config));
             let (client_address, peer_address) = (config.me.client, config.me.peer);
@@ -240,20 +243,24 @@ fn is_tls_only(config: &NodeConfig) -> bool {
     config.tls.as_ref().is_some_and(|tls| tls.nodes == TlsMode::Only)
 }
 
+/// The new nodes notice an old one that answers there, but not one that only the clients can reach.
+fn warn_of_inherited_addresses(config: &NodeConfig, old: &Catalog) {
+    let old = old.nodes().flat_map(|node| old.listeners_of(node.id).values().chain([&node.client_address]));
+    let old = BTreeSet::from_iter(old.map(|address| &**address));
+    let own = config.listeners.iter().map(|listener| &listener.advertised).chain([&config.me.client]);
+    for address in own.filter(|address| old.contains(address.as_str())) {
+        eprintln!(
+            "balsa: warning: a new node advertises {address}, as an old one did, and may send clients to it\n  \
+             make sure that the old node never runs again; for a drill, omit --config"
+        );
+    }
+}
+
 /// A configuration that the user named. Its copy lies elsewhere, so the files in it get their whole paths.
 fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> {
     let config = read_config(file, None)?;
     if has_rights && !is_tls_only(&config) {
         return Err(Failure::usage(format!("access control is on, so {} needs tls_nodes = \"only\"", file.display())));
-    }
-    let mut addresses = config.me.client.to_socket_addrs().into_iter().flatten();
-    if addresses.any(|address| TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok()) {
-        eprintln!(
-            "balsa: warning: a server runs at {}, which {} advertises: clients of the new cluster cannot use that address\n  \
-             stop that server before you start the new node; for a drill, omit --config",
-            config.me.client,
-            file.display()
-        );
     }
     let mut settings: Table = fs::read_to_string(file).unwrap_or_default().parse().unwrap_or_default();
     for (_, value) in settings.iter_mut().filter(|(key, _)| FILES.contains(&key.as_str())) {

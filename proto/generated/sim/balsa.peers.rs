@@ -153,12 +153,19 @@ pub struct HealthReport {
     /// for how long its oldest running operation on segments has run
     #[prost(uint32, tag = "11")]
     pub segment_io_ms: u32,
-    /// the nodes whose advertised client address accepts its connections
-    #[prost(uint32, repeated, tag = "12")]
-    pub client_ports_open: ::prost::alloc::vec::Vec<u32>,
-    /// the running nodes whose address does not
-    #[prost(uint32, repeated, tag = "13")]
-    pub client_ports_closed: ::prost::alloc::vec::Vec<u32>,
+    #[prost(message, repeated, tag = "12")]
+    pub client_ports: ::prost::alloc::vec::Vec<ClientPorts>,
+}
+/// Which other nodes accept this node's connections at the address that they advertise for one listener.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientPorts {
+    /// empty for the default one
+    #[prost(string, tag = "1")]
+    pub listener: ::prost::alloc::string::String,
+    #[prost(uint32, repeated, tag = "2")]
+    pub open: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "3")]
+    pub closed: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Slowness {

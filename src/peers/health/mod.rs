@@ -13,7 +13,7 @@ mod meter;
 mod monitor;
 mod table;
 
-pub use crate::wire::{slowness::Cause, ArchiveReach, HealthReport, LinkReport, Slowness};
+pub use crate::wire::{slowness::Cause, ArchiveReach, ClientPorts, HealthReport, LinkReport, Slowness};
 pub(crate) use meter::LinkMeter;
 pub use table::{HealthTable, LinkFault, Rank};
 
@@ -63,7 +63,7 @@ impl Received {
 pub(crate) struct Exchange {
     traffic_bytes: AtomicU64,
     archive: Mutex<ArchiveReach>,
-    client_ports: Mutex<BTreeMap<NodeId, bool>>,
+    client_ports: Mutex<Vec<ClientPorts>>,
     received: Mutex<BTreeMap<NodeId, Received>>,
     loops: Mutex<BTreeMap<usize, LoopReport>>,
     table: Mutex<Arc<HealthTable>>,
@@ -105,9 +105,8 @@ impl Peers {
         *lock(&self.shared.health.archive) = reach;
     }
 
-    /// For each other node that was tried, whether its advertised client address accepts connections.
-    pub fn set_client_ports(&self, are_open: BTreeMap<NodeId, bool>) {
-        *lock(&self.shared.health.client_ports) = are_open;
+    pub fn set_client_ports(&self, ports: Vec<ClientPorts>) {
+        *lock(&self.shared.health.client_ports) = ports;
     }
 
     /// Names the nodes that an operator has demoted, and those that lack a listener.

@@ -125,11 +125,9 @@ impl Monitor {
 
     fn own_report(&mut self, peers: &[Arc<Peer>]) -> HealthReport {
         let links = peers.iter().filter_map(|peer| self.link_report(peer)).collect();
-        let (loops, ports) = (lock(&self.shared.health.loops), lock(&self.shared.health.client_ports));
-        let ports = |is_open| ports.iter().filter(|(_, it)| **it == is_open).map(|(node, _)| node.0).collect();
+        let loops = lock(&self.shared.health.loops);
         HealthReport {
-            client_ports_open: ports(true),
-            client_ports_closed: ports(false),
+            client_ports: lock(&self.shared.health.client_ports).clone(),
             node_id: self.shared.me.node_id.0,
             sync_ms: self.syncs.typical_ms(self.busy_periods > 0),
             write_ms: loops.values().map(|it| it.write_ms).max().unwrap_or(0),

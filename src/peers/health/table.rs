@@ -58,17 +58,17 @@ impl HealthTable {
         self.reports.get(&node).is_some_and(|report| report.segment_io_ms >= SEGMENT_IO_MS_MAX)
     }
 
-    /// The nodes whose advertised client address no node can connect to. They count only if they are a minority,
-    /// because nodes often cannot use their clients' addresses at all.
+    /// The nodes with an advertised address that no node can connect to. A listener counts only if it works for some
+    /// node, because nodes often cannot use their clients' addresses at all.
     pub(super) fn closed_client_ports(&self) -> BTreeSet<NodeId> {
-        let open = BTreeSet::from_iter(self.reports.values().flat_map(|report| &report.client_ports_open));
-        let closed = self.reports.values().flat_map(|report| &report.client_ports_closed);
-        let closed = BTreeSet::from_iter(closed.filter(|node| !open.contains(node)).map(|node| NodeId(*node)));
-        if closed.len() < open.len() {
-            closed
-        } else {
-            BTreeSet::new()
+        let mut listeners: BTreeMap<&str, [BTreeSet<u32>; 2]> = BTreeMap::new();
+        for ports in self.reports.values().flat_map(|report| &report.client_ports) {
+            let [open, closed] = listeners.entry(&ports.listener).or_default();
+            open.extend(&ports.open);
+            closed.extend(&ports.closed);
         }
+        let usable = listeners.values().filter(|[open, _]| !open.is_empty());
+        usable.flat_map(|[open, closed]| closed.difference(open)).map(|node| NodeId(*node)).collect()
     }
 
     /// Whether its leaders are leaving for that reason, so that its readers should follow them.
@@ -130,6 +130,12 @@ impl HealthTable {
     #[must_use]
     pub fn lags(&self, group: GroupId, leader: NodeId, follower: NodeId) -> bool {
         self.link(leader, follower).is_some_and(|it| it.is_lag_unknown || it.lagging.binary_search(&group.0).is_ok())
+    }
+
+    /// The same, but not merely because the follower is down or has just returned.
+    #[must_use]
+    pub fn is_known_to_lag(&self, group: GroupId, leader: NodeId, follower: NodeId) -> bool {
+        self.link(leader, follower).is_some_and(|it| it.lagging.binary_search(&group.0).is_ok())
     }
 
     /// Each cause of a demotion, and whether it applies to a node.

@@ -191,17 +191,20 @@ fn archived_partitions_avoid_a_node_without_the_store_only_if_another_reaches_it
 }
 
 #[test]
-fn a_client_port_is_closed_if_no_node_reaches_it_but_most_others_are_reached() {
+fn a_client_port_is_closed_if_no_node_reaches_it_but_that_listener_of_another() {
     for (open, closed) in [
         ([&[2][..], &[1], &[1, 2]], &[NodeId(3)][..]),
         ([&[2], &[1, 3], &[1, 2]], &[]),
-        ([&[], &[1], &[1]], &[]),
+        ([&[], &[1], &[1]], &[NodeId(2), NodeId(3)]),
         ([&[], &[], &[]], &[]),
     ] {
         let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
         for (node, open) in (1..).zip(open) {
-            cluster.node(node).client_ports_open = open.to_vec();
-            cluster.node(node).client_ports_closed = (1..=3).filter(|it| *it != node && !open.contains(it)).collect();
+            let ports = |listener: &str, open: &[u32]| {
+                let closed = (1..=3).filter(|it| *it != node && !open.contains(it)).collect();
+                super::ClientPorts { listener: listener.into(), open: open.to_vec(), closed }
+            };
+            cluster.node(node).client_ports = vec![ports("", &[1, 2, 3]), ports("a", open), ports("outside", &[])];
         }
         assert_eq!(Vec::from_iter(cluster.after(1).closed_client_ports()), closed, "{open:?}");
     }

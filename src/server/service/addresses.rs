@@ -14,8 +14,8 @@ impl Service {
         self.caller.listener.as_deref()
     }
 
-    /// The nodes at whose advertised address another cluster answers.
-    pub fn taken_addresses(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+    /// The advertised addresses at which another cluster answers.
+    pub fn taken_addresses(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
         self.shared.taken_addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -23,12 +23,17 @@ impl Service {
     /// leads to another cluster.
     #[must_use]
     pub fn client_address(&self, node: NodeId) -> String {
-        if self.taken_addresses().contains(&node) {
-            return String::new();
-        }
         let catalog = self.router().catalog();
         let address = catalog.node(node).and_then(|node| catalog.advertised_address(node, self.listener()));
-        address.map(ToString::to_string).unwrap_or_default()
+        address.map(|address| self.unless_taken(address)).unwrap_or_default()
+    }
+
+    fn unless_taken(&self, address: &str) -> String {
+        if self.taken_addresses().contains(address) {
+            String::new()
+        } else {
+            address.to_owned()
+        }
     }
 
     /// An address that leads to this very node, as `balsa verify` needs. It is the default one if the node lacks the
@@ -37,7 +42,7 @@ impl Service {
         let of = |node: &Node| catalog.advertised_address(node, self.listener()).cloned();
         let is_unique =
             |address: &Arc<str>| catalog.nodes().filter(|other| of(other).as_ref() == Some(address)).count() == 1;
-        of(node).filter(is_unique).unwrap_or_else(|| node.client_address.clone()).to_string()
+        self.unless_taken(&of(node).filter(is_unique).unwrap_or_else(|| node.client_address.clone()))
     }
 
     /// Completes once the cluster metadata has this address for one of this node's listeners.

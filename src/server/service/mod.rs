@@ -119,7 +119,7 @@ struct Shared {
     keys: keys::KeyStoreState,
     mirrors: mirrors::MirrorsState,
     monitoring: monitoring::MonitoringState,
-    taken_addresses: std::sync::Mutex<std::collections::BTreeSet<balsa_common::ids::NodeId>>,
+    taken_addresses: std::sync::Mutex<std::collections::BTreeSet<Arc<str>>>,
     queues: queues::WorkQueuesState,
     quotas: quotas::QuotasState,
     topics: topics::TopicsState,

@@ -46,10 +46,10 @@ struct Nodes<'a> {
 }
 
 impl Monitoring<'_> {
-    /// By this node's catalog, if only the nodes in `up` are running. A node whose journal hangs counts as down, and so does one end of each cut link.
+    /// By this node's catalog, if only the nodes in `up` are running. A node whose disk hangs counts as down, and so does one end of each cut link.
     pub async fn tolerance(self, up: &BTreeSet<NodeId>) -> Tolerance {
         let (catalog, health, up) = (&*self.router.catalog(), self.service.health(), &mut up.clone());
-        up.retain(|node| !health.is_retired(*node));
+        up.retain(|node| !health.is_retired(*node) && !health.has_hung_segments(*node));
         for &(one, other) in health.bad_links.keys().filter(|(one, other)| health.is_cut(*one, *other)) {
             if up.contains(&one) && up.contains(&other) {
                 up.remove(&std::cmp::max_by_key(one, other, |node| health.rank(*node)));

@@ -122,11 +122,11 @@ kinds! {
         advice: "Add the [listeners.NAME] section to their configuration, and restart them.",
     }
     ClientPortClosed = "client_port_closed", WARNING.public() => {
-        text: "no node can connect to the client address of node {node}; it leads only where no other node can",
+        text: "no node can connect to a client address of node {node}; it leads only where no other node can",
         advice: "Check its firewall, and the address that it advertises.",
     }
     AddressTaken = "address_taken", CRITICAL.public() => {
-        text: "another cluster answers at the client address of these nodes, so clients are not sent there: {nodes}",
+        text: "another cluster answers at {detail}, which a node advertises, so clients are not sent there",
         advice: "Stop the old nodes, or advertise other addresses. For a drill, restore without --config.",
     }
     ListenerShared = "listener_shared", NOTE.local() => {

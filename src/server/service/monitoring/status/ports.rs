@@ -24,8 +24,8 @@ impl Monitoring<'_> {
 
     pub(super) fn port_problems(self, catalog: &Catalog) -> Vec<Problem> {
         let mut problems = missing_listeners(catalog);
-        let nodes = Vec::from_iter(self.service.taken_addresses().iter().copied());
-        problems.extend((!nodes.is_empty()).then(|| Problem { nodes, ..Problem::new(Kind::AddressTaken) }));
+        let taken = self.service.taken_addresses().clone();
+        problems.extend(taken.iter().map(|it| Problem { detail: it.to_string(), ..Problem::new(Kind::AddressTaken) }));
         let Some(ports) = self.state.client_ports.get() else { return problems };
         if ports.are_beyond_loopback && !self.service.access().all_rights_are_on() {
             problems.push(Problem::new(Kind::PermissionsOff));
