@@ -36,12 +36,16 @@ impl Consumers {
             }
             CoordinatorCommand::Complete { producer, number } => self.complete(producer, number)?,
             CoordinatorCommand::Abort { producer, number } => {
-                self.abort_open(|it| (it.producer, it.number) == (producer, number))
+                let aborted = self.aborted(self.transactions.find(producer, number).into_iter());
+                self.store_aborted(aborted)
             }
-            CoordinatorCommand::AbortAt { partition } => self.abort_open(|it| {
-                it.partitions.contains(&partition)
-                    || it.offsets.values().any(|offsets| offsets.contains_key(&partition))
-            }),
+            CoordinatorCommand::AbortAt { partition } => {
+                let aborted = self.aborted(self.transactions.active().filter(|(_, it)| {
+                    it.partitions.contains(&partition)
+                        || it.offsets.values().any(|offsets| offsets.contains_key(&partition))
+                }));
+                self.store_aborted(aborted)
+            }
             CoordinatorCommand::Query { producer, number } => self.transactions.find(producer, number).is_some().into(),
         };
         Ok((value, Bytes::new()))
@@ -175,11 +179,17 @@ impl Consumers {
         self.store(&id, state)
     }
 
-    /// Returns how many were aborted.
-    fn abort_open(&mut self, is_wanted: impl Fn(&Transactional) -> bool) -> u64 {
-        let open = self.transactions.active().filter(|(_, it)| it.phase == Phase::Open && is_wanted(it));
-        let aborted: Vec<_> =
-            open.map(|(id, it)| (id.clone(), Transactional { used: self.timestamp, ..it.fenced() })).collect();
+    /// The states that an abort gives those of these transactions that are open.
+    fn aborted<'a>(
+        &self,
+        wanted: impl Iterator<Item = (&'a Arc<str>, &'a Arc<Transactional>)>,
+    ) -> Vec<(Arc<str>, Transactional)> {
+        let open = wanted.filter(|(_, it)| it.phase == Phase::Open);
+        open.map(|(id, it)| (id.clone(), Transactional { used: self.timestamp, ..it.fenced() })).collect()
+    }
+
+    /// Returns their number.
+    fn store_aborted(&mut self, aborted: Vec<(Arc<str>, Transactional)>) -> u64 {
         let count = aborted.len() as u64;
         aborted.into_iter().for_each(|(id, state)| self.set_transactional(&id, state));
         count
