@@ -111,6 +111,7 @@ pub async fn schema_of_subject(service: &Service, subject: &str, version: Option
 
 async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[u8], guids: Guids) -> Result<String> {
     service.access().admit(Kind::Subject)?;
+    let _turn = work::admit(body).await;
     let (request, mut options) = if body.len() <= INLINE_BODY_BYTES_MAX {
         request::parse(method, path_and_query, body)?
     } else {
