@@ -1,6 +1,7 @@
 //! The partition's rules, each told as a story.
 
 mod model;
+mod session_reserve;
 mod snapshots;
 
 use super::command::{opened, AppendCommand, Fence, PartitionCommand};
@@ -8,11 +9,9 @@ use super::state::{Bound, PartitionMachine, PartitionSettings};
 use super::SEQUENCE_MODULUS;
 use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, Term, TimestampMs};
 use balsa_common::level::Level;
-use balsa_common::limits::{
-    BATCH_RECORDS_MAX, FENCES_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES, UNNAMED_SESSIONS_RESERVED,
-};
+use balsa_common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES};
 use balsa_common::results::{CommandResult, Rejection};
-use balsa_group::machine::{Command, EntryStamp, StateMachine};
+use balsa_group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 
 /// How long sessions last here, in the log's time.
@@ -350,25 +349,6 @@ fn sessions_expire_by_the_logs_own_time() {
     let (again, epoch, next) = story.open(Some("import"));
     assert_ne!(again, named);
     assert_eq!((epoch, next), (0, 0));
-}
-
-#[test]
-fn named_sessions_leave_a_reserve_for_unnamed_ones_from_level_6() {
-    let full = Rejection::LimitReached { which: Bound::Sessions as u64, limit: SESSIONS_MAX as u64 };
-    let open = |name: Option<&str>, level| {
-        PartitionCommand::decode(&PartitionCommand::open_session(name.map(Into::into), Level(level)).command).unwrap()
-    };
-    assert_eq!(PartitionCommand::level_of(&open(None, 6).encode()), Some(Level(6)));
-    for (named, unnamed) in [(SESSIONS_MAX, UNNAMED_SESSIONS_RESERVED), (1, SESSIONS_MAX - 1)] {
-        let mut story = Story::new();
-        (0..named).for_each(|number| _ = story.open(Some(&number.to_string())));
-        if named == SESSIONS_MAX {
-            assert_eq!([story.refused(open(None, 5)), story.refused(open(Some("new"), 6))], [full; 2]);
-        }
-        (0..unnamed).for_each(|_| assert!(matches!(story.run(open(None, 6)), CommandResult::Done { .. })));
-        assert_eq!(story.refused(open(None, 6)), full);
-        story.assert_restored();
-    }
 }
 
 #[test]

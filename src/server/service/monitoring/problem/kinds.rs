@@ -125,7 +125,7 @@ kinds! {
         text: "no node can connect to a client address of node {node}; it leads only where no other node can",
         advice: "Check its firewall, and the address that it advertises.",
     }
-    AddressTaken = "address_taken", CRITICAL.public() => {
+    AddressTaken = "address_taken", CRITICAL => {
         text: "another cluster answers at {detail}, which a node advertises, so clients are not sent there",
         advice: "Stop the old nodes, or advertise other addresses. For a drill, restore without --config.",
     }
