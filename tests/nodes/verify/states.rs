@@ -231,14 +231,20 @@ async fn a_replica_in_doubt_gives_nobody_its_state_until_the_other_is_stopped() 
     .await;
     cluster.nodes[2].start();
     cluster.wait_until_serving().await;
-    let mut stale = KvClient::connect(format!("http://{}", cluster.nodes[2].client)).await.expect("it serves");
+    let stale = KvClient::connect(format!("http://{}", cluster.nodes[2].client)).await.expect("it serves");
     put("last", Vec::new()).await;
     let request = RangeRequest { key: "last".into(), serializable: true, ..RangeRequest::default() };
+    // A replica that lags forwards requests, unless they were forwarded to it.
+    let local_count = || {
+        let (mut stale, mut request) = (stale.clone(), tonic::Request::new(request.clone()));
+        request.metadata_mut().insert(balsa::server::hop::PASSED_ON, "1".parse().expect("ASCII"));
+        async move { stale.range(request).await.map(|answer| answer.into_inner().count).unwrap_or_default() }
+    };
     // Had it been fed, that would take a fraction of the time of these puts.
     for number in 0..200 {
         put("count", number.to_string().into()).await;
     }
-    let there = stale.range(request).await.map(|answer| answer.into_inner().count).unwrap_or_default();
+    let there = local_count().await;
     // A milestone may lie among the entries that it has, and then it decides by its own state.
     let log = cluster.nodes[2].logged();
     let decided_at = |line: &str| line.split("entry: ").nth(1)?.split(',').next()?.parse::<u64>().ok();
@@ -247,7 +253,8 @@ async fn a_replica_in_doubt_gives_nobody_its_state_until_the_other_is_stopped() 
 
     cluster.nodes[1].stop();
     let there = cluster.client_of(2).keys();
-    let balance = wait_until("the third to be fed", || async { there.get("balance").await.ok()? }).await;
+    wait_until("the third to be fed", || async { (local_count().await > 0).then_some(()) }).await;
+    let balance = wait_until("the balance", || async { there.get("balance").await.ok()? }).await;
     assert_eq!(&balance.value[..], b"100 cents");
     cluster.nodes[1].start();
     cluster.nodes[1].wait_to_log(CONDEMNED);
