@@ -15,6 +15,7 @@
 
 #[cfg(not(madsim))]
 mod access;
+mod backlogs;
 mod bookmark;
 mod catalog;
 mod channel;

@@ -5,6 +5,7 @@
 //! gap is a server bug and is reported as an error. A reader resumes with a [`Bookmark`], so it fails instead of
 //! continuing in a different log history. Read-ahead is limited to [`ANSWERS_AHEAD`] responses.
 
+use super::backlogs::Backlogs;
 use super::{check_partition, log_client, Bookmark, Client, ClientError, Outcome, Reason};
 use balsa_batch::{self as batch, Record};
 use balsa_common::backoff::Backoff;
@@ -12,7 +13,7 @@ use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::wire;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -210,6 +211,7 @@ impl Subscription {
         let partitions = options.partitions.clone().unwrap_or_else(|| (0..count).collect());
         partitions.iter().try_for_each(|partition| check_partition(topic, *partition, count))?;
         let (out, answers) = mpsc::channel(answers_ahead);
+        let backlogs = Arc::new(Backlogs::new(partitions.len()));
         for partition in partitions {
             let bookmark = bookmarks.get(&partition).copied();
             let from = bookmark.map_or(options.from, |bookmark| ReadFrom::Offset(bookmark.offset));
@@ -226,6 +228,7 @@ impl Subscription {
                 left: options.count_max,
                 reports_gaps,
                 is_sparse,
+                backlogs: backlogs.clone(),
                 out: out.clone(),
             };
             tokio::spawn(reader.run());
@@ -292,6 +295,7 @@ struct Reader {
     left: Option<u64>,
     reports_gaps: bool,
     is_sparse: bool,
+    backlogs: Arc<Backlogs>,
     out: mpsc::Sender<Result<Vec<Received>, ClientError>>,
 }
 
@@ -376,6 +380,9 @@ impl Reader {
                 return Ok(());
             };
             self.may_start_later = false;
+            if !answer.batches.is_empty() && answer.next_offset < answer.tail {
+                self.backlogs.count_response();
+            }
             self.client.learn(&self.topic, self.partition, answer.leader.as_ref());
             if let Some(checked) = answer.bookmark {
                 (self.bookmark, is_checked) = (Bookmark::from(checked).moved(self.next, checked.hash), true);
@@ -424,8 +431,10 @@ impl Reader {
         address: &str,
         stream: &mut Streaming<wire::ReadResponse>,
     ) -> Result<Option<wire::ReadResponse>, ClientError> {
-        let answer = unless_silent(address, self.options.silence, stream.message()).await?;
-        answer.map_err(|status| ClientError::from_status(address, &status))
+        let answer = self.backlogs.await_turn(self.options.silence, stream.message()).await;
+        answer
+            .ok_or_else(|| silent(address, self.options.silence))?
+            .map_err(|status| ClientError::from_status(address, &status))
     }
 
     async fn open(
@@ -442,13 +451,14 @@ impl Reader {
             follow,
             count_max,
             stale: self.options.stale,
-            bytes_max: 0,
+            bytes_max: self.backlogs.bytes_max(),
             accepts_gaps: true,
             accepts_sparse_batches: self.is_sparse,
             accepts_large_batches: true,
         };
         let call = |channel| async move { log_client(channel).read(request).await };
-        unless_silent(address, timeout, self.client.shared.connections.call(address, call)).await?
+        let opened = tokio::time::timeout(timeout, self.client.shared.connections.call(address, call)).await;
+        opened.map_err(|_| silent(address, timeout))?
     }
 
     /// What is wanted of a response. Moves past its batches, and past a gap after them.
@@ -504,9 +514,6 @@ impl Reader {
     }
 }
 
-/// Waits for a server, but no longer than `limit`.
-async fn unless_silent<T>(address: &str, limit: Duration, answer: impl Future<Output = T>) -> Result<T, ClientError> {
-    let silent =
-        |_| ClientError::broken(address, format!("no response for {} ms", limit.as_millis()), Outcome::DidNotHappen);
-    tokio::time::timeout(limit, answer).await.map_err(silent)
+fn silent(address: &str, limit: Duration) -> ClientError {
+    ClientError::broken(address, format!("no response for {} ms", limit.as_millis()), Outcome::DidNotHappen)
 }

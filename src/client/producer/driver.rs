@@ -395,7 +395,13 @@ impl Driver {
         let silent = lane.silent_since.is_some_and(|since| now.saturating_duration_since(since) >= STALL);
         let link = lane.link.and_then(|link| self.links.get(&link));
         let (true, true, Some(link)) = (silent, lane.sent > 0, link) else { return };
-        lane.silent_since = Some(now);
+        let since = lane.silent_since.replace(now);
+        // On a narrow link, the batch may still be queued behind those of other partitions.
+        let number = lane.queue.front().map_or(0, |first| first.number);
+        if link.answered.is_some_and(|(answered, at)| answered < number && Some(at) > since) {
+            lane.stalls = 0;
+            return;
+        }
         lane.stalls += 1;
         lane.last_failure = format!("{} did not respond", link.address);
         let connections = &self.client.shared.connections;
@@ -439,6 +445,9 @@ impl Driver {
         let partition = (answer.number & ((1 << LANE_BITS) - 1)) as u32;
         let Some(lane) = self.lanes.get_mut(partition as usize) else { return };
         let Some(position) = lane.position(answer.number, answer.first) else { return };
+        if let Some(link) = lane.link.and_then(|link| self.links.get_mut(&link)) {
+            link.answered = link.answered.max(Some((answer.number, Instant::now())));
+        }
         match answer.outcome {
             Some(wire::append_stream_response::Outcome::Receipt(receipt)) if position == 0 => {
                 self.on_receipt(partition, answer.more, &receipt);

@@ -9,6 +9,7 @@ use super::super::{log_client, Client, ClientError, Outcome, Session, Topic};
 use balsa_common::wire;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// Answers told together, at most.
@@ -36,6 +37,8 @@ pub(super) struct Link {
     requests: mpsc::UnboundedSender<Vec<wire::AppendStreamRequest>>,
     /// Requests of all partitions since the last [`Link::flush`].
     pub(super) unsent: Vec<wire::AppendStreamRequest>,
+    /// The highest request number that has a response, and when that arrived.
+    pub(super) answered: Option<(u64, Instant)>,
 }
 
 impl Link {
@@ -48,7 +51,7 @@ impl Link {
             // The driver may be gone; then nobody needs to know.
             let _ = events.send(Event::LinkEnded { link, address: to, error }).await;
         });
-        Link { address, requests, unsent: Vec::new() }
+        Link { address, requests, unsent: Vec::new(), answered: None }
     }
 
     /// Sends the unsent requests. If the stream has closed already, the event that says so is on its way.
