@@ -113,6 +113,10 @@ impl Bucket {
         &self.location
     }
 
+    pub fn drop_idle_blocks(&self) {
+        self.blocks.drop_idle();
+    }
+
     /// Stores an object, and reads it back. Not every store checks what it receives.
     pub async fn upload(&self, key: &str, parts: Vec<Bytes>) -> Result<(), SegmentsError> {
         let (store, key) = (self.store.clone(), key.to_owned());

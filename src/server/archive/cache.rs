@@ -23,6 +23,7 @@ const EXPECTED_FOR: Duration = Duration::from_secs(30);
 const JUST_READ: Duration = Duration::from_secs(2);
 /// Readers get the same failure for this long, so that they do not flood a failing store.
 const FAILURE_KEPT_FOR: Duration = Duration::from_secs(1);
+const IDLE_MAX: Duration = Duration::from_secs(60);
 const SLOT_BYTES: u64 = 512;
 const DOWNLOADS_AT_ONCE: usize = 64;
 
@@ -59,6 +60,7 @@ struct Slot {
     download: Download,
     bytes: u64,
     last_use: u64,
+    used_at: Instant,
     read_at: Option<Instant>,
 }
 
@@ -87,7 +89,7 @@ impl Slots {
     fn insert(&mut self, hash: Hash, slot: Slot) {
         (self.uses, self.bytes) = (self.uses + 1, self.bytes + slot.bytes);
         self.order.insert(self.uses, hash);
-        self.by_hash.insert(hash, Slot { last_use: self.uses, ..slot });
+        self.by_hash.insert(hash, Slot { last_use: self.uses, used_at: Instant::now(), ..slot });
     }
 
     /// `None` if too much is reserved.
@@ -122,6 +124,14 @@ impl Cache {
             .is_some_and(|at| at.elapsed() < JUST_READ)
     }
 
+    /// Frees what no reader has asked for lately.
+    pub fn drop_idle(&self) {
+        let mut slots = locked(&self.slots);
+        let old = slots.order.values().take_while(|hash| slots.by_hash[*hash].used_at.elapsed() >= IDLE_MAX);
+        let idle = Vec::from_iter(old.filter(|hash| !slots.by_hash[*hash].is_awaited(EXPECTED_FOR)).copied());
+        idle.iter().for_each(|hash| drop(slots.remove(hash)));
+    }
+
     /// Joins or starts a download. `None` if there is no space for it now.
     pub fn load<F>(&self, extent: Extent, need: Need, download: impl FnOnce() -> F) -> Option<Download>
     where
@@ -141,7 +151,7 @@ impl Cache {
                     let _ = done.send((download.await, Instant::now()));
                     drop(running);
                 });
-                Slot { download: outcome.shared(), bytes, last_use: 0, read_at: None }
+                Slot { download: outcome.shared(), bytes, last_use: 0, used_at: Instant::now(), read_at: None }
             }
         };
         slot.read_at = (need == Need::Now).then(Instant::now).or(slot.read_at);
@@ -172,6 +182,20 @@ mod tests {
             assert!(download.await.unwrap().0.is_ok());
         }
         Some(has_started)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_block_leaves_unless_it_is_still_being_downloaded() {
+        let cache = Cache::new(100 * SLOT_BYTES);
+        for (block, need) in [(1, Need::Soon), (2, Need::Now), (3, Need::Now)] {
+            starts(&cache, block, need).await;
+        }
+        tokio::time::sleep(IDLE_MAX).await;
+        starts(&cache, 2, Need::Now).await;
+        cache.drop_idle();
+        for (block, is_new) in [(1, false), (2, false), (3, true)] {
+            assert_eq!(starts(&cache, block, Need::Soon).await, Some(is_new), "{block}");
+        }
     }
 
     #[tokio::test]

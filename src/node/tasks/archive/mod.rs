@@ -93,6 +93,7 @@ impl Archiver {
                 }
                 () = sleep_until(next) => next = Instant::now() + ROUND,
             }
+            self.router.bucket().iter().for_each(|bucket| bucket.drop_idle_blocks());
             let catalog = self.router.catalog();
             let topics =
                 catalog.archive().into_iter().flat_map(|it| &it.topics).filter_map(|id| catalog.topic_by_id(*id));
