@@ -95,6 +95,14 @@ fn from_balsa(source: &AccessRules, target: &AccessRules) -> SourceAcls {
         let text = "permissions are on in the source, but off in the target";
         acls.findings.push(Weight::Acceptable.finding(ACLS, "off", text));
     }
+    let known = BTreeSet::from_iter(source.users.iter().map(|user| &user.name).chain([&target.caller]));
+    let ordinary = target.users.iter().filter(|user| user.roles.iter().all(|role| role != ROOT));
+    let local = Vec::from_iter(ordinary.filter(|user| !known.contains(&user.name)));
+    if !local.is_empty() {
+        let listed = listed_up_to(8, local.iter().map(|user| &user.name));
+        let text = format!("only the target has these users; remove those that the source has removed: {listed}");
+        acls.findings.push(Weight::Remark.finding(ACLS, "users", text));
+    }
     // Each cluster counts its own revisions, and fetches the keys itself.
     let settings = |issuer: &Issuer| Issuer { revision: 0, published: None, ..issuer.clone() };
     for issuer in source.issuers.iter().filter(|it| !target.issuers.iter().any(|other| settings(other) == settings(it)))
