@@ -61,7 +61,7 @@ impl Unfinished {
             let mut left = before.get(&key).map_or(granted, |left| left.saturating_sub(TICK));
             if left.is_zero() {
                 expired.push((id.clone(), open.clone()));
-                left = ABORT_RETRY;
+                left = Duration::MAX; // until the abort has an outcome
             }
             self.time_left.insert(key, left);
         }
@@ -88,6 +88,9 @@ impl Transactions<'_> {
             info!(self.service.log(), "a transaction timed out and is aborted";
                 "id" => &*id, "timeout_ms" => open.timeout_ms);
         }
+        self.state.unfinished_transactions.with(leader, |it| {
+            it.time_left.entry((open.producer, open.number)).and_modify(|left| *left = ABORT_RETRY);
+        });
     }
 
     /// Waits for the markers of the id's transaction, if it is ending.
