@@ -9,25 +9,13 @@ use balsa_schema::Interrupt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// It counts from the first check for an interrupt. Parsing makes none, and would only be repeated.
 const QUICK: Duration = Duration::from_millis(50);
 
 static QUEUES: [LazyLock<Mutex<()>>; 2] = [const { LazyLock::new(Mutex::default) }; 2];
-
-/// A request with a larger body may take long to parse, which cannot be interrupted.
-const SMALL_BODY_BYTES: usize = 16 << 10;
-static LARGE_REQUESTS: Semaphore = Semaphore::const_new(4);
-
-/// Lets only a few large requests into the queues at a time, so that a crowd of them does not delay small ones.
-pub(super) async fn admit(body: &[u8]) -> Option<SemaphorePermit<'static>> {
-    match body.len() > SMALL_BODY_BYTES {
-        true => LARGE_REQUESTS.acquire().await.ok(),
-        false => None,
-    }
-}
 
 type Work<T> = dyn Fn(&Interrupt) -> Result<T> + Send + Sync;
 

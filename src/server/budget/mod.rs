@@ -104,7 +104,7 @@ pub struct Reservation {
     amount: usize,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("this node has reached its limit of {} ({}); `balsa clients` shows who uses it", .0.name, .0.text(.0.limit))]
 pub struct Exhausted(Resource);
 

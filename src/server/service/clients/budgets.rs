@@ -41,6 +41,8 @@ budgets! {
     workers: WORKERS,
     slow_workers: SLOW_WORKERS,
     password_checks: PASSWORD_CHECKS,
+    large_schemas: LARGE_SCHEMAS,
+    new_queues: NEW_QUEUES,
     http_streams: HTTP_STREAMS,
 }
 

@@ -70,7 +70,6 @@ pub struct WorkQueues<'a> {
 #[derive(Default)]
 pub(super) struct WorkQueuesState {
     active_queues: ActiveQueues,
-    openings: opening::Openings,
     failed_dead_letters: OnceAMinute,
     large_bookkeeping: Mutex<BTreeMap<GroupId, u64>>,
 }

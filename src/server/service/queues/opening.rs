@@ -9,16 +9,7 @@ use balsa_group::driver::Leadership;
 use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
 use futures::future::join_all;
 use std::sync::Arc;
-use tokio::sync::{OnceCell, Semaphore};
-
-/// Bounds the queues that a node creates at a time. All workers of a new group ask for the same ones.
-pub(super) struct Openings(Semaphore);
-
-impl Default for Openings {
-    fn default() -> Openings {
-        Openings(Semaphore::new(2 * CONFIRMATIONS_AT_ONCE))
-    }
-}
+use tokio::sync::OnceCell;
 
 /// The steps that all queues of one request share.
 #[derive(Default)]
@@ -41,11 +32,16 @@ impl WorkQueues<'_> {
         if missing.is_empty() {
             return outcomes;
         }
-        let _turn = self.state.openings.0.acquire_many(missing.len().min(CONFIRMATIONS_AT_ONCE) as u32).await;
+        let (budget, count) = (&self.service.budgets().new_queues, missing.len().min(CONFIRMATIONS_AT_ONCE));
+        let turn = budget.take(self.service.account(), count).await;
         missing.retain(|index| {
             let led = self.led_partition(request, &request.targets[*index]);
             !led.is_ok_and(|(_, view)| view.queue(&request.group).is_some())
         });
+        if let Err(exhausted) = turn {
+            missing.into_iter().for_each(|index| outcomes[index] = Err(exhausted.into()));
+            return outcomes;
+        }
         let shared = Shared::default();
         for indexes in missing.chunks(CONFIRMATIONS_AT_ONCE) {
             let opening =
