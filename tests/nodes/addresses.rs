@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 /// The node keeps listening where it did.
-fn advertise(node: &Node, address: &str) {
+pub fn advertise(node: &Node, address: &str) {
     let (text, own) = (fs::read_to_string(&node.config).unwrap(), node.client.to_string());
     let (listening, advertised) = text.rsplit_once(&own).unwrap();
     fs::write(&node.config, [listening, address, advertised].concat()).unwrap();

@@ -26,6 +26,7 @@ mod large_records;
 mod members;
 mod mirror;
 mod monitoring;
+mod narrow_link;
 mod outages;
 mod overload;
 mod page;
