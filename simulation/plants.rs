@@ -237,7 +237,7 @@ pub const PLANTS: &[Plant] = &[
         what: "a rejected vote request resets the election timer: a candidate that cannot win blocks one that can",
         incident: "Gjengset, Students' Guide to Raft, 2016: livelocks",
         worlds: BOTH,
-        found_by: rule::LIVENESS,
+        found_by: rule::PANIC,
     },
     Plant {
         name: "no-pre-vote",
@@ -505,7 +505,7 @@ pub const PLANTS: &[Plant] = &[
         name: "log-time-follows-any-clock",
         what: "a leader uses its clock for timestamps, however far it is from the other clocks and from its own ticks",
         incident: "Kafka, KIP-937: timestamps from the future hold up retention",
-        worlds: BOTH,
+        worlds: WHOLE,
         found_by: rule::LOG_TIME,
     },
     Plant {

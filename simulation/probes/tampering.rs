@@ -113,6 +113,20 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// The ticks that have elapsed, and the term and role in which they count.
+    pub(super) fn election_timer(&self) -> (usize, (u64, StateRole)) {
+        let raft = &self.raw_node.raft;
+        (raft.election_elapsed, (raft.term, raft.state))
+    }
+
+    /// A request that gets no vote must leave the timer alone. The livelock that follows is too rare to wait for.
+    pub(super) fn check_election_timer(&self, before: (usize, (u64, StateRole)), kind: MessageType, from: u64) {
+        let gets_no_vote = kind == MessageType::MsgRequestPreVote
+            || kind == MessageType::MsgRequestVote && self.raw_node.raft.vote != from;
+        let after = self.election_timer();
+        assert!(!gets_no_vote || after.1 != before.1 || after.0 >= before.0, "{kind:?} has reset the election timer");
+    }
+
     /// Where a command lies, as the state machine is told.
     pub(super) fn seen_by_machine(&self, mut place: EntryStamp) -> EntryStamp {
         if planted!("session-expiry-by-local-clock") {
