@@ -4,6 +4,7 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.Scanner;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -132,6 +133,10 @@ public class Client {
         settings.put("session.timeout.ms", "6000");
         settings.put("heartbeat.interval.ms", "500");
         settings.put("metadata.max.age.ms", "1000");
+        if (System.getenv("TOKEN_URL") != null) {
+            // If a login fails during an eager rebalance, the client may never fetch its partitions again.
+            settings.put("partition.assignment.strategy", CooperativeStickyAssignor.class.getName());
+        }
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         Thread main = Thread.currentThread();
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
