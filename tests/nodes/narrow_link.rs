@@ -22,7 +22,8 @@ fn relay(listener: &TcpListener, node: SocketAddr, traffic: &Traffic) {
                 let mut buffer = [0; 1 << 16];
                 while let Ok(length @ 1..) = from.read(&mut buffer) {
                     let mut passed = traffic[direction].lock().unwrap();
-                    thread::sleep(Duration::from_secs_f64(length as f64 / BYTES_PER_SECOND));
+                    let transfer_time = Duration::from_secs_f64(length as f64 / BYTES_PER_SECOND);
+                    thread::sleep(transfer_time);
                     *passed += length;
                     drop(passed);
                     if to.write_all(&buffer[..length]).is_err() {

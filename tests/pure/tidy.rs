@@ -391,8 +391,9 @@ fn tests_wait_for_conditions_not_for_time() {
             let sleeps =
                 line.contains("thread::sleep") || line.replace("madsim::time::sleep", "").contains("time::sleep");
             // The poll of a wait-until helper is no guess either, nor how long a test freezes a process before it thaws it.
+            // A relay that imitates a slow link must take its time too.
             assert!(
-                !sleeps || line.contains("POLL") || line.contains("sleep_until(thaw)"),
+                !sleeps || ["POLL", "sleep_until(thaw)", "sleep(transfer_time)"].iter().any(|it| line.contains(it)),
                 "{}:{}: a sleep instead of a condition",
                 path.display(),
                 number + 1
