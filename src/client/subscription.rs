@@ -51,7 +51,7 @@ pub struct SubscriptionOptions {
     pub count_max: Option<u64>,
     /// Take the tail as the answering node knows it, without asking a majority.
     pub stale: bool,
-    /// Open the stream again when nothing came for so long.
+    /// Open the stream again when nothing came for so long, or for longer while other partitions receive backlogs.
     pub silence: Duration,
 }
 

@@ -44,8 +44,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 /// A larger body is parsed on a background thread.
 const INLINE_BODY_BYTES_MAX: usize = 16 << 10;
-/// A larger one may take long to parse.
-const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// From it on, Protobuf texts keep their message indexes, and an import keeps GUIDs. A node of an earlier release would not find
 /// such a text again.
@@ -113,7 +111,7 @@ pub async fn schema_of_subject(service: &Service, subject: &str, version: Option
 
 async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[u8], guids: Guids) -> Result<String> {
     service.access().admit(Kind::Subject)?;
-    let _turn = match body.len() > SMALL_BODY_BYTES_MAX {
+    let _turn = match body.len() > INLINE_BODY_BYTES_MAX {
         true => Some(service.budgets().large_schemas.take(service.account(), 1).await.map_err(ServiceError::from)?),
         false => None,
     };
