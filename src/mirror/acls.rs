@@ -214,3 +214,25 @@ let text = format!("a change of ACLs affects promoted topics or the target's own
         Ok(findings)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use balsa_common::wire::access_rules::User;
+
+    fn with_users(users: &[(&str, &str)]) -> AccessRules {
+        let user =
+            |&(name, role): &(&str, &str)| User { name: name.into(), roles: vec![role.into()], ..User::default() };
+        AccessRules { users: users.iter().map(user).collect(), caller: "copier".into(), ..AccessRules::default() }
+    }
+
+    #[test]
+    fn users_that_only_the_target_has_are_reported_except_its_administrators_and_the_mirror() {
+        let (source, usual) =
+            (with_users(&[("ann", "r"), ("new", "r")]), [("ann", "r"), ("boss", ROOT), ("copier", "r")]);
+        assert!(from_balsa(&source, &with_users(&usual)).findings.is_empty());
+
+        let findings = from_balsa(&source, &with_users(&[&usual[..], &[("bob", "r")]].concat())).findings;
+        assert!(matches!(&findings[..], [it] if it.weight == Weight::Remark && it.text.contains("bob")));
+    }
+}
