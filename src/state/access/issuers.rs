@@ -204,6 +204,27 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_applies_only_to_its_own_kind_of_resource() {
+        let access = &mut Access::default();
+        let of_kind = |kind, names| Permission { kind, names, operation: Operation::All };
+        assert_eq!(fault(access, &[AddIssuer(issuer("corp", &[])), grant("User:corp:reader")]), None);
+        for (kind, names) in [(Kind::Group, Names::one("t")), (Kind::Group, Names::ALL), (Kind::Subject, Names::ALL)] {
+            let rules = [("User:corp:other", false), ("User:corp:reader", true), ("User:corp:*", true)];
+            let rules = rules.map(|(subject, denies)| Grant(right(subject, of_kind(kind, names.clone()), denies)));
+            assert_eq!(fault(access, &rules), None);
+            assert_eq!(["corp:reader", "corp:other"].map(|user| reads(access, user, &[])), [true, false]);
+        }
+    }
+
+    #[test]
+    fn unknown_groups_take_nothing_from_an_administrator() {
+        let (access, all) = (&mut Access::default(), Permission { names: Names::ALL, ..topic(Operation::All, "t") });
+        let role = [AddRole("r".into()), AddIssuer(issuer("corp", &[("g", "r")])), Grant(right("Role:r", all, true))];
+        assert_eq!(fault(access, &[&role[..], &[AddUser("corp:a".into()), assign("corp:a", ROOT)]].concat()), None);
+        assert!(reads(access, "corp:a", &[UNKNOWN_GROUPS]));
+    }
+
+    #[test]
     fn a_user_who_is_locked_out_has_no_permission() {
         let access = &mut Access::default();
         let locking = |name, user: &str| {

@@ -93,6 +93,10 @@ mod tests {
     fn an_issuers_options_have_their_golden_bytes_and_need_level_6() {
         let (name, url, audiences, user_claim) = ("c".into(), "c".into(), vec!["a".into()], "s".into());
         let issuer = balsa_common::wire::Issuer { name, url, audiences, user_claim, ..Default::default() };
+        let (mut plain, changes) = (Story::of(1), vec![AccessChange::AddIssuer(issuer.clone().try_into().unwrap())]);
+        plain.apply(&AccessCommand { secret: [1; 32], changes }.change().command);
+        assert_eq!(CatalogMachine::level_of_snapshot(&plain.machine.snapshot()), Level(5));
+
         let options = IssuerOptions { locked_users: vec!["u".into()], ..IssuerOptions::default() };
         let changes = vec![AccessChange::AddIssuer(Issuer::try_from(issuer).unwrap().with_options(options))];
         let (mut story, command) = (Story::of(1), AccessCommand { secret: [1; 32], changes }.change().command);

@@ -290,6 +290,8 @@ mod tests {
         assert!(accepts(story, Enable("a".into())) && accepts(story, Release));
         let old = story.machine.view();
         assert_eq!(old.archive().unwrap().released_below, GroupId(3));
+        let topic = *topics.first().unwrap();
+        assert_eq!([2, 3].map(|group| old.archive().unwrap().is_released(topic, GroupId(group))), [true, false]);
         Arc::make_mut(&mut story.machine.catalog).inherit_archive(&old);
         assert!(accepts(story, Enable("a".into())));
         let (former, released_below) = (vec![ClusterId([7; 16])], GroupId(0));
@@ -319,6 +321,7 @@ mod tests {
         );
         story.done(CatalogCommand::DeleteTopic { name: "a".into() });
         assert!(accepts(story, Forget(a)) && accepts(story, SetDelay { ms: 5 }));
+        assert_eq!(story.machine.catalog().archive().unwrap().delay_ms(), 5);
         assert_eq!(story.machine.snapshot()[..15], [119, 1, 5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 117]);
         let command = SetDelay { ms: 5 }.encode();
         assert_eq!(

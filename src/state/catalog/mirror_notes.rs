@@ -169,12 +169,15 @@ mod tests {
             |story: &Story, kind| String::from_iter(story.machine.catalog().mirror_notes(kind).map(|it| &*it.0.name));
         for topic in ["a", "b", "c"] {
             mirror(story, topic);
-            assert!(accepts(story, note(Kind::Report, topic, 1)) && accepts(story, note(Kind::Queue, topic, 1)));
+            assert!([Kind::Report, Kind::Unchecked, Kind::Queue]
+                .iter()
+                .all(|kind| accepts(story, note(*kind, topic, 1))));
         }
         assert!(accepts(story, setting("a", MIRROR_SETTING, "promoted")) && accepts(story, note(Kind::Queue, "c", 0)));
         story.done(CatalogCommand::DeleteTopic { name: "b".into() });
+        assert!(accepts(story, note(Kind::Report, "b", 1)), "a late note on the deleted topic");
         mirror(story, "b");
-        assert_eq!([names(story, Kind::Report), names(story, Kind::Queue)], ["c", "ab"]);
+        assert_eq!([Kind::Report, Kind::Unchecked, Kind::Queue].map(|kind| names(story, kind)), ["c", "c", "ab"]);
         let command = note(Kind::Unchecked, "c", 1);
         assert_eq!(command[..], [122, 1, 0, 0, 0, 1, 1, 0, b'c', 1, 0, b'i', 1, 0, 0, 0, 7]);
         assert_eq!(CatalogCommand::level_of(&command), Some(Level(6)));
@@ -221,6 +224,7 @@ mod tests {
             }
             let lengths = Vec::from_iter(0..1 << 15);
             let longest = lengths.partition_point(|len| accepts(story, setting("a", "rest", &"x".repeat(*len)))) - 1;
+            assert!(!accepts(story, setting("a", "rest", &"x".repeat(longest + 1))));
             assert!(accepts(story, setting("a", "rest", &"x".repeat(longest))));
             assert_eq!(accepts(story, setting("a", MIRROR_SETTING, "promoting")), level == 6);
             assert_eq!(accepts(story, setting("a", "message.timestamp.type", "CreateTime")), level == 6);

@@ -81,6 +81,7 @@ mod tests {
             for (value, are_stored, is_set) in [
                 (Some(default), true, true),
                 (Some(default), false, false),
+                (Some(other), true, true),
                 (Some(other), false, true),
                 (None, true, false),
             ] {
@@ -91,8 +92,20 @@ mod tests {
                 kept.extend(change.kept.into_iter().filter_map(|(name, value)| Some((name, value?))));
                 let (settings, bytes) =
                     (TopicSettings::default().with(change.change), change.batch_bytes_max.unwrap_or(0));
-                let read = TopicSettingType::of(name).unwrap().value(name, settings, bytes, &kept);
-                assert_eq!(read, (value.unwrap_or(default).into(), is_set), "{name}");
+                let kind = TopicSettingType::of(name).unwrap();
+                assert_eq!(
+                    kind.value(name, settings, bytes, &kept),
+                    (value.unwrap_or(default).into(), is_set),
+                    "{name}"
+                );
+
+                // A request that knows only the topic's fields leaves the kept settings as they are.
+                for later in [default, other] {
+                    let mut change = ConfigureTopic::default();
+                    change.set(name, Some(later)).unwrap();
+                    let bytes = change.batch_bytes_max.unwrap_or(0);
+                    assert_eq!(kind.value(name, settings.with(change.change), bytes, &kept).0, later, "{name}");
+                }
             }
         }
     }

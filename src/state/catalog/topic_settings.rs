@@ -241,6 +241,13 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_setting_cannot_be_set_and_its_removal_changes_nothing() {
+        let mut configure = ConfigureTopic::default();
+        assert_eq!([Some("1"), None].map(|value| configure.set("no.such", value).is_ok()), [false, true]);
+        assert_eq!(configure, ConfigureTopic::default());
+    }
+
+    #[test]
     fn min_insync_replicas_goes_from_one_to_a_majority_or_the_default() {
         assert_eq!(
             ["0", "1", "2"].map(|value| ConfigureTopic::default().set(IN_SYNC_MIN, Some(value)).is_ok()),
