@@ -87,6 +87,7 @@ pub const ONCE_FAILED: &[(u64, &str)] = &[
     (320_237, "a cut held up a connection, and the simulated network's server let nobody else in"),
     (401_880, "entries were merged into an append that a rejection had overtaken"),
     (2_701_030_290, "the operator gave up a rebuilt node after an injected failure, though a restart was enough"),
+    (2_701_060_151, "a node left at a second request of the operator, who had taken the first refusal for final"),
     (2_701_030_485, "the check of snapshots took a full disk for a damaged one"),
 ];
 

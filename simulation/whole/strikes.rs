@@ -147,6 +147,8 @@ pub struct Strikes {
     joined: u32,
     /// The node that was told to leave the cluster.
     leaves: Option<u32>,
+    /// The node whose removal was refused. A request that was still under way may succeed.
+    refused_to_leave: Option<u32>,
     /// All is healed, and no operator changes anything.
     rests: Arc<AtomicBool>,
     tell: mpsc::UnboundedSender<Happened>,
@@ -202,6 +204,7 @@ impl Strikes {
             joined: 0,
             rests: Arc::default(),
             leaves: None,
+            refused_to_leave: None,
             tell,
         };
         strikes.later(400, Action::Meet);

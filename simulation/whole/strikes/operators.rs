@@ -9,6 +9,7 @@ use super::restless::{self, Restless};
 use super::{now_us, Action, End, FaultClass, Happened, Log, Machine, Process, Stage, Strikes, Struck};
 use balsa::client::{Client, NewTopic, NodeMark, NodeState};
 use balsa::ids::NodeId;
+use balsa::state::catalog::{Catalog, NodeMark as Mark};
 use balsa::storage::disk::sim::OperationKind;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -255,10 +256,19 @@ impl Strikes {
 
     /// The node can't leave the cluster, and may have been given up as if it did.
     pub(super) fn stays_after_all(&mut self, node: u32) {
-        self.leaves = None;
+        self.refused_to_leave = self.leaves.take();
         let machine = self.machine(node);
         if let Process::Refusing(why) = machine.process() {
             self.give_up(&machine, why);
+        }
+    }
+
+    /// Expects a node to leave again, if the cluster has accepted its removal after a refusal.
+    pub(super) fn notice_late_removal(&mut self) {
+        let Some(node) = self.refused_to_leave.filter(|_| self.leaves.is_none()) else { return };
+        let is_removed = |catalog: &Catalog| catalog.node(NodeId(node)).is_none_or(|it| it.mark == Mark::Leaving);
+        if self.stage.lock().rules.catalog().is_some_and(|catalog| is_removed(&catalog)) {
+            self.leaves = self.refused_to_leave.take();
         }
     }
 

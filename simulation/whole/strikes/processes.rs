@@ -119,6 +119,7 @@ impl Strikes {
             .map_or_else(|| "without an error".to_owned(), |error| balsa::common::telemetry::chain(error));
         // A restart gets past an injected failure, whatever else is wrong with the node.
         let is_refusal = !why.contains("injected into");
+        self.notice_late_removal();
         match result {
             Ok(()) if self.stopping.remove(&(node, machine.life())) => self.stage.hit("stop.ended"),
             Err(error) if self.is_too_old(&machine, &error) => {}
