@@ -3,7 +3,7 @@
 use super::browser::Browser;
 use crate::support::run;
 use crate::support::secure::{Secure, PASSWORD};
-use crate::support::{expect, http, Cluster};
+use crate::support::{expect, http, wait_for, Cluster};
 use balsa::kafka::apis::{self, Api};
 use balsa::kafka::client_side::{exchange, Asked};
 use balsa::kafka::codec::Field;
@@ -49,6 +49,22 @@ async fn join(cluster: &Cluster, group: &str) {
     assert_eq!(ask::<SyncGroupResponse>(&mut connection, apis::SYNC_GROUP, &request).await.error_code, 0);
 }
 
+/// Waits until each node has noticed the leader of `t`. Nodes find events by polling, so they miss a leader that lasts
+/// only a moment. A node that shows a later event has seen the leader too.
+async fn await_recording(cluster: &Cluster, browser: &mut Browser) {
+    cluster.leader_of("t", 0).await;
+    for node in &cluster.nodes {
+        browser.go(&format!("http://{}/", node.client));
+        browser.shows(&[&format!("as node {} sees it", node.id)]);
+        wait_for("the page to show an event", || {
+            run(cluster, "topic create later --partitions 1", "");
+            let is_shown = browser.text().contains("topic later");
+            run(cluster, "topic delete later", "");
+            is_shown.then_some(())
+        });
+    }
+}
+
 /// Kills the node that leads partition 0 of `t` while another one's page is open. Returns how long the page took to say so.
 pub async fn kill_the_leader(cluster: &mut Cluster, browser: &mut Browser) -> Duration {
     let leader = cluster.leader_of("t", 0).await;
@@ -69,6 +85,7 @@ async fn the_page_shows_a_killed_leader_and_says_when_its_own_node_is_gone() {
     let mut browser = Browser::start();
     let mut cluster = Cluster::start("page-kill", 3).await;
     run(&cluster, "topic create t --partitions 3", "");
+    await_recording(&cluster, &mut browser).await;
     kill_the_leader(&mut cluster, &mut browser).await;
 
     let leader = cluster.nodes.iter_mut().position(|node| !node.runs()).expect("one was killed");
