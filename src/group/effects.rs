@@ -245,7 +245,10 @@ impl ProposeError {
     pub fn is_not_leader(&self) -> bool {
         matches!(
             self,
-            ProposeError::NotLeader { .. } | ProposeError::TransferUnderWay { .. } | ProposeError::Superseded { .. }
+            ProposeError::NotLeader { .. }
+                | ProposeError::TransferUnderWay { .. }
+                | ProposeError::Superseded { .. }
+                | ProposeError::Removed
         )
     }
 

@@ -12,7 +12,7 @@ use balsa_server::rpc::streaming;
 use balsa_server::rpc::Reply;
 use balsa_server::service::{
     Acknowledgement, AppendRequest, BatchRange, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer,
-    ReadRequest, Reservation, Service, ServiceError, Target,
+    ReadRequest, Reservation, Served, Service, ServiceError, Target,
 };
 use balsa_state::catalog::QuotaKind;
 use balsa_storage::segments::ReadBatch;
@@ -53,22 +53,6 @@ impl wire::log_server::Log for GrpcService {
     async fn read(&self, request: Request<wire::ReadRequest>) -> Reply<Self::ReadStream> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
-        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
-            let (service, topic) = (self.service.clone(), asked.topic.clone());
-            let call = |channel, asked| async move { log_of(channel).read(asked).await };
-            service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await?;
-            let asked = request.into_inner();
-            let asked = wire::ReadRequest { bytes_max: self.bytes_within_quota(asked.bytes_max), ..asked };
-            let answers = hop.call(asked, call).await??.into_inner();
-            let forwarded = ForwardedRead { service: service.clone(), target, hop, answers, idle: None, room: None };
-            let answers = stream::try_unfold(forwarded, ForwardedRead::next_response);
-            // The host may be cut off from the catalog, and not hear that the right is gone.
-            let answers = answers.map(move |answer| {
-                service.access().permit(Operation::Read, Kind::Topic, &topic)?;
-                answer
-            });
-            return Ok(streaming::respond(answers.boxed(), None));
-        }
         let from = match asked.from {
             Some(WireFrom::Offset(offset)) => ReadFrom::Offset(Offset(offset)),
             Some(WireFrom::Earliest(_)) => ReadFrom::Earliest,
@@ -82,7 +66,7 @@ impl wire::log_server::Log for GrpcService {
         let wire::ReadRequest { follow, count_max, stale, bytes_max, accepts_gaps, accepts_sparse_batches, .. } =
             *asked;
         let bookmark = asked.bookmark.map(Bookmark::from);
-        let asked = ReadRequest {
+        let local = ReadRequest {
             from,
             follow,
             count_max,
@@ -93,23 +77,47 @@ impl wire::log_server::Log for GrpcService {
             accepts_sparse_batches,
             accepts_large_batches: asked.accepts_large_batches,
         };
-        let answers = self.service.reads().read(target, asked).await?;
-        Ok(streaming::respond(ReceiverStream::new(answers).map(read_response).boxed(), None))
+        let local = self.service.reads().read(target.clone(), local);
+        let hop = match self.service.read_replica(&target, is_passed_on(&request), local).await? {
+            Served::Here(answers) => {
+                return Ok(streaming::respond(ReceiverStream::new(answers).map(read_response).boxed(), None))
+            }
+            Served::Elsewhere(hop) => hop,
+        };
+        let (service, topic) = (self.service.clone(), asked.topic.clone());
+        let call = |channel, asked| async move { log_of(channel).read(asked).await };
+        service.quotas().await_quota_briefly(QuotaKind::Consume, 0).await?;
+        let asked = request.into_inner();
+        let asked = wire::ReadRequest { bytes_max: self.bytes_within_quota(asked.bytes_max), ..asked };
+        let answers = hop.call(asked, call).await??.into_inner();
+        let forwarded = ForwardedRead { service: service.clone(), target, hop, answers, idle: None, room: None };
+        let answers = stream::try_unfold(forwarded, ForwardedRead::next_response);
+        // The host may be cut off from the catalog, and not hear that the right is gone.
+        let answers = answers.map(move |answer| {
+            service.access().permit(Operation::Read, Kind::Topic, &topic)?;
+            answer
+        });
+        Ok(streaming::respond(answers.boxed(), None))
     }
 
     async fn tail(&self, request: Request<wire::TailRequest>) -> Reply<wire::TailResponse> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Describe, &asked.topic, asked.partition).await?;
-        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
-            let call = |channel, asked| async move { log_of(channel).tail(asked).await };
-            return hop.call(request.into_inner(), call).await?;
-        }
-        let point = self.service.reads().tail(&target, asked.stale).await?;
-        let bookmark = match asked.bookmark {
-            Some(given) => Some(self.service.reads().check_bookmark(&target, given.into(), point).await?.to_wire()),
-            None => None,
+        let local = async {
+            let point = self.service.reads().tail(&target, asked.stale).await?;
+            let bookmark = match asked.bookmark {
+                Some(given) => Some(self.service.reads().check_bookmark(&target, given.into(), point).await?.to_wire()),
+                None => None,
+            };
+            Ok((point, bookmark, self.service.reads().stable_offset(&target, point).await?))
         };
-        let stable = self.service.reads().stable_offset(&target, point).await?;
+        let (point, bookmark, stable) = match self.service.read_replica(&target, is_passed_on(&request), local).await? {
+            Served::Here(found) => found,
+            Served::Elsewhere(hop) => {
+                let call = |channel, asked| async move { log_of(channel).tail(asked).await };
+                return hop.call(request.into_inner(), call).await?;
+            }
+        };
         let compaction = self.service.topics().compaction_marks(&target);
         Ok(Response::new(wire::TailResponse {
             bookmark,
@@ -134,12 +142,14 @@ impl wire::log_server::Log for GrpcService {
     ) -> Reply<wire::OffsetForTimeResponse> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Describe, &asked.topic, asked.partition).await?;
-        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
-            let call = |channel, asked| async move { log_of(channel).offset_for_time(asked).await };
-            return hop.call(request.into_inner(), call).await?;
+        let local = self.service.reads().offset_for_time(&target, TimestampMs(asked.time_ms));
+        match self.service.read_replica(&target, is_passed_on(&request), local).await? {
+            Served::Here(offset) => Ok(Response::new(wire::OffsetForTimeResponse { offset: offset.0 })),
+            Served::Elsewhere(hop) => {
+                let call = |channel, asked| async move { log_of(channel).offset_for_time(asked).await };
+                hop.call(request.into_inner(), call).await?
+            }
         }
-        let offset = self.service.reads().offset_for_time(&target, TimestampMs(asked.time_ms)).await?;
-        Ok(Response::new(wire::OffsetForTimeResponse { offset: offset.0 }))
     }
 
     async fn trim(&self, request: Request<wire::TrimRequest>) -> Reply<wire::TrimResponse> {

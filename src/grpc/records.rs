@@ -12,10 +12,11 @@ use balsa_server::hop::is_passed_on;
 use balsa_server::rpc::Reply;
 #[cfg(not(madsim))]
 use balsa_server::service::{Cause, ServiceError};
-use balsa_server::service::{PlainRecord, ReadAnswer, SessionPosition};
+use balsa_server::service::{PlainRecord, ReadAnswer, Served, SessionPosition};
 use balsa_state::catalog::QuotaKind;
 use prost::Message;
 use std::time::Duration;
+use tokio::time::Instant;
 use tonic::{Request, Response};
 use wire::read_records_request::From as PlainFrom;
 
@@ -43,15 +44,6 @@ impl wire::records_server::Records for GrpcService {
             self.service.quotas().charge_consumed(response.records.iter().map(Message::encoded_len));
             response
         };
-        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
-            let call = |channel, asked| async move {
-                let there = RecordsClient::new(channel).max_decoding_message_size(2 * RECORDS_MESSAGE_BYTES_MAX);
-                { there }.read_records(asked).await
-            };
-            let asked = request.into_inner();
-            let asked = wire::ReadRecordsRequest { bytes_max: self.bytes_within_quota(asked.bytes_max), ..asked };
-            return Ok(hop.call(asked, call).await??.map(charged));
-        }
         let bookmark = asked.bookmark.map(Bookmark::from);
         let from = match asked.from {
             None => bookmark.filter(|it| it.history != 0).map_or(ReadFrom::Earliest, |it| ReadFrom::Offset(it.offset)),
@@ -60,13 +52,25 @@ impl wire::records_server::Records for GrpcService {
             Some(PlainFrom::Latest(_)) => ReadFrom::Latest,
         };
         let (wait, bytes_max) = (Duration::from_millis(asked.wait_ms.into()), asked.bytes_max);
-        let found = match asked.accepts_gaps {
-            true => {
-                self.service.reads().fetch_over_gaps(target, (from, bookmark), asked.stale, bytes_max, wait).await?
+        let (reads, began) = (self.service.reads(), Instant::now());
+        let local = async {
+            match asked.accepts_gaps {
+                true => reads.fetch_over_gaps(target.clone(), (from, bookmark), asked.stale, bytes_max, wait).await,
+                false => reads.fetch(target.clone(), (from, bookmark), asked.stale, bytes_max, wait).await,
             }
-            false => self.service.reads().fetch(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
         };
-        Ok(Response::new(charged(taken_apart(found, asked.count_max, bytes_max))))
+        let hop = match self.service.read_replica(&target, is_passed_on(&request), local).await? {
+            Served::Here(found) => return Ok(Response::new(charged(taken_apart(found, asked.count_max, bytes_max)))),
+            Served::Elsewhere(hop) => hop,
+        };
+        let call = |channel, asked| async move {
+            let there = RecordsClient::new(channel).max_decoding_message_size(2 * RECORDS_MESSAGE_BYTES_MAX);
+            { there }.read_records(asked).await
+        };
+        let wait_ms = asked.wait_ms.saturating_sub(began.elapsed().as_millis() as u32);
+        let asked =
+            wire::ReadRecordsRequest { bytes_max: self.bytes_within_quota(bytes_max), wait_ms, ..request.into_inner() };
+        Ok(hop.call(asked, call).await??.map(charged))
     }
 }
 

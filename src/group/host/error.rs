@@ -99,6 +99,12 @@ impl CommandError {
         }
     }
 
+    /// Whether this node has no replica of the group, or no longer has one.
+    #[must_use]
+    pub fn is_replica_gone(&self) -> bool {
+        matches!(self, CommandError::NotHosted(_) | CommandError::Propose(ProposeError::Removed))
+    }
+
     /// Whether another node, or this one a little later, may do it.
     #[must_use]
     pub fn is_not_leader(&self) -> bool {

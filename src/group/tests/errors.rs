@@ -38,7 +38,7 @@ fn a_command_without_a_result_says_why_and_whether_it_may_have_happened_or_may_b
             "no majority answers; silent: 1.1, 3.1; the leader is 2.1",
         ),
         (Change(ChangeRejection::NoVoter), "", "no voter would remain"),
-        (Removed, "", "replica was removed from its group"),
+        (Removed, "elsewhere", "replica was removed from its group"),
     ] {
         let (is_overload, error) = (error.is_overload(), CommandError::from(error));
         let found = [error.may_have_happened(), error.is_not_leader(), is_overload];

@@ -3,6 +3,8 @@
 use super::*;
 use balsa_common::access::{AccessChange, Kind, Operation};
 use balsa_common::limits::REQUEST_BYTES_MAX;
+use balsa_group::driver::DriverRequest;
+use balsa_group::effects::ProposeError;
 use balsa_listener::stub::{link, Ports};
 use balsa_server::hop::PASSED_ON;
 use futures::StreamExt;
@@ -61,6 +63,32 @@ async fn reads_are_answered_by_a_node_with_a_replica_over_one_hop_at_most() {
         refusal(calls.read(passed_on(read))).await,
     ];
     assert_eq!(refusals, [(Reason::NoLeader, 0, 0); 4]);
+}
+
+#[tokio::test]
+async fn a_read_is_forwarded_if_the_local_replica_is_removed_while_it_waits() {
+    let (node, other, group, _ports) = two_nodes("t", 1).await;
+    other.append_at(group, 100, small(2));
+    node.host(group, balsa_state::catalog::TopicKind::Records);
+    node.driver().script = Some(Box::new(move |request| match request {
+        DriverRequest::Tail { group: asked, reply } if asked == group => {
+            reply.send(Err(ProposeError::Removed.into())).unwrap();
+            None
+        }
+        other => Some(other),
+    }));
+    let (calls, topic) = (calls(&node), || "t".to_owned());
+    let tail = wire::TailRequest { topic: topic(), ..Default::default() };
+    assert_eq!(calls.tail(Request::new(tail.clone())).await.unwrap().get_ref().tail, 2);
+    assert_eq!(refusal(calls.tail(passed_on(tail))).await.0, Reason::NoLeader);
+    let at = wire::OffsetForTimeRequest { topic: topic(), partition: 0, time_ms: 101 };
+    assert_eq!(calls.offset_for_time(Request::new(at)).await.unwrap().get_ref().offset, 2);
+    let records = wire::ReadRecordsRequest { topic: topic(), ..Default::default() };
+    assert_eq!(calls.read_records(Request::new(records)).await.unwrap().get_ref().records.len(), 2);
+    let from = Some(wire::read_request::From::Offset(0));
+    let read = wire::ReadRequest { topic: topic(), from, ..Default::default() };
+    let mut answers = calls.read(Request::new(read)).await.unwrap().into_inner();
+    assert_eq!(answers.next().await.unwrap().unwrap().tail, 2);
 }
 
 #[tokio::test]

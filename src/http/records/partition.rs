@@ -10,10 +10,10 @@ use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
 use balsa_common::level::Level;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_common::wire::{self, log_client::LogClient, records_client::RecordsClient};
-use balsa_server::hop::Hop;
-use balsa_server::service::{Service, Target};
+use balsa_server::service::{Served, Service, Target};
 use balsa_state::catalog::QuotaKind;
 use balsa_storage::segments::ReadBatch;
+use futures::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -105,19 +105,16 @@ impl Partitions {
         (target.topic_id() == self.id).then_some(target).ok_or_else(|| self.made_again())
     }
 
-    /// With the way to the node that has it, unless this one does.
-    async fn find(&self, number: u32) -> Result<(Target, Option<Hop>), Status> {
-        let target = self.target(number).await?;
-        let hop = self.service.replica_of(&target, false)?;
-        Ok((target, hop))
-    }
-
     pub async fn offsets(&self, partition: u32, stale: bool) -> Result<Bounds, Status> {
-        let (target, hop) = self.find(partition).await?;
-        let Some(hop) = hop else {
+        let target = self.target(partition).await?;
+        let local = async {
             let point = self.service.reads().tail(&target, stale).await?;
             let stable = self.service.reads().stable_offset(&target, point).await?;
-            return Ok(Bounds { start: point.start, stable, tail: point.tail });
+            Ok(Bounds { start: point.start, stable, tail: point.tail })
+        };
+        let hop = match self.service.read_replica(&target, false, local).await? {
+            Served::Here(bounds) => return Ok(bounds),
+            Served::Elsewhere(hop) => hop,
         };
         let request = wire::TailRequest { topic: self.topic.to_string(), partition, stale, bookmark: None };
         let point = hop.call(request, |channel, asked| async move { LogClient::new(channel).tail(asked).await });
@@ -126,8 +123,12 @@ impl Partitions {
     }
 
     pub async fn offset_for_time(&self, partition: u32, time: TimestampMs) -> Result<Offset, Status> {
-        let (target, hop) = self.find(partition).await?;
-        let Some(hop) = hop else { return Ok(self.service.reads().offset_for_time(&target, time).await?) };
+        let target = self.target(partition).await?;
+        let local = self.service.reads().offset_for_time(&target, time);
+        let hop = match self.service.read_replica(&target, false, local).await? {
+            Served::Here(offset) => return Ok(offset),
+            Served::Elsewhere(hop) => hop,
+        };
         let request = wire::OffsetForTimeRequest { topic: self.topic.to_string(), partition, time_ms: time.0 };
         let call = |channel, asked| async move { LogClient::new(channel).offset_for_time(asked).await };
         Ok(Offset(hop.call(request, call).await??.into_inner().offset))
@@ -142,11 +143,11 @@ impl Partitions {
     }
 
     async fn fetch_now(&self, partition: u32, from: Offset) -> Result<Found, Status> {
-        let (target, hop) = self.find(partition).await?;
-        let Some(hop) = hop else {
-            let from = (ReadFrom::Offset(from), None);
-            let found = self.service.reads().fetch_over_gaps(target, from, true, FETCH_BYTES, Duration::ZERO).await?;
-            return Ok(Found { batches: found.batches, next: found.next, tail: found.tail });
+        let (target, start) = (self.target(partition).await?, (ReadFrom::Offset(from), None));
+        let local = self.service.reads().fetch_over_gaps(target.clone(), start, true, FETCH_BYTES, Duration::ZERO);
+        let hop = match self.service.read_replica(&target, false, local).await? {
+            Served::Here(found) => return Ok(Found { batches: found.batches, next: found.next, tail: found.tail }),
+            Served::Elsewhere(hop) => hop,
         };
         let request = wire::ReadRequest {
             topic: self.topic.to_string(),
@@ -181,13 +182,14 @@ impl Partitions {
     }
 
     pub async fn is_here(&self, partition: u32) -> bool {
-        matches!(self.find(partition).await, Ok((_, None)))
+        self.target(partition).await.is_ok_and(|target| self.service.has_replica(&target))
     }
 
     /// Completes when a fetch from `offset` may have something to say. Another node waits for `wait` at most.
     pub async fn await_record(&self, partition: u32, offset: Offset, wait: Duration) {
-        let Ok((target, hop)) = self.find(partition).await else { return };
-        let Some(hop) = hop else { return self.service.reads().await_record(&target, offset).await };
+        let Ok(target) = self.target(partition).await else { return };
+        let local = self.service.reads().await_record(&target, offset).map(Ok);
+        let Ok(Served::Elsewhere(hop)) = self.service.read_replica(&target, false, local).await else { return };
         if wait.is_zero() {
             return;
         }

@@ -9,7 +9,15 @@ use balsa_group::driver::{forwarded, CommandError};
 use balsa_group::effects::ProposeError;
 use balsa_peers::health::HealthTable;
 use std::collections::BTreeSet;
+use std::future::Future;
 use std::sync::Arc;
+
+/// The outcome of [`Service::read_replica`].
+pub enum Served<T> {
+    Here(T),
+    /// Nothing was read. This leads to a node with a replica.
+    Elsewhere(Hop),
+}
 
 impl Service {
     /// This node.
@@ -66,18 +74,32 @@ impl Service {
         ServiceError { cause, leader: self.leader(target).map(Box::new) }
     }
 
-    /// The way to a replica that is to serve a read; `None` if one is here. Otherwise the read goes over one hop, and one that
-    /// came over a hop already (`passed_on`) over none.
+    /// Whether this node has a replica of the partition that serves reads.
+    #[must_use]
+    pub fn has_replica(&self, target: &Target) -> bool {
+        self.router().driver().view(target.group()).is_some()
+    }
+
+    /// Runs `read` on the local replica. If there is none, or it is removed meanwhile, the caller must forward the read.
+    /// A read that was forwarded already (`passed_on`) fails instead.
     ///
     /// # Errors
-    /// `NoLeader` or `NoQuorum` if no node with a replica can be reached.
-    pub fn replica_of(&self, target: &Target, passed_on: bool) -> Result<Option<Hop>, ServiceError> {
-        if self.router().driver().view(target.group()).is_some() {
-            return Ok(None);
+    /// Those of `read`; `NoLeader` or `NoQuorum` if no node with a replica can be reached.
+    pub async fn read_replica<T>(
+        &self,
+        target: &Target,
+        passed_on: bool,
+        read: impl Future<Output = Result<T, ServiceError>>,
+    ) -> Result<Served<T>, ServiceError> {
+        if self.has_replica(target) {
+            match read.await {
+                Err(ServiceError { cause: Cause::Command { source, .. }, .. }) if source.is_replica_gone() => {}
+                read => return read.map(Served::Here),
+            }
         }
         let nowhere = || self.error_at(target, self.no_leader(target.to_string(), target.group()));
         let node = self.router().reachable_host(&target.partition).filter(|_| !passed_on).ok_or_else(nowhere)?;
-        Ok(Some(self.hop(node).for_read()))
+        Ok(Served::Elsewhere(self.hop(node).for_read()))
     }
 
     /// What a routing failure means to the client. Wherever a majority may be what is lacking, it names the nodes out

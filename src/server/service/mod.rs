@@ -62,6 +62,7 @@ pub use clients::ClientUsage;
 pub use clients::{Budgets, Clients};
 pub use error::{Cause, ServiceError};
 pub use keys::{KeyStore, KeysAt, KeysSize, LocalKeys, Reserved, ResponseSize};
+pub use leaders::Served;
 pub use memory::{Memory, Traffic};
 pub use monitoring::{
     AffectedLog, ClientPorts, ClusterFigures, ConsumerLag, EventKind, Figures, Monitoring, NamedFigures, Outage,

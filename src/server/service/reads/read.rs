@@ -325,11 +325,13 @@ impl Reads<'_> {
 
     async fn replica_tail(self, target: &Target, stale: bool) -> Result<TailPoint, Cause> {
         let group = target.group();
-        if !stale || self.router.lacks_start(group) {
-            let failed = |error| self.service.route_failed(target.to_string(), group, RouteError::Here(error));
-            return self.router.driver().tail(group).await.map_err(failed);
-        }
         let not_hosted = || Cause::Command { what: target.to_string(), source: CommandError::NotHosted(group) };
+        if !stale || self.router.lacks_start(group) {
+            return self.router.driver().tail(group).await.map_err(|error| match error {
+                error if error.is_replica_gone() => not_hosted(),
+                error => self.service.route_failed(target.to_string(), group, RouteError::Here(error)),
+            });
+        }
         let view = self.router.driver().view(group).ok_or_else(not_hosted)?;
         let view = view.borrow();
         Ok(TailPoint { start: view.start, tail: view.tail, chain: view.chain, applied: view.applied })
