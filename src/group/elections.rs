@@ -9,7 +9,8 @@
 //! The timer of a diverged replica is paused too, but not indefinitely: its log may be the only one that can win.
 
 use balsa_common::random::Random;
-use raft::StateRole;
+use raft::eraftpb::Message;
+use raft::{Raft, StateRole, Storage, INVALID_ID};
 
 /// Ticks between the campaigns of two neighbours in rank after their leader's node was lost.
 const RANK_STEP_TICKS: u64 = 3;
@@ -126,6 +127,18 @@ impl Elections {
         hurry.tries_left -= 1;
         hurry.wait_ticks = HURRY_AGAIN_TICKS + hurry.rank;
         Some(true)
+    }
+}
+
+/// Ends this replica's pre-vote if it is about to grant that of a rival with a lower id. Otherwise both would become
+/// candidates, split the vote, and wait for another election timeout. The timer keeps running, so a rival that cannot win
+/// does not postpone the next campaign.
+pub(super) fn yield_to_rival<T: Storage>(raft: &mut Raft<T>, pre_vote: &Message) {
+    let grants = pre_vote.term > raft.term && raft.raft_log.is_up_to_date(pre_vote.index, pre_vote.log_term);
+    if raft.state == StateRole::PreCandidate && grants && pre_vote.from < raft.id {
+        let (term, elapsed) = (raft.term, raft.election_elapsed);
+        raft.become_follower(term, INVALID_ID);
+        raft.election_elapsed = elapsed;
     }
 }
 

@@ -10,7 +10,7 @@
 use super::contacts::Contacts;
 use super::digests::Milestone;
 use super::effects::{Answer, ProposeError, Token};
-use super::elections::{Elections, Standing};
+use super::elections::{yield_to_rival, Elections, Standing};
 use super::entry::{self, Commands, COMMAND_HEADER_LEN};
 use super::inbound::{self, StepRejection};
 use super::log_time::{ClockTrust, JumpNotices, LogTime};
@@ -293,6 +293,9 @@ impl<S: StateMachine> Replica<S> {
             }
             _ => {
                 let Some(message) = inbound::repair(&self.raw_node.raft, message) else { return Ok(()) };
+                if kind == MessageType::MsgRequestPreVote {
+                    yield_to_rival(&mut self.raw_node.raft, &message);
+                }
                 self.step_paced(message, Self::step_raft)?;
                 if kind == MessageType::MsgAppendResponse {
                     self.note_fed(leader);

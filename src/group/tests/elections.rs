@@ -50,6 +50,21 @@ fn a_hurry_ends_when_somebody_leads_or_a_term_begins() {
 }
 
 #[test]
+fn of_two_simultaneous_pre_votes_only_that_of_the_lower_id_leads_to_an_election() {
+    for (rival, rivals_log, role) in
+        [(1, BASE, Role::Follower), (3, BASE, Role::Candidate), (1, BASE - 1, Role::Candidate)]
+    {
+        let mut lone = Lone::open(ReplicaOptions { id: id(2), ..options() }, recovered(voters(&[1, 2, 3]))).unwrap();
+        lone.until(|lone| lone.replica.role() == Role::PreCandidate);
+        let from_rival = |kind| Message { to: id(2).0, ..message(kind, rival, TERM + 1) };
+        lone.step(Message { index: rivals_log, log_term: TERM, ..from_rival(MsgRequestPreVote) });
+        lone.step(from_rival(MsgRequestPreVoteResponse));
+        assert_eq!(lone.replica.role(), role, "beside node {rival}");
+        lone.until(|lone| lone.replica.role() == Role::PreCandidate);
+    }
+}
+
+#[test]
 fn only_the_loss_of_its_leaders_node_hurries_a_follower() {
     let mut leader = Lone::leader();
     leader.replica.leader_lost(NodeId(1));
