@@ -89,6 +89,8 @@ pub const ONCE_FAILED: &[(u64, &str)] = &[
     (2_701_030_290, "the operator gave up a rebuilt node after an injected failure, though a restart was enough"),
     (2_701_060_151, "a node left at a second request of the operator, who had taken the first refusal for final"),
     (2_701_030_485, "the check of snapshots took a full disk for a damaged one"),
+    (2_701_070_066, "two voters granted each other's pre-votes, and split the vote twice in a row"),
+    (2_701_070_128, "the check of lookups by time took the time of a retry for that of its record"),
 ];
 
 /// Runs it once, on this thread, which nothing ran on before.

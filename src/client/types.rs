@@ -115,7 +115,7 @@ pub struct Receipt {
     pub hash: Digest,
     /// The log's time.
     pub timestamp: TimestampMs,
-    /// It had been appended before, by an earlier try; this is where.
+    /// An earlier try appended it. `offset` and `count` are of that try; `term`, `hash` and `timestamp` are of this one.
     pub repeated: bool,
 }
 

@@ -769,7 +769,7 @@ pub struct Receipt {
     pub timestamp_ms: u64,
     #[prost(message, optional, tag = "8")]
     pub leader: ::core::option::Option<Leader>,
-    /// it had been appended before; this is the first receipt's offset
+    /// an earlier try appended it at `offset`; the term, hash and time are of this try
     #[prost(bool, tag = "9")]
     pub repeated_append: bool,
 }

@@ -19,8 +19,8 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct Model {
-    /// The payload and the log time at each offset.
-    committed: RefCell<BTreeMap<u64, (u64, TimestampMs)>>,
+    /// The payload and the log time at each offset. The receipt of a retry does not tell that time.
+    committed: RefCell<BTreeMap<u64, (u64, Option<TimestampMs>)>>,
     /// Also of the transactions whose commit has an unknown outcome.
     allowed: RefCell<BTreeSet<u64>>,
     /// The last one that was written.
@@ -39,7 +39,8 @@ impl Model {
         }
         self.allowed.borrow_mut().insert(payload);
         said(transaction.commit().await)?;
-        self.committed.borrow_mut().insert(receipt.offset.0, (payload, receipt.timestamp));
+        let time = (!receipt.repeated).then_some(receipt.timestamp);
+        self.committed.borrow_mut().insert(receipt.offset.0, (payload, time));
         Ok(())
     }
 
@@ -111,9 +112,11 @@ impl Model {
 
     /// A lookup by time must land between the last older record and the first that is not older.
     pub async fn look_up(&self, client: &Client, near: u64) -> Judged {
-        let Some((&offset, &(_, time))) = self.committed.borrow().range(near..).next() else { return Ok(()) };
+        let first_timed =
+            |from: u64| self.committed.borrow().range(from..).find_map(|(offset, (_, time))| Some((*offset, (*time)?)));
+        let Some((offset, time)) = first_timed(near) else { return Ok(()) };
         let Ok(found) = client.offset_for_time(TOPIC, 0, time).await else { return Ok(()) };
-        let is_early = self.committed.borrow().range(found.0..).next().is_some_and(|(_, (_, its))| *its < time);
+        let is_early = first_timed(found.0).is_some_and(|(_, its)| its < time);
         match is_early || found.0 > offset.max(self.trimmed.get()) {
             true => Err((rule::ARCHIVE_COMPLETE, format!("the time of offset {offset} leads to offset {found}"))),
             false => Ok(()),
