@@ -71,7 +71,7 @@ pub const ONCE_FAILED: &[(u64, &str)] = &[
         "a group that slept was woken by a change of its members, and stamped it with the time at which it fell asleep",
     ),
     (210, "a node cut off from a leader waited for that group's base, and refused appends to all that it led itself"),
-    (304, "a Fetch that waited on a node whose driver had ended spun until its time was over"),
+    (304, "a Fetch spun on a node whose driver had ended; a damaged upload was taken for a second history"),
     (1336, "a new leader stamped by a clock that those who elected it contradicted, since the last tick"),
     (1875, "followers on full disks dropped the answers to their questions from where they can be read"),
     (2087, "a node that was behind when its disk filled up could not tell what became of a deletion"),

@@ -150,13 +150,25 @@ impl Bucket {
         Ok(false)
     }
 
+    /// Fails if the difference is due to damage. Only the list has a checksum of an object's directory, and a failed upload is in
+    /// no list.
     async fn disagree(&self, folder: Folder, pair: [StoredObject; 2]) -> Read<bool> {
-        let [Row { to, .. }, other] = self.rows_of(folder, &pair).await?[..] else { return Ok(false) };
-        if to.index == other.to.index {
-            return Ok(to.chain != other.to.chain);
+        let [one, other] = self.rows_of(folder, &pair).await?[..] else { return Ok(false) };
+        let Mark { index, chain, .. } = one.to;
+        let differs = if index == other.to.index {
+            chain != other.to.chain
+        } else {
+            let frames =
+                self.frames_from(&folder.key(&other), &self.blocks_of(folder, &other).await?, index, 1).await?;
+            frames.iter().any(|it| it.index() == index && it.frame().chain != chain)
+        };
+        if differs {
+            for row in [one, other] {
+                let key = folder.key(&row);
+                twice(|| self.verify(&key, &row)).await?;
+            }
         }
-        let frames = self.frames_from(&folder.key(&other), &self.blocks_of(folder, &other).await?, to.index, 1).await?;
-        Ok(frames.iter().any(|it| it.index() == to.index && it.frame().chain != to.chain))
+        Ok(differs)
     }
 
     /// Removes the damaged objects after the last intact one from an inventory, and describes them. With `checks_all`, it reads
@@ -269,9 +281,77 @@ fn directory_in(tail: &Bytes, start: u64) -> Option<(Extent, Vec<Block>)> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::ObjectBuilder;
     use super::*;
-    use balsa_common::ids::Digest;
+    use balsa_common::ids::{Digest, GroupId, Term, TimestampMs, TopicId};
+    use balsa_state::partition::Upload;
+    use balsa_storage::disk::BoxFuture;
+    use balsa_storage::journal::base::Base;
+    use balsa_storage::segments::EntryKind;
+    use balsa_storage::store::{Listing, Store, StoreError};
     use rand::{rngs::StdRng, Rng, SeedableRng};
+    use std::collections::BTreeMap;
+    use std::future::ready;
+    use std::ops::Range;
+    use std::sync::Arc;
+
+    const FOLDER: Folder = Folder { topic: TopicId([1; 16]), partition: 0 };
+
+    struct ReadOnly(BTreeMap<String, Vec<u8>>);
+
+    impl Store for ReadOnly {
+        fn get(&self, key: &str, range: Range<u64>) -> BoxFuture<Result<Bytes, StoreError>> {
+            let object = &self.0[key];
+            let part = object.get(range.start as usize..object.len().min(range.end as usize));
+            Box::pin(ready(part.map(Bytes::copy_from_slice).ok_or(StoreError::Missing)))
+        }
+
+        fn list(&self, _: &str, _: Option<String>) -> BoxFuture<Result<Listing, StoreError>> {
+            let objects = self.0.iter().map(|(key, object)| (key.clone(), object.len() as u64)).collect();
+            Box::pin(ready(Ok(Listing { objects, token: None })))
+        }
+
+        fn put(&self, _: &str, _: Vec<Bytes>) -> BoxFuture<Result<(), StoreError>> {
+            unreachable!()
+        }
+
+        fn delete(&self, _: &str) -> BoxFuture<Result<(), StoreError>> {
+            unreachable!()
+        }
+    }
+
+    /// The key and the contents of an object with empty entries of one term.
+    fn object(nonce: u64, term: Term, entries: u64) -> (String, Vec<u8>) {
+        let (group, mut chain) = (GroupId(1), Base::default().chain);
+        let mut object = ObjectBuilder::new(group, Base::default(), None);
+        for index in (1..=entries).map(LogIndex) {
+            chain = balsa_batch::chain_next(chain, index, term, Offset::ZERO, balsa_batch::digest(&[]));
+            let (kind, timestamp, items, data) = (EntryKind::Empty, TimestampMs(1), Vec::new(), Bytes::new());
+            object.push(StoredFrame::of(&Frame { index, term, kind, timestamp, chain, items, data }));
+        }
+        let (row, parts) = object.finish(Upload { group, term, nonce, ..Upload::default() });
+        (FOLDER.key(&row), parts.concat())
+    }
+
+    async fn is_forked(objects: [(String, Vec<u8>); 2]) -> bool {
+        let bucket = Bucket::new("test", Arc::new(ReadOnly(objects.into())));
+        let inventory = bucket.inventory(FOLDER, &[Upload::default().cluster]).await.unwrap();
+        bucket.has_two_histories(FOLDER, &inventory.objects).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn other_entries_are_a_second_history_but_a_damaged_upload_is_none() {
+        for entries in 1..=3 {
+            let listed = object(2, Term(1), 2);
+            assert!(is_forked([listed.clone(), object(1, Term(2), entries)]).await);
+            let (key, failed) = object(1, Term(1), entries);
+            for position in 0..failed.len() {
+                let mut damaged = failed.clone();
+                damaged[position] ^= 1;
+                assert!(!is_forked([listed.clone(), (key.clone(), damaged)]).await, "{entries} entries, at {position}");
+            }
+        }
+    }
 
     fn row(from: (u64, u8), to: (u64, u8)) -> Row {
         let mark = |(index, history)| Mark { index: LogIndex(index), chain: Digest([history; 32]), ..Mark::default() };
