@@ -19,7 +19,7 @@ fn the_cluster_refuses_strangers_from_its_first_request_and_each_listener_names_
         node.start();
     }
     let stranger = format!("topic create t --timeout 1s --tls-ca {dir}/ca.pem --servers 127.0.0.1:{port}");
-    let code = wait_for("an answer", || balsa(&stranger).status.code().filter(|code| *code != 5));
+    let code = wait_for("an answer", || balsa(&stranger).status.code().filter(|code| !matches!(code, 5 | 6)));
     assert_eq!(code, 9);
 
     let administrator = |line: &str| balsa(&format!("{line} --credentials {dir}/credentials.toml"));
@@ -33,6 +33,9 @@ fn the_cluster_refuses_strangers_from_its_first_request_and_each_listener_names_
         addresses(&format!("127.0.0.2:{port}")).unwrap(),
         [1, 2, 3].map(|node| format!("127.0.0.{node}:{port}"))
     );
+
+    // None of the stranger's requests took effect, not even one that timed out.
+    expect(&administrator("topic create t"), 0, &[]);
 
     expect(&administrator("rights off"), 0, &[]);
     cluster.nodes.iter_mut().for_each(|node| node.kill());
