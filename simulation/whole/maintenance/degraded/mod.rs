@@ -268,6 +268,12 @@ impl Scene<'_> {
     }
 
     async fn check_quiescence(&self) -> Result<(), String> {
+        // A client may have stopped within a transaction, and its coordinator is not idle until that has ended.
+        for node in self.serving() {
+            let machine = self.cluster.machine(node).id;
+            let transact = async || clients::run(Kind::Transaction, machine, 0).await.map_err(|it| it.to_string());
+            self.cluster.until(rule::KEEPS_SERVING, "a last transaction", transact).await.map_err(|(_, what)| what)?;
+        }
         let is_quiet = async || {
             let before = self.cluster.onlooker.seen().received.clone();
             sleep(Duration::from_secs(2)).await;
