@@ -110,14 +110,9 @@ impl Router {
         objects: &[StoredObject],
         (end, start): (LogIndex, Offset),
     ) -> Read<LogIndex> {
-        let mut objects = Vec::from_iter(objects.iter().filter(|it| it.last <= end && start > Offset::ZERO).copied());
-        objects.sort_by_key(|object| std::cmp::Reverse(object.last));
-        for object in objects {
-            if self.bucket()?.row_of(folder, object).await?.is_some_and(|row| row.to.offset <= start) {
-                return Ok(object.last);
-            }
-        }
-        Ok(LogIndex::ZERO)
+        let objects = Vec::from_iter(objects.iter().filter(|it| it.last <= end && start > Offset::ZERO).copied());
+        let last = self.bucket()?.last_intact(folder, objects, |row| row.to.offset <= start).await?;
+        Ok(last.map_or(LogIndex::ZERO, |row| row.to.index))
     }
 }
 

@@ -208,8 +208,30 @@ impl Bucket {
             .iter()
             .filter_map(|it| if let Note::Trimmed(through, _) = it { Some(*through) } else { None })
             .max();
-        let Some(object) = inventory.objects.iter().find(|it| Some(it.last) == noted) else { return Ok(None) };
-        Ok(self.row_of(folder, *object).await?.map(|row| row.to.offset))
+        let Some(last) = inventory.objects.iter().find(|it| Some(it.last) == noted) else { return Ok(None) };
+        let log = |it: &StoredObject| (it.upload.cluster, it.upload.group);
+        let trimmed = inventory.objects.iter().filter(|it| log(it) == log(last) && it.last <= last.last);
+        Ok(self.last_intact(folder, trimmed.copied().collect(), |_| true).await?.map(|row| row.to.offset))
+    }
+
+    /// The last of these objects that is wanted and verified. No trim may depend on a row that damage could have changed.
+    pub(super) async fn last_intact(
+        &self,
+        folder: Folder,
+        mut objects: Vec<StoredObject>,
+        is_wanted: impl Fn(&Row) -> bool,
+    ) -> Read<Option<Row>> {
+        objects.sort_by_key(|object| std::cmp::Reverse(object.last));
+        // Verifying a page would not check its rows.
+        for object in objects.into_iter().filter(|it| !it.is_page) {
+            let Some(row) = self.row_of(folder, object).await?.filter(&is_wanted) else { continue };
+            let key = folder.key(&row);
+            match twice(|| self.verify(&key, &row)).await {
+                Err(error) if error.is_corruption() => {}
+                verified => return verified.map(|()| Some(row)),
+            }
+        }
+        Ok(None)
     }
 
     /// The contents of a lost page; `None` unless all that it lists is still there.
@@ -281,7 +303,7 @@ fn directory_in(tail: &Bytes, start: u64) -> Option<(Extent, Vec<Block>)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ObjectBuilder;
+    use super::super::{keys, ObjectBuilder};
     use super::*;
     use balsa_common::ids::{Digest, GroupId, Term, TimestampMs, TopicId};
     use balsa_state::partition::Upload;
@@ -333,8 +355,13 @@ mod tests {
         (FOLDER.key(&row), parts.concat())
     }
 
+    fn bucket_with<const N: usize>(objects: [(String, Vec<u8>); N]) -> Bucket {
+        let marker = (keys::marker(Upload::default().cluster), vec![b'\n'; 1_000]);
+        Bucket::new("test", Arc::new(ReadOnly(objects.into_iter().chain([marker]).collect())))
+    }
+
     async fn is_forked(objects: [(String, Vec<u8>); 2]) -> bool {
-        let bucket = Bucket::new("test", Arc::new(ReadOnly(objects.into())));
+        let bucket = bucket_with(objects);
         let inventory = bucket.inventory(FOLDER, &[Upload::default().cluster]).await.unwrap();
         bucket.has_two_histories(FOLDER, &inventory.objects).await.unwrap()
     }
@@ -350,6 +377,21 @@ mod tests {
                 damaged[position] ^= 1;
                 assert!(!is_forked([listed.clone(), (key.clone(), damaged)]).await, "{entries} entries, at {position}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_damaged_object_does_not_move_a_noted_trim() {
+        let cluster = Upload::default().cluster;
+        let note = Note::Trimmed(LogIndex(2), TimestampMs(1)).key(&FOLDER.prefix(cluster));
+        let [earlier, (key, noted)] = [1, 2].map(|entries| object(entries, Term(1), entries));
+        for position in 0..noted.len() {
+            let mut damaged = noted.clone();
+            damaged[position] ^= 1;
+            let objects = [earlier.clone(), (key.clone(), damaged), (note.clone(), Vec::new())];
+            let bucket = bucket_with(objects);
+            let inventory = bucket.inventory(FOLDER, &[cluster]).await.unwrap();
+            assert_eq!(bucket.noted_trim(FOLDER, &inventory).await.unwrap(), Some(Offset::ZERO), "at {position}");
         }
     }
 
