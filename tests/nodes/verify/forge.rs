@@ -9,6 +9,7 @@ use balsa::group::snapshot_file;
 use balsa::ids::{Digest, GroupId, LogIndex, Offset, Term};
 use balsa::state::Machine;
 use balsa::storage::disk::real::RealDisk;
+use balsa::storage::journal::base::Base;
 use balsa::storage::journal::{GroupWrite, Journal, JournalOptions};
 use balsa::storage::segments::SegmentSource;
 use std::fs;
@@ -21,8 +22,13 @@ const APPENDED: u8 = 1;
 
 /// Through where the base of a group goes; `None` if the journal of a node that runs can't be read just now.
 pub async fn base_index(data_dir: &Path, group: u64) -> Option<u64> {
+    Some(base(data_dir, group).await?.index.0)
+}
+
+/// The snapshot in the journal. The segments are synced up to it, and the journal has all later entries.
+pub async fn base(data_dir: &Path, group: u64) -> Option<Base> {
     let recovered = Journal::look(&RealDisk::new().expect("a disk"), &journal_dir(data_dir), &mut Vec::new()).await;
-    Some(recovered.ok()?.groups.get(&GroupId(group))?.base.index.0)
+    Some(recovered.ok()?.groups.remove(&GroupId(group))?.base)
 }
 
 /// Alters the state that a group of a stopped node goes on from. Its log stays as it is.

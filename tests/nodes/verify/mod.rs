@@ -10,7 +10,7 @@ use crate::support::{
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, NewTopic};
 use balsa::ids::Offset;
-use forge::{base_index, Segment};
+use forge::{base, base_index, Segment};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
@@ -39,7 +39,7 @@ async fn filled(name: &str) -> Cluster {
     append(&cluster, 60).await;
     for node in 0..3 {
         let third = wait_for("three segments", || segments(&cluster, node).into_iter().nth(2));
-        let first: u64 = third.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("an index");
+        let first = first_index(&third);
         // A node that starts writes all behind the base anew from its journal, and so would undo a forgery.
         let dir = &cluster.nodes[node].dir;
         wait_until("a base behind two", || async { base_index(dir, 1).await.filter(|base| *base >= first) }).await;
@@ -54,6 +54,10 @@ fn segments(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let mut segments: Vec<PathBuf> = names.filter(|path| path.extension().is_some_and(|end| end == "seg")).collect();
     segments.sort();
     segments
+}
+
+fn first_index(segment: &Path) -> u64 {
+    segment.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("an index")
 }
 
 fn verified(cluster: &Cluster, code: i32) -> Value {
@@ -258,10 +262,13 @@ async fn damage_in_a_stopped_node_s_directory_is_named_with_the_records_that_are
     forged.write(&files[0]);
     let found = looked_through(&cluster, 1, 7);
     assert!(found.len() == 2 && found[0]["reason"].as_str().is_some_and(|why| why.contains("hash chain")), "{found:?}");
-    // Synced, and gone. What came later is in the journal.
-    let last = files.last().expect("a segment");
-    let lost = Segment::read(last).offsets();
-    std::fs::remove_file(last).expect("the file goes");
+    // Synced, and gone. What came later is in the journal, so the newest segment may have no entry yet.
+    let synced = base(&cluster.nodes[1].dir, 1).await.expect("a snapshot");
+    let last = files.iter().rposition(|file| first_index(file) <= synced.index.0).expect("a synced segment");
+    let lost = Segment::read(&files[last]).offsets().start..synced.tail.0;
+    for file in &files[last..] {
+        std::fs::remove_file(file).expect("the file goes");
+    }
     let found = looked_through(&cluster, 1, 7);
     let told = (&found[1]["start"], &found[1]["end"], found.len());
     assert_eq!(told, (&lost.start.into(), &lost.end.into(), 3), "{found:?}");
