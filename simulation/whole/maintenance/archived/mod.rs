@@ -54,7 +54,7 @@ pub async fn play(cluster: &mut Cluster) -> Judged {
     check_all(cluster, model).await?;
     successors::play(cluster, store, model).await?;
     check_all(cluster, model).await?;
-    successors::trim_during_backup(cluster, store, model).await?;
+    successors::trim_during_backup(cluster, model).await?;
     delete_by_size_and_with_topic(cluster, store, model).await?;
     cluster.stage.hit("maintenance.archived");
     Ok(())

@@ -35,7 +35,6 @@ pub struct State {
     /// The machine and the key of the last such read.
     pub delayed: Option<(u32, String)>,
     last_upload: Option<(u32, String)>,
-    pub reads: u64,
     /// The next puts and deletions report a failure, but take effect after these delays.
     pub next_writes_late_us: VecDeque<u64>,
     /// Puts and deletions by the time at which they take effect.
@@ -81,7 +80,6 @@ impl SimStore {
                 delays_read_back: false,
                 delayed: None,
                 last_upload: None,
-                reads: 0,
                 next_writes_late_us: VecDeque::new(),
                 late,
                 rng,
@@ -167,7 +165,6 @@ impl Store for SimStore {
         let is_read_back = start == 0 && self.state().last_upload == Some((machine, key.clone()));
         let is_delayed = is_read_back && self.state().delays_read_back;
         let response = self.respond(fault, move |state| {
-            state.reads += 1;
             if is_delayed {
                 state.delayed = Some((machine, key.clone()));
             }

@@ -7,12 +7,13 @@ use crate::rule::{self, Rule};
 use crate::whole::machine::{client_address, peer_address, DATA_DIR};
 use crate::whole::recovery::carry;
 use balsa::common::clock::Clock;
-use balsa::ids::{NodeId, Offset, TimestampMs};
+use balsa::ids::{GroupId, NodeId, Offset, TimestampMs};
 use balsa::node::backup::{remnant_of, take, Choice};
 use balsa::node::config::NodeAddresses;
 use balsa::node::recovery::{found, Copier, CopySizes, NewNode, RecoveryError, SurvivingData, Survivors};
 use balsa::server::archive::Bucket;
 use balsa::storage::disk::sim::SimDisk;
+use balsa::storage::disk::Disk;
 use rand::Rng;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,17 +32,30 @@ fn copier(cluster: &Cluster, disk: &SimDisk) -> Copier {
     Copier::new(Arc::new(disk.clone()), sizes)
 }
 
+async fn has_copied_part_of(disk: &SimDisk, backups: &Path, group: GroupId) -> bool {
+    for cluster_dir in disk.list(backups).await.unwrap_or_default() {
+        let files = disk.list(&cluster_dir.join(group.to_string())).await.unwrap_or_default();
+        if files.iter().any(|file| file.extension().is_some_and(|extension| extension == "seg")) {
+            return true;
+        }
+    }
+    false
+}
+
 /// A backup that is reading the archive must still find the objects of a later trim.
-pub async fn trim_during_backup(cluster: &Cluster, store: &SimStore, model: &Model) -> Judged {
+pub async fn trim_during_backup(cluster: &Cluster, model: &Model) -> Judged {
     let start = model.trimmed.get();
-    let (copier, clock, reads) = (copier(cluster, &SimDisk::new()), Clock::default(), store.state().reads);
+    let (disk, backups, clock) = (SimDisk::new(), Path::new("/backups"), Clock::default());
+    let copier = copier(cluster, &disk);
+    let describe = async || said(cluster.client.describe_topic(TOPIC).await);
+    let group = cluster.until(rule::LIVENESS, "the topic is described", describe).await?.partitions[0].group;
     let trimming = async {
-        let is_reading = async || (store.state().reads > reads + 30).then_some(()).ok_or_else(String::new);
+        // The store's reads would not tell: the nodes read objects for their own purposes too.
+        let is_reading = async || has_copied_part_of(&disk, backups, group).await.then_some(()).ok_or_else(String::new);
         cluster.until(rule::LIVENESS, "a backup reads the archive", is_reading).await?;
         trim(cluster, model, model.end() - 60).await
     };
-    let (taken, trimmed) =
-        futures::future::join(take(&cluster.client, &copier, Path::new("/backups"), &clock), trimming).await;
+    let (taken, trimmed) = futures::future::join(take(&cluster.client, &copier, backups, &clock), trimming).await;
     let (_, list) = trimmed.and(taken.map_err(refused))?;
     let begins = list.logs.iter().find(|log| log.name == format!("{TOPIC}/0")).map(|log| log.begins.offset);
     if list.gaps.is_empty() && begins.is_some_and(|offset| offset <= start) {
