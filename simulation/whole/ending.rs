@@ -129,7 +129,7 @@ async fn unsettled(shared: &Shared, client: &Client, layout: &Layout, leaves: Op
         }
     }
     for node in &layout.nodes {
-        if leaves == Some(node.id) && node.mark == NodeMark::None && node.state != NodeState::Up {
+        if leaves == Some(node.id) && node.mark != NodeMark::Leaving && node.state != NodeState::Up {
             let _ = client.mark_node(node.id, NodeMark::Leaving, false, false).await;
         }
         // What clients made for themselves may lie on one that left and is gone, and keep it.
