@@ -19,6 +19,8 @@ const WRITE_TIMEOUTS_MAX: u64 = 8;
 const PROBE_TIMEOUTS: u64 = 4;
 /// A member that has been catching up for so long is out of sync.
 const LAG_MS_MAX: u64 = 10_000;
+/// The same for the cluster metadata and the internal topics. Locks and watches on the member's node wait until it is reported.
+const COORDINATION_LAG_MS_MAX: u64 = 4_000;
 
 impl<S: StateMachine> Replica<S> {
     pub(super) fn set_links(&mut self, link_to: impl Fn(NodeId) -> Link) {
@@ -113,18 +115,19 @@ impl<S: StateMachine> Replica<S> {
 
     /// The connected members that lack committed entries, and have done so for long or since their node was down. The
     /// last call was `ticks` ago.
-    pub(super) fn out_of_sync(&mut self, ticks: u64) -> Vec<NodeId> {
+    pub(super) fn out_of_sync(&mut self, ticks: u64, is_coordination: bool) -> Vec<NodeId> {
+        let lag_ms_max = if is_coordination { COORDINATION_LAG_MS_MAX } else { LAG_MS_MAX };
         let (behind, raft) = (Vec::from_iter(self.fed_nodes()), &self.raw_node.raft);
         let mut lagging = Vec::new();
         for contact in self.contacts.iter_mut() {
             let node = ReplicaId(contact.id).node();
             let lacks = || raft.prs().get(contact.id).is_some_and(|it| it.matched < raft.raft_log.committed);
             contact.lag_ms = match (contact.link == Link::Down || behind.contains(&node)) && lacks() {
-                true if contact.link == Link::Down => LAG_MS_MAX,
+                true if contact.link == Link::Down => lag_ms_max,
                 true => contact.lag_ms + ticks * self.options.tick_ms,
                 false => 0,
             };
-            lagging.extend((contact.lag_ms >= LAG_MS_MAX && contact.link != Link::Down).then_some(node));
+            lagging.extend((contact.lag_ms >= lag_ms_max && contact.link != Link::Down).then_some(node));
         }
         lagging
     }

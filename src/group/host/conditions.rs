@@ -94,7 +94,8 @@ impl<S: StateMachine> Host<S> {
         let mut lagging = Vec::new();
         for group in &self.node.awake {
             if let Some(hosted) = self.groups.get_mut(group).filter(|hosted| hosted.replica.is_leader()) {
-                lagging.extend(hosted.replica.out_of_sync(ticks).into_iter().map(|node| (node, *group)));
+                let nodes = hosted.replica.out_of_sync(ticks, self.node.cap.is_coordination(*group));
+                lagging.extend(nodes.into_iter().map(|node| (node, *group)));
             }
         }
         let write_ms = (self.node.conditions.write_ticks * self.node.options.replica.tick_ms) as u32;

@@ -26,6 +26,23 @@ fn followers_that_sync_slowly_keep_their_leader_but_those_that_never_sync_fail_i
 }
 
 #[test]
+fn a_follower_that_holds_up_coordination_is_reported_well_within_ten_seconds() {
+    for (coordination, seconds) in [(&[GROUP][..], 5..=7), (&[], 11..=13)] {
+        let mut cluster =
+            Cluster::tuned(3, |options| (options.sync_hung_ticks, options.replica.tick_ms) = (1_000, 100));
+        cluster[1].host.set_coordination_groups(coordination);
+        cluster.append(1);
+        cluster[3].is_slow = true;
+        let reported = (1..20).find(|_| {
+            cluster.append(1);
+            cluster.ticks(10);
+            cluster[1].host.health_report(10).lagging == [(NodeId(3), GROUP)]
+        });
+        assert!(reported.is_some_and(|second| seconds.contains(&second)), "{reported:?}");
+    }
+}
+
+#[test]
 fn a_leader_whose_sync_hangs_stays_only_while_reports_show_nobody_better() {
     for (write_ms, is_retired) in [(&[900, 900][..], false), (&[900, 10], true), (&[900], true)] {
         let mut cluster = Cluster::of(3);
