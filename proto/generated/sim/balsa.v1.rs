@@ -2215,7 +2215,7 @@ pub mod issuer {
         /// values of the user claim whose tokens are refused
         #[prost(string, repeated, tag = "2")]
         pub locked_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-        /// otherwise, a grant to all users gives such a token nothing that a role is denied
+        /// otherwise, a token without the claim gets nothing that a role is denied
         #[prost(bool, tag = "3")]
         pub absent_groups_are_none: bool,
         /// stands in for a missing `aud`
@@ -2224,6 +2224,9 @@ pub mod issuer {
         /// the web page sends it, so it is public
         #[prost(string, tag = "5")]
         pub page_client_secret: ::prost::alloc::string::String,
+        /// Such a token keeps the user's own grants. Unset means true, but an issuer that is added at level 6 gets false.
+        #[prost(bool, optional, tag = "6")]
+        pub absent_groups_keep_own_grants: ::core::option::Option<bool>,
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

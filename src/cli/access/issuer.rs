@@ -109,8 +109,8 @@ struct Settings {
     lock_out: Vec<String>,
     /// What a token without the groups claim means [default: unknown]
     ///
-    /// With unknown, grants to '*' give it nothing that one of the issuer's roles is denied.
-    #[arg(long, value_name = "MEANING", value_parser = ["unknown", "none"], hide_short_help = true)]
+    /// With unknown, it gets nothing that one of the issuer's roles is denied. With own-grants, that limits only grants to '*'.
+    #[arg(long, value_name = "MEANING", value_parser = ["unknown", "own-grants", "none"], hide_short_help = true)]
     absent_groups: Option<String>,
     #[arg(long, value_name = "CLAIM", hide_short_help = true)]
     #[arg(long_help = "The claim that stands in for a missing aud, such as Cognito's client_id")]
@@ -158,12 +158,13 @@ impl Settings {
             true => old,
             false => new.into_iter().filter(|it| !it.is_empty()).collect(),
         };
-        let old_options = old.options.unwrap_or_default();
+        let (old_options, absent_groups) = (old.options.unwrap_or_default(), self.absent_groups.as_deref());
         let locked = self.lock_out.iter().map(|user| without_issuer(&self.name, user).to_owned());
         let options = IssuerOptions {
             required_claims: requirements(self.require, old_options.required_claims),
             locked_users: BTreeSet::from_iter(locked.chain(old_options.locked_users)).into_iter().collect(),
-            absent_groups_are_none: self.absent_groups.map_or(old_options.absent_groups_are_none, |it| it == "none"),
+            absent_groups_are_none: absent_groups.map_or(old_options.absent_groups_are_none, |it| it == "none"),
+            absent_groups_keep_own_grants: absent_groups.map(|it| it != "unknown"),
             audience_claim: self.audience_claim.unwrap_or(old_options.audience_claim),
             page_client_secret: self.page_client_secret.unwrap_or(old_options.page_client_secret),
         };
@@ -357,7 +358,7 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
         ]);
         issuers.push(json!({
             "required_claims": options.required_claims, "locked_users": options.locked_users,
-            "absent_groups": if options.absent_groups_are_none { "none" } else { "unknown" },
+            "absent_groups": balsa_common::access::absent_groups(&options),
             "audience_claim": options.audience_claim,
             "name": it.name, "url": it.url, "audiences": it.audiences, "user_claim": it.user_claim,
             "groups_claim": it.groups_claim, "keys_url": it.keys_url, "ca": it.ca,
@@ -390,7 +391,7 @@ async fn check(common: &Common, client: &Client, file: &Path) -> Result<(), Fail
     };
     let groups = or_dash(&Vec::from_iter(it.groups.iter().map(|group| group.replace(char::is_control, "?"))));
     let groups = match it.are_groups_unknown {
-        true => "unknown, so grants to '*' give nothing that a role is denied; see --absent-groups".into(),
+        true => "unknown, so what a role is denied may be withheld; see --absent-groups".into(),
         false => groups,
     };
     let (expires, roles) = (utc_text(TimestampMs(it.expires_ms)), or_dash(&it.roles));

@@ -27,6 +27,22 @@ pub fn issuer_of(user: &str) -> Option<&str> {
     user.split_once(':').map(|(issuer, _)| issuer)
 }
 
+/// What a token without the groups claim means, as a value of `--absent-groups`.
+#[must_use]
+pub fn absent_groups(options: &IssuerOptions) -> &'static str {
+    match options.absent_groups_are_none {
+        true => "none",
+        false if keeps_own_grants(options) => "own-grants",
+        false => "unknown",
+    }
+}
+
+/// Whether a user whose groups are unknown keeps its own grants. An upgrade must not lock out service accounts.
+#[must_use]
+pub fn keeps_own_grants(options: &IssuerOptions) -> bool {
+    options.absent_groups_keep_own_grants.unwrap_or(true)
+}
+
 impl Issuer {
     /// An Entra tenant has one URL for each version of its tokens. `apply` uses this, so a new form needs a feature level.
     #[must_use]
@@ -146,7 +162,7 @@ impl fmt::Display for Issuer {
             ("requires", &listed(&options.required_claims)),
             ("locks out", &listed(&options.locked_users)),
             ("audience claim", &options.audience_claim),
-            ("absent groups", if options.absent_groups_are_none { "none" } else { "" }),
+            ("absent groups", if self.options.is_some() { absent_groups(options) } else { "" }),
         ] {
             if !value.is_empty() {
                 write!(f, "; {label} {value}")?;

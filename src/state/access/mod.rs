@@ -207,7 +207,7 @@ impl Access {
         let denies = |right: &Right| right.forbids(wanted.operation) && right.permission.names.overlaps(&wanted.names);
         let is_withheld = self.possible_denials(user, groups, wanted.kind).any(denies);
         let counts =
-            |right: &&Right| right.allows(wanted.operation) && !(is_withheld && right.subject == Subject::AllUsers);
+            |right: &&Right| right.allows(wanted.operation) && !(is_withheld && self.may_withhold(user, right));
         !rights.clone().any(denies)
             && (is_root || wanted.names.is_covered_by(rights.filter(counts).map(|it| &it.permission.names)))
     }
@@ -216,13 +216,13 @@ impl Access {
     #[must_use]
     pub fn permits_some(&self, user: &Arc<str>, groups: &[String], operation: Operation, kind: Kind) -> bool {
         let (rights, is_root) = self.deciding(user, groups, kind, None);
-        let is_left = |names: &Names, is_for_all: bool| {
-            let denied = rights.clone().chain(self.possible_denials(user, groups, kind).filter(move |_| is_for_all));
+        let is_left = |names: &Names, may_withhold: bool| {
+            let denied = rights.clone().chain(self.possible_denials(user, groups, kind).filter(move |_| may_withhold));
             !names.is_covered_by(denied.filter(|it| it.forbids(operation)).map(|it| &it.permission.names))
         };
         let mut allowing = rights.clone().filter(|right| right.allows(operation));
         is_root && is_left(&Names::ALL, false)
-            || allowing.any(|it| is_left(&it.permission.names, it.subject == Subject::AllUsers))
+            || allowing.any(|it| is_left(&it.permission.names, self.may_withhold(user, it)))
     }
 
     /// The part that concerns one user, who may always see it.

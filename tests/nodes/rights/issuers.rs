@@ -130,6 +130,13 @@ async fn an_external_user_has_its_own_name_in_permissions_quotas_and_the_audit_l
     secure.administer("grant * read topic new");
     secure.administer("grant --deny role:apps read topic new");
     expect(&with_token(&secure, &groupless, "read new"), super::changes::REFUSED, &["--absent-groups"]);
+    secure.administer("grant corp:bob read topic new");
+    expect(&with_token(&secure, &groupless, "read new"), super::changes::REFUSED, &["--absent-groups"]);
+    secure.administer("issuer alter corp --absent-groups own-grants");
+    secure.administer("issuer alter corp --role other=apps");
+    expect(&with_token(&secure, &groupless, "read new"), 0, &[]);
+    secure.administer("revoke corp:bob read topic new");
+    expect(&with_token(&secure, &groupless, "read new"), super::changes::REFUSED, &["--absent-groups"]);
     secure.administer("issuer alter corp --absent-groups none");
     expect(&with_token(&secure, &groupless, "read new"), 0, &[]);
     secure.administer("issuer alter corp --lock-out corp:bob");

@@ -69,9 +69,7 @@ impl AccessControl<'_> {
 
     /// Puts the provider's keys into an operator's change. Most settings can be changed while the provider is down.
     pub(super) async fn supply_keys(self, change: &mut AccessChange) -> Result<(), ServiceError> {
-        if let AccessChange::AddIssuer(issuer) = change {
-            *issuer = issuer.clone().with_revision(Revision::ZERO);
-        }
+        let is_new = matches!(change, AccessChange::AddIssuer(_));
         let (AccessChange::AddIssuer(issuer) | AccessChange::ReplaceIssuer(issuer)) = change else { return Ok(()) };
         let refusal = "issuers need feature level 5: Balsa 0.5.0 on every node, and no lower level_max";
         let catalog = self.service.catalog_supporting(LEVEL_OF_ISSUERS, refusal).await?;
@@ -83,8 +81,16 @@ impl AccessControl<'_> {
             let why = "a new user claim would lift the issuer's lock-outs; change it with the command line of 0.6.0";
             return Err(Cause::Invalid(why.into()).into());
         }
-        let options = issuer.options.as_ref().or(stored.map(Issuer::options)).cloned();
-        *issuer = issuer.clone().with_options(options.unwrap_or_default());
+        let mut options = issuer.options.as_ref().or(stored.map(Issuer::options)).cloned().unwrap_or_default();
+        let keeps_own_grants = match stored.filter(|_| !is_new) {
+            Some(stored) => stored.options().absent_groups_keep_own_grants,
+            None => catalog.supports(LEVEL_OF_ISSUER_OPTIONS).then_some(false),
+        };
+        options.absent_groups_keep_own_grants = options.absent_groups_keep_own_grants.or(keeps_own_grants);
+        *issuer = issuer.clone().with_options(options);
+        if is_new {
+            *issuer = issuer.clone().with_revision(Revision::ZERO);
+        }
         if issuer.options.is_some() {
             let refusal = "these options of an issuer need feature level 6: Balsa 0.6.0 on every node";
             self.service.catalog_supporting(LEVEL_OF_ISSUER_OPTIONS, refusal).await?;
