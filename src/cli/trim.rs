@@ -34,13 +34,16 @@ pub(super) struct TrimArgs {
     /// Only show which records would be deleted
     #[arg(long)]
     dry_run: bool,
+    #[arg(skip)]
+    is_purge: bool,
 }
 
 /// Permanently delete all of a topic's records, without asking
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The same as `balsa topic trim --before latest`. The topic keeps its settings,
-and its offsets continue. Records from an open transaction on are kept.
+Like `balsa topic trim --before latest`, but `append --session` starts over
+afterwards. The topic keeps its settings, and its offsets continue. Records from
+an open transaction on are kept.
 
 Examples:
   balsa topic purge access --dry-run
@@ -58,7 +61,7 @@ pub(super) struct PurgeArgs {
 
 impl From<PurgeArgs> for TrimArgs {
     fn from(PurgeArgs { topic, partition, dry_run }: PurgeArgs) -> TrimArgs {
-        TrimArgs { topic, before: "latest".to_owned(), partition, dry_run }
+        TrimArgs { topic, before: "latest".to_owned(), partition, dry_run, is_purge: true }
     }
 }
 
@@ -93,6 +96,10 @@ async fn trim(
         let tail = point.tail;
         let failure = Failure::not_found(format!("{topic}/{partition} ends at offset {tail}; nothing was trimmed"));
         return Err(before.explain(failure));
+    }
+    if args.is_purge && !args.dry_run {
+        // Also if no record is left, because its sessions may be.
+        return Ok((point.start, client.purge(topic, partition, keep).await?));
     }
     if args.dry_run || keep <= point.start {
         return Ok((point.start, keep.max(point.start)));

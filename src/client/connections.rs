@@ -29,6 +29,8 @@ pub const CLIENT_ID_HEADER: &str = "balsa-client-id";
 /// Asks for empty responses while an `AppendStream` waits for its quota.
 #[cfg(not(madsim))]
 pub const THROTTLE_NOTICES_HEADER: &str = "balsa-throttle-notices";
+/// Makes a `Trim` close the named sessions that have no record left.
+pub const PURGE_HEADER: &str = "balsa-purge";
 
 /// How long a server that could not be reached is passed over while there are others.
 const SHUNNED: Duration = Duration::from_millis(300);

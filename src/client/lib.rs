@@ -292,6 +292,22 @@ impl Client {
         Ok(Offset(answer.start))
     }
 
+    /// Like [`Client::trim`]. From feature level 6, it also closes the named producer sessions that have no record left, so
+    /// that their names start over.
+    ///
+    /// # Errors
+    /// As for [`Client::trim`].
+    pub async fn purge(&self, topic: &str, partition: u32, offset: Offset) -> Result<Offset, ClientError> {
+        let request = TrimRequest { topic: topic.to_string(), partition, offset: offset.0 };
+        let call = |channel, request| async move {
+            let mut request = tonic::Request::new(request);
+            request.metadata_mut().insert(connections::PURGE_HEADER, tonic::metadata::MetadataValue::from_static("1"));
+            log_client(channel).trim(request).await
+        };
+        let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
+        Ok(Offset(answer.start))
+    }
+
     /// Raises a fence of a partition: appends under lower tokens are refused from here on.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! The service for record batches.
 
 use super::{encode, GrpcService};
+use balsa_client::connections::PURGE_HEADER;
 use balsa_client::{Bookmark, ReadFrom};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Offset, TimestampMs};
@@ -153,9 +154,12 @@ impl wire::log_server::Log for GrpcService {
     }
 
     async fn trim(&self, request: Request<wire::TrimRequest>) -> Reply<wire::TrimResponse> {
-        let asked = request.into_inner();
+        let (is_purge, asked) = (request.metadata().contains_key(PURGE_HEADER), request.into_inner());
         let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
-        let start = self.service.appends().trim(&target, Offset(asked.offset)).await?;
+        let start = match is_purge {
+            true => self.service.appends().purge(&target, Offset(asked.offset)).await?,
+            false => self.service.appends().trim(&target, Offset(asked.offset)).await?,
+        };
         Ok(Response::new(wire::TrimResponse { start: start.0 }))
     }
 

@@ -21,6 +21,7 @@
 //! mirrors       29 and 30, see `mirror`
 //! archive       31, see `archive`
 //! open unnamed  32                                                                             from level 6 on
+//! close trimmed 33
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -60,9 +61,13 @@ const KIND_JUMP: u8 = 11;
 const KIND_TAKEN_OVER: u8 = 12;
 const KIND_SET_TIMESTAMP_TYPE: u8 = 13;
 const KIND_OPEN_UNNAMED: u8 = 32;
+const KIND_CLOSE_TRIMMED: u8 = 33;
 
 /// From this feature level, named sessions cannot take the place of all unnamed ones.
 pub const LEVEL_OF_SESSION_RESERVE: Level = Level(6);
+
+/// From this feature level, a purge closes named sessions.
+pub const LEVEL_OF_PURGES: Level = Level(6);
 
 /// From this feature level, a producer can continue its sequence in a partition that has never seen it.
 pub const LEVEL_OF_PRODUCE_ON: Level = Level(3);
@@ -105,6 +110,8 @@ pub enum PartitionCommand {
     },
     /// Like `OpenSession` without a name, but it may use `UNNAMED_SESSIONS_RESERVED`.
     OpenUnnamedSession,
+    /// Closes the named sessions that have no record left, so that their names start over. `Done { value: start, extra: 0 }`.
+    CloseTrimmedSessions,
     /// Forgets a session, so that its place is free at once. A late retry of one of its batches is then refused as
     /// unknown, never appended twice. `Done { value: producer id, extra: tail after its last append }`.
     CloseSession {
@@ -198,6 +205,7 @@ impl Command for PartitionCommand {
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_OPEN_UNNAMED) => Some(LEVEL_OF_SESSION_RESERVE),
+            Some(&KIND_CLOSE_TRIMMED) => Some(LEVEL_OF_PURGES),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
@@ -259,6 +267,7 @@ impl PartitionCommand {
                 }
             }
             PartitionCommand::OpenUnnamedSession => into.put_u8(KIND_OPEN_UNNAMED),
+            PartitionCommand::CloseTrimmedSessions => into.put_u8(KIND_CLOSE_TRIMMED),
             PartitionCommand::CloseSession { producer, epoch } => {
                 into.put_u8(KIND_CLOSE_SESSION);
                 into.put_u64_le(producer.0);
@@ -321,6 +330,7 @@ impl PartitionCommand {
                 PartitionCommand::OpenSession { name: named.then(|| name("session name", &mut reader)).transpose()? }
             }
             KIND_OPEN_UNNAMED => PartitionCommand::OpenUnnamedSession,
+            KIND_CLOSE_TRIMMED => PartitionCommand::CloseTrimmedSessions,
             KIND_CLOSE_SESSION => PartitionCommand::CloseSession {
                 producer: ProducerId(reader.u64("producer id")?),
                 epoch: reader.u16("epoch")?,

@@ -38,6 +38,7 @@ fn any_command(rng: &mut StdRng, opened: &[(u64, u16)]) -> Bytes {
         10..=12 => PartitionCommand::OpenSession {
             name: rng.gen_bool(0.7).then(|| format!("s{}", rng.gen_range(0..3)).into()),
         },
+        13 if rng.gen_bool(0.1) => PartitionCommand::CloseTrimmedSessions,
         13 => {
             let (id, epoch) = session(rng);
             PartitionCommand::CloseSession { producer: ProducerId(id), epoch }

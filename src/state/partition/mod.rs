@@ -40,7 +40,7 @@ mod histories;
 mod tests;
 
 pub use archive::{Archive, ArchiveCommand, Block, Extent, Mark, Row, Upload, BLOCK_LEN, LEVEL_OF_ARCHIVES};
-pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
+pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, LEVEL_OF_PURGES};
 pub use compaction::{
     Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES,
 };

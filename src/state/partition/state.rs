@@ -394,6 +394,12 @@ impl PartitionMachine {
         Ok(CommandResult::Done { value: producer.0, extra })
     }
 
+    fn close_trimmed(&mut self) -> CommandResult {
+        self.sessions.retain(|_, session| session.name.is_none() || session.tail > self.start);
+        self.names.retain(|_, producer| self.sessions.contains_key(producer));
+        CommandResult::Done { value: self.start.0, extra: 0 }
+    }
+
     fn query(&self, producer: ProducerId) -> Result<CommandResult, Rejection> {
         let session = self.open_session(producer).ok_or(Rejection::SessionUnknown { producer: producer.0 })?;
         Ok(CommandResult::Done { value: session.tail.0, extra: session.records })
@@ -542,6 +548,7 @@ impl StateMachine for PartitionMachine {
             Ok(PartitionCommand::OpenSession { name }) => self.open(place.index, name, 0),
             Ok(PartitionCommand::OpenUnnamedSession) => self.open(place.index, None, UNNAMED_SESSIONS_RESERVED),
             Ok(PartitionCommand::CloseSession { producer, epoch }) => self.close(producer, epoch),
+            Ok(PartitionCommand::CloseTrimmedSessions) => Ok(self.close_trimmed()),
             Ok(PartitionCommand::QuerySession { producer }) => self.query(producer),
             Ok(PartitionCommand::RaiseFence(fence)) => self.raise_fence(&fence),
             Ok(PartitionCommand::TrimTo { offset }) => self.trim_to(offset),

@@ -1,6 +1,7 @@
 //! The partition's rules, each told as a story.
 
 mod model;
+mod purge;
 mod session_reserve;
 mod snapshots;
 

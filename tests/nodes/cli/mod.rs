@@ -347,6 +347,17 @@ async fn a_session_that_is_run_again_appends_each_line_exactly_once() {
     cluster.client().open_session("t", 3, name).await.expect("it opens");
     expect(&cluster.balsa_fed(&[&command[..], &["--no-verify"]].concat(), input.as_bytes()), 4, &[]);
     assert_eq!(printed(&cluster.balsa(&["read", "t"])).lines().count(), lines.len());
+
+    // After a purge the name starts over, also if a trim has left nothing to delete.
+    for trims in [false, true] {
+        if trims {
+            expect(&cluster.balsa(&["topic", "trim", "t", "--before", "latest"]), 0, &[]);
+            expect(&cluster.balsa_fed(&command, b"other\n"), 0, &["1 line skipped"]);
+        }
+        expect(&cluster.balsa(&["topic", "purge", "t"]), 0, &[]);
+        expect(&cluster.balsa_fed(&command, b"other\n"), 0, &[]);
+        assert_eq!(printed(&cluster.balsa(&["read", "t"])), "other\n");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,7 +12,7 @@ use balsa_common::limits::{NAME_BYTES_MAX, REQUEST_BATCHES_MAX};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::Committed;
 use balsa_group::entry::{Commands, CommandsBuilder};
-use balsa_state::partition::{AppendCommand, Fence, PartitionCommand};
+use balsa_state::partition::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PURGES};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -142,6 +142,18 @@ impl Appends<'_> {
         self.service.topics().check_not_mirrored(&target.topic.name)?;
         let trim = self.acknowledged(target, PartitionCommand::TrimTo { offset }.encode());
         Ok(self.service.access().audited(format!("trim {target} to offset {offset}"), trim).await?.receipt.offset)
+    }
+
+    /// Trims, and then closes the named sessions that have no record left. Below feature level 6 it only trims.
+    ///
+    /// # Errors
+    /// As for an append.
+    pub async fn purge(self, target: &Target, offset: Offset) -> Result<Offset, ServiceError> {
+        let start = self.trim(target, offset).await?;
+        if self.service.supports(LEVEL_OF_PURGES) {
+            self.acknowledged(target, PartitionCommand::CloseTrimmedSessions.encode()).await?;
+        }
+        Ok(start)
     }
 
     /// Has a command agreed on and applied by the partition.
