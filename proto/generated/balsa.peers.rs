@@ -164,6 +164,9 @@ pub struct HealthReport {
     pub segment_io_ms: u32,
     #[prost(message, repeated, tag = "12")]
     pub client_ports: ::prost::alloc::vec::Vec<ClientPorts>,
+    /// the Raft groups that it has recently appended to with acks=0
+    #[prost(uint64, repeated, tag = "13")]
+    pub unacknowledged: ::prost::alloc::vec::Vec<u64>,
 }
 /// Which other nodes accept this node's connections at the address that they advertise for one listener.
 #[allow(clippy::all)]

@@ -80,7 +80,7 @@ impl Handlers {
             let is_late = deadline.is_some_and(|deadline| Instant::now() > deadline);
             refused = is_late.then_some((errors::NOT_ENOUGH_REPLICAS, TOO_LATE));
         }
-        let (mut outcomes, id) = (Vec::new(), request.transactional_id.as_deref());
+        let (mut outcomes, id, acks) = (Vec::new(), request.transactional_id.as_deref(), request.acks);
         for ProduceTopic { name, partitions } in request.topics {
             let mut of_topic: Vec<PendingPartition> = Vec::new();
             for ProducePartition { index, records } in partitions {
@@ -89,7 +89,7 @@ impl Handlers {
                     Some((code, text)) => Err(failed(index, code, text.to_owned())),
                     None => {
                         let submitted =
-                            patience::before(deadline, self.submit(header, id, &name, index, records)).await;
+                            patience::before(deadline, self.submit(header, id, acks, &name, index, records)).await;
                         submitted.map_err(|error| match name.code_of(&error, code_of_produced(&error)) {
                             code @ errors::UNKNOWN_TOPIC_ID => {
                                 failed(index, code, "no topic has this id: it was deleted".into())
@@ -134,6 +134,7 @@ impl Handlers {
         &self,
         header: &Header,
         transactional_id: Option<&str>,
+        acks: i16,
         topic: &RecordsTopic,
         index: i32,
         batch: Bytes,
@@ -142,6 +143,9 @@ impl Handlers {
         let writer = transactional_id.and_then(|id| TransactionalWriter::of(header, id, &batch));
         let (service, outcome) =
             (self.service.clone(), self.service.appends().produce_as(transactional_id, &target, batch).await?);
+        if acks == NO_ACKS {
+            service.appends().record_unacknowledged(&target);
+        }
         Ok(Box::pin(async move {
             let response_part = match outcome.await {
                 Ok(Acknowledgement { receipt, .. }) => ProducedPartition {

@@ -76,8 +76,11 @@ async fn unknown_acks_store_nothing() {
         let response = client.ask(ProduceRequest { acks, ..plain.clone() }).await;
         assert_eq!(produced(&response), [("t", 0, code, offset)]);
     }
+    let unacknowledged = || Vec::from_iter(node.node.router.peers().unacknowledged());
+    assert_eq!(unacknowledged(), []);
     client.send(ProduceRequest { acks: 0, ..plain }).await;
     assert!(client.hears_nothing().await);
+    assert_eq!(unacknowledged(), [group]);
     assert_eq!(node.offsets(group), (0, 2));
 }
 

@@ -98,7 +98,8 @@ impl Moves {
             let missed = self.missed.iter().filter(|(_, since)| now - **since >= least);
             missed.map(|(node, _)| *node).collect()
         };
-        Standing { away: since(AWAY_AFTER), gone: since(GONE_AFTER), up, room: DiskSpace::default() }
+        let steady = self.router.peers().unacknowledged();
+        Standing { away: since(AWAY_AFTER), gone: since(GONE_AFTER), up, steady, room: DiskSpace::default() }
     }
 
     /// Repeats the request while a plan still includes them. Diverged replicas vote until their groups have settled

@@ -12,6 +12,7 @@ mod assessment;
 mod meter;
 mod monitor;
 mod table;
+mod unacknowledged;
 
 pub use crate::wire::{slowness::Cause, ArchiveReach, ClientPorts, HealthReport, LinkReport, Slowness};
 pub(crate) use meter::LinkMeter;
@@ -26,6 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
+use unacknowledged::UnacknowledgedAppends;
 
 /// Programs that know this level send reports, and acknowledge frames on request.
 pub(crate) const LEVEL_OF_REPORTS: Level = Level(6);
@@ -64,6 +66,7 @@ pub(crate) struct Exchange {
     traffic_bytes: AtomicU64,
     archive: Mutex<ArchiveReach>,
     client_ports: Mutex<Vec<ClientPorts>>,
+    unacknowledged: Mutex<UnacknowledgedAppends>,
     received: Mutex<BTreeMap<NodeId, Received>>,
     loops: Mutex<BTreeMap<usize, LoopReport>>,
     table: Mutex<Arc<HealthTable>>,
@@ -95,6 +98,19 @@ impl Peers {
     #[must_use]
     pub fn health(&self) -> Arc<HealthTable> {
         lock(&self.shared.health.table).clone()
+    }
+
+    /// Notes that a producer with `acks=0` has appended to a partition that this node leads.
+    pub fn record_unacknowledged(&self, group: GroupId) {
+        lock(&self.shared.health.unacknowledged).record(group, Instant::now());
+    }
+
+    /// The partitions that such producers have recently appended to, on any node.
+    #[must_use]
+    pub fn unacknowledged(&self) -> BTreeSet<GroupId> {
+        let own = lock(&self.shared.health.unacknowledged).recent(Instant::now());
+        let table = self.health();
+        table.reports.values().flat_map(|report| &report.unacknowledged).copied().map(GroupId).chain(own).collect()
     }
 
     pub fn set_loop_report(&self, event_loop: usize, report: LoopReport) {

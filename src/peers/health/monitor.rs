@@ -125,8 +125,10 @@ impl Monitor {
 
     fn own_report(&mut self, peers: &[Arc<Peer>]) -> HealthReport {
         let links = peers.iter().filter_map(|peer| self.link_report(peer)).collect();
+        let unacknowledged = lock(&self.shared.health.unacknowledged).recent(Instant::now());
         let loops = lock(&self.shared.health.loops);
         HealthReport {
+            unacknowledged: unacknowledged.into_iter().map(|group| group.0).collect(),
             client_ports: lock(&self.shared.health.client_ports).clone(),
             node_id: self.shared.me.node_id.0,
             sync_ms: self.syncs.typical_ms(self.busy_periods > 0),

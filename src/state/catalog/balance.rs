@@ -29,6 +29,8 @@ pub struct Standing {
     /// Those that have not for ten. Replicas that were to come to them go elsewhere.
     pub gone: BTreeSet<NodeId>,
     pub room: DiskSpace,
+    /// Partitions whose leader is not changed merely for balance, because their producers would lose records.
+    pub steady: BTreeSet<GroupId>,
 }
 
 /// What is to be proposed to the catalog, with at most `most` partitions under way.
@@ -51,7 +53,7 @@ pub fn next_changes(catalog: &Catalog, nodes: &Standing, most: usize) -> Vec<Cat
         due = catalog.partitions().filter_map(|partition| balance.spread(partition)).take(room).collect();
     }
     if due.is_empty() && under_way < EVENED_AT_ONCE {
-        changes.extend(balance.evened().or_else(|| balance.leaders_evened()));
+        changes.extend(balance.evened(&nodes.steady).or_else(|| balance.leaders_evened(&nodes.steady)));
     }
     changes.extend(due);
     changes
@@ -348,7 +350,7 @@ impl<'a> Balance<'a> {
     }
 
     /// Moves one replica from the fullest node of a zone to the emptiest of a zone, largest difference first.
-    fn evened(&mut self) -> Option<CatalogCommand> {
+    fn evened(&mut self, steady: &BTreeSet<GroupId>) -> Option<CatalogCommand> {
         let load = |node: &NodeId| self.loads[node].replicas;
         let mut nodes = Vec::from_iter(self.loads.keys().copied());
         nodes.sort_by_key(load);
@@ -358,10 +360,10 @@ impl<'a> Balance<'a> {
         let mut pairs =
             Vec::from_iter(fullest.values().flat_map(|full| emptiest.values().map(|empty| (*full, *empty))));
         pairs.sort_by_key(|(full, empty)| i64::from(load(empty)) - i64::from(load(full)));
-        pairs.into_iter().find_map(|(full, empty)| self.evened_between(full, empty))
+        pairs.into_iter().find_map(|(full, empty)| self.evened_between(full, empty, steady))
     }
 
-    fn evened_between(&mut self, full: NodeId, empty: NodeId) -> Option<CatalogCommand> {
+    fn evened_between(&mut self, full: NodeId, empty: NodeId, steady: &BTreeSet<GroupId>) -> Option<CatalogCommand> {
         let (most, least) = (self.loads[&full], self.loads[&empty]);
         // A difference that comes and goes with small topics is not worth copying records.
         if most.replicas < least.replicas + 2.max(most.replicas / 8) {
@@ -376,6 +378,7 @@ impl<'a> Balance<'a> {
             };
             let may_go = nodes.contains(&full) && !nodes.contains(&empty) && (shares(full) || !shares(empty));
             let may_go = may_go && !self.catalog.zones().worsens(&nodes, full, empty);
+            let may_go = may_go && !(steady.contains(&partition.group) && partition.preferred() == Some(full));
             partition.plan.wanted.is_none() && may_go && self.room.fits_amply(partition.group, full, empty)
         };
         let partition = self.catalog.partitions().find(movable)?.clone();
@@ -388,7 +391,7 @@ impl<'a> Balance<'a> {
     }
 
     /// Moves one preferred leadership to another voter: into the leader zones, or off the machine with the most.
-    fn leaders_evened(&self) -> Option<CatalogCommand> {
+    fn leaders_evened(&self, steady: &BTreeSet<GroupId>) -> Option<CatalogCommand> {
         let mut eligible = self.loads.clone();
         eligible.retain(|node, _| self.catalog.zones().is_in_leader_zone(*node));
         let eligible = if eligible.is_empty() { &self.loads } else { &eligible };
@@ -403,7 +406,8 @@ impl<'a> Balance<'a> {
             let voters = partition.members.voters.iter().map(|voter| voter.node());
             let there = voters.clone().filter(|node| eligible.contains_key(node));
             let best = there.min_by_key(|node| (leads(*node), *node))?;
-            if eligible.contains_key(&present) && (leads(present) < most || leads(best) + 2 > most) {
+            let stays = || steady.contains(&partition.group) || leads(present) < most || leads(best) + 2 > most;
+            if eligible.contains_key(&present) && stays() {
                 return None;
             }
             let voters = std::iter::once(best).chain(voters.filter(|node| *node != best)).collect();

@@ -144,6 +144,11 @@ impl Appends<'_> {
         Ok(self.service.access().audited(format!("trim {target} to offset {offset}"), trim).await?.receipt.offset)
     }
 
+    /// Notes that a producer with `acks=0` has appended, so that the leader is not moved without need.
+    pub fn record_unacknowledged(self, target: &Target) {
+        self.router.peers().record_unacknowledged(target.group());
+    }
+
     /// Trims, and then closes the named sessions that have no record left. Below feature level 6 it only trims.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ pub(super) struct Cluster {
     /// For ten minutes.
     pub gone: BTreeSet<NodeId>,
     room: DiskSpace,
+    steady: BTreeSet<GroupId>,
 }
 
 fn registration(id: u32, host: u32) -> NodeRegistration {
@@ -33,8 +34,8 @@ impl Cluster {
     /// Nodes 1, 2, ... on these hosts.
     pub fn on(hosts: &[u32]) -> Cluster {
         let founders = (1..).zip(hosts).map(|(id, host)| registration(id, *host)).collect();
-        let (down, gone, room) = Default::default();
-        let mut cluster = Cluster { machine: CatalogMachine::new(), index: 1, down, gone, room };
+        let (down, gone, room, steady) = Default::default();
+        let mut cluster = Cluster { machine: CatalogMachine::new(), index: 1, down, gone, room, steady };
         cluster.apply(CatalogCommand::Bootstrap(Bootstrap { cluster_id: ClusterId([1; 16]), founders }));
         cluster
     }
@@ -94,7 +95,13 @@ impl Cluster {
     pub fn standing(&self) -> Standing {
         let nodes = self.machine.catalog().nodes().map(|node| node.id);
         let up = nodes.filter(|node| !self.down.contains(node)).collect();
-        Standing { up, away: self.gone.clone(), gone: self.gone.clone(), room: self.room.clone() }
+        Standing {
+            up,
+            away: self.gone.clone(),
+            gone: self.gone.clone(),
+            room: self.room.clone(),
+            steady: self.steady.clone(),
+        }
     }
 
     fn carry_out(&mut self, group: GroupId) {
@@ -139,6 +146,25 @@ fn a_cluster_at_rest_stays_at_rest() {
         cluster.topic("a", 50, (hosts.len() as u32).min(3));
         assert_eq!(cluster.settle(), 0, "{hosts:?}");
     }
+}
+
+#[test]
+fn a_steady_partition_keeps_its_leader_for_balance_but_not_for_a_drain() {
+    let mut cluster = Cluster::on(&[1]);
+    cluster.topic("a", 12, 1);
+    cluster.steady = cluster.machine.catalog().partitions().map(|it| it.group).take(9).collect();
+    (2..=3).for_each(|node| cluster.join(node, node));
+    cluster.settle();
+    assert_eq!(cluster.replicas()[0], 9);
+    cluster.apply(CatalogCommand::SetReplication { name: "a".into(), replication: 3 });
+    cluster.settle();
+    (4..=6).for_each(|node| cluster.join(node, node));
+    cluster.settle();
+    assert_eq!((cluster.replicas()[0], cluster.led()[0]), (9, 9));
+    let (node, incarnation) = (NodeId(1), Incarnation::default());
+    cluster.apply(CatalogCommand::MarkNode { node, incarnation, mark: NodeMark::Draining });
+    cluster.settle();
+    assert_eq!(cluster.replicas()[0], 0);
 }
 
 #[test]
