@@ -210,7 +210,7 @@ impl fmt::Display for Rejection {
             }
             Rejection::SessionUnknown { producer } => write!(
                 f,
-                "producer session {producer} is not open (never opened, or expired); nothing is appended now, but an earlier attempt \
+                "producer session {producer} is not open (never opened, expired or purged); nothing is appended now, but an earlier attempt \
                  may have been: read back before sending again under a new session"
             ),
             Rejection::SessionEpochOld { epoch, current } => {

@@ -6,7 +6,7 @@ use super::AppendArgs;
 use crate::exit::Failure;
 use crate::output::{bytes_text, counted, grouped, stderr_is_terminal, Out};
 use crate::Common;
-use balsa_client::{ClientError, Deliveries, Outcome, Receipt};
+use balsa_client::{ClientError, Deliveries, Outcome, Reason, Receipt};
 use balsa_common::ids::Offset;
 use serde::Serialize;
 use std::io::IsTerminal;
@@ -183,7 +183,9 @@ pub(super) fn conclude(
             eprintln!("  {}/{partition}: acknowledged within offsets {first}..{end}", args.topic);
         }
     }
+    let is_closed = matches!(tally.failure, Some(ClientError::Refused { reason: Reason::SessionUnknown, .. }));
     let again = match &args.session {
+        Some(_) if is_closed => "the same command may start over, and repeat records that consumers have read",
         Some(_) => "run the same command again to resume: nothing is appended twice",
         None => "use --session NAME to make a run resumable without duplicates",
     };

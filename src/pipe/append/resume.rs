@@ -113,7 +113,7 @@ pub(super) async fn appended(
         // Only a file is compared to its end beforehand.
         Some((new, _)) if unverified > 0 || args.source.file_bytes().is_none() => Err(Failure::precondition(format!(
             "producer session {name:?} has appended to partition {old} of {}, but does not exist in partition {new}: \
-             partitions were added, the session expired there, or an earlier run used --partition\n  append \
+             partitions were added, the session expired or was purged there, or an earlier run used --partition\n  append \
              the rest of the input under another --session name, from where that run ended",
             args.topic
         ))),

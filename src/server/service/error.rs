@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 const LACKS_GROUPS: &str =
     ", because its token has no groups claim, and a role of its issuer is denied this; have the provider \
-    send the claim, or run `balsa issuer alter --absent-groups none`";
+    send the claim, or see `balsa issuer alter --absent-groups`";
 
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
