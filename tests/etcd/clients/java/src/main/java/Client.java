@@ -61,11 +61,11 @@ class Client {
     }
 
     static void lease() throws Exception {
-        long id = get(client.getLeaseClient().grant(2)).getID();
+        long id = get(client.getLeaseClient().grant(6)).getID();
         long put = get(client.getKVClient().put(at("leased"), text("x"), PutOption.builder().withLeaseId(id).build()))
                 .getHeader().getRevision();
-        try (var kept = client.getLeaseClient().keepAlive(id, Observers.observer(answer -> same(2L, answer.getTTL())))) {
-            Thread.sleep(4000); // longer than the lease lasts by itself
+        try (var kept = client.getLeaseClient().keepAlive(id, Observers.observer(answer -> same(6L, answer.getTTL())))) {
+            Thread.sleep(8000); // longer than the lease lasts by itself
             same("x", value("leased"));
         }
         same(List.of("DELETE "), events("leased", put + 1, 1));
