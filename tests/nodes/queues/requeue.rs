@@ -1,8 +1,10 @@
 //! `balsa consumers requeue`.
 
 use crate::support::{expect, http, json_lines, run, wait_for, Cluster};
+use balsa::client::{Client, ClientOptions};
 use balsa::common::wire::internal::RequeueRequest;
 use serde_json::{json, Value};
+use std::time::Duration;
 
 fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
     let read = json_lines(&cluster.balsa(&["read", topic, "-o", "json"]));
@@ -86,16 +88,19 @@ async fn progress_is_committed_up_to_a_blocked_letter_and_applies_to_no_other_to
     };
     add_letters("t", 60);
     let request = RequeueRequest { group: "g".into(), ..Default::default() };
-    let remaining = cluster.client().requeue(request.clone()).await.unwrap().remaining;
+    // A call that times out is repeated, and then counts only what the first attempt left.
+    let timeout = Duration::from_secs(60);
+    let options = ClientOptions { timeout, attempt_timeout: timeout, ..ClientOptions::default() };
+    let client = Client::connect(cluster.servers(), options).unwrap();
+    let remaining = client.requeue(request.clone()).await.unwrap().remaining;
     run(&cluster, "topic delete failed", "");
     run(&cluster, "topic create failed", "");
     add_letters("t", 60);
-    assert!(cluster.client().requeue(RequeueRequest { remaining, ..request }).await.is_err());
+    assert!(client.requeue(RequeueRequest { remaining, ..request.clone() }).await.is_err());
     cluster.client().trim("failed", 0, balsa::ids::Offset(4)).await.unwrap();
-    let sent = requeue(&cluster, &[]);
-    // A call that times out is repeated, and counts its jobs as `repeated`.
-    let jobs = cluster.client().tail("t", 0, false).await.unwrap().tail.0;
-    assert!(jobs == 50 + 56 && sent["trimmed"] == 4, "{jobs} jobs; {sent}");
+    assert_eq!(client.requeue(request).await.unwrap().trimmed, 4);
+    requeue(&cluster, &[]);
+    assert_eq!(client.tail("t", 0, false).await.unwrap().tail.0, 50 + 56);
 
     add_letters("t", 3);
     add_letters("missing", 1);
