@@ -42,6 +42,12 @@ impl SetAside {
         self.kept.retain(|(node, _), _| !ill.nodes.contains(node));
     }
 
+    /// A node's disk is made too small, so it may delete what it has set aside.
+    pub fn lacks_space(&mut self, node: u32) {
+        self.kept.retain(|(of, _), _| *of != node);
+        self.hosted.retain(|(of, _), _| *of != node);
+    }
+
     /// A step of a replica.
     pub fn observe(&mut self, now_us: u64, node: u32, group: GroupId, observed: &Observed<'_>) {
         match observed {

@@ -206,6 +206,11 @@ impl Stage {
         kept.standing.ill(ill);
     }
 
+    /// A final check makes a node's disk too small.
+    pub fn lacks_space(&self, node: u32) {
+        self.lock().set_aside.lacks_space(node);
+    }
+
     /// A node lets its replica of a group go, and has these files.
     pub fn goes(&self, node: u32, group: GroupId, disk: &SimDisk) {
         let mut kept = self.lock();

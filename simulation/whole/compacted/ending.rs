@@ -31,8 +31,8 @@ pub async fn check(mut client: Client, log: Log, machines: Machines) -> Result<(
         retry(begun, rule::LIVENESS, "its settings cannot be changed".to_owned()).await?;
     }
     let tail = stage.lock().ledger.of(group).len();
-    let small_disk =
-        (client.shared.options.minority() > 0 && client.rng.gen()).then(|| machines[client.node() as usize - 1].disk());
+    let short_node = (client.shared.options.minority() > 0 && client.rng.gen()).then(|| client.node());
+    let small_disk = short_node.inspect(|node| stage.lacks_space(*node)).map(|node| machines[node as usize - 1].disk());
     if let Some(disk) = &small_disk {
         disk.set_capacity(Some(disk.bytes_used() + client.shared.options.reserve_bytes() / 8 * 7));
     }
