@@ -7,7 +7,7 @@
 name: balsa
 
 x-node: &node
-  image: ${BALSA_IMAGE:-localhost/balsa:0.6.0}
+  image: ${BALSA_IMAGE:-localhost/balsa:0.7.0}
   pull_policy: never
   command: [start, --config, /etc/balsa.toml]
   restart: unless-stopped

@@ -16,7 +16,7 @@ impl Level {
     /// That of the first release, whose registrations name none.
     pub const FIRST: Level = Level(1);
     /// The newest that this program knows.
-    pub const NEWEST: Level = Level(6);
+    pub const NEWEST: Level = Level(7);
 }
 
 impl fmt::Display for Level {
