@@ -2,7 +2,7 @@
 //! on its offset. This crate contains the `balsa` program, and the library for appending and reading records.
 //!
 //! - [`client`]: the client. It finds leaders, retries what is safe to retry, and says of every failure whether the
-//!   thing may have happened. [`client::wire`] has the bare gRPC messages and services.
+//!   thing may have happened.
 //! - [`batch`]: record batches, as they are appended and read.
 //! - [`ids`] and [`usage`]: id and offset types, and the process's resource usage.
 //! - `machine`: your own state machine on the log, and `simulation`, which tests it.
@@ -22,15 +22,15 @@
 //!
 //! # Compatibility
 //!
-//! A program that compiles and runs with one release does so with every later release. No public path, field, variant,
-//! function or trait implementation in these modules is changed or removed. Public structs and enums gain no public
-//! fields or variants unless they are `#[non_exhaustive]`.
+//! A program that follows the last release's manual and examples compiles and runs with this release. If such a program must
+//! change, the changelog gives the upgrade step. Other items of these modules may change in any release.
 //!
-//! Later releases add features through new types and functions. These are extensible: they are `#[non_exhaustive]`, or
-//! have a builder.
+//! Enums gain variants, and structs gain fields. So match them with a wildcard, and build options with
+//! `..Default::default()`, also where a type is not `#[non_exhaustive]`.
 //!
-//! All other modules are internal to the node. They are public only for this repository's tests and simulator, and
-//! change without notice.
+//! Stored data outlasts the code: views, and the logs and snapshots of state machines, open with every later release.
+//!
+//! Hidden modules and items are internal. They are public only for Balsa's other crates, its tests and its simulator.
 
 #![warn(missing_docs)]
 

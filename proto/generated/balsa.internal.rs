@@ -211,7 +211,7 @@ pub struct ListMirrorNotesRequest {
 pub struct MirrorNotes {
     #[prost(message, repeated, tag = "1")]
     pub notes: ::prost::alloc::vec::Vec<MirrorNote>,
-    /// In a response: the cluster is at feature level 6.
+    /// Set in every response. Without it, a mirror of 0.6.0 keeps its notes in memory.
     #[prost(bool, tag = "2")]
     pub are_supported: bool,
 }
@@ -507,7 +507,7 @@ pub struct CopyOffsetsRequest {
     /// Sent by the promotion.
     #[prost(bool, tag = "3")]
     pub is_final: bool,
-    /// They are a share group's start offsets. Nodes before 0.6.0 ignore this.
+    /// They are a share group's start offsets.
     #[prost(bool, tag = "4")]
     pub is_share: bool,
 }
@@ -576,7 +576,6 @@ pub struct ArchiveState {
     /// Those that have ever opted in, and that the caller may describe.
     #[prost(message, repeated, tag = "3")]
     pub topics: ::prost::alloc::vec::Vec<archive_state::Topic>,
-    /// Absent before 0.6.0.
     #[prost(uint64, optional, tag = "4")]
     pub deletion_delay_ms: ::core::option::Option<u64>,
 }
@@ -1851,7 +1850,7 @@ pub mod mirrors_client {
                 .insert(GrpcMethod::new("balsa.internal.Mirrors", "CopyOffsets"));
             crate::shared::call(&mut self.inner, req, path).await
         }
-        /// The committed offsets in mirrored topics. This and the following are from 0.6.0.
+        /// The committed offsets in mirrored topics.
         pub async fn list_copied_offsets(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCopiedOffsetsRequest>,
@@ -1956,7 +1955,7 @@ pub mod mirrors_server {
             tonic::Response<super::CopyOffsetsResponse>,
             tonic::Status,
         >> + std::marker::Send;
-        /// The committed offsets in mirrored topics. This and the following are from 0.6.0.
+        /// The committed offsets in mirrored topics.
         fn list_copied_offsets(
             &self,
             request: tonic::Request<super::ListCopiedOffsetsRequest>,
@@ -3450,7 +3449,7 @@ pub mod maintenance_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Moves all leaders off a node, or lets them return. From feature level 6 on.
+        /// Moves all leaders off a node, or lets them return.
         pub async fn demote_node(
             &mut self,
             request: impl tonic::IntoRequest<super::DemoteNodeRequest>,
@@ -3513,7 +3512,7 @@ pub mod maintenance_server {
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MaintenanceServer.
     pub trait Maintenance: std::marker::Send + std::marker::Sync + 'static {
-        /// Moves all leaders off a node, or lets them return. From feature level 6 on.
+        /// Moves all leaders off a node, or lets them return.
         fn demote_node(
             &self,
             request: tonic::Request<super::DemoteNodeRequest>,

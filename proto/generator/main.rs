@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     if out.exists() {
         fs::remove_dir_all(out)?;
     }
-    generate_released(&out.join("released"))?;
+    fs::create_dir_all(out)?;
     generate_current(out)?;
     generate_raft(out)?;
     Ok(fs::write(sources::RECORDED, sources::checksums(Path::new("."))?)?)
@@ -108,21 +108,6 @@ fn with_shared_calls(code: &str) -> String {
         rest = after;
     }
     result + rest
-}
-
-/// The messages and services as the first release had them, for users of the library: see `src/client/wire.rs`.
-fn generate_released(out: &Path) -> Result<(), Box<dyn Error>> {
-    let root = "proto/released";
-    let (file, descriptors) = (format!("{root}/balsa/v1/balsa.proto"), out.join("balsa_descriptor.bin"));
-    fs::create_dir_all(out)?;
-    fs::write(&descriptors, protox::compile([&file], [root])?.encode_to_vec())?;
-    let generator = tonic_build::configure()
-        .emit_rerun_if_changed(false)
-        .bytes(["."])
-        .file_descriptor_set_path(&descriptors)
-        .skip_protoc_run();
-    generator.out_dir(out).compile_protos(&[&file[..]], &[root])?;
-    Ok(fs::remove_dir_all(out.join("sim"))?)
 }
 
 /// The messages of the `raft` crate, with every `bytes` field as `Bytes`.

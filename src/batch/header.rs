@@ -181,11 +181,6 @@ pub fn stamp(batch: &mut [u8], offset: Offset, term: Term) {
     batch[EPOCH_AT..EPOCH_AT + 4].copy_from_slice(&epoch.to_be_bytes());
 }
 
-/// The leader epoch that [`stamp`] wrote; `None` if this is no batch.
-pub fn epoch_of(batch: &[u8]) -> Option<i32> {
-    Some(i32::from_be_bytes(batch.get(EPOCH_AT..EPOCH_AT + 4)?.try_into().ok()?))
-}
-
 /// Appends a batch as it is proposed: with base offset and leader epoch zero, whatever its sender wrote there. What is
 /// stored, and the chain over it, follow from the records alone.
 pub fn put_unstamped(batch: &[u8], into: &mut BytesMut) {

@@ -31,11 +31,9 @@ mod validate;
 mod varint;
 
 #[doc(hidden)]
-pub use bounds::{check_narrow, ContentLimits};
+pub use bounds::ContentLimits;
 pub use builder::{BatchBuilder, RecordRef};
 pub use chain::{chain_next, digest};
-#[doc(hidden)]
-pub use header::epoch_of;
 pub use header::{peek, put_unstamped, split, stamp, unstamp, BatchHeader, BatchProducer, BatchSummary, HEADER_LEN};
 #[doc(hidden)]
 pub use mirrored::{checked_header, for_mirror, without_old_timestamps};

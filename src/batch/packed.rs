@@ -4,7 +4,7 @@
 //! a size limit, and every record is validated as in an uncompressed batch. Each record must fit into an uncompressed
 //! batch, because readers without codec support receive the records in that form.
 
-use super::bounds::{check_narrow, ContentLimits};
+use super::bounds::ContentLimits;
 use super::builder::{BatchBuilder, RecordRef};
 use super::header::{stamp, BatchHeader, BatchSummary, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN};
 use super::records::{read_record, records};
@@ -56,7 +56,7 @@ pub fn is_packed(batch: &[u8]) -> bool {
 /// # Errors
 /// Whatever is wrong with it first. Nothing happened.
 pub fn validate_packed(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, PackedError> {
-    let (header, _) = check_packed(batch, bytes_max, CODECS, ContentLimits::NEWEST)?;
+    let (header, _) = check_packed(batch, bytes_max, CODECS, ContentLimits::MAX)?;
     Ok(BatchSummary { base_offset: Offset::ZERO, ..header.summary() })
 }
 
@@ -77,7 +77,7 @@ pub fn admit_mirrored(batch: Bytes) -> Result<Bytes, PackedError> {
             if is_packed(&batch) { unpacked(&header, &batch, BATCH_BYTES_DEFAULT)?.into() } else { batch.clone() };
         check_records(&header, &plain, true)?
     } else {
-        check_packed(&batch, BATCH_BYTES_MAX, CODECS, ContentLimits::NEWEST)?.1
+        check_packed(&batch, BATCH_BYTES_MAX, CODECS, ContentLimits::MAX)?.1
     };
     Ok(if header.max_timestamp == newest { batch } else { retimed(&batch, 0, newest) })
 }
@@ -94,9 +94,6 @@ fn check_packed(
     let unpacked: Bytes =
         if is_packed(batch) { unpacked(&header, batch, limits.unpacked_bytes)?.into() } else { batch.clone() };
     let newest = check_records(&header, &unpacked, true)?;
-    if limits.is_narrow {
-        check_narrow(&unpacked)?;
-    }
     let (mut at, max) = (HEADER_LEN, limits.record_bytes);
     if !is_packed(batch) || unpacked.len() <= max {
         return Ok((header, newest));
@@ -298,16 +295,12 @@ mod tests {
         let plain = plain(3, 10);
         for right in all_codecs(&plain).into_iter().chain([plain]) {
             assert_eq!(
-                admit_packed(right.clone(), 999, ContentLimits::NEWEST).unwrap().as_ptr(),
+                admit_packed(right.clone(), 999, ContentLimits::MAX).unwrap().as_ptr(),
                 right.as_ptr(),
                 "it is not copied"
             );
             for said in [-1, 1, 3] {
-                assert_eq!(
-                    admit_packed(retimed(&right, 0, said), 999, ContentLimits::NEWEST).unwrap(),
-                    right,
-                    "{said}"
-                );
+                assert_eq!(admit_packed(retimed(&right, 0, said), 999, ContentLimits::MAX).unwrap(), right, "{said}");
             }
         }
     }
@@ -357,7 +350,7 @@ mod tests {
 
     #[test]
     fn what_unpacks_to_too_much_is_refused() {
-        let limits = ContentLimits::NEWEST.quick();
+        let limits = ContentLimits::QUICK;
         let zeros = vec![0; limits.unpacked_bytes + 1];
         let like_it = plain(1, 10);
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
@@ -375,7 +368,8 @@ mod tests {
         let large = plain(1, BATCH_BYTES_DEFAULT);
         for packed in all_codecs(&large) {
             validate_packed(&packed, BATCH_BYTES_DEFAULT).expect("the limit applies to the compressed batch");
-            let refused = admit_packed(packed, BATCH_BYTES_DEFAULT, ContentLimits::BELOW_LEVEL_4).unwrap_err();
+            let limits = ContentLimits { record_bytes: limits.record_bytes, ..ContentLimits::MAX };
+            let refused = admit_packed(packed, BATCH_BYTES_DEFAULT, limits).unwrap_err();
             assert!(matches!(refused, PackedError::RecordTooLong { number: 0, .. }), "{refused}");
         }
         assert_eq!(validate_packed(&packed(&like_it, 6, vec![1]), 99), Err(PackedError::CodecUnknown(6)));

@@ -60,9 +60,9 @@ fn an_epoch_is_the_term_as_far_as_31_bits_go() {
     let mut batch = batch_of(&[1]).to_vec();
     for (term, epoch) in [(9, 9), ((1 << 31) - 2, i32::MAX - 1), (1 << 31, i32::MAX), (1 << 32, i32::MAX)] {
         stamp(&mut batch, Offset(1 << 40), Term(term));
-        assert_eq!((epoch_of(&batch), peek(&batch).unwrap().base_offset), (Some(epoch), Offset(1 << 40)));
+        assert_eq!(BatchHeader::decode(&batch).unwrap().leader_epoch, epoch);
+        assert_eq!(peek(&batch).unwrap().base_offset, Offset(1 << 40));
     }
-    assert_eq!(epoch_of(&batch[..15]), None);
 }
 
 #[test]

@@ -17,6 +17,7 @@ const NO_TIMESTAMP: i64 = -1;
 /// Why a batch is refused. Nothing happened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs)] // the texts say it all
+#[non_exhaustive]
 pub enum BatchError {
     #[error("batch is {len} bytes; the minimum is {min}")]
     TooShort { len: usize, min: usize },

@@ -36,12 +36,7 @@ impl Client {
         use wire::internal::{clients_client::ClientsClient, ListClientsRequest};
         let call = |channel, request| async move {
             let mut clients = ClientsClient::new(channel).max_decoding_message_size(super::STATUS_BYTES_MAX);
-            clients.list_clients(request).await.map_err(|status| match status.code() {
-                tonic::Code::Unimplemented => {
-                    tonic::Status::failed_precondition("listing clients needs Balsa 0.6.0 or later")
-                }
-                _ => status,
-            })
+            clients.list_clients(request).await
         };
         self.ask(None, ListClientsRequest {}, call).await
     }
@@ -50,14 +45,7 @@ impl Client {
     #[cfg(not(madsim))]
     pub async fn check_token(&self, token: String) -> Result<wire::internal::CheckTokenResponse, ClientError> {
         use wire::internal::{tokens_client::TokensClient, CheckTokenRequest};
-        let call = |channel, request| async move {
-            TokensClient::new(channel).check_token(request).await.map_err(|status| match status.code() {
-                tonic::Code::Unimplemented => {
-                    tonic::Status::failed_precondition("issuers need Balsa 0.5.0 or later on every node")
-                }
-                _ => status,
-            })
-        };
+        let call = |channel, request| async move { TokensClient::new(channel).check_token(request).await };
         self.ask(None, CheckTokenRequest { token }, call).await
     }
 

@@ -3,7 +3,6 @@
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat, STATUS_BYTES_MAX};
 use balsa_common::wire::internal::{self as wire, archives_client::ArchivesClient, change_archive_request::Change};
-use tonic::{Code, Response, Status};
 
 fn archives(channel: Channel) -> ArchivesClient<Channel> {
     ArchivesClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX)
@@ -11,26 +10,13 @@ fn archives(channel: Channel) -> ArchivesClient<Channel> {
 
 #[doc(hidden)]
 impl Client {
-    /// An older cluster has no archive.
     pub async fn archive(&self, stale: bool) -> Result<wire::ArchiveState, ClientError> {
-        let call = |channel, request| async move {
-            match archives(channel).get_archive(request).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Default::default())),
-                response => response,
-            }
-        };
+        let call = |channel, request| async move { archives(channel).get_archive(request).await };
         self.ask(None, wire::GetArchiveRequest { stale }, call).await
     }
 
     pub async fn change_archive(&self, change: Change) -> Result<wire::ArchiveState, ClientError> {
-        let call = |channel, request| async move {
-            archives(channel).change_archive(request).await.map_err(|status| match status.code() {
-                Code::Unimplemented => {
-                    Status::failed_precondition("the archive needs Balsa 0.5.0 or later on every node")
-                }
-                _ => status,
-            })
-        };
+        let call = |channel, request| async move { archives(channel).change_archive(request).await };
         // One long attempt, so that the nodes have time to say why the bucket fails.
         self.call(None, Repeat::Harmful, wire::ChangeArchiveRequest { change: Some(change) }, call).await
     }

@@ -1,7 +1,7 @@
 //! A reader's position in a partition: an offset, and the log history that it refers to.
 
-use super::{log_client, Client, ClientError, Tail};
-use balsa_common::ids::{Digest, Offset};
+use super::{log_client, Client, ClientError};
+use balsa_common::ids::Offset;
 use balsa_common::wire;
 use std::fmt;
 use std::str::FromStr;
@@ -79,26 +79,6 @@ impl Bookmark {
     #[doc(hidden)]
     pub fn to_wire(self) -> wire::Bookmark {
         wire::Bookmark { offset: self.offset.0, history: self.history, hash: self.hash }
-    }
-}
-
-/// Reads the offsets in a response to `Tail`.
-#[doc(hidden)]
-pub trait TailOffsets {
-    fn to_tail(&self) -> Tail;
-
-    /// A node before 0.4.0 sends none, and has no transactions.
-    fn stable_offset(&self) -> Offset;
-}
-
-impl TailOffsets for wire::TailResponse {
-    fn to_tail(&self) -> Tail {
-        let hash = Digest::from_slice(&self.hash).unwrap_or_default();
-        Tail { start: Offset(self.start), tail: Offset(self.tail), hash }
-    }
-
-    fn stable_offset(&self) -> Offset {
-        Offset(self.stable.unwrap_or(self.tail))
     }
 }
 

@@ -1,15 +1,10 @@
 //! Compacted topics: their settings, requests for a pass, and each partition's status.
-//!
-//! A server before 0.4.0 ignores settings that it does not know, so every change checks the response.
 
-use super::catalog::{creation, topics};
-use super::{Client, ClientError, NewTopic, Outcome, Reason, Repeat, Retention, Topic};
+use super::topics::topics;
+use super::{Client, ClientError, Repeat};
 use balsa_common::ids::{GroupId, Offset, TimestampMs};
 use balsa_common::wire;
 use std::ops::Range;
-use tonic::{Code, Status};
-
-const UNSUPPORTED: &str = "compaction needs Balsa 0.4.0 or later on all nodes";
 
 /// How a topic is compacted. In a change, `None` leaves a setting as it is; a server's response sets every field.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -119,55 +114,6 @@ impl From<wire::CompactionStatus> for CompactionStatus {
 }
 
 impl Client {
-    /// Creates a topic with compaction settings. A retention also deletes the newest record of a key.
-    ///
-    /// # Errors
-    /// As for [`Client::create_topic`], or if a setting is invalid. A server before 0.4.0 creates the topic without
-    /// these settings, which is an error that *may have happened*.
-    pub async fn create_topic_with_compaction(
-        &self,
-        name: &str,
-        new: &NewTopic,
-        compaction: CompactionSettings,
-        retention: Retention,
-    ) -> Result<Topic, ClientError> {
-        let request =
-            wire::CreateTopicRequest { compaction: Some(compaction.into()), ..creation(name, new, retention) };
-        Ok(self.create_topic_as(request).await?.0)
-    }
-
-    /// A topic's compaction settings; `None` from a server before 0.4.0.
-    ///
-    /// # Errors
-    /// If there is no such topic, or no server answers.
-    pub async fn compaction_settings(&self, name: &str) -> Result<Option<CompactionSettings>, ClientError> {
-        let request = wire::DescribeTopicRequest { name: name.to_string() };
-        let call = |channel, request| async move { topics(channel).describe_topic(request).await };
-        Ok(self.ask(None, request, call).await?.compaction.map(Into::into))
-    }
-
-    /// Changes a topic's compaction settings, and atomically its retention if one is given.
-    ///
-    /// # Errors
-    /// If there is no such topic, a setting is invalid, a node runs a release before 0.4.0, or the outcome is unknown.
-    pub async fn set_compaction(
-        &self,
-        name: &str,
-        change: CompactionSettings,
-        retention: Option<Retention>,
-    ) -> Result<(), ClientError> {
-        // An older server would apply only the retention.
-        if self.compaction_settings(name).await?.is_none() {
-            return Err(ClientError::refusal(Reason::InvalidArgument, UNSUPPORTED.to_owned(), 0, 0));
-        }
-        // A node waits for the feature level before it refuses. A retry meanwhile could reach an older node.
-        let repeat = if change.enabled == Some(true) { Repeat::Harmful } else { Repeat::Harmless };
-        let (name, compaction, retention) = (name.to_string(), Some(change.into()), retention.map(Into::into));
-        let request = wire::AlterTopicRequest { name, compaction, retention, ..Default::default() };
-        let call = |channel, request| async move { topics(channel).alter_topic(request).await };
-        with_settings(self.call(None, repeat, request, call).await?, "altered").map(drop)
-    }
-
     /// Requests a pass over a partition, and returns the request's number. The pass has finished once
     /// [`CompactionStatus::served`] reaches that number. The request survives restarts and elections.
     ///
@@ -175,8 +121,7 @@ impl Client {
     /// If the topic is not compacted, the caller may not delete it, or the outcome is unknown.
     pub async fn request_compaction(&self, topic: &str, partition: u32) -> Result<u64, ClientError> {
         let request = wire::CompactPartitionRequest { topic: topic.to_string(), partition };
-        let call =
-            |channel, request| async move { topics(channel).compact_partition(request).await.map_err(explained) };
+        let call = |channel, request| async move { topics(channel).compact_partition(request).await };
         Ok(self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?.request)
     }
 
@@ -186,25 +131,7 @@ impl Client {
     /// If there is no such partition, or it has no leader.
     pub async fn compaction_status(&self, topic: &str, partition: u32) -> Result<CompactionStatus, ClientError> {
         let request = wire::DescribeCompactionRequest { topic: topic.to_string(), partition };
-        let call =
-            |channel, request| async move { topics(channel).describe_compaction(request).await.map_err(explained) };
+        let call = |channel, request| async move { topics(channel).describe_compaction(request).await };
         Ok(self.ask(Some((topic, partition)), request, call).await?.into())
-    }
-}
-
-/// Refuses the response of a server that ignored the compaction settings.
-pub(super) fn with_settings(topic: wire::Topic, done: &str) -> Result<wire::Topic, ClientError> {
-    if topic.compaction.is_some() {
-        return Ok(topic);
-    }
-    let message = format!("topic {} was {done} without its compaction settings: {UNSUPPORTED}", topic.name);
-    Err(ClientError::refusal(Reason::InvalidArgument, message, 0, 0).with_outcome(Outcome::MayHaveHappened))
-}
-
-/// An older server does not know the call.
-fn explained(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(UNSUPPORTED),
-        _ => status,
     }
 }

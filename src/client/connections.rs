@@ -11,7 +11,7 @@ use super::greeting::connect;
 use super::identity::KnownCluster;
 #[cfg(not(madsim))]
 pub use super::identity::{ANY_CLUSTER, CLUSTER_HEADER, NO_CLUSTER};
-use super::types::{Leader, Topic};
+use super::{Leader, Topic};
 use balsa_common::ids::Term;
 use balsa_common::tls::Connector;
 use futures::future::{BoxFuture, FutureExt, Shared};

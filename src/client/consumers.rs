@@ -1,9 +1,11 @@
 //! Consumer groups: their members and committed offsets.
 
 use super::channel::Channel;
+use super::topics::visible_settings;
 use super::{Client, ClientError, Repeat};
 use balsa_common::ids::Offset;
 use balsa_common::wire::{self, consumers_client::ConsumersClient};
+use std::collections::BTreeMap;
 
 /// Consumers that share topics under one name.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,6 +25,8 @@ pub struct ConsumerGroup {
     pub queues: Vec<QueueStatus>,
     /// Topics with a partition that cannot be reached. A share group may have more queues there.
     pub unreachable_topics: Vec<String>,
+    /// The settings that are set, under Kafka's names. `None` in a list, and without the permission `describe-configs`.
+    pub settings: Option<BTreeMap<String, String>>,
 }
 
 /// A share group's progress in one partition.
@@ -41,7 +45,7 @@ pub struct QueueStatus {
     pub locked: u64,
     /// Records that wait for their dead letters to be written.
     pub failed: u64,
-    /// Records that have left the queue because a worker rejected them. This and the next counts begin at feature level 5.
+    /// Records that have left the queue because a worker rejected them.
     pub rejected: u64,
     /// Records that have left the queue at the delivery limit.
     pub out_of_deliveries: u64,
@@ -112,19 +116,10 @@ impl Client {
     /// # Errors
     /// If nobody coordinates them now.
     pub async fn consumer_group(&self, name: &str) -> Result<Option<ConsumerGroup>, ClientError> {
-        Ok(self.group_with_settings(name).await?.map(|(group, _)| group))
-    }
-
-    /// The same with its settings, which a server before 0.5.0 does not report.
-    #[doc(hidden)]
-    pub async fn group_with_settings(
-        &self,
-        name: &str,
-    ) -> Result<Option<(ConsumerGroup, Option<wire::Settings>)>, ClientError> {
         let request = wire::DescribeGroupRequest { name: name.to_string() };
         let call = |channel, request| async move { consumers(channel).describe_group(request).await };
         let answer = self.ask(None, request, call).await?;
-        Ok(answer.group.map(|group| (group.into(), answer.settings)))
+        Ok(answer.group.map(|group| ConsumerGroup { settings: visible_settings(answer.settings), ..group.into() }))
     }
 
     /// Sets positions of a group that nobody is in. It is made if it is not there.
@@ -135,7 +130,7 @@ impl Client {
         self.set_positions_of_type(name, None, positions).await
     }
 
-    /// With `is_share_group`, it refuses a group of the other type. Nodes before 0.5.0 ignore that.
+    /// With `is_share_group`, it refuses a group of the other type.
     #[doc(hidden)]
     pub async fn set_positions_of_type(
         &self,
@@ -194,6 +189,7 @@ impl From<wire::ConsumerGroup> for ConsumerGroup {
             is_share_group: group.is_share_group,
             queues: group.queues.into_iter().map(queue).collect(),
             unreachable_topics: group.unreachable_topics,
+            settings: None,
         }
     }
 }

@@ -23,8 +23,9 @@ pub enum Outcome {
 
 /// Why a server refused, as its answer's details say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum Reason {
-    /// The answer does not say.
+    /// The answer did not come from Balsa, or has a reason that this library does not know.
     Unspecified,
     /// Something in the request is malformed.
     InvalidArgument,
@@ -72,13 +73,29 @@ pub enum Reason {
     LimitReached,
     /// Data on disk is damaged.
     Corruption,
+    /// The caller has not proved who it is.
+    Unauthenticated,
+    /// The user lacks a permission.
+    PermissionDenied,
+    /// A record for a compacted topic has no key.
+    KeyMissing,
+    /// The topic is a mirror's copy, and has not been promoted.
+    ReadOnly,
+    /// There is no such key.
+    KeyNotFound,
+    /// The lease has expired, was revoked, or was never granted.
+    LeaseNotFound,
+    /// There is a lease with that id.
+    LeaseExists,
+    /// The keys have not reached that revision.
+    FutureRevision,
+    /// The server does not know the call: it runs an older release, or this is a node's peer port.
+    Unimplemented,
 }
-
-/// Said of a server that does not know a request.
-pub(super) const SERVES_NO_CLIENTS: &str = " serves no clients";
 
 /// Why an operation of the client failed.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ClientError {
     /// A server answered, and the answer is no.
     #[error("{message}")]
@@ -219,20 +236,16 @@ impl ClientError {
         }
     }
 
-    /// Whether a server refused because the caller has not proved who it is. The [`Reason`] is `Unspecified` then.
+    /// Whether a server refused because the caller has not proved who it is.
     #[must_use]
     pub fn is_unauthenticated(&self) -> bool {
-        self.has_newer_reason(wire::Reason::Unauthenticated)
+        self.reason() == Some(Reason::Unauthenticated)
     }
 
-    /// Whether a server refused because the user lacks a right. The [`Reason`] is `Unspecified` then.
+    /// Whether a server refused because the user lacks a permission.
     #[must_use]
     pub fn is_denied(&self) -> bool {
-        self.has_newer_reason(wire::Reason::PermissionDenied)
-    }
-
-    fn has_newer_reason(&self, newer: wire::Reason) -> bool {
-        matches!(self, ClientError::Refused { reason: Reason::Unspecified, wanted, .. } if *wanted == newer as u64)
+        self.reason() == Some(Reason::PermissionDenied)
     }
 
     /// Whether another try, here or elsewhere, could go better. Says nothing about whether one is safe.
@@ -306,9 +319,10 @@ impl ClientError {
             // What servers of gRPC answer that have no such service: without a word.
             Code::Unimplemented if status.message().is_empty() => {
                 let message = format!(
-                    "{address}{SERVES_NO_CLIENTS}: it may be a node's peer port; the default client port is 7400"
+                    "{address} serves no clients, or is too old for this call: it may be a node's peer port; the \
+                     default client port is 7400"
                 );
-                return ClientError::refusal(Reason::Unspecified, message, 0, 0);
+                return ClientError::refusal(Reason::Unimplemented, message, 0, 0);
             }
             // An answer that is too large or packed in a way we can't undo ends as OutOfRange or Unimplemented after
             // the request was served, and HTTP's 401 and 404 are taken for answers, too. Another try would fare no
@@ -336,11 +350,7 @@ impl ClientError {
             },
             message: message.to_string(),
             leader: detail.leader.as_ref().and_then(Leader::from_wire),
-            // `Reason` is promised to get no further variant.
-            wanted: match detail.reason() {
-                newer @ (wire::Reason::Unauthenticated | wire::Reason::PermissionDenied) => newer as u64,
-                _ => detail.wanted,
-            },
+            wanted: detail.wanted,
             limit: detail.limit,
         }
     }
@@ -429,9 +439,7 @@ pub(super) fn innermost_of(error: &dyn std::error::Error) -> String {
 
 fn reason_of(reason: wire::Reason) -> Reason {
     match reason {
-        wire::Reason::Unspecified | wire::Reason::Unauthenticated | wire::Reason::PermissionDenied => {
-            Reason::Unspecified
-        }
+        wire::Reason::Unspecified => Reason::Unspecified,
         wire::Reason::InvalidArgument => Reason::InvalidArgument,
         wire::Reason::TooLarge => Reason::TooLarge,
         wire::Reason::BadChecksum => Reason::BadChecksum,
@@ -455,6 +463,14 @@ fn reason_of(reason: wire::Reason) -> Reason {
         wire::Reason::RevisionCompacted => Reason::RevisionCompacted,
         wire::Reason::LimitReached => Reason::LimitReached,
         wire::Reason::Corruption => Reason::Corruption,
+        wire::Reason::Unauthenticated => Reason::Unauthenticated,
+        wire::Reason::PermissionDenied => Reason::PermissionDenied,
+        wire::Reason::KeyMissing => Reason::KeyMissing,
+        wire::Reason::ReadOnly => Reason::ReadOnly,
+        wire::Reason::KeyNotFound => Reason::KeyNotFound,
+        wire::Reason::LeaseNotFound => Reason::LeaseNotFound,
+        wire::Reason::LeaseExists => Reason::LeaseExists,
+        wire::Reason::FutureRevision => Reason::FutureRevision,
     }
 }
 
@@ -495,15 +511,21 @@ mod tests {
     }
 
     #[test]
+    fn a_call_that_the_server_does_not_know_has_a_reason_of_its_own_and_did_not_happen() {
+        let error = ClientError::from_status("here:1", &Status::unimplemented(""));
+        assert_eq!(error.reason(), Some(Reason::Unimplemented));
+        assert_eq!(error.outcome(), Outcome::DidNotHappen);
+    }
+
+    #[test]
     fn each_reason_keeps_its_name_and_only_those_of_the_moment_are_worth_another_try() {
         use wire::Reason::*;
         let passing = [NoLeader, NoQuorum, Overloaded, DiskFull, TimedOut, ShuttingDown];
         for reason in (0..).map_while(|number| wire::Reason::try_from(number).ok()) {
             let error = ClientError::refused("no", &wire::ErrorDetail { reason: reason as i32, ..Default::default() });
-            let newer = [reason == Unauthenticated, reason == PermissionDenied];
-            let named = if newer.contains(&true) { Unspecified } else { reason };
-            assert_eq!(format!("{:?}", error.reason().unwrap()), format!("{named:?}"));
-            assert_eq!([error.is_unauthenticated(), error.is_denied()], newer);
+            assert_eq!(format!("{:?}", error.reason().unwrap()), format!("{reason:?}"));
+            assert_eq!(error.is_unauthenticated(), reason == Unauthenticated);
+            assert_eq!(error.is_denied(), reason == PermissionDenied);
             assert_eq!((error.is_passing(), error.is_of_server()), (passing.contains(&reason), reason == ShuttingDown));
             assert_eq!(error.outcome(), Outcome::MayHaveHappened, "a server that does not say leaves it open");
         }

@@ -15,6 +15,8 @@
 
 #[cfg(not(madsim))]
 mod access;
+#[cfg(feature = "server")]
+mod archives;
 mod backlogs;
 mod bookmark;
 mod catalog;
@@ -34,15 +36,12 @@ mod identity;
 pub mod json_record;
 mod keys;
 // Users know it as `balsa::machine`. It is in this crate because `Client` has a method that opens one.
-#[cfg(feature = "server")]
-mod archives;
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub mod machine;
 mod maintenance;
 mod mirrors;
 mod nodes;
-mod older;
 mod partitioner;
 mod producer;
 mod queues;
@@ -53,26 +52,21 @@ mod requeue;
 mod retry;
 #[cfg(all(feature = "server", not(madsim)))]
 mod schemas;
-mod settings;
 mod silence;
 mod subscription;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 #[cfg(not(madsim))]
 mod tls;
+mod topics;
 mod transaction;
 mod types;
 mod verify;
 #[cfg(all(feature = "views", not(madsim)))]
 pub mod views;
-// What the simulation runs is in this repository, and nothing here uses it.
-#[cfg(not(madsim))]
-pub mod wire;
 
-#[doc(hidden)]
-pub use bookmark::TailOffsets;
 pub use bookmark::{Bookmark, BookmarkError};
-pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
+pub use catalog::{CatalogChange, CatalogWatch};
 pub use compaction::{CompactionPass, CompactionSettings, CompactionStatus};
 pub use consumers::{ConsumerGroup, GroupMember, GroupPosition, QueueStatus};
 #[doc(hidden)]
@@ -97,10 +91,10 @@ pub use schemas::RegistryVerb;
 pub use subscription::{Chunk, ReadFrom, Subscription, SubscriptionOptions};
 #[cfg(not(madsim))]
 pub use tls::{Tls, TlsError};
+pub use topics::{NewTopic, Partition, Retention, Topic, TopicChange, TopicDefaults};
 pub use transaction::{LogTransaction, TransactionStatus, TransactionalProducer};
 pub use types::{
-    AppendConditions, ClusterStatus, Leader, NewTopic, NodeState, NodeStatus, Partition, PartitionStatus, Receipt,
-    Session, Tail, Topic,
+    AppendConditions, ClusterStatus, Leader, NodeState, NodeStatus, PartitionStatus, Receipt, Session, Tail,
 };
 pub use verify::{
     Finding, Verification, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep,
@@ -258,15 +252,7 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses; never *may have happened*.
     pub async fn tail(&self, topic: &str, partition: u32, stale: bool) -> Result<Tail, ClientError> {
-        Ok(self.ask_tail((topic, partition), stale, None).await?.to_tail())
-    }
-
-    /// The last stable offset, where readers end: the first offset of the oldest open transaction, or else the tail.
-    ///
-    /// # Errors
-    /// As [`Client::tail`].
-    pub async fn stable_offset(&self, topic: &str, partition: u32, stale: bool) -> Result<Offset, ClientError> {
-        Ok(self.ask_tail((topic, partition), stale, None).await?.stable_offset())
+        Ok(Tail::from(&self.ask_tail((topic, partition), stale, None).await?))
     }
 
     /// The first offset whose log timestamp is at or after `time`; the tail if nothing is that young.
@@ -292,8 +278,8 @@ impl Client {
         Ok(Offset(answer.start))
     }
 
-    /// Like [`Client::trim`]. From feature level 6, it also closes the named producer sessions that have no record left, so
-    /// that their names start over.
+    /// Like [`Client::trim`]. It also closes the named producer sessions that have no record left, so that
+    /// their names start over.
     ///
     /// # Errors
     /// As for [`Client::trim`].
@@ -344,13 +330,13 @@ impl Client {
         })
     }
 
-    /// A partition's log time, which no later record precedes; `None` from a server before 0.5.0. It opens the named session.
+    /// A partition's log time, which no later record precedes. It opens the named session.
     #[doc(hidden)]
-    pub async fn log_time(&self, topic: &str, partition: u32, session: &str) -> Result<Option<u64>, ClientError> {
+    pub async fn log_time(&self, topic: &str, partition: u32, session: &str) -> Result<u64, ClientError> {
         let request = OpenSessionRequest { topic: topic.to_string(), partition, name: session.to_string() };
         let call = |channel, request| async move { ProducersClient::new(channel).open_session(request).await };
         let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
-        Ok(Some(answer.log_time_ms).filter(|time| *time > 0))
+        Ok(answer.log_time_ms)
     }
 
     /// Forgets a session, so that its place in the partition is free at once. Late repetitions of its batches are

@@ -3,31 +3,17 @@
 use super::{Client, ClientError};
 use balsa_common::wire::internal::maintenance_client::MaintenanceClient;
 use balsa_common::wire::internal::{CheckNodeRequest, CheckNodeResponse, DemoteNodeRequest};
-use tonic::{Code, Status};
 
 impl Client {
     #[doc(hidden)]
     pub async fn demote_node(&self, node: u32, undo: bool) -> Result<(), ClientError> {
-        let call = |channel, request| async move {
-            MaintenanceClient::new(channel).demote_node(request).await.map_err(explain)
-        };
+        let call = |channel, request| async move { MaintenanceClient::new(channel).demote_node(request).await };
         self.ask(None, DemoteNodeRequest { node, undo }, call).await.map(drop)
     }
 
     #[doc(hidden)]
     pub async fn check_node(&self, node: u32) -> Result<CheckNodeResponse, ClientError> {
-        let call = |channel, request| async move {
-            MaintenanceClient::new(channel).check_node(request).await.map_err(explain)
-        };
+        let call = |channel, request| async move { MaintenanceClient::new(channel).check_node(request).await };
         self.ask(None, CheckNodeRequest { node }, call).await
-    }
-}
-
-fn explain(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => {
-            Status::failed_precondition("this needs Balsa 0.6.0 or later; name an upgraded node in --servers")
-        }
-        _ => status,
     }
 }

@@ -3,7 +3,6 @@
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat, STATUS_BYTES_MAX};
 use balsa_common::wire::internal::{self as wire, copy_request::Change, mirrors_client::MirrorsClient, TargetTopic};
-use tonic::{Code, Status};
 
 fn mirrors(channel: Channel) -> MirrorsClient<Channel> {
     MirrorsClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX)
@@ -12,7 +11,7 @@ fn mirrors(channel: Channel) -> MirrorsClient<Channel> {
 #[doc(hidden)]
 impl Client {
     pub async fn mirror_targets(&self) -> Result<Vec<TargetTopic>, ClientError> {
-        let call = |channel, request| async move { mirrors(channel).list_targets(request).await.map_err(explained) };
+        let call = |channel, request| async move { mirrors(channel).list_targets(request).await };
         Ok(self.ask(None, wire::ListTargetsRequest {}, call).await?.topics)
     }
 
@@ -43,39 +42,18 @@ impl Client {
         Ok(self.call(None, Repeat::Harmless, request, call).await?.own)
     }
 
-    /// Needs feature level 6.
     pub async fn copied_offsets(&self) -> Result<Vec<wire::copied_offsets::Group>, ClientError> {
         let call = |channel, request| async move { mirrors(channel).list_copied_offsets(request).await };
         Ok(self.ask(None, wire::ListCopiedOffsetsRequest {}, call).await?.groups)
     }
 
-    /// `None` below feature level 6.
-    pub async fn mirror_notes(
-        &self,
-        kind: wire::mirror_note::Kind,
-    ) -> Result<Option<Vec<wire::MirrorNote>>, ClientError> {
-        let call = |channel, request| async move {
-            match mirrors(channel).list_mirror_notes(request).await {
-                // With permissions on, an older node denies what it does not know. A newer one only filters.
-                Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-                    Ok(tonic::Response::new(wire::MirrorNotes::default()))
-                }
-                response => response,
-            }
-        };
-        let found = self.ask(None, wire::ListMirrorNotesRequest { kind: kind.into() }, call).await?;
-        Ok(found.are_supported.then_some(found.notes))
+    pub async fn mirror_notes(&self, kind: wire::mirror_note::Kind) -> Result<Vec<wire::MirrorNote>, ClientError> {
+        let call = |channel, request| async move { mirrors(channel).list_mirror_notes(request).await };
+        Ok(self.ask(None, wire::ListMirrorNotesRequest { kind: kind.into() }, call).await?.notes)
     }
 
     pub async fn set_mirror_notes(&self, notes: Vec<wire::MirrorNote>) -> Result<(), ClientError> {
         let call = |channel, request| async move { mirrors(channel).set_mirror_notes(request).await };
         self.call(None, Repeat::Harmless, wire::MirrorNotes { notes, are_supported: false }, call).await.map(drop)
-    }
-}
-
-fn explained(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition("mirrors need Balsa 0.5.0 or later on every node"),
-        _ => status,
     }
 }

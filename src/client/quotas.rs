@@ -1,6 +1,5 @@
 //! Lists and changes the quotas of users and client ids.
 
-use super::older::explained;
 use super::{Client, ClientError, Repeat};
 use balsa_common::wire::{self, quotas_client::QuotasClient};
 
@@ -22,10 +21,10 @@ impl Client {
     /// The quotas, sorted by user and client id. Seeing those of other users needs `describe-configs` on the cluster.
     ///
     /// # Errors
-    /// If the cluster is unavailable or older than 0.4.0.
+    /// If the cluster is unavailable.
     pub async fn list_quotas(&self) -> Result<Vec<ClientQuota>, ClientError> {
         let call = |channel, request| async move { QuotasClient::new(channel).list_quotas(request).await };
-        let response = self.ask(None, wire::ListQuotasRequest {}, call).await.map_err(explained("client quotas"))?;
+        let response = self.ask(None, wire::ListQuotasRequest {}, call).await?;
         let quotas = response.quotas.into_iter().map(|quota| ClientQuota {
             entity: QuotaEntity::from_wire(&quota),
             produce_bytes_per_second: quota.produce_bytes_per_second,
@@ -50,6 +49,6 @@ impl Client {
         let quota = Some(entity.to_wire(rates.map(Option::flatten)));
         let request = wire::SetQuotaRequest { quota, remove_produce, remove_consume };
         let call = |channel, request| async move { QuotasClient::new(channel).set_quota(request).await };
-        self.call(None, Repeat::Harmless, request, call).await.map(drop).map_err(explained("client quotas"))
+        self.call(None, Repeat::Harmless, request, call).await.map(drop)
     }
 }

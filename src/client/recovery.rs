@@ -1,6 +1,5 @@
 //! Backups and recoveries, for the command line. Other programs call `balsa.v1.Cluster` and `balsa.v1.Nodes`.
 
-use super::error::SERVES_NO_CLIENTS;
 use super::{Client, ClientError, STATUS_BYTES_MAX};
 use balsa_common::ids::{GroupId, LogIndex, Offset, TimestampMs};
 use balsa_common::wire::{self, cluster_client::ClusterClient};
@@ -86,16 +85,6 @@ impl From<&wire::CopyLogRequest> for LogPiece {
     }
 }
 
-/// A backup has asked the server for its nodes before. So one that does not know the request runs an older version.
-fn of_older(mut error: ClientError) -> ClientError {
-    if let ClientError::Refused { message, .. } = &mut error {
-        if let Some((address, _)) = message.split_once(SERVES_NO_CLIENTS) {
-            *message = format!("the node at {address} runs a version without backups; upgrade all nodes first");
-        }
-    }
-    error
-}
-
 impl Client {
     /// Asks the server `at` for a piece of a log. Once that has failed it is forgotten, and any server is asked.
     #[doc(hidden)]
@@ -120,27 +109,25 @@ impl Client {
                 return Ok(answer.piece);
             }
         }
-        Ok(self.ask(None, request, call).await.map_err(of_older)?.piece)
+        Ok(self.ask(None, request, call).await?.piece)
     }
 
-    /// From the server's start until now, by the time on which most nodes' clocks agree; `None` if it is too old to say that.
+    /// From the server's start until now, by the time on which most nodes' clocks agree.
     #[doc(hidden)]
-    pub async fn time_served(&self) -> Result<Option<Range<TimestampMs>>, ClientError> {
-        // An older server sends the cheapest piece instead.
+    pub async fn time_served(&self) -> Result<Range<TimestampMs>, ClientError> {
         let request =
             wire::CopyLogRequest { group: GroupId::CATALOG.0, oldest: true, time: true, ..Default::default() };
         let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
         };
-        let wire::CopyLogResponse { time_ms, uptime_ms, .. } = self.ask(None, request, call).await.map_err(of_older)?;
-        Ok((time_ms > 0).then_some(TimestampMs(time_ms.saturating_sub(uptime_ms))..TimestampMs(time_ms)))
+        let wire::CopyLogResponse { time_ms, uptime_ms, .. } = self.ask(None, request, call).await?;
+        Ok(TimestampMs(time_ms.saturating_sub(uptime_ms))..TimestampMs(time_ms))
     }
 
     /// Reports a completed backup to each of `nodes`, or to any server if none of them confirms. Failures are ignored: the
     /// backup is valid regardless, and only its age in the metrics is too high.
     #[doc(hidden)]
     pub async fn report_backup(&self, nodes: &[String], started: TimestampMs) {
-        // An older server ignores the report, and responds without a time.
         let request = wire::CopyLogRequest { oldest: true, time: true, completed_ms: started.0, ..Default::default() };
         let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
@@ -154,7 +141,7 @@ impl Client {
                 pending(),
             ));
         }
-        if !futures::future::join_all(reports).await.iter().flatten().any(|response| response.time_ms > 0) {
+        if futures::future::join_all(reports).await.iter().all(Result::is_err) {
             let _ = self.ask(None, request, call).await;
         }
     }

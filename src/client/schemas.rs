@@ -1,6 +1,5 @@
 //! Sends the command line's requests to the schema registry.
 
-use super::older::explained;
 use super::{Client, ClientError, Repeat};
 use balsa_common::wire::internal::{schemas_client::SchemasClient, RegistryRequest, RegistryResponse};
 
@@ -31,14 +30,13 @@ impl Client {
         let call = |channel, request| async move {
             SchemasClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX).call_registry(request).await
         };
-        let response = match verb {
+        match verb {
             RegistryVerb::Get => self.ask(None, request("GET"), call).await,
             RegistryVerb::Query => self.ask(None, request("POST"), call).await,
             RegistryVerb::Register => self.call(None, Repeat::Harmless, request("POST"), call).await,
             RegistryVerb::Put => self.call(None, Repeat::Harmless, request("PUT"), call).await,
             // A retry could delete a version that was registered in between.
             RegistryVerb::Delete => self.call(None, Repeat::Harmful, request("DELETE"), call).await,
-        };
-        response.map_err(explained("schemas"))
+        }
     }
 }

@@ -8,7 +8,7 @@
 //! Only one waiting append per topic makes this check, and the others share its result. Otherwise a thousand appends
 //! waiting for a slow leader would add significant load.
 
-use super::catalog::topics;
+use super::topics::topics;
 use super::Client;
 use balsa_common::wire;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl Client {
                 topics(channel).describe_topic(wire::DescribeTopicRequest { name: topic.to_owned() }).await
             };
             if let Ok(answer) = self.attempt(&server, ASK_TIMEOUT, call, std::future::pending()).await {
-                let _ = self.remembered(answer); // routes move forward in term alone
+                self.remembered(answer); // routes move forward in term alone
             }
         }
     }

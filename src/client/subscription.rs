@@ -22,9 +22,6 @@ use tonic::Streaming;
 /// up to `limits::BATCH_BYTES_MAX` of one large batch.
 const ANSWERS_AHEAD: usize = 8;
 
-/// A restore or a recovery raises the term by a thousand, less those that were lost. A smaller step is an election.
-const TERM_STEP_OF_A_RECOVERY: i32 = 500;
-
 /// Where a subscription starts in each of its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFrom {
@@ -107,7 +104,7 @@ pub struct Received {
     pub cleaned_up_to: Offset,
 }
 
-/// The options that [`SubscriptionOptions`] does not have.
+/// How the readers deliver chunks. Each way to open a subscription chooses one.
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
     pub answers_ahead: usize,
@@ -223,7 +220,6 @@ impl Subscription {
                 options: SubscriptionOptions { from, ..options.clone() },
                 next: Offset::ZERO,
                 bookmark: bookmark.unwrap_or_default(),
-                last_epoch: None,
                 may_start_later: matches!(from, ReadFrom::Earliest | ReadFrom::Time(_)),
                 left: options.count_max,
                 reports_gaps,
@@ -286,8 +282,6 @@ struct Reader {
     next: Offset,
     /// At `next`.
     bookmark: Bookmark,
-    /// The term of the record before it, if that was read.
-    last_epoch: Option<i32>,
     /// The start was not asked for by number, and no server has answered from there yet: if it is trimmed meanwhile,
     /// the subscription begins behind that. From the first answer on it would skip records in silence.
     may_start_later: bool,
@@ -355,19 +349,18 @@ impl Reader {
         self.next = match self.options.from {
             ReadFrom::Offset(offset) => offset,
             ReadFrom::Earliest => self.client.tail(topic, partition, self.options.stale).await?.start,
-            ReadFrom::Latest => self.client.stable_offset(topic, partition, self.options.stale).await?,
+            ReadFrom::Latest => self.client.tail(topic, partition, self.options.stale).await?.stable,
             ReadFrom::Time(time) => self.client.offset_for_time(topic, partition, time).await?,
         };
         if self.bookmark.offset != self.next {
-            (self.bookmark, self.last_epoch) = (Bookmark::at(self.next), None);
+            self.bookmark = Bookmark::at(self.next);
         }
         Ok(())
     }
 
     /// Reads one stream until it ends or breaks, or nobody listens any more.
     async fn read_from(&mut self, address: &str) -> Result<(), ClientError> {
-        let mut stream = self.open(address, (self.bookmark, self.options.follow, self.left)).await?;
-        let mut is_checked = false;
+        let mut stream = self.open(address).await?;
         // A stream stays with the topic in which it was opened.
         if let Some(id) = &self.pinned {
             self.client.check_topic_is(&self.topic, id).await?;
@@ -385,10 +378,7 @@ impl Reader {
             }
             self.client.learn(&self.topic, self.partition, answer.leader.as_ref());
             if let Some(checked) = answer.bookmark {
-                (self.bookmark, is_checked) = (Bookmark::from(checked).moved(self.next, checked.hash), true);
-            }
-            if let (Some(first), false) = (answer.batches.first(), is_checked) {
-                self.check_goes_on(address, &first.batch).await?;
+                self.bookmark = Bookmark::from(checked).moved(self.next, checked.hash);
             }
             let chunks = self.take_all(address, answer)?;
             if !chunks.is_empty() && self.out.send(Ok(chunks)).await.is_err() {
@@ -397,32 +387,6 @@ impl Reader {
             if self.left == Some(0) {
                 return Ok(());
             }
-        }
-    }
-
-    /// For nodes before 0.4.0, which ignore bookmarks.
-    ///
-    /// Fails if a restore or recovery truncated the log below the read position and the log has grown again, so that
-    /// those offsets now have different records. If the terms suggest this, the last record is read again and compared.
-    async fn check_goes_on(&self, address: &str, batch: &[u8]) -> Result<(), ClientError> {
-        let (Some(last), Some(epoch)) = (self.last_epoch, batch::epoch_of(batch)) else { return Ok(()) };
-        if (0..TERM_STEP_OF_A_RECOVERY).contains(&epoch.saturating_sub(last)) {
-            return Ok(());
-        }
-        let again = async {
-            let mut stream = self.open(address, (Bookmark::at(Offset(self.next.0 - 1)), false, Some(1))).await?;
-            self.answer(address, &mut stream).await
-        };
-        match again.await.map(|answer| batch::epoch_of(&answer?.batches.first()?.batch)) {
-            Err(error) if error.reason() != Some(Reason::OffsetTrimmed) => Err(error),
-            Ok(Some(there)) if there != last => {
-                let message = format!(
-                    "{}/{} was truncated below offset {} and now has different records there; see `balsa recover show`",
-                    self.topic, self.partition, self.next
-                );
-                Err(ClientError::refusal(Reason::OffsetPastTail, message, self.next.0, 0))
-            }
-            _ => Ok(()),
         }
     }
 
@@ -437,19 +401,15 @@ impl Reader {
             .map_err(|status| ClientError::from_status(address, &status))
     }
 
-    async fn open(
-        &self,
-        address: &str,
-        (from, follow, count_max): (Bookmark, bool, Option<u64>),
-    ) -> Result<Streaming<wire::ReadResponse>, ClientError> {
+    async fn open(&self, address: &str) -> Result<Streaming<wire::ReadResponse>, ClientError> {
         let timeout = self.client.options().attempt_timeout * 3;
         let request = wire::ReadRequest {
             topic: self.topic.clone(),
             partition: self.partition,
-            from: Some(wire::read_request::From::Offset(from.offset.0)),
-            bookmark: Some(from.to_wire()),
-            follow,
-            count_max,
+            from: Some(wire::read_request::From::Offset(self.bookmark.offset.0)),
+            bookmark: Some(self.bookmark.to_wire()),
+            follow: self.options.follow,
+            count_max: self.left,
             stale: self.options.stale,
             bytes_max: self.backlogs.bytes_max(),
             accepts_gaps: true,
@@ -474,8 +434,8 @@ impl Reader {
             chunks.extend(self.take(address, batch, covered)?.map(|chunk| received(chunk, self.bookmark)));
         }
         if covered > self.next && self.left != Some(0) {
-            (self.next, self.bookmark, self.last_epoch) =
-                (covered, self.bookmark.moved(covered, answer.gap_hash), None);
+            self.next = covered;
+            self.bookmark = self.bookmark.moved(covered, answer.gap_hash);
             if self.reports_gaps {
                 let (partition, timestamp) = (self.partition, TimestampMs::ZERO);
                 let empty = Chunk { partition, first: covered, count: 0, timestamp, batch: Bytes::new() };
@@ -507,7 +467,6 @@ impl Reader {
         let count = (end.0 - first.0).min(self.left.unwrap_or(u64::MAX));
         self.next = first.plus(count);
         self.bookmark = self.bookmark.moved(self.next, batch.hash);
-        self.last_epoch = batch::epoch_of(&batch.batch);
         self.left = self.left.map(|left| left - count);
         let timestamp = TimestampMs(batch.timestamp_ms);
         Ok(Some(Chunk { partition: self.partition, first, count, timestamp, batch: batch.batch }))

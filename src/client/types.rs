@@ -1,7 +1,6 @@
 //! The types that the client returns. Generated protobuf types do not leak past this module.
 
-use balsa_common::ids::{Digest, GroupId, NodeId, Offset, Revision, Term, TimestampMs};
-use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
+use balsa_common::ids::{Digest, NodeId, Offset, Revision, Term, TimestampMs};
 use balsa_common::usage::Usage;
 use balsa_common::wire;
 
@@ -22,82 +21,6 @@ impl Leader {
         let named = leader.node != 0 || !leader.address.is_empty();
         named.then(|| Leader { node: NodeId(leader.node), term: Term(leader.term), address: leader.address.clone() })
     }
-}
-
-/// A topic and its partitions.
-#[derive(Clone, Debug)]
-pub struct Topic {
-    /// Its name.
-    pub name: String,
-    /// Its UUID: a topic created again under the same name has another one.
-    pub id: String,
-    /// Its partitions, by number.
-    pub partitions: Vec<Partition>,
-    /// Largest batch it takes, in bytes.
-    pub batch_bytes_max: u32,
-    /// When it was created.
-    pub created: TimestampMs,
-    /// Replicas each partition has.
-    pub replication: u32,
-}
-
-impl Topic {
-    /// The largest batch that both the topic and this program take.
-    #[doc(hidden)]
-    pub fn batch_bytes_allowed(&self) -> usize {
-        match self.batch_bytes_max as usize {
-            0 => BATCH_BYTES_DEFAULT,
-            allowed => allowed.min(BATCH_BYTES_MAX),
-        }
-    }
-}
-
-impl From<wire::Topic> for Topic {
-    fn from(topic: wire::Topic) -> Topic {
-        Topic {
-            name: topic.name,
-            id: topic.id,
-            partitions: topic.partitions.into_iter().map(Partition::from).collect(),
-            batch_bytes_max: topic.batch_bytes_max,
-            created: TimestampMs(topic.created_ms),
-            replication: topic.replication,
-        }
-    }
-}
-
-/// One partition of a topic.
-#[derive(Clone, Debug)]
-pub struct Partition {
-    /// Its number in the topic, from zero.
-    pub partition: u32,
-    /// The Raft group that holds it.
-    pub group: GroupId,
-    /// The nodes that hold a replica.
-    pub replicas: Vec<NodeId>,
-    /// Its leader, once one has reported.
-    pub leader: Option<Leader>,
-}
-
-impl From<wire::Partition> for Partition {
-    fn from(partition: wire::Partition) -> Partition {
-        Partition {
-            partition: partition.partition,
-            group: GroupId(partition.group),
-            replicas: partition.replicas.into_iter().map(NodeId).collect(),
-            leader: partition.leader.as_ref().and_then(Leader::from_wire),
-        }
-    }
-}
-
-/// What a new topic shall be like; absent numbers leave the choice to the cluster.
-#[derive(Clone, Debug, Default)]
-pub struct NewTopic {
-    /// How many partitions; none given: one.
-    pub partitions: Option<u32>,
-    /// Replicas of each partition; none given: three, or all nodes if there are fewer.
-    pub replication: Option<u32>,
-    /// Largest batch in bytes; none given: the cluster's bound.
-    pub batch_bytes_max: Option<u32>,
 }
 
 /// The proof that a batch is in the log.
@@ -130,13 +53,27 @@ pub struct AppendConditions {
 
 /// Where a partition starts and ends.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Tail {
     /// First offset that can be read.
     pub start: Offset,
     /// First offset that is absent.
     pub tail: Offset,
+    /// The last stable offset, where readers end: the first offset of the oldest open transaction, or else the tail.
+    pub stable: Offset,
     /// The chain as of the tail.
     pub hash: Digest,
+}
+
+impl From<&wire::TailResponse> for Tail {
+    fn from(response: &wire::TailResponse) -> Tail {
+        Tail {
+            start: Offset(response.start),
+            tail: Offset(response.tail),
+            stable: Offset(response.stable.unwrap_or(response.tail)),
+            hash: Digest::from_slice(&response.hash).unwrap_or_default(),
+        }
+    }
 }
 
 /// A producer's session in one partition.
@@ -158,6 +95,7 @@ pub struct Session {
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ClusterStatus {
     /// The cluster's id.
     pub cluster_id: String,
@@ -173,8 +111,23 @@ pub struct ClusterStatus {
     pub answered_by: NodeId,
 }
 
+impl ClusterStatus {
+    /// A status without problems.
+    #[doc(hidden)]
+    pub fn new(
+        cluster_id: String,
+        nodes: Vec<NodeStatus>,
+        partitions: Vec<PartitionStatus>,
+        revision: Revision,
+        answered_by: NodeId,
+    ) -> ClusterStatus {
+        ClusterStatus { cluster_id, nodes, partitions, revision, problems: Vec::new(), answered_by }
+    }
+}
+
 /// One node.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct NodeStatus {
     /// Its id.
     pub id: NodeId,
@@ -188,6 +141,14 @@ pub struct NodeStatus {
     pub leads: u32,
     /// What its process has used since it started; `None` if it did not answer, or its system does not tell.
     pub usage: Option<Usage>,
+}
+
+impl NodeStatus {
+    /// A node that leads nothing.
+    #[doc(hidden)]
+    pub fn new(id: NodeId, address: String, state: NodeState, version: String, usage: Option<Usage>) -> NodeStatus {
+        NodeStatus { id, address, state, version, leads: 0, usage }
+    }
 }
 
 /// Whether a node is there.
@@ -232,6 +193,7 @@ impl NodeState {
 
 /// One partition.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct PartitionStatus {
     /// The topic.
     pub topic: String,
@@ -249,6 +211,14 @@ pub struct PartitionStatus {
     pub lag: Vec<(NodeId, u64)>,
 }
 
+impl PartitionStatus {
+    /// A partition whose offsets and lag are unknown.
+    #[doc(hidden)]
+    pub fn new(topic: String, partition: u32, leader: Option<Leader>, replicas: Vec<NodeId>) -> PartitionStatus {
+        PartitionStatus { topic, partition, leader, replicas, start: Offset::ZERO, tail: None, lag: Vec::new() }
+    }
+}
+
 impl From<wire::StatusResponse> for ClusterStatus {
     fn from(status: wire::StatusResponse) -> ClusterStatus {
         ClusterStatus {
@@ -256,10 +226,7 @@ impl From<wire::StatusResponse> for ClusterStatus {
             nodes: status.nodes.into_iter().map(NodeStatus::from).collect(),
             partitions: status.partitions.into_iter().map(PartitionStatus::from).collect(),
             revision: Revision(status.revision),
-            problems: match status.problem_details.is_empty() {
-                true => status.problems,
-                false => status.problem_details.into_iter().map(|problem| problem.text).collect(),
-            },
+            problems: status.problem_details.into_iter().map(|problem| problem.text).collect(),
             answered_by: NodeId(status.answered_by),
         }
     }

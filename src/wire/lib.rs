@@ -1,8 +1,5 @@
 //! The messages and gRPC services that are generated from `proto/`. After a change there, run
 //! `cargo generate-proto`. This crate imports no other crate of Balsa.
-//!
-//! The types of `balsa.v1` grow with the protocol, and a new field breaks programs that construct them. Library users
-//! therefore get the frozen types of the first release, [`released`]. All code in this repository uses the current ones.
 #![allow(missing_docs, clippy::all)]
 
 mod permissions;
@@ -65,13 +62,4 @@ pub mod etcd {
 #[cfg(feature = "peers")]
 pub mod peers {
     generated!("balsa.peers");
-}
-
-/// `balsa.v1` as the first release had it, from `proto/released/`.
-#[cfg(not(madsim))]
-pub mod released {
-    generated!("released/balsa.v1");
-
-    /// The descriptors of these services, for reflection.
-    pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/released/balsa_descriptor.bin");
 }

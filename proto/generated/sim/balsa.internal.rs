@@ -197,7 +197,7 @@ pub struct ListMirrorNotesRequest {
 pub struct MirrorNotes {
     #[prost(message, repeated, tag = "1")]
     pub notes: ::prost::alloc::vec::Vec<MirrorNote>,
-    /// In a response: the cluster is at feature level 6.
+    /// Set in every response. Without it, a mirror of 0.6.0 keeps its notes in memory.
     #[prost(bool, tag = "2")]
     pub are_supported: bool,
 }
@@ -474,7 +474,7 @@ pub struct CopyOffsetsRequest {
     /// Sent by the promotion.
     #[prost(bool, tag = "3")]
     pub is_final: bool,
-    /// They are a share group's start offsets. Nodes before 0.6.0 ignore this.
+    /// They are a share group's start offsets.
     #[prost(bool, tag = "4")]
     pub is_share: bool,
 }
@@ -537,7 +537,6 @@ pub struct ArchiveState {
     /// Those that have ever opted in, and that the caller may describe.
     #[prost(message, repeated, tag = "3")]
     pub topics: ::prost::alloc::vec::Vec<archive_state::Topic>,
-    /// Absent before 0.6.0.
     #[prost(uint64, optional, tag = "4")]
     pub deletion_delay_ms: ::core::option::Option<u64>,
 }

@@ -17,10 +17,10 @@ pub struct Topic {
     /// without limits while Kafka's cleanup.policy lacks `delete`
     #[prost(message, optional, tag = "7")]
     pub retention: ::core::option::Option<Retention>,
-    /// with defaults filled in; absent in catalog events, and from nodes before 0.4.0
+    /// with defaults filled in
     #[prost(message, optional, tag = "8")]
     pub compaction: ::core::option::Option<CompactionSettings>,
-    /// absent in lists and catalog events, and from nodes before 0.5.0
+    /// absent in lists and catalog events
     #[prost(message, optional, tag = "9")]
     pub settings: ::core::option::Option<Settings>,
 }
@@ -42,8 +42,7 @@ pub struct Setting {
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// A compacted topic keeps the newest record of each key. In a request, an absent field stays as it is. Nodes before 0.4.0 ignore
-/// these settings, and do not implement DescribeCompaction.
+/// A compacted topic keeps the newest record of each key. In a request, an absent field stays as it is.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct CompactionSettings {
     /// Kafka's cleanup.policy includes `compact`; a retention adds `delete`
@@ -112,10 +111,10 @@ pub struct CreateTopicRequest {
     pub retention: ::core::option::Option<Retention>,
     #[prost(message, optional, tag = "6")]
     pub compaction: ::core::option::Option<CompactionSettings>,
-    /// they override the fields above. Since 0.5.0
+    /// they override the fields above
     #[prost(message, repeated, tag = "7")]
     pub settings: ::prost::alloc::vec::Vec<Setting>,
-    /// apply TopicDefaults.retention_ms unless the request has a retention time. Since 0.5.0
+    /// apply TopicDefaults.retention_ms unless the request has a retention time
     #[prost(bool, tag = "8")]
     pub use_default_retention: bool,
 }
@@ -149,7 +148,7 @@ pub struct TopicSize {
     /// no replica of these answered: the numbers leave them out
     #[prost(uint32, tag = "5")]
     pub silent_partitions: u32,
-    /// in the bucket. Since 0.6.0
+    /// in the bucket
     #[prost(uint64, tag = "6")]
     pub archived_bytes: u64,
 }
@@ -172,7 +171,7 @@ pub struct AlterTopicRequest {
     pub retention: ::core::option::Option<Retention>,
     #[prost(message, optional, tag = "5")]
     pub compaction: ::core::option::Option<CompactionSettings>,
-    /// they override the fields above. Since 0.5.0
+    /// they override the fields above
     #[prost(message, repeated, tag = "6")]
     pub settings: ::prost::alloc::vec::Vec<Setting>,
 }
@@ -236,7 +235,7 @@ pub struct CompactionStatus {
     /// as in Partition; requests are numbered within it
     #[prost(uint64, tag = "11")]
     pub group: u64,
-    /// added by the passes of this leader, which compressed less well than the producer. Since 0.5.0
+    /// added by the passes of this leader, which compressed less well than the producer
     #[prost(uint64, tag = "12")]
     pub grown_bytes: u64,
 }
@@ -280,12 +279,12 @@ pub struct TopicDefaults {
     pub leader_zones: ::core::option::Option<ZoneList>,
     /// The retention time of new topics that Kafka clients create, or that ask for it. Never of compacted or dead-letter topics.
     ///
-    /// 0: none. Every response since 0.5.0 has it
+    /// 0: none. Every response has it
     #[prost(uint64, optional, tag = "4")]
     pub retention_ms: ::core::option::Option<u64>,
     /// The most that each node copies to new replicas, for all topics.
     ///
-    /// 0: no limit. Every response since 0.6.0 has it
+    /// 0: no limit. Every response has it
     #[prost(uint64, optional, tag = "5")]
     pub copy_bytes_per_second: ::core::option::Option<u64>,
 }
@@ -306,7 +305,7 @@ pub struct ConsumerGroup {
     /// of a share group
     #[prost(message, repeated, tag = "6")]
     pub queues: ::prost::alloc::vec::Vec<QueueStatus>,
-    /// Of a share group: topics with a partition whose replicas are all unreachable. It may have more queues there. Since 0.5.0.
+    /// Of a share group: topics with a partition whose replicas are all unreachable. It may have more queues there.
     #[prost(string, repeated, tag = "7")]
     pub unreachable_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -329,7 +328,7 @@ pub struct QueueStatus {
     /// records that wait for their dead letters to be written
     #[prost(uint64, tag = "6")]
     pub failed: u64,
-    /// Records that have left the queue without being accepted, since feature level 5. The last three count offsets.
+    /// Records that have left the queue without being accepted. The last three count offsets.
     #[prost(uint64, tag = "7")]
     pub rejected: u64,
     #[prost(uint64, tag = "8")]
@@ -382,7 +381,7 @@ pub struct DescribeGroupResponse {
     /// left out if there is none
     #[prost(message, optional, tag = "1")]
     pub group: ::core::option::Option<ConsumerGroup>,
-    /// the same. Since 0.5.0
+    /// the same
     #[prost(message, optional, tag = "2")]
     pub settings: ::core::option::Option<Settings>,
 }
@@ -392,7 +391,7 @@ pub struct SetPositionsRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub positions: ::prost::alloc::vec::Vec<GroupPosition>,
-    /// refuses a group of the other type, and creates one of this type. Since 0.5.0
+    /// refuses a group of the other type, and creates one of this type
     #[prost(bool, optional, tag = "3")]
     pub is_share_group: ::core::option::Option<bool>,
 }
@@ -604,7 +603,7 @@ pub struct AcknowledgeRequest {
     pub offsets: ::prost::alloc::vec::Vec<u64>,
     #[prost(enumeration = "acknowledge_request::Action", tag = "6")]
     pub action: i32,
-    /// of RELEASE or REJECT, for the dead letters; its last KiB is kept. Since 0.5.0
+    /// of RELEASE or REJECT, for the dead letters; its last KiB is kept
     #[prost(string, tag = "7")]
     pub reason: ::prost::alloc::string::String,
 }
@@ -836,8 +835,7 @@ pub struct StreamFailure {
     pub detail: ::core::option::Option<ErrorDetail>,
 }
 /// A reader's place: an offset, and the history in which it counts. A restore or a recovery assigns offsets again. The server
-/// refuses a bookmark with OFFSET_PAST_TAIL unless the records before it are those that the reader has seen. Nodes before 0.4.0
-/// ignore bookmarks, and send none.
+/// refuses a bookmark with OFFSET_PAST_TAIL unless the records before it are those that the reader has seen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Bookmark {
     #[prost(uint64, tag = "1")]
@@ -1093,7 +1091,7 @@ pub struct TailResponse {
     /// only lower offsets can be gaps; the tail, once the partition has had a transaction
     #[prost(uint64, tag = "8")]
     pub dense_from: u64,
-    /// where readers end: the first offset of an open transaction, or the tail. Since 0.4.0
+    /// where readers end: the first offset of an open transaction, or the tail
     #[prost(uint64, optional, tag = "9")]
     pub stable: ::core::option::Option<u64>,
 }
@@ -1168,7 +1166,7 @@ pub struct Session {
     /// appended in the session's whole life
     #[prost(uint64, tag = "7")]
     pub records: u64,
-    /// the log's time when it was opened; later records are no older. Since 0.5.0
+    /// the log's time when it was opened; later records are no older
     #[prost(uint64, tag = "8")]
     pub log_time_ms: u64,
 }
@@ -1218,16 +1216,16 @@ pub struct StatusResponse {
     /// of each node that answered; none with `nodes_only`
     #[prost(message, repeated, tag = "8")]
     pub tls: ::prost::alloc::vec::Vec<NodeTls>,
-    /// of each node that answered, and whose program knows `with_work`
+    /// of each node that answered, with `with_work`
     #[prost(message, repeated, tag = "9")]
     pub work: ::prost::alloc::vec::Vec<NodeWork>,
-    /// one for each of `problems`; empty from releases up to 0.3.0
+    /// one for each of `problems`
     #[prost(message, repeated, tag = "10")]
     pub problem_details: ::prost::alloc::vec::Vec<Problem>,
     /// absent with `nodes_only`, and if no replica of the keys responded
     #[prost(message, optional, tag = "11")]
     pub keys: ::core::option::Option<KeysUsage>,
-    /// absent with `nodes_only`, and from releases up to 0.4.0
+    /// absent with `nodes_only`
     #[prost(message, optional, tag = "12")]
     pub tolerance: ::core::option::Option<FailureTolerance>,
 }
@@ -1441,7 +1439,7 @@ pub struct NodeStatus {
     pub address: ::prost::alloc::string::String,
     #[prost(enumeration = "NodeState", tag = "3")]
     pub state: i32,
-    /// "0.3.0 level 1/2": it has come to level 1 and knows 2; no levels where it knows the first alone
+    /// "0.7.0 level 6/7": it has reached feature level 6, and supports 7
     #[prost(string, tag = "4")]
     pub version: ::prost::alloc::string::String,
     /// partitions it leads
@@ -2012,7 +2010,7 @@ pub mod permission {
         DescribeConfigs = 10,
         AlterConfigs = 11,
         IdempotentWrite = 12,
-        /// of the cluster, from feature level 5; ALL does not allow it
+        /// of the cluster; ALL does not allow it
         Backup = 100,
     }
     impl Operation {
@@ -2137,7 +2135,6 @@ pub mod access_change {
         /// whether all other permissions are enforced
         #[prost(bool, tag = "11")]
         SwitchRest(bool),
-        /// these three need feature level 5
         #[prost(message, tag = "12")]
         AddIssuer(::prost::alloc::boxed::Box<super::Issuer>),
         /// fails unless its revision is the stored one
@@ -2184,7 +2181,7 @@ pub struct Issuer {
     /// of the catalog, when it last changed
     #[prost(uint64, tag = "12")]
     pub revision: u64,
-    /// since 0.6.0; a replacement without them keeps the stored ones
+    /// a replacement without them keeps the stored ones
     #[prost(message, optional, tag = "13")]
     pub options: ::core::option::Option<issuer::Options>,
 }
@@ -2224,7 +2221,7 @@ pub mod issuer {
         /// the web page sends it, so it is public
         #[prost(string, tag = "5")]
         pub page_client_secret: ::prost::alloc::string::String,
-        /// Such a token keeps the user's own grants. Unset means true, but an issuer that is added at level 6 gets false.
+        /// Such a token keeps the user's own grants. Unset means true, but a newly added issuer gets false.
         #[prost(bool, optional, tag = "6")]
         pub absent_groups_keep_own_grants: ::core::option::Option<bool>,
     }
@@ -2453,7 +2450,7 @@ pub struct CopyLogResponse {
     /// empty if the first wanted frame is trimmed
     #[prost(bytes = "bytes", tag = "1")]
     pub piece: ::prost::bytes::Bytes,
-    /// if asked for; 0 from a node before 0.4.0
+    /// if asked for
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
     /// with the time: for how long this node has served
@@ -2632,6 +2629,15 @@ pub enum Reason {
     /// the caller has not proved who it is
     Unauthenticated = 24,
     PermissionDenied = 25,
+    /// a record for a compacted topic has no key
+    KeyMissing = 26,
+    /// the topic is a mirror's copy, and has not been promoted
+    ReadOnly = 27,
+    /// this and the next three are in the details of etcd's calls
+    KeyNotFound = 28,
+    LeaseNotFound = 29,
+    LeaseExists = 30,
+    FutureRevision = 31,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2666,6 +2672,12 @@ impl Reason {
             Self::Corruption => "CORRUPTION",
             Self::Unauthenticated => "UNAUTHENTICATED",
             Self::PermissionDenied => "PERMISSION_DENIED",
+            Self::KeyMissing => "KEY_MISSING",
+            Self::ReadOnly => "READ_ONLY",
+            Self::KeyNotFound => "KEY_NOT_FOUND",
+            Self::LeaseNotFound => "LEASE_NOT_FOUND",
+            Self::LeaseExists => "LEASE_EXISTS",
+            Self::FutureRevision => "FUTURE_REVISION",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2697,6 +2709,12 @@ impl Reason {
             "CORRUPTION" => Some(Self::Corruption),
             "UNAUTHENTICATED" => Some(Self::Unauthenticated),
             "PERMISSION_DENIED" => Some(Self::PermissionDenied),
+            "KEY_MISSING" => Some(Self::KeyMissing),
+            "READ_ONLY" => Some(Self::ReadOnly),
+            "KEY_NOT_FOUND" => Some(Self::KeyNotFound),
+            "LEASE_NOT_FOUND" => Some(Self::LeaseNotFound),
+            "LEASE_EXISTS" => Some(Self::LeaseExists),
+            "FUTURE_REVISION" => Some(Self::FutureRevision),
             _ => None,
         }
     }

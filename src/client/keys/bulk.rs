@@ -5,7 +5,6 @@ use crate::{ClientError, Outcome, Reason, Repeat};
 use balsa_common::wire::etcd::etcdserverpb::RangeRequest;
 use balsa_common::wire::{cluster_client::ClusterClient, KeysQuotaRequest};
 use bytes::Bytes;
-use tonic::{Code, Status};
 
 /// The most keys in a page, or in a part of a deletion.
 const PAGE_KEYS_MAX: u32 = 10_000;
@@ -105,7 +104,7 @@ impl Keys {
     /// The quota and its use.
     ///
     /// # Errors
-    /// Whatever the server refuses; never *may have happened*. Servers before 0.4.0 have no quota.
+    /// Whatever the server refuses; never *may have happened*.
     pub async fn quota(&self) -> Result<KeysQuota, ClientError> {
         self.ask_quota(KeysQuotaRequest::default()).await.map_err(ClientError::of_nothing_sent)
     }
@@ -119,20 +118,11 @@ impl Keys {
     }
 
     async fn ask_quota(&self, request: KeysQuotaRequest) -> Result<KeysQuota, ClientError> {
-        let call =
-            |channel, request| async move { ClusterClient::new(channel).keys_quota(request).await.map_err(explained) };
+        let call = |channel, request| async move { ClusterClient::new(channel).keys_quota(request).await };
         // A refusal can take seconds. After a retry, it would no longer prove that nothing has changed.
         let repeat = if request.bytes.is_some() { Repeat::Harmful } else { Repeat::Harmless };
         let usage = self.client.call(None, repeat, request, call).await?;
         Ok(KeysQuota { quota_bytes: usage.quota_bytes, used_bytes: usage.used_bytes, live_bytes: usage.live_bytes })
-    }
-}
-
-/// An older server does not know the call.
-fn explained(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition("a quota needs Balsa 0.4.0 or later on every node"),
-        _ => status,
     }
 }
 

@@ -13,7 +13,7 @@ use balsa_common::wire::etcd::etcdserverpb::{
 use futures::stream;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 /// A lease that is renewed for as long as this lives.
 #[derive(Debug)]
@@ -51,9 +51,6 @@ impl Standing {
 
 /// So late is it noticed at most that the machine was suspended.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// What a server says of a lease that is not there.
-const GONE: &str = "requested lease not found";
 
 impl Keys {
     /// A lease that ends so long after its last renewal, and is renewed three times in that.
@@ -123,12 +120,14 @@ impl Keys {
     /// Whatever the server refuses.
     pub async fn revoke_lease(&self, id: i64) -> Result<(), ClientError> {
         let request = LeaseRevokeRequest { id };
-        let call = |channel, request| async move { LeaseClient::new(channel).lease_revoke(request).await };
-        match self.client.call(None, Repeat::Harmless, request, call).await {
-            // It has ended, maybe by an earlier try of the same call.
-            Err(ClientError::Refused { message, .. }) if message.ends_with(GONE) => Ok(()),
-            revoked => revoked.map(drop),
-        }
+        let call = |channel, request| async move {
+            match LeaseClient::new(channel).lease_revoke(request).await {
+                // It has ended, maybe by an earlier try of the same call.
+                Err(status) if status.code() == Code::NotFound => Ok(Response::new(Default::default())),
+                response => response,
+            }
+        };
+        self.client.call(None, Repeat::Harmless, request, call).await.map(drop)
     }
 }
 

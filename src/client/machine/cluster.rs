@@ -5,7 +5,7 @@ use super::folder::Folder;
 use super::handle::{lock, Machine, MachineOptions};
 use super::surroundings::{Setting, Surroundings, Topic};
 use super::StateMachine;
-use crate::TailOffsets;
+use crate::Tail;
 use crate::{
     self as client, AppendConditions, Bookmark, Chunk, Client, ClientError, NewTopic, Outcome, ReadFrom, Reason,
     Retention, Subscription, SubscriptionOptions,
@@ -68,7 +68,7 @@ fn snapshots_of(topic: &str) -> String {
     format!("{topic}.snapshots")
 }
 
-/// Copies that were built with 0.3.0 must be able to read it, whatever the topic allows.
+/// A topic that allows large batches does not raise the limit on commands.
 fn half_a_batch(topic: &client::Topic) -> usize {
     topic.batch_bytes_allowed().min(balsa_common::limits::BATCH_BYTES_DEFAULT) / 2
 }
@@ -96,13 +96,13 @@ async fn fitting(client: &Client, name: &str) -> Result<client::Topic, MachineEr
             topic.partitions.len()
         ));
     }
-    if client.retention(name).await? != Retention::default() {
+    if topic.retention != Retention::default() {
         return unfit(format!(
             "topic {name} has a retention limit, which could delete commands that are in no snapshot yet; remove the \
              limit"
         ));
     }
-    if client.compaction_settings(name).await?.is_some_and(|settings| settings.enabled == Some(true)) {
+    if topic.is_compacted() {
         return unfit(format!(
             "topic {name} is compacted, but a state machine needs every record; turn compaction off"
         ));
@@ -191,7 +191,7 @@ impl Surroundings for Cluster {
         let bookmark = lock(&self.last_read).filter(|_| topic == Topic::Log).map(|(_, bookmark)| bookmark);
         let dense_from = self.gap().filter(|_| topic == Topic::Log).map_or(Offset::ZERO, |gap| gap.end);
         let tail = self.client.ask_tail((self.name(topic), 0), false, bookmark);
-        tail.map_ok(move |ends| Offset(ends.start).max(dense_from)..ends.stable_offset()).boxed()
+        tail.map_ok(move |ends| Offset(ends.start).max(dense_from)..Tail::from(&ends).stable).boxed()
     }
 
     fn gap(&self) -> Option<Range<Offset>> {
@@ -273,7 +273,7 @@ mod tests {
         let options = ClientOptions { timeout: Duration::from_secs(77), ..ClientOptions::default() };
         let client = Client::connect(vec![unasked.local_addr().unwrap().to_string()], options).unwrap();
         let (name, id, partitions, created) = ("log".into(), "its id".into(), Vec::new(), TimestampMs::ZERO);
-        let log = client::Topic { name, id, partitions, batch_bytes_max: 4_096, created, replication: 1 };
+        let log = client::Topic::new(name, id, partitions, 4_096, created, 1);
         let [mut one, other] = [(); 2].map(|()| Cluster::new(&client, &log));
         assert_ne!(one.setting.copy, other.setting.copy);
         let Setting { topic_id, batch_bytes, command_bytes_max, timeout, .. } = one.setting();

@@ -87,6 +87,7 @@ pub struct Outgoing<'a> {
 
 /// What became of one batch of records. Batches of one partition are delivered in the order of their records.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Delivery {
     /// The partition.
     pub partition: u32,

@@ -7,7 +7,6 @@ mod job;
 pub use job::{Acknowledged, Job};
 
 use super::channel::Channel;
-use super::older::explained;
 use super::retry::Deadline;
 use super::{Client, ClientError, Outcome, Repeat};
 use balsa_common::backoff::Backoff;
@@ -51,7 +50,7 @@ impl Client {
     /// Joins a share group, and creates it if necessary. By default, a new group starts at the oldest record.
     ///
     /// # Errors
-    /// If the topic does not exist, a consumer group has that name, or the cluster is unavailable or older than 0.4.0.
+    /// If the topic does not exist, a consumer group has that name, or the cluster is unavailable.
     pub async fn worker(&self, topic: &str, group: &str) -> Result<Worker, ClientError> {
         self.describe_topic(topic).await?;
         let mut request = wire::HeartbeatRequest {
@@ -82,7 +81,7 @@ impl Client {
     /// The settings that were set for a consumer group or share group, by Kafka's names.
     ///
     /// # Errors
-    /// If the cluster is unavailable or older than 0.4.0, or the user lacks the permission.
+    /// If the cluster is unavailable, or the user lacks the permission.
     pub async fn group_settings(&self, group: &str) -> Result<BTreeMap<String, String>, ClientError> {
         let response = self.send_configure(group, Vec::new()).await.map_err(ClientError::of_nothing_sent)?;
         Ok(response.settings.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect())
@@ -106,12 +105,12 @@ impl Client {
     ) -> Result<wire::ConfigureResponse, ClientError> {
         let request = wire::ConfigureRequest { group: group.to_owned(), changes };
         let call = |channel, request| async move { queues(channel).configure(request).await };
-        self.call(None, Repeat::Harmless, request, call).await.map_err(explained("group settings"))
+        self.call(None, Repeat::Harmless, request, call).await
     }
 
     async fn send_heartbeat(&self, request: &wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, ClientError> {
         let call = |channel, request| async move { queues(channel).heartbeat(request).await };
-        self.ask(None, request.clone(), call).await.map_err(explained("queues"))
+        self.ask(None, request.clone(), call).await
     }
 
     async fn stay_member(&self, mut request: wire::HeartbeatRequest, mut last: wire::HeartbeatResponse) {

@@ -85,7 +85,9 @@ fn a_status_without_details_is_told_by_its_innermost_cause() {
         status
     };
     let broke = |cause: &str| format!("connection to a broke before the response arrived: {cause}");
-    let wrong_port = "a serves no clients: it may be a node's peer port; the default client port is 7400";
+    let wrong_port =
+        "a serves no clients, or is too old for this call: it may be a node's peer port; the default client \
+                      port is 7400";
     for (status, words, outcome, is_passing) in [
         (
             caused_by(Arc::new(tonic::ConnectError("refused".into()))),

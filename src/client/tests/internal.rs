@@ -81,22 +81,11 @@ async fn a_log_is_copied_from_the_chosen_server_until_that_fails() {
 }
 
 #[tokio::test]
-async fn an_older_server_has_no_backups_and_no_sizes() {
-    let (server, client) = scripted(
-        "CopyLog: status 12 | refuse CORRUPTION
-         MeasureTopics: status 12 | refuse CORRUPTION | topics=[{name=a records=1} {name=b silent_partitions=1} {name=c records=3}]",
-    )
-    .await;
-    let copied = async || client.copy_log(&mut None, GroupId(5), LogPiece::Newest).await.unwrap_err().to_string();
-    let older = format!("the node at {} runs a version without backups; upgrade all nodes first", server.address);
-    assert_eq!([copied().await, copied().await], [&*older, "refused"]);
-    for expected in [Some("".to_owned()), None, Some("a=1 c=3 ".to_owned())] {
-        let sizes = client.topic_sizes().await.ok();
-        let sizes = sizes.map(|all| {
-            String::from_iter(all.iter().map(|(name, size)| [name, "=", &size.records.to_string(), " "].concat()))
-        });
-        assert_eq!(sizes, expected);
-    }
+async fn a_topic_with_a_silent_partition_has_no_size() {
+    let (_, client) =
+        scripted("MeasureTopics: topics=[{name=a records=1} {name=b silent_partitions=1} {name=c records=3}]").await;
+    let sizes = client.topic_sizes().await.unwrap();
+    assert_eq!(Vec::from_iter(sizes.iter().map(|(name, size)| (name.as_str(), size.records))), [("a", 1), ("c", 3)]);
 }
 
 #[tokio::test]

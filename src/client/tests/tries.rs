@@ -64,7 +64,7 @@ fn there_is_no_majority_once_each_server_is_down_or_says_so_and_only_silence_buy
 }
 
 #[test]
-fn options_have_their_released_defaults() {
+fn options_have_their_documented_defaults() {
     let ClientOptions { timeout, connect_timeout, unreachable_timeout, attempt_timeout, seed } = Default::default();
     assert_eq!(
         [timeout, connect_timeout, unreachable_timeout, attempt_timeout],

@@ -1,7 +1,6 @@
 //! Lists, describes and aborts the transactions of any client, including Kafka's.
 
 use super::transactions;
-use crate::older::explained;
 use crate::{Client, ClientError, Repeat};
 use balsa_common::wire;
 use std::time::Duration;
@@ -35,10 +34,7 @@ impl Client {
     /// If the coordinator is unavailable.
     pub async fn list_transactions(&self, include_idle: bool) -> Result<Vec<TransactionStatus>, ClientError> {
         let call = |channel, request| async move { transactions(channel).list_transactions(request).await };
-        let answer = self
-            .ask(None, wire::ListTransactionsRequest { include_idle }, call)
-            .await
-            .map_err(explained("transactions"))?;
+        let answer = self.ask(None, wire::ListTransactionsRequest { include_idle }, call).await?;
         Ok(answer.transactions.into_iter().map(TransactionStatus::from).collect())
     }
 
@@ -49,12 +45,7 @@ impl Client {
     pub async fn describe_transaction(&self, id: &str) -> Result<Option<TransactionStatus>, ClientError> {
         let request = wire::DescribeTransactionRequest { id: id.to_owned() };
         let call = |channel, request| async move { transactions(channel).describe_transaction(request).await };
-        Ok(self
-            .ask(None, request, call)
-            .await
-            .map_err(explained("transactions"))?
-            .transaction
-            .map(TransactionStatus::from))
+        Ok(self.ask(None, request, call).await?.transaction.map(TransactionStatus::from))
     }
 
     /// Aborts an id's open transaction, and fences its producer. False if none is open.
@@ -64,7 +55,7 @@ impl Client {
     pub async fn abort_transaction(&self, id: &str) -> Result<bool, ClientError> {
         let request = wire::AbortTransactionRequest { id: id.to_owned() };
         let call = |channel, request| async move { transactions(channel).abort_transaction(request).await };
-        Ok(self.call(None, Repeat::Harmful, request, call).await.map_err(explained("transactions"))?.aborted)
+        Ok(self.call(None, Repeat::Harmful, request, call).await?.aborted)
     }
 }
 

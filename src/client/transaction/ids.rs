@@ -1,7 +1,6 @@
 //! Begins and ends transactions. Each gets a new epoch of its transactional id, so a delayed request cannot reach the next one.
 
 use super::{transactions, LogTransaction};
-use crate::older::explained;
 use crate::{Client, ClientError, Reason, Repeat};
 use balsa_common::wire::{self, TransactionHandle};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -54,7 +53,7 @@ impl Client {
     /// `balsa-`.
     ///
     /// # Errors
-    /// If the coordinator is unavailable, the user may not write such ids, or the cluster has a node before 0.4.0.
+    /// If the coordinator is unavailable, or the user may not write such ids.
     pub async fn transaction(&self) -> Result<LogTransaction, ClientError> {
         self.transaction_with_timeout(DEFAULT_TIMEOUT).await
     }
@@ -98,7 +97,7 @@ impl Client {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let request = wire::BeginTransactionRequest { id: id.to_owned(), timeout_ms, previous };
         let call = |channel, request| async move { transactions(channel).begin_transaction(request).await };
-        self.ask(None, request, call).await.map_err(explained("transactions"))
+        self.ask(None, request, call).await
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) struct Sum {
 pub(super) struct Answer {
     /// The entries that the replica keeps.
     pub kept: Range<LogIndex>,
-    /// The tail before them, and where the log starts, as far as the replica has heard. Older programs don't say it.
+    /// The tail before them, and where the log starts, as far as the replica has heard.
     pub first: Option<Offset>,
     pub start: Option<Offset>,
     /// No earlier entry holds compacted records that are still needed.

@@ -22,7 +22,7 @@ pub use follow::ViewOptions;
 pub use store::{Entry, Span};
 
 use super::{Bookmark, Client, ClientError, Reason, Topic};
-use crate::TailOffsets;
+use crate::Tail;
 use balsa_batch::Record;
 use balsa_common::ids::Offset;
 use balsa_common::watch;
@@ -265,10 +265,9 @@ async fn tails(client: &Client, topic: &Topic, state: &State) -> Result<Vec<Exte
         let given = state.bookmark(partition);
         let other_history = || ViewError::OtherHistory { topic: topic.name.clone(), partition };
         match client.ask_tail((&topic.name, partition), false, Some(given)).await {
-            Ok(answer) if answer.tail < given.offset.0 => Err(other_history()), // a node before 0.4.0 checks nothing
             Ok(answer) => Ok(Extent {
                 start: Offset(answer.start),
-                stable: answer.stable_offset(),
+                stable: Tail::from(&answer).stable,
                 tombstone_horizon: Offset(answer.tombstone_horizon),
                 bookmark: answer.bookmark.map_or(given, Bookmark::from),
             }),

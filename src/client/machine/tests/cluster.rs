@@ -78,9 +78,12 @@ async fn a_topic_with_several_partitions_a_retention_or_compaction_is_unfit() {
     for (rules, why) in [
         ("ListTopics: topics=[{name=m partitions=[{} {}]}]", several.into()),
         ("ListTopics: -\nCreateTopic: refuse TOPIC_EXISTS\nDescribeTopic: partitions=[{} {}]", several.into()),
-        ("DescribeTopic name=m: retention={age_ms=5}", kept("m")),
-        ("DescribeTopic name=m.snapshots: retention={bytes=5}", kept("m.snapshots")),
-        ("DescribeTopic name=m: compaction={enabled=true}", compacted.into()),
+        ("ListTopics: topics=[{name=m partitions=[{}] retention={age_ms=5}}]", kept("m")),
+        (
+            "ListTopics: topics=[{name=m partitions=[{}]} {name=m.snapshots partitions=[{}] retention={bytes=5}}]",
+            kept("m.snapshots"),
+        ),
+        ("ListTopics: topics=[{name=m partitions=[{}] compaction={enabled=true}}]", compacted.into()),
     ] {
         let (_, client) = scripted(rules, PATIENCE).await;
         assert_eq!(open(&client, MachineOptions::default()).await.err(), Some((ErrorKind::Unfit, why)));
