@@ -161,7 +161,7 @@ async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Durat
     let mut taken = take().await;
     if let (Some(keep), true) = (keep, taken.as_ref().is_err_and(RecoveryError::is_no_room)) {
         let cluster = client.status(true).await?.cluster_id;
-        if thin_out((&client, &copier), (folder, &cluster), keep, None).await? {
+        if thin_out((&client, &copier), (folder, &cluster), keep).await? {
             taken = take().await;
         }
     }
@@ -188,7 +188,7 @@ async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Durat
             .advised("older backups were kept; see docs/archive.md#damage"));
     }
     if let Some(keep) = keep {
-        let thinned = thin_out((&client, &copier), (folder, &backup.cluster), keep, Some(&list)).await;
+        let thinned = thin_out((&client, &copier), (folder, &backup.cluster), keep).await;
         thinned.map_err(|failure| failure.advised("the new backup is complete, but older backups were not removed"))?;
     }
     Ok(())
@@ -240,12 +240,8 @@ async fn thin_out(
     (client, copier): (&Client, &Copier),
     (folder, cluster): (&Path, &str),
     keep: Duration,
-    newest: Option<&List>,
 ) -> Result<bool, Failure> {
-    // Nodes before 0.4.0 don't say the time. It is no earlier than their last entry.
-    let logged = newest.and_then(|list| list.logs.iter().map(|log| TimestampMs(log.ends.time_ms)).max());
-    let logged = logged.unwrap_or_default();
-    let served = client.time_served().await?.unwrap_or(logged..logged);
+    let served = client.time_served().await?;
     let backups = backup::backups_in(&*copier.disk, folder).await.map_err(copy_failed)?;
     let times = Vec::from_iter(backups.iter().filter(|it| it.cluster == cluster).map(|it| it.time));
     let from = backup::window_start(&times, served, keep.as_millis() as u64);

@@ -29,10 +29,7 @@ const CONNECTION_BYTES: u64 = 64 << 10;
 pub(super) async fn run(common: &Common) -> Result<(), Failure> {
     let mut response = common.client()?.list_clients().await?;
     if !response.missing_nodes.is_empty() {
-        eprintln!(
-            "these nodes are not listed, because they are unreachable or older than 0.6.0: {}",
-            listed(&response.missing_nodes)
-        );
+        eprintln!("these nodes are not listed, because they are unreachable: {}", listed(&response.missing_nodes));
     }
     if response.clients.is_empty() && common.output != Format::Json {
         eprintln!("no clients found");

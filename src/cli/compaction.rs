@@ -183,11 +183,12 @@ pub(super) struct Description {
 
 impl Description {
     /// `None` unless the topic is compacted.
-    pub(super) async fn of(client: &Client, topic: &Topic) -> Result<Option<Description>, ClientError> {
-        let settings = client.compaction_settings(&topic.name).await?;
-        let Some(settings) = settings.filter(|settings| settings.enabled == Some(true)) else { return Ok(None) };
+    pub(super) async fn of(client: &Client, topic: &Topic) -> Option<Description> {
+        if !topic.is_compacted() {
+            return None;
+        }
         let statuses = topic.partitions.iter().map(|it| client.compaction_status(&topic.name, it.partition));
-        Ok(Some(Description { settings, statuses: futures::future::join_all(statuses).await }))
+        Some(Description { settings: topic.compaction, statuses: futures::future::join_all(statuses).await })
     }
 
     /// Why the status of a partition is unknown.

@@ -6,8 +6,6 @@ use super::place::{self, offset_at};
 use super::{settings, Common};
 use balsa_client::{Client, ConsumerGroup, GroupPosition, QueueStatus, Tail};
 use balsa_common::ids::Offset;
-use balsa_common::wire::Settings;
-use balsa_state::partition::LEVEL_OF_TALLIES;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde_json::{json, Value};
@@ -137,13 +135,6 @@ async fn reset(common: &Common, client: &Client, args: &ResetArgs) -> Result<(),
             counted(members, "member")
         )));
     }
-    // An older coordinator would create a consumer group.
-    if is_share_group
-        && known.as_ref().is_none_or(|known| !known.is_share_group)
-        && super::status::level(&client.status(false).await?) < LEVEL_OF_TALLIES
-    {
-        return Err(Failure::failed("--share-group needs feature level 5; finish upgrading all nodes to 0.5.0"));
-    }
     let mut positions = Vec::new();
     for partition in to.partitions(client, topic, args.partition).await? {
         let offset = offset_at(client, topic, partition, to.at).await?;
@@ -215,10 +206,10 @@ async fn set_dead_letters(client: &Client, group: &str, topic: &str) -> Result<(
     Ok(())
 }
 
-async fn existing(client: &Client, name: &str) -> Result<(ConsumerGroup, Option<Settings>), Failure> {
+async fn existing(client: &Client, name: &str) -> Result<ConsumerGroup, Failure> {
     let missing =
         || Failure::not_found(format!("there is no group {name}; `balsa consumers list` lists the consumer groups"));
-    client.group_with_settings(name).await?.ok_or_else(missing)
+    client.consumer_group(name).await?.ok_or_else(missing)
 }
 
 /// A partition that a group reads, or has a position in.
@@ -270,9 +261,7 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let mut known = KnownEnds::new();
     for group @ ConsumerGroup { name, state, .. } in &groups {
         let (kind, partitions, lag) = if group.is_share_group {
-            // A coordinator before 0.5.0 names no unreachable topics, but describing one group may fail on them.
-            let is_complete = !group.queues.is_empty() && group.unreachable_topics.is_empty();
-            let is_known = is_complete && client.consumer_group(name).await.is_ok();
+            let is_known = !group.queues.is_empty() && group.unreachable_topics.is_empty();
             ("share", group.queues.len(), is_known.then(|| group.queues.iter().map(|queue| queue.lag()).sum::<u64>()))
         } else {
             let places = places(client, group, &mut known).await;
@@ -365,7 +354,7 @@ fn offset_rows(group: &ConsumerGroup, places: &[PartitionLag]) -> (Table, Vec<Va
 }
 
 async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
-    let ((group, config), mut ends) = (existing(client, name).await?, KnownEnds::new());
+    let (group, mut ends) = (existing(client, name).await?, KnownEnds::new());
     let places = places(client, &group, &mut ends).await;
     let (kind, (table, positions)) = match group.is_share_group {
         true => ("share group", queue_rows(&group, &ends)),
@@ -375,7 +364,7 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
         group.members.iter().map(|one| json!({"id": one.id, "client": one.client, "host": one.host})).collect();
     let head = format!("{kind} {}, {}, {}", group.name, group.state, counted(members.len() as u64, "member"));
     let mut json = json!({"group": group.name, "state": group.state, "members": members, "positions": positions});
-    settings::add_to(&mut json, config.as_ref());
-    let text = format!("{head}\n{}{}{}", table.text(), queue_remarks(&group), settings::text(config.as_ref()));
+    settings::add_to(&mut json, group.settings.as_ref());
+    let text = format!("{head}\n{}{}{}", table.text(), queue_remarks(&group), settings::text(group.settings.as_ref()));
     common.print(with_queue_totals(json, &group), &text)
 }

@@ -4,8 +4,7 @@ use super::exit::Failure;
 use super::moment::duration_text;
 use super::output::{cell, Table};
 use super::{values, Common};
-use balsa_client::Client;
-use balsa_common::wire::{TopicDefaults, ZoneList};
+use balsa_client::{Client, TopicDefaults};
 use clap::Args;
 use serde_json::json;
 
@@ -40,34 +39,28 @@ pub(super) struct DefaultsArgs {
 }
 
 pub(super) async fn run(common: &Common, client: &Client, args: DefaultsArgs) -> Result<(), Failure> {
-    let DefaultsArgs { create_topics, topic_partitions, retention, leader_zones } = args;
-    let leader_zones = leader_zones
-        .map(|list| ZoneList { names: list.split_terminator(',').map(|name| name.trim().to_owned()).collect() });
-    let sets_zones = leader_zones.as_ref().is_some_and(|zones| !zones.names.is_empty());
-    let retention_ms = retention.map(|limit| limit.0.unwrap_or(0));
-    let change = TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms, ..Default::default() };
+    let mut change = TopicDefaults::default();
+    change.create_topics = args.create_topics;
+    change.topic_partitions = args.topic_partitions;
+    change.retention_ms = args.retention.map(|limit| limit.0.unwrap_or(0));
+    change.leader_zones =
+        args.leader_zones.map(|list| list.split_terminator(',').map(|name| name.trim().to_owned()).collect());
     let TopicDefaults { create_topics, topic_partitions, leader_zones, retention_ms, .. } =
-        client.ask_defaults(change).await?;
-    if sets_zones && leader_zones.is_none() {
-        return Err(Failure::failed("the server ignored --leader-zones: upgrade all nodes to 0.4.0 or later"));
-    }
-    if retention.is_some() && retention_ms.is_none() {
-        return Err(Failure::failed("the server ignored --retention: upgrade all nodes to 0.5.0 or later"));
-    }
+        client.topic_defaults(change).await?;
     let mut table = Table::new(&["CREATE-TOPICS", "TOPIC-PARTITIONS"]);
     let by_file = "set per node";
     table.row(&[&cell(create_topics, by_file), &cell(topic_partitions, by_file)]);
     let age = retention_ms.map(|ms| if ms == 0 { "none".to_owned() } else { duration_text(ms) });
     table.optional_column(2, "RETENTION", vec![age]);
-    table.optional_column(2, "LEADER-ZONES", vec![leader_zones.as_ref().map(|zones| zones.names.join(","))]);
+    table.optional_column(2, "LEADER-ZONES", vec![leader_zones.as_ref().map(|zones| zones.join(","))]);
     let mut json = json!({ "create_topics": create_topics, "topic_partitions": topic_partitions });
     if let Some(zones) = leader_zones {
-        json["leader_zones"] = json!(zones.names);
+        json["leader_zones"] = json!(zones);
     }
     if let Some(ms) = retention_ms.filter(|ms| *ms > 0) {
         json["retention_ms"] = json!(ms);
     }
-    if retention.is_some() {
+    if args.retention.is_some() {
         eprintln!("existing topics keep their retention; `balsa topic alter` changes it");
     }
     common.print(json, &table.text())

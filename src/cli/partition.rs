@@ -4,9 +4,8 @@ use super::exit::Failure;
 use super::moves::{self, Standing};
 use super::values::Limit;
 use super::{recover, Common};
-use balsa_client::{Client, ClientError};
+use balsa_client::{Client, ClientError, TopicDefaults};
 use balsa_common::ids::NodeId;
-use balsa_common::wire::TopicDefaults;
 use clap::{Args, Subcommand};
 
 /// Move a partition, transfer its leadership, or recover it
@@ -112,12 +111,9 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
 }
 
 async fn throttle(common: &Common, client: &Client, rate: Option<Limit>) -> Result<(), Failure> {
-    let copy_bytes_per_second = rate.map(|limit| limit.0.unwrap_or(0));
-    let defaults = client.ask_defaults(TopicDefaults { copy_bytes_per_second, ..Default::default() }).await?;
-    let Some(limit) = defaults.copy_bytes_per_second else {
-        return Err(Failure::failed("the server cannot throttle copies: upgrade all nodes to 0.6.0 or later"));
-    };
-    let limit = Some(limit).filter(|limit| *limit > 0);
+    let mut change = TopicDefaults::default();
+    change.copy_bytes_per_second = rate.map(|limit| limit.0.unwrap_or(0));
+    let limit = client.topic_defaults(change).await?.copy_bytes_per_second.filter(|limit| *limit > 0);
     let text = limit.map_or("none".to_owned(), super::quota::rate_text);
     common.print(serde_json::json!({ "bytes_per_second": limit }), &text)
 }

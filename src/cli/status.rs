@@ -203,7 +203,7 @@ fn program(node: &NodeStatus) -> Program<'_> {
 }
 
 /// The cluster's level: the lowest that a node has reached.
-pub(super) fn level(status: &ClusterStatus) -> Level {
+fn level(status: &ClusterStatus) -> Level {
     status.nodes.iter().map(|node| program(node).written).min().unwrap_or(Level::FIRST)
 }
 
@@ -301,7 +301,7 @@ fn status_json(Report { status, notes, details, keys, tolerance, zones }: &Repor
         partitions: partitions.collect(),
         problems: problems(status),
         problem_details: match details.is_empty() {
-            // Releases up to 0.3.0 send only text.
+            // The node reports none, so these are the ones that this command found.
             true => problems(status)
                 .iter()
                 .map(|text| json!({"kind": "other", "severity": "warning", "text": text}))
@@ -362,35 +362,24 @@ mod tests {
 
     #[test]
     fn a_cluster_that_is_being_upgraded_shows_versions_and_levels() {
-        let node = |id: u32, version: &str| NodeStatus {
-            id: NodeId(id),
-            address: format!("127.0.0.1:{id}"),
-            state: NodeState::Up,
-            version: version.to_owned(),
-            leads: 0,
-            usage: None,
+        let node = |id: u32, version: &str| {
+            NodeStatus::new(NodeId(id), format!("127.0.0.1:{id}"), NodeState::Up, version.to_owned(), None)
         };
-        let status = ClusterStatus {
-            cluster_id: "f6c2".to_owned(),
-            nodes: vec![node(1, "0.3.0 level 1/2"), node(2, "0.1.0")],
-            partitions: Vec::new(),
-            revision: Revision(7),
-            problems: Vec::new(),
-            answered_by: NodeId(1),
-        };
+        let nodes = vec![node(1, "0.7.0 level 6/7"), node(2, "0.6.0 level 6/6")];
+        let status = ClusterStatus::new("f6c2".to_owned(), nodes, Vec::new(), Revision(7), NodeId(1));
         let lines = draw(&report(&status), usize::MAX).join("\n");
-        assert!(lines.contains("0 partitions, level 1;"), "{lines}");
-        assert!(lines.contains("0.3.0  1, knows 2") && lines.contains("0.1.0  1"), "{lines}");
+        assert!(lines.contains("0 partitions, level 6;"), "{lines}");
+        assert!(lines.contains("0.7.0  6, knows 7") && lines.contains("0.6.0  6"), "{lines}");
         let json = serde_json::to_value(status_json(&report(&status))).expect("plain data");
-        assert_eq!((&json["level"], &json["nodes"][0]["version"]), (&1.into(), &"0.3.0".into()));
-        assert_eq!((&json["nodes"][0]["level"], &json["nodes"][0]["level_known"]), (&1.into(), &2.into()));
+        assert_eq!((&json["level"], &json["nodes"][0]["version"]), (&6.into(), &"0.7.0".into()));
+        assert_eq!((&json["nodes"][0]["level"], &json["nodes"][0]["level_known"]), (&6.into(), &7.into()));
     }
 
     #[test]
     fn a_watch_fits_its_terminal_and_counts_the_partitions_that_do_not() {
         let partitions = vec![balsa_common::wire::PartitionStatus::default(); 30];
-        let problems = vec!["one".to_owned()];
-        let status = balsa_common::wire::StatusResponse { partitions, problems, ..Default::default() }.into();
+        let problem_details = vec![wire::Problem { text: "one".to_owned(), ..Default::default() }];
+        let status = balsa_common::wire::StatusResponse { partitions, problem_details, ..Default::default() }.into();
         // Five lines and the heads stand above the partitions, and the cursor needs a line below them.
         for (rows, lines, hidden) in [(20, 19, "18 partitions"), (5, 8, "29 partitions"), (37, 36, "1 partition")] {
             let drawn = draw(&report(&status), rows);

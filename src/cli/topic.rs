@@ -9,10 +9,11 @@ use super::exit::Failure;
 use super::moment::duration_text;
 use super::moves::Standing;
 use super::output::{bytes_text, cell, counted, Format, Out, Table};
+use super::settings::Setting;
 use super::values::{age, bytes, Limit};
 use super::{defaults, fence, moves, settings, trim, values, Common};
-use balsa_client::{Client, ClientError, CompactionSettings, Partition, Retention, Topic};
-use balsa_common::wire::{Setting, TopicSize};
+use balsa_client::{Client, ClientError, CompactionSettings, Partition, Retention, Topic, TopicChange};
+use balsa_common::wire::TopicSize;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
@@ -138,7 +139,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             delete_config,
             dry_run,
         } => {
-            config.extend(delete_config.into_iter().map(|name| Setting { name, value: None }));
+            config.extend(delete_config.into_iter().map(|name| (name, None)));
             let compaction = compaction.change(no_compact);
             // A topic can opt in only once it is no longer compacted.
             let (afterwards, at_once): (Vec<_>, Vec<_>) = local.settings().partition(|_| no_compact);
@@ -154,10 +155,10 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             if keeps {
                 settings::refuse_cleanup(&config)?;
             }
-            // First, so that an invalid setting or an older server changes nothing.
+            // First, so that an invalid setting changes nothing.
             if !config.is_empty() && !dry_run {
-                let changes_policy = config.iter().any(|setting| setting.name == "cleanup.policy");
-                client.configure_topic(&topic, config).await?;
+                let changes_policy = config.iter().any(|(name, _)| name == "cleanup.policy");
+                client.alter_topic(&topic, &TopicChange { settings: config, ..TopicChange::default() }).await?;
                 if changes_policy {
                     // As in Kafka, that can revive a retention that compaction had suspended.
                     warn_of_retention(&client, &topic).await;
@@ -167,7 +168,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
                 alter_cleanup(&client, &topic, kept, compaction).await?;
             }
             if !afterwards.is_empty() && !dry_run {
-                client.configure_topic(&topic, afterwards).await?;
+                client.alter_topic(&topic, &TopicChange { settings: afterwards, ..TopicChange::default() }).await?;
             }
             if local.opts_in() && !dry_run {
                 eprintln!("{topic} is archived; `balsa archive status {topic}` shows its uploads");
@@ -211,7 +212,8 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
 
 /// For a topic whose retention the user may not expect.
 pub(crate) async fn warn_of_retention(client: &Client, topic: &str) {
-    if let Some(retention) = client.retention(topic).await.ok().filter(|it| *it != Retention::default()) {
+    let retention = client.describe_topic(topic).await.map(|described| described.retention);
+    if let Some(retention) = retention.ok().filter(|it| *it != Retention::default()) {
         eprintln!(
             "warning: {topic} deletes records beyond its retention ({}); to keep them, run: balsa topic alter {topic} \
              --retention none --retention-bytes none",
@@ -226,8 +228,9 @@ async fn alter_limits(
     partitions: Option<u32>,
     batch_bytes_max: Option<u32>,
 ) -> Result<Topic, ClientError> {
-    let (altered, is_compacted) = client.alter_limits(topic, partitions, batch_bytes_max).await?;
-    if is_compacted && partitions.is_some() {
+    let altered =
+        client.alter_topic(topic, &TopicChange { partitions, batch_bytes_max, ..TopicChange::default() }).await?;
+    if altered.is_compacted() && partitions.is_some() {
         eprintln!(
             "warning: a key that now maps to another partition leaves its old value behind; to delete that, append a \
              tombstone with --partition"
@@ -243,11 +246,11 @@ async fn alter_cleanup(
     kept: Kept,
     compaction: Option<CompactionSettings>,
 ) -> Result<(), ClientError> {
-    let before = client.retention(topic).await?;
+    let before = client.describe_topic(topic).await?.retention;
     let retention = kept.with(before);
-    let Some(change) = compaction else { return client.set_retention(topic, retention.unwrap_or(before)).await };
-    client.set_compaction(topic, change, retention).await?;
-    if change.enabled == Some(true) && retention.is_none() && before != Retention::default() {
+    let compaction = compaction.unwrap_or_default();
+    client.alter_topic(topic, &TopicChange { retention, compaction, ..TopicChange::default() }).await?;
+    if compaction.enabled == Some(true) && retention.is_none() && before != Retention::default() {
         eprintln!(
             "the retention ({}) still applies, also to the newest record of a key; to remove it, use --retention \
              none --retention-bytes none",
@@ -277,19 +280,19 @@ fn done(out: &mut Out, what: &str, topic: &Topic) -> Result<(), Failure> {
 }
 
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
-    let (topics, sizes) = (client.list_topics_kept().await?, client.topic_sizes().await?);
+    let (topics, sizes) = (client.list_topics().await?, client.topic_sizes().await?);
     if topics.is_empty() && common.output != Format::Json {
         eprintln!("there are no topics; `balsa topic create NAME` creates one");
         return Ok(());
     }
     let heads = ["TOPIC", "PARTITIONS", "REPLICAS", "SIZE", "ON-DISK", "RETENTION", "BATCH-BYTES-MAX", "ID"];
     let (mut table, mut lines) = (Table::new(&heads), Vec::new());
-    for (topic @ Topic { name, id, partitions, batch_bytes_max, replication, .. }, retention, settings) in &topics {
-        let compacts = settings.enabled == Some(true);
-        let (size, kept) = (sizes.get(name), retention_cell(*retention, compacts));
-        let mut line = listed_json(topic, *retention, size);
+    for topic @ Topic { name, id, partitions, batch_bytes_max, replication, .. } in &topics {
+        let compacts = topic.is_compacted();
+        let (size, kept) = (sizes.get(name), retention_cell(topic.retention, compacts));
+        let mut line = listed_json(topic, size);
         if compacts {
-            line["compaction"] = compaction::settings_json(*settings);
+            line["compaction"] = compaction::settings_json(topic.compaction);
         }
         lines.push(line);
         let [size, on_disk] = size.map_or(["?", "?"].map(String::from), |it| [it.bytes, it.disk_bytes].map(bytes_text));
@@ -308,24 +311,24 @@ fn retention_cell(retention: Retention, compacts: bool) -> String {
     limits.join(", ")
 }
 
-fn listed_json(topic: &Topic, retention: Retention, size: Option<&TopicSize>) -> Value {
+fn listed_json(topic: &Topic, size: Option<&TopicSize>) -> Value {
     let mut line = topic_json(topic);
     line["records"] = json!(size.map(|size| size.records));
     line["bytes"] = json!(size.map(|size| size.bytes));
     line["archived_bytes"] = json!(size.map(|size| size.archived_bytes));
     line["disk_bytes"] = json!(size.map(|size| size.disk_bytes));
-    line["retention_ms"] = json!(retention.age_ms);
-    line["retention_bytes"] = json!(retention.bytes);
+    line["retention_ms"] = json!(topic.retention.age_ms);
+    line["retention_bytes"] = json!(topic.retention.bytes);
     line
 }
 
 async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
-    let (topic, retention, config) = client.topic_with_settings(name).await?;
+    let topic = client.describe_topic(name).await?;
     let mut out = common.out();
     if out.is_json() {
         let mut line = topic_json(&topic);
-        settings::add_to(&mut line, config.as_ref());
-        if let Some(compaction) = Description::of(client, &topic).await? {
+        settings::add_to(&mut line, topic.settings.as_ref());
+        if let Some(compaction) = Description::of(client, &topic).await {
             compaction.add_to(&mut line);
         }
         if let Some(tiers) = TopicTiers::of(client, name).await {
@@ -351,13 +354,13 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
         let (node, term) = (cell(leader.map(|leader| leader.node), "-"), cell(leader.map(|leader| leader.term), "-"));
         table.row(&[&partition.partition, &node, &term, &moves::nodes_text(&partition.replicas), &start, &tail]);
     }
-    let kept = retention_text(retention);
+    let kept = retention_text(topic.retention);
     out.line(&format!("topic {}, id {}, batches up to {} bytes{kept}", topic.name, topic.id, topic.batch_bytes_max))?;
-    out.line(&(table.text() + &settings::text(config.as_ref())))?;
+    out.line(&(table.text() + &settings::text(topic.settings.as_ref())))?;
     if let Some(tiers) = tiers {
         out.line(&format!("\n{}", tiers.text()))?;
     }
-    if let Some(compaction) = compaction? {
+    if let Some(compaction) = compaction {
         out.line(&format!("\n{}", compaction.text()))?;
         failure = failure.or(compaction.into_error());
     }

@@ -41,10 +41,10 @@ pub(super) struct TrimArgs {
 /// Permanently delete all of a topic's records, without asking
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Like `balsa topic trim --before latest`. From feature level 6, it also closes
-the named sessions whose records it deletes: a running `append --session` fails,
-and the next one starts over. The topic keeps its settings, and its offsets
-continue. Records from an open transaction on are kept.
+Like `balsa topic trim --before latest`. It also closes the named sessions whose
+records it deletes: a running `append --session` fails, and the next one starts
+over. The topic keeps its settings, and its offsets continue. Records from an
+open transaction on are kept.
 
 Examples:
   balsa topic purge access --dry-run

@@ -21,7 +21,7 @@ impl wire::cluster_server::Cluster for GrpcService {
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::StatusResponse> {
         let request = request.into_inner();
-        let mut response = status(survey(&self.service, request, true).await?, request.local_only);
+        let mut response = status(survey(&self.service, request, true).await?);
         response
             .nodes
             .iter_mut()
@@ -33,7 +33,7 @@ impl wire::cluster_server::Cluster for GrpcService {
         let changes = self.service.topics().watch_catalog(Revision(request.into_inner().after_revision));
         let events = ReceiverStream::new(changes).map(|changed| {
             let (revision, change) = changed?;
-            Ok(wire::CatalogEvent { revision: revision.0, event: Some(event(change)) })
+            Ok(wire::CatalogEvent { revision: revision.0, event: event(change) })
         });
         Ok(Response::new(events.boxed()))
     }
@@ -130,16 +130,14 @@ impl wire::cluster_server::Cluster for GrpcService {
     }
 }
 
-fn status(survey: Survey, local_only: bool) -> wire::StatusResponse {
+fn status(survey: Survey) -> wire::StatusResponse {
     let Survey { status, problems, notes, tls, work, keys, tolerance, .. } = survey;
-    // Peers ask with `local_only`, and those of 0.3.0 recognize only their own sentences.
-    let text = if local_only { Problem::to_legacy } else { Problem::to_string };
     wire::StatusResponse {
         cluster_id: status.cluster_id,
         nodes: status.nodes.into_iter().map(node_status).collect(),
         partitions: status.partitions.into_iter().map(partition_status).collect(),
         revision: status.revision.0,
-        problems: problems.iter().map(text).collect(),
+        problems: problems.iter().map(Problem::to_string).collect(),
         problem_details: problems.into_iter().map(Into::into).collect(),
         answered_by: status.answered_by.0,
         notes,
@@ -205,8 +203,9 @@ fn verified(answer: VerifyAnswer) -> wire::VerifyResponse {
     }
 }
 
-fn event(change: CatalogChange) -> Event {
-    match change {
+/// `None` for a change that the protocol has no event for.
+fn event(change: CatalogChange) -> Option<Event> {
+    Some(match change {
         CatalogChange::TopicSet(topic) => Event::TopicSet(encode::topic(topic)),
         CatalogChange::TopicDeleted(name) => Event::TopicDeleted(name),
         CatalogChange::LeaderChanged { topic, partition, group, leader } => {
@@ -215,7 +214,8 @@ fn event(change: CatalogChange) -> Event {
         }
         CatalogChange::NodeSet { node, address } => Event::NodeSet(wire::NodeSet { id: node.0, address }),
         CatalogChange::Synced => Event::Synced(true),
-    }
+        _ => return None,
+    })
 }
 
 #[cfg(all(test, not(madsim)))]
@@ -228,7 +228,7 @@ mod tests {
     fn a_node_is_told_with_what_its_process_uses() {
         let usage = Some(Usage { cpu_us: 1, resident_bytes: 2, written_bytes: 3 });
         let (address, version) = Default::default();
-        let node = NodeStatus { id: NodeId(1), address, state: NodeState::Up, version, leads: 0, usage };
+        let node = NodeStatus::new(NodeId(1), address, NodeState::Up, version, usage);
         assert_eq!(
             node_status(node).usage,
             Some(wire::ProcessUsage { cpu_us: 1, resident_bytes: 2, written_bytes: 3 })

@@ -13,7 +13,7 @@ use balsa_common::wire::{
 use balsa_server::rpc::Reply;
 use balsa_server::service::{Cause, ServiceError, DEAD_LETTER_PREFIX};
 use balsa_state::catalog::QuotaKind;
-use balsa_state::partition::{IdempotencyKey, LEVEL_OF_IDEMPOTENCY};
+use balsa_state::partition::IdempotencyKey;
 use prost::Message;
 use std::str::FromStr;
 use tonic::{Code, Request, Response, Status};
@@ -32,11 +32,6 @@ impl DeadLetters for GrpcService {
         };
         let progress = format!("{}.requeue", group.name);
         self.service.access().permit(Operation::Read, Kind::Group, &progress)?;
-        if !self.service.will_support(LEVEL_OF_IDEMPOTENCY).await {
-            return Err(invalid(
-                "requeuing needs feature level 5: Balsa 0.5.0 on every node, and no lower level_max".into(),
-            ));
-        }
         let mut response = RequeueResponse { dead_letter_topic: topic.into(), ..RequeueResponse::default() };
         if remaining.is_empty() {
             (response.all, response.trimmed) = self.unsent_letters(topic, &progress).await?;

@@ -40,8 +40,8 @@ pub(super) fn topic(topic: Topic) -> wire::Topic {
         batch_bytes_max: topic.batch_bytes_max,
         created_ms: topic.created.0,
         replication: topic.replication,
-        retention: None,
-        compaction: None,
+        retention: Some(topic.retention.into()),
+        compaction: Some(topic.compaction.into()),
         settings: None,
     }
 }

@@ -55,14 +55,9 @@ fn compaction_status(raft_group: GroupId, report: CompactionReport) -> wire::Com
 }
 
 impl GrpcService {
-    fn to_wire(&self, topic: Topic) -> wire::Topic {
-        let (retention, compaction) = self.service.topics().cleanup_settings(&topic.name).unwrap_or_default();
-        wire::Topic { retention: Some(retention.into()), compaction: Some(compaction.into()), ..encode::topic(topic) }
-    }
-
     fn to_wire_with_settings(&self, topic: Topic) -> wire::Topic {
         let settings = encode::settings(self.service.topics().visible_settings(&topic.name));
-        wire::Topic { settings: Some(settings), ..self.to_wire(topic) }
+        wire::Topic { settings: Some(settings), ..encode::topic(topic) }
     }
 }
 
@@ -73,6 +68,7 @@ impl wire::topics_server::Topics for GrpcService {
             partitions: chosen(asked.partitions),
             replication: chosen(asked.replication),
             batch_bytes_max: chosen(asked.batch_bytes_max),
+            ..NewTopic::default()
         };
         let cleanup = cleanup_change(asked.retention, asked.compaction);
         let (topics, settings) = (self.service.topics(), named(asked.settings));
@@ -82,7 +78,7 @@ impl wire::topics_server::Topics for GrpcService {
     }
 
     async fn list_topics(&self, _: Request<wire::ListTopicsRequest>) -> Reply<wire::ListTopicsResponse> {
-        let topics = self.service.topics().list_topics().await?.into_iter().map(|topic| self.to_wire(topic)).collect();
+        let topics = self.service.topics().list_topics().await?.into_iter().map(encode::topic).collect();
         Ok(Response::new(wire::ListTopicsResponse { topics }))
     }
 

@@ -11,7 +11,6 @@ use balsa_server::service::consumers::{check_name, Committed, PartitionOffset};
 use balsa_server::service::transactions::{Sender, TransactionDescription, TransactionError};
 use balsa_server::service::{Acknowledgement, Cause, ServiceError};
 use balsa_state::consumers::Phase;
-use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use tonic::transport::Channel;
 use tonic::{Request, Response};
 
@@ -25,8 +24,6 @@ impl GrpcService {
     ) -> Result<Option<Hop>, ServiceError> {
         check_name(id).map_err(|_| TransactionError::BadId)?;
         self.service.access().permit(operation, Kind::TransactionalId, id)?;
-        // This checks the feature level: an older coordinator would not know the call.
-        self.service.transactions().coordinator(id).await?;
         self.coordinator(request).await
     }
 }
@@ -123,9 +120,6 @@ impl wire::transactions_server::Transactions for GrpcService {
         &self,
         request: Request<wire::ListTransactionsRequest>,
     ) -> Reply<wire::ListTransactionsResponse> {
-        if !self.service.supports(LEVEL_OF_TRANSACTIONS) {
-            return Ok(Response::new(wire::ListTransactionsResponse::default()));
-        }
         if let Some(hop) = self.coordinator(&request).await? {
             let call = |channel, asked| async move { there(channel).list_transactions(asked).await };
             return hop.for_read().call(request.into_inner(), call).await?;

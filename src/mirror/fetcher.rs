@@ -186,7 +186,7 @@ impl Mirror {
         check(fetched.error_code, || format!("read {}", copy.source.topic))?;
         let state = copy.state();
         let converted = convert(fetched, state.end).map_err(Halt::Blocked)?;
-        self.check_batches(copy, &state, &converted)?;
+        self.check_batches(copy, &converted)?;
         if copy.fetch_offset() < state.end {
             let Some(last) = converted.last_batch(&state, copy.tombstones_ms.is_some()) else { return Ok(()) };
             if last == LastBatch::Other {
@@ -243,14 +243,10 @@ impl Mirror {
         copy.tombstones_ms.is_some() && converted.has_gaps && state.end > state.start && !self.args.ignore_deletes
     }
 
-    fn check_batches(&self, copy: &Copy, state: &CopyState, converted: &Converted) -> Result<(), Halt> {
+    fn check_batches(&self, copy: &Copy, converted: &Converted) -> Result<(), Halt> {
         // Only Kafka refuses a fetch with an old epoch.
         if converted.batches.iter().any(|batch| (0..batch.epoch).contains(&copy.source.epoch)) {
             return Err(Halt::Outdated);
-        }
-        // Without stored notes, a restart would forget the comparison.
-        if copy.has_lagged_too_long() && self.may_miss_deletes(copy, state, converted) && !self.notes.are_stored.get() {
-            return Err(Halt::Blocked(MISSED_DELETES.into()));
         }
         Ok(())
     }

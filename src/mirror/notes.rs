@@ -1,4 +1,4 @@
-//! What a mirror remembers about its source in the target's metadata. Below feature level 6, only this process remembers it.
+//! What a mirror remembers about its source in the target's metadata.
 
 use crate::decisions::copies::{digest, Items, Promoted};
 use crate::target::PARTITIONS_AT_ONCE;
@@ -6,7 +6,7 @@ use crate::Result;
 use balsa_client::Client;
 use balsa_common::wire::internal::{mirror_note::Kind, target_topic::Stage, MirrorNote};
 use futures::{stream, StreamExt};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// With the longest names, they still fit into one command.
@@ -17,32 +17,21 @@ pub(crate) struct Notes {
     cluster: String,
     /// Begins the id of each note, because a target may have several sources.
     prefix: String,
-    pub are_stored: Cell<bool>,
-    local: RefCell<BTreeMap<Kind, Items>>,
     /// Whether each promoted topic is from this source, by its id.
     origins: RefCell<BTreeMap<Vec<u8>, bool>>,
 }
 
 impl Notes {
     pub(crate) fn new(target: Client, cluster: &str) -> Notes {
-        let (prefix, (are_stored, local, origins)) = (digest(cluster)[..8].into(), Default::default());
-        Notes { target, cluster: cluster.into(), prefix, are_stored, local, origins }
+        Notes { target, cluster: cluster.into(), prefix: digest(cluster)[..8].into(), origins: RefCell::default() }
     }
 
     pub(crate) async fn load(&self, kind: Kind) -> Result<Items> {
         let stored = self.target.mirror_notes(kind).await?;
-        self.are_stored.set(stored.is_some());
-        let Some(stored) = stored else { return Ok(self.local.borrow().get(&kind).cloned().unwrap_or_default()) };
         let item = |MirrorNote { name, id, value, .. }| {
             Some(((name, id.strip_prefix(&self.prefix)?.to_owned()), String::from_utf8_lossy(&value).into_owned()))
         };
-        let stored = Items::from_iter(stored.into_iter().filter_map(item));
-        // The target has just been upgraded.
-        let Some(mut all) = self.local.borrow().get(&kind).cloned() else { return Ok(stored) };
-        all.extend(stored.clone());
-        self.update(kind, &stored, &all).await?;
-        self.local.borrow_mut().remove(&kind);
-        Ok(all)
+        Ok(stored.into_iter().filter_map(item).collect())
     }
 
     /// Stores only the differences.
@@ -50,12 +39,6 @@ impl Notes {
         let removed = before.keys().filter(|item| !after.contains_key(item)).map(|item| (item.clone(), String::new()));
         let changed = after.iter().filter(|(item, value)| before.get(item) != Some(value));
         let changes = removed.chain(changed.map(|(item, value)| (item.clone(), value.clone())));
-        if !self.are_stored.get() {
-            let mut local = self.local.borrow_mut();
-            local.entry(kind).or_default().extend(changes);
-            local.entry(kind).or_default().retain(|_, value| !value.is_empty());
-            return Ok(());
-        }
         let notes = changes.map(|((name, id), value)| MirrorNote {
             kind: kind.into(),
             name,

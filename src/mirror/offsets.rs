@@ -122,7 +122,7 @@ impl Mirror {
         let copied = plans.iter().filter(|plan| matches!(plan.action, Action::Copy | Action::Retry(_)));
         let mut topics = Vec::from_iter(copied.filter_map(|plan| plan.target.clone()));
         let queue_notes = self.notes.load(Kind::Queue).await?;
-        let target = target::groups(&self.target, &topics, self.notes.are_stored.get()).await?;
+        let target = target::groups(&self.target, &topics).await?;
         let mut queues = if queue_notes.is_empty() { Vec::new() } else { self.target.consumer_groups().await? };
         let with_copies =
             target.iter().filter(|(_, it)| it.copied.len() + it.own.len() > 0 || it.is_unused).map(|(name, _)| name);

@@ -19,7 +19,7 @@ use crate::Result;
 use balsa_client::{Client, GroupPosition};
 use balsa_common::ids::Offset;
 use balsa_common::telemetry::listed_up_to;
-use balsa_common::wire::internal::{copy_state::Phase, mirror_note::Kind, target_topic::Stage, TargetTopic};
+use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, TargetTopic};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::counted;
 use balsa_pipe::Common;
@@ -109,7 +109,7 @@ fn logs_of<'a>(copies: impl IntoIterator<Item = &'a Described>) -> Logs {
 /// After a forced promotion, so do those that a group lacks in a topic that it reads.
 async fn raise_offsets(client: &Client, copies: &[&Described], is_forced: bool) -> Result<()> {
     let (logs, topics) = (logs_of(copies.iter().copied()), Vec::from_iter(copies.iter().map(|it| it.topic.clone())));
-    let groups = target::groups(client, &topics, client.mirror_notes(Kind::Group).await?.is_some()).await?;
+    let groups = target::groups(client, &topics).await?;
     let each = groups.iter().map(async |(name, group)| {
         let (mut copied, mut own) = (Vec::new(), Vec::new());
         for topic in BTreeSet::from_iter(group.copied.keys().chain(group.own.keys()).map(|(topic, _)| topic)) {

@@ -23,7 +23,7 @@ const STALE: &str =
 
 /// A trial worker may have finished jobs without moving the queue's start. They are delivered again, unless workers are active.
 pub(crate) async fn forget_deliveries(client: &Client, logs: &Logs) -> Result<()> {
-    let notes = client.mirror_notes(Kind::Queue).await?.unwrap_or_default();
+    let notes = client.mirror_notes(Kind::Queue).await?;
     let groups = if notes.is_empty() { Vec::new() } else { client.consumer_groups().await? };
     for group in groups.iter().filter(|it| it.members.is_empty() && notes.iter().any(|note| note.name == it.name)) {
         let starts = group.queues.iter().filter_map(|queue| {
@@ -86,15 +86,12 @@ impl Mirror {
         let latest =
             Offsets::from_iter(keys.map(|(key, _)| (key.clone(), group.offsets.get(key).cloned().unwrap_or_default())));
         // Its settings decide where its first queue starts.
-        let has_settings = self.notes.are_stored.get() && group.settings.as_ref().is_some_and(|it| !it.is_empty());
+        let has_settings = group.settings.as_ref().is_some_and(|it| !it.is_empty());
         if latest.is_empty() && !has_settings && !reading.queue_notes.contains_key(&(group.name.clone(), String::new()))
         {
             return Ok(());
         }
         let copied = async {
-            if !self.notes.are_stored.get() {
-                return Err(Failure::precondition("the target needs feature level 6"));
-            }
             let moved = self.move_queues(group, reading, &latest, logs, is_final).await;
             moved.and(self.copy_group_settings(group, reading).await)
         };

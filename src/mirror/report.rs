@@ -18,15 +18,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const LEAVE_OUT: &str = "--exclude-topics leaves the topic out, and `promote --force` takes what is copied";
 
 /// By the topic that has it.
-async fn stored(target: &Client) -> Result<Option<Vec<(String, MirrorReport)>>> {
+async fn stored(target: &Client) -> Result<Vec<(String, MirrorReport)>> {
     let report = |note: MirrorNote| (note.name, MirrorReport::decode(note.value).unwrap_or_default());
-    Ok(target.mirror_notes(Kind::Report).await?.map(|notes| notes.into_iter().map(report).collect()))
+    Ok(target.mirror_notes(Kind::Report).await?.into_iter().map(report).collect())
 }
 
 /// The items of the reports on these topics. That one of them has no report is an item too.
 pub(crate) async fn items_for(target: &Client, topics: &[&str]) -> Result<Vec<Item>> {
     let (mut items, mut unreported) = (Vec::new(), topics.to_vec());
-    for (_, report) in stored(target).await?.unwrap_or_default() {
+    for (_, report) in stored(target).await? {
         if let Some(pattern) =
             Pattern::parse(&report.topics).ok().filter(|it| topics.iter().any(|topic| it.matches(topic)))
         {
@@ -37,9 +37,7 @@ pub(crate) async fn items_for(target: &Client, topics: &[&str]) -> Result<Vec<It
     items.extend(unreported.first().map(|&name| Item {
         area: TOPICS.into(),
         name: name.into(),
-        text: format!(
-            "no mirror has reported on {name} yet; that needs Balsa 0.6.0, and feature level 6 in the target"
-        ),
+        text: format!("no mirror has reported on {name} yet"),
         is_missing: true,
     }));
     Ok(items)
@@ -47,7 +45,7 @@ pub(crate) async fn items_for(target: &Client, topics: &[&str]) -> Result<Vec<It
 
 /// Moves reports from topics that are about to be promoted to those that stay.
 pub(crate) async fn hand_over(target: &Client, leaving: &[TargetTopic]) -> Result<()> {
-    let (reports, mut staying) = (stored(target).await?.unwrap_or_default(), target.mirror_targets().await?);
+    let (reports, mut staying) = (stored(target).await?, target.mirror_targets().await?);
     let leaving = BTreeSet::from_iter(leaving.iter().map(|topic| &topic.name));
     staying.retain(|topic| topic.stage() == Stage::Copying && !leaving.contains(&topic.name));
     for (_, report) in reports.iter().filter(|(topic, _)| leaving.contains(topic)) {
@@ -154,7 +152,7 @@ impl Mirror {
     /// A failure to store it is only a warning, because the copy matters more.
     pub(crate) async fn store_report(&self) -> Vec<Item> {
         let warn = |failure: &Failure| self.warn(&format!("cannot store the report: {}", failure.message()));
-        let stored = stored(&self.target).await.inspect_err(warn).unwrap_or_default();
+        let stored = stored(&self.target).await.inspect_err(warn).ok();
         self.examine_topics();
         let (plans, topics) = (self.plans.borrow().clone(), self.args.source.topics.text.clone());
         let copied = plans.iter().filter(|it| !matches!(it.action, Action::Promoted | Action::Refuse(_)));

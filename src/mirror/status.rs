@@ -204,9 +204,8 @@ pub(crate) async fn reset(common: &Common, client: &Client, pattern: &Pattern, f
         let notes =
             Notes::new(client.clone(), states.iter().map(|it| it.source_cluster.as_str()).max().unwrap_or_default());
         let reset = Items::from([((String::new(), topic.name.clone()), "reset".into())]);
-        notes.load(Kind::Group).await?;
         client.delete_topic(&topic.name).await?;
-        if notes.update(Kind::Group, &Items::new(), &reset).await.is_err() || !notes.are_stored.get() {
+        if notes.update(Kind::Group, &Items::new(), &reset).await.is_err() {
             eprintln!("warning: until it is copied again, a forced promotion can make its writers skip input");
         }
         common.print(json!({"topic": topic.name}), &format!("deleted the copy of {}", topic.name))?;

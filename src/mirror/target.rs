@@ -76,22 +76,8 @@ pub(crate) struct TargetGroup {
     pub is_unused: bool,
 }
 
-/// The consumer groups' offsets in these topics. Below feature level 6, all look like copies.
-pub(crate) async fn groups(
-    client: &Client,
-    topics: &[TargetTopic],
-    is_level_6: bool,
-) -> Result<BTreeMap<String, TargetGroup>> {
-    if !is_level_6 {
-        let groups = client.consumer_groups().await?.into_iter().filter(|group| !group.is_share_group).map(|group| {
-            let offsets = group.positions.into_iter().filter(|it| topics.iter().any(|topic| topic.name == it.topic));
-            let copied = offsets.map(|it| {
-                ((it.topic.into(), it.partition as i32), Committed { offset: it.offset.0, metadata: String::new() })
-            });
-            (group.name, TargetGroup { copied: copied.collect(), ..TargetGroup::default() })
-        });
-        return Ok(groups.collect());
-    }
+/// The consumer groups' offsets in these topics.
+pub(crate) async fn groups(client: &Client, topics: &[TargetTopic]) -> Result<BTreeMap<String, TargetGroup>> {
     let names = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.id[..], Rc::<str>::from(topic.name.as_str()))));
     let named = |offsets: Vec<Offset>| {
         let present = offsets.into_iter().filter(|it| it.offset != NO_OFFSET.0);

@@ -225,20 +225,26 @@ fn code_of(error: &ClientError) -> u8 {
         return UNKNOWN;
     }
     match error {
-        _ if error.is_denied() || error.is_unauthenticated() => DENIED,
         ClientError::Refused { reason, .. } => code_of_reason(*reason),
         ClientError::Unreachable { .. } | ClientError::Broken { .. } | ClientError::TimedOut { .. } => UNAVAILABLE,
         ClientError::BadAddress { .. } => USAGE,
         ClientError::NoSuchPartition { .. } => NOT_FOUND,
         // An argument over its limit; a line of the input over it is reported as a failure of its own.
         ClientError::Record(_) | ClientError::RecordTooLarge { .. } => USAGE,
-        ClientError::BadAnswer { .. } | ClientError::AfterFailure { .. } | ClientError::Closed => FAILED,
+        _ => FAILED,
     }
 }
 
 fn code_of_reason(reason: Reason) -> u8 {
     match reason {
-        Reason::InvalidArgument | Reason::TooLarge => USAGE,
+        Reason::InvalidArgument
+        | Reason::TooLarge
+        | Reason::KeyMissing
+        | Reason::ReadOnly
+        | Reason::KeyNotFound
+        | Reason::LeaseNotFound
+        | Reason::LeaseExists
+        | Reason::FutureRevision => USAGE,
         Reason::UnknownTopic | Reason::UnknownPartition | Reason::OffsetTrimmed | Reason::OffsetPastTail => NOT_FOUND,
         Reason::TopicExists
         | Reason::WrongExpectedOffset
@@ -254,7 +260,8 @@ fn code_of_reason(reason: Reason) -> u8 {
         | Reason::TimedOut
         | Reason::ShuttingDown => UNAVAILABLE,
         Reason::Corruption => CORRUPTION,
-        Reason::Unspecified | Reason::BadChecksum | Reason::RevisionCompacted | Reason::LimitReached => FAILED,
+        Reason::Unauthenticated | Reason::PermissionDenied => DENIED,
+        _ => FAILED,
     }
 }
 
@@ -264,10 +271,10 @@ fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Unreachable { tried } => {
             tried.iter().all(|(_, why)| !why.contains("certificate")).then_some(NO_SERVER)
         }
-        _ if error.is_unauthenticated() => Some(
+        ClientError::Refused { reason: Reason::Unauthenticated, .. } => Some(
             "authenticate with --credentials FILE, --user NAME or a certificate; for a token, see `balsa issuer check`",
         ),
-        _ if error.is_denied() => {
+        ClientError::Refused { reason: Reason::PermissionDenied, .. } => {
             Some("`balsa rights` lists your permissions; an administrator can add more with `balsa grant`")
         }
         ClientError::Refused { reason: Reason::UnknownTopic, .. } => {

@@ -4,7 +4,7 @@
 //! N records plus one batch. Where a partition has gaps, it first has to count records to find the Nth from the end.
 
 use super::exit::Failure;
-use balsa_client::TailOffsets;
+use balsa_client::Tail;
 use balsa_client::{Chunk, Client, ClientError, ReadFrom, Subscription, SubscriptionOptions};
 use balsa_common::ids::{Offset, TimestampMs};
 use futures::future::try_join_all;
@@ -84,7 +84,7 @@ pub(super) async fn ends(
 ) -> Result<Vec<End>, ClientError> {
     let ends = partitions.iter().map(|partition| async move {
         let point = client.ask_tail((topic, *partition), stale, None).await?;
-        let (start, stable) = (Offset(point.start), point.stable_offset());
+        let Tail { start, stable, .. } = Tail::from(&point);
         Ok(End { partition: *partition, start, dense_from: Offset(point.dense_from).max(start).min(stable), stable })
     });
     try_join_all(ends).await

@@ -2,7 +2,6 @@
 
 use super::exit::Failure;
 use super::moment::{moment, moment_text};
-use balsa_client::TailOffsets;
 use balsa_client::{Client, ReadFrom, Tail};
 use balsa_common::clock::Clock;
 use balsa_common::ids::{Offset, TimestampMs};
@@ -67,14 +66,14 @@ impl OffsetArgument {
 
 /// The offset that a place means in a partition, and where that partition starts and ends.
 pub async fn find(client: &Client, topic: &str, partition: u32, at: ReadFrom) -> Result<(Offset, Tail), Failure> {
-    let ends = client.ask_tail((topic, partition), false, None).await?;
+    let ends = client.tail(topic, partition, false).await?;
     let offset = match at {
-        ReadFrom::Earliest => Offset(ends.start),
-        ReadFrom::Latest => ends.stable_offset(),
+        ReadFrom::Earliest => ends.start,
+        ReadFrom::Latest => ends.stable,
         ReadFrom::Offset(offset) => offset,
         ReadFrom::Time(time) => client.offset_for_time(topic, partition, time).await?,
     };
-    Ok((offset, ends.to_tail()))
+    Ok((offset, ends))
 }
 
 /// The time from 2001 to 2099 that a number would be, and its unit.

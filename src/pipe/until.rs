@@ -14,7 +14,7 @@ pub(super) async fn end_offset(
     match until {
         ReadFrom::Offset(offset) => Ok(offset),
         ReadFrom::Earliest => Ok(Offset::ZERO),
-        ReadFrom::Latest => client.stable_offset(topic, partition, stale).await,
+        ReadFrom::Latest => Ok(client.tail(topic, partition, stale).await?.stable),
         ReadFrom::Time(time) => client.offset_for_time(topic, partition, time).await,
     }
 }

@@ -44,8 +44,3 @@ pub(super) fn users_of(rules: &AccessRules, issuer: &str) -> BTreeSet<String> {
     });
     names.filter(|name| issuer_of(name) == Some(issuer) && *name != format!("{issuer}:*")).collect()
 }
-
-/// Release 0.5.0 has no wildcard for an issuer's users, and denies nothing to administrators.
-pub(super) fn needs_level_6(rules: &AccessRules, subject: &Subject) -> bool {
-    matches!(subject, Subject::User(name) if is_external(rules, name))
-}

@@ -5,7 +5,6 @@ use crate::exit::Failure;
 use crate::Common;
 use balsa_common::access::{check_name, AccessChange, Kind, Names, Operation, Permission, Right, Subject};
 use balsa_state::access::check_topics;
-use balsa_state::access::LEVEL_OF_ISSUER_OPTIONS;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -62,16 +61,6 @@ pub(crate) async fn grant(common: &Common, args: GrantArgs) -> Result<(), Failur
     change(common, &client, &rights.into_iter().map(AccessChange::Grant).collect::<Vec<_>>(), &done.join("\n")).await?;
     if let Some(note) = super::denied::limitation(&rules, &args.who, args.deny) {
         eprintln!("balsa: {note}");
-    }
-    if args.deny && super::denied::needs_level_6(&rules, &args.who) {
-        if let Some(status) =
-            client.status(false).await.ok().filter(|it| crate::status::level(it) < LEVEL_OF_ISSUER_OPTIONS)
-        {
-            let level = crate::status::level(&status);
-            eprintln!(
-                "balsa: nodes that still run 0.5.0 may ignore this rule; the cluster is at feature level {level}"
-            );
-        }
     }
     if let Some(name) = stranger {
         eprintln!(

@@ -1,6 +1,6 @@
 //! `balsa issuer`: the identity providers whose tokens the cluster accepts.
 
-use super::or_dash;
+use super::{change, or_dash};
 use crate::credentials::read_token;
 use crate::exit::Failure;
 use crate::output::Table;
@@ -11,7 +11,6 @@ use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_common::telemetry::listed;
 use balsa_common::{tls, wire};
-use balsa_state::access::LEVEL_OF_ISSUER_OPTIONS;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -212,14 +211,6 @@ pub(crate) async fn run(common: &Common, args: IssuerArgs) -> Result<(), Failure
     }
 }
 
-/// Release 0.4.0 drops the fields that it does not know, and has no error code for that.
-async fn change(common: &Common, client: &Client, changes: &[AccessChange], done: &str) -> Result<(), Failure> {
-    super::change(common, client, changes, done).await.map_err(|failure| match failure.message() {
-        "a change is empty" => Failure::usage("issuers need Balsa 0.5.0 or later on every node"),
-        _ => failure,
-    })
-}
-
 async fn remove(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
     let rules = client.describe_access().await.unwrap_or_default();
     change(common, client, &[AccessChange::RemoveIssuer(name.into())], &format!("removed issuer {name}")).await?;
@@ -233,21 +224,11 @@ async fn remove(common: &Common, client: &Client, name: &str) -> Result<(), Fail
     Ok(())
 }
 
-/// An older node would drop the options silently.
-async fn check_level(client: &Client, issuer: &Issuer) -> Result<(), Failure> {
-    let has_options = *issuer.options() != IssuerOptions::default();
-    match has_options && crate::status::level(&client.status(false).await?) < LEVEL_OF_ISSUER_OPTIONS {
-        true => Err(Failure::failed("these options of an issuer need feature level 6: Balsa 0.6.0 on every node")),
-        false => Ok(()),
-    }
-}
-
 async fn add(common: &Common, client: &Client, settings: Settings) -> Result<(), Failure> {
     let defaults = wire::Issuer { user_claim: "sub".into(), groups_claim: "groups".into(), ..Default::default() };
     let (issuer, rules) = (settings.applied_to(defaults)?, client.describe_access().await?);
     let done =
         format!("added issuer {0}; its users are named {0}:USER, after the claim {1}", issuer.name, issuer.user_claim);
-    check_level(client, &issuer).await?;
     change(common, client, &[AccessChange::AddIssuer(issuer.clone())], &done).await?;
     if SHARED_PROVIDERS.contains(&issuer.url.as_str()) && issuer.options().required_claims.is_empty() {
         eprintln!("balsa: any account at this provider can log in; limit them with `balsa issuer alter --require`");
@@ -275,7 +256,6 @@ async fn alter(
     let mut rules = client.describe_access().await?;
     loop {
         let new = altered(&rules, settings.clone(), removed, unlocked, force)?;
-        check_level(client, &new).await?;
         let done = format!("changed issuer {name}");
         let Err(failure) = change(common, client, &[AccessChange::ReplaceIssuer(new)], &done).await else { break };
         match client.describe_access().await {

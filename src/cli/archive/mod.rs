@@ -7,12 +7,12 @@ pub(super) mod verify;
 
 use super::backup_location::{backup_folder, StoreArgs};
 use super::exit::Failure;
+use super::settings::Setting;
 use super::values::{age, bytes, duration, Limit};
 use super::Common;
-use balsa_client::{Client, ClientOptions};
+use balsa_client::{Client, ClientOptions, TopicChange};
 use balsa_common::wire::internal::change_archive_request::Change;
 use balsa_common::wire::internal::ArchiveState;
-use balsa_common::wire::Setting;
 use balsa_state::catalog::{Tiering, LOCATION_BYTES_MAX};
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
@@ -127,7 +127,7 @@ pub(super) struct LocalRetention {
 }
 
 fn setting(name: &str, value: Option<impl ToString>) -> Setting {
-    Setting { name: name.to_owned(), value: value.map(|value| value.to_string()) }
+    (name.to_owned(), value.map(|value| value.to_string()))
 }
 
 impl LocalRetention {
@@ -159,13 +159,14 @@ pub(super) async fn run(common: &Common, args: ArchiveArgs) -> Result<(), Failur
         Verb::Status { topic } => tiers::status(common, &client, topic.as_deref()).await?,
         Verb::Pause { topic } => {
             archived(&client, Some(&topic)).await?;
-            client.configure_topic(&topic, vec![setting(Tiering::PAUSE, Some(true))]).await?;
+            let settings = vec![setting(Tiering::PAUSE, Some(true))];
+            client.alter_topic(&topic, &TopicChange { settings, ..TopicChange::default() }).await?;
             eprintln!("paused the uploads of {topic}; its new records stay on the local disks");
         }
         Verb::Resume { topic } => {
             archived(&client, Some(&topic)).await?;
             let settings = vec![setting(Tiering::PAUSE, None::<bool>), setting(Tiering::ENABLE, Some(true))];
-            client.configure_topic(&topic, settings).await?;
+            client.alter_topic(&topic, &TopicChange { settings, ..TopicChange::default() }).await?;
             eprintln!("resumed the uploads of {topic}");
         }
         Verb::Repair { topic, from, store } => verify::run(common, topic.as_deref(), Some((&store, &from))).await?,

@@ -8,13 +8,7 @@ use serde_json::json;
 
 pub(super) async fn run(common: &Common, named: Option<&str>, is_dry_run: bool) -> Result<(), Failure> {
     let (client, mut out, mut found) = (super::patient_client(common)?, common.out(), Vec::new());
-    let mut state = super::archived(&client, named).await?;
-    if state.deletion_delay_ms.is_none() {
-        if is_dry_run || named.is_some() {
-            return Err(Failure::precondition("a dry run and a topic need Balsa 0.6.0 or later on every node"));
-        }
-        state.topics.clear();
-    }
+    let state = super::archived(&client, named).await?;
     for (topic, partition) in state.topics.iter().flat_map(|it| (0..it.partitions).map(|number| (&it.name, number))) {
         let ReleasedObjects { objects, bytes, trimmed_objects, is_forked } =
             client.release_objects(topic, partition, None).await?;

@@ -15,13 +15,12 @@ use crate::signals::unless_stopped;
 use crate::Common;
 use balsa_batch::{BatchBuilder, Record, RecordRef};
 use balsa_client::{AppendConditions, Client, ClientError, ClientOptions, CompactionSettings, NewTopic};
-use balsa_client::{Reason, Session, Topic};
+use balsa_client::{Reason, Session, Topic, TopicChange};
 use balsa_common::backoff::Backoff;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::ProducerId;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_common::moment::duration_text;
-use balsa_common::wire::Setting;
 use balsa_mirror::machines;
 use balsa_node::backup::{round_starts, BackedUpTopic, Choice, PartitionReader, Rank};
 use balsa_node::recovery::Copier;
@@ -35,8 +34,6 @@ use std::time::Duration;
 
 const SESSION: &str = "balsa-restore";
 const CLOCK_SESSION: &str = "balsa-restore-clock";
-/// How far the clocks of synchronized nodes may be apart.
-const CLOCK_SKEW: Duration = Duration::from_millis(50);
 /// A partition whose log time lags by more than this is not waited for.
 const CLOCK_WAIT_MS_MAX: u64 = 10_000;
 const MARKER: &str = ".incomplete-";
@@ -155,9 +152,6 @@ impl<'a> Destination<'a> {
     pub async fn check(common: &Common, new: &'a str, offsets: Offsets) -> Result<Destination<'a>, Failure> {
         validate_topic_name(new).map_err(|error| Failure::usage(format!("--as: {error}")))?;
         let client = common.client()?;
-        if offsets != Offsets::Renumbered {
-            client.mirror_targets().await?; // fails if the cluster is too old
-        }
         let topics = client.list_topics().await?;
         let existing = topics.iter().find(|topic| topic.name == new).cloned();
         let markers =
@@ -256,12 +250,13 @@ async fn create(client: &Client, name: &str, source: &BackedUpTopic, offsets: Of
         partitions: Some(source.partitions.len() as u32),
         replication: Some(source.topic.replication.min(client.nodes().await?.len() as u32)),
         batch_bytes_max: Some(source.topic.batch_bytes_max.max(BATCH_BYTES_DEFAULT as u32)),
+        ..NewTopic::default()
     };
     // Not repeated: after a lost response, an existing topic may be somebody else's.
     let topic = client.create_topic(name, &new).await?;
     let (marker, plain) =
         (marker_of(&topic, source, offsets), NewTopic { replication: new.replication, ..NewTopic::default() });
-    repeat(Some(Reason::TopicExists), || client.create_topic(&marker, &plain)).await?;
+    repeat(Reason::TopicExists, || client.create_topic(&marker, &plain)).await?;
     Ok(topic)
 }
 
@@ -271,8 +266,8 @@ async fn opt_in(client: &Client, name: &str, source: &BackedUpTopic) -> Result<b
         return Ok(false);
     }
     let settings = source.kept_settings.iter().filter(|(name, _)| Tiering::is_setting(name));
-    let settings = settings.map(|(name, value)| Setting { name: name.to_string(), value: Some(value.to_string()) });
-    client.configure_topic(name, settings.collect()).await?;
+    let settings = settings.map(|(name, value)| (name.to_string(), Some(value.to_string()))).collect();
+    client.alter_topic(name, &TopicChange { settings, ..TopicChange::default() }).await?;
     if Tiering::of(&source.kept_settings).local_bytes.is_none() {
         eprintln!(
             "{name} is archived, but its records count as new; if they do not fit on the disks, run: balsa \
@@ -283,14 +278,14 @@ async fn opt_in(client: &Client, name: &str, source: &BackedUpTopic) -> Result<b
 }
 
 /// Repeats an idempotent change that the client does not retry. `done` is the refusal of a change that was already made.
-async fn repeat<T, F>(done: Option<Reason>, change: impl Fn() -> F) -> Result<(), ClientError>
+async fn repeat<T, F>(done: Reason, change: impl Fn() -> F) -> Result<(), ClientError>
 where
     F: Future<Output = Result<T, ClientError>>,
 {
     let mut tries = 1..TRIES;
     loop {
         match change().await {
-            Err(error) if done.is_some() && error.reason() == done => return Ok(()),
+            Err(error) if error.reason() == Some(done) => return Ok(()),
             Err(error) if error.is_passing() && tries.next().is_some() => {}
             result => return result.map(drop),
         }
@@ -321,12 +316,13 @@ impl Restore<'_> {
             warnings.extend(same_offsets::finish(client, &self.target, self.source, commits).await?);
         }
         client.check_topic_is(name, id).await?;
-        client.alter_topic(name, None, Some(self.source.topic.batch_bytes_max)).await?;
-        let compaction = compaction_of(&Cleanup::of(&self.source.kept_settings));
-        if compaction != CompactionSettings::default() {
-            repeat(None, || client.set_compaction(name, compaction, None)).await?;
-        }
-        repeat(Some(Reason::UnknownTopic), || client.delete_topic(marker)).await?;
+        let change = TopicChange {
+            batch_bytes_max: Some(self.source.topic.batch_bytes_max),
+            compaction: compaction_of(&Cleanup::of(&self.source.kept_settings)),
+            ..TopicChange::default()
+        };
+        client.alter_topic(name, &change).await?;
+        repeat(Reason::UnknownTopic, || client.delete_topic(marker)).await?;
         Ok(copied)
     }
 
@@ -425,7 +421,7 @@ impl Restore<'_> {
             *open = None; // frees its buffers
         }
         match end.is_some() && copied.records > before {
-            true => Ok(Some(self.client.log_time(&self.target.name, *number, CLOCK_SESSION).await?.unwrap_or(0))),
+            true => Ok(Some(self.client.log_time(&self.target.name, *number, CLOCK_SESSION).await?)),
             false => Ok(None),
         }
     }
@@ -435,8 +431,8 @@ impl Restore<'_> {
         let mut backoff = Backoff::REQUEST;
         loop {
             match self.client.log_time(&self.target.name, number, CLOCK_SESSION).await? {
-                Some(now) if now > time => return Ok(()),
-                Some(now) if time - now > CLOCK_WAIT_MS_MAX => {
+                now if now > time => return Ok(()),
+                now if time - now > CLOCK_WAIT_MS_MAX => {
                     return Err(Failure::failed(format!(
                         "a clock was set back during the restore: other partitions have records from {} ahead of {}/{number}, \
                          whose newer values would count as older until then",
@@ -444,13 +440,9 @@ impl Restore<'_> {
                         self.target.name
                     )));
                 }
-                Some(_) => backoff.wait().await,
-                // An older server does not report it.
-                None => break,
+                _ => backoff.wait().await,
             }
         }
-        tokio::time::sleep(CLOCK_SKEW).await;
-        Ok(())
     }
 
     /// `old_end` is the offset after the batch in the backup.
@@ -489,7 +481,8 @@ impl Restore<'_> {
                 // The record was compressed, or is older than the topic's limit.
                 Err(error) if error.reason() == Some(Reason::TooLarge) && tries.next().is_some() => {
                     self.client.check_topic_is(name, &self.target.id).await?;
-                    self.client.alter_topic(name, None, Some(BATCH_BYTES_MAX as u32)).await?;
+                    let batch_bytes_max = Some(BATCH_BYTES_MAX as u32);
+                    self.client.alter_topic(name, &TopicChange { batch_bytes_max, ..TopicChange::default() }).await?;
                 }
                 Err(error) => return Err(error.into()),
             }

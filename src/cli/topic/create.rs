@@ -5,9 +5,9 @@ use crate::compaction::CompactionArgs;
 use crate::exit::Failure;
 use crate::moment::duration_text;
 use crate::output::Out;
-use crate::{settings, values};
-use balsa_client::{Client, ClientError, Outcome, Reason, Retention};
-use balsa_common::wire::{CreateTopicRequest, Setting};
+use crate::settings::{self, Setting};
+use crate::values;
+use balsa_client::{Client, ClientError, NewTopic, Outcome, Reason, Retention};
 use clap::Args;
 
 /// How often `--if-not-exists` repeats a request whose response was lost.
@@ -53,7 +53,7 @@ pub(super) struct CreateArgs {
 }
 
 impl CreateArgs {
-    fn to_request(&self) -> Result<CreateTopicRequest, Failure> {
+    fn to_new_topic(&self) -> Result<NewTopic, Failure> {
         let (retention, compaction) = (self.kept.with(Retention::default()), self.compaction.change(false));
         if retention.is_some() || compaction.is_some() {
             settings::refuse_cleanup(&self.config)?;
@@ -61,33 +61,33 @@ impl CreateArgs {
         if compaction.is_some_and(|settings| settings.enabled.is_none()) {
             return Err(Failure::usage("the compaction options have no effect without --compact"));
         }
-        let has_time = self.kept.retention.is_some() || self.config.iter().any(|one| one.name == "retention.ms");
-        Ok(CreateTopicRequest {
-            name: self.topic.clone(),
-            partitions: self.partitions,
-            replication: self.replication.unwrap_or(0),
-            batch_bytes_max: self.batch_bytes_max.unwrap_or(0),
-            retention: retention.filter(|retention| *retention != Retention::default()).map(Into::into),
-            compaction: compaction.map(Into::into),
-            settings: self.config.iter().cloned().chain(self.local.settings()).collect(),
+        let has_time = self.kept.retention.is_some() || self.config.iter().any(|(name, _)| name == "retention.ms");
+        let settings = self.config.iter().cloned().chain(self.local.settings());
+        Ok(NewTopic {
+            partitions: Some(self.partitions),
+            replication: self.replication,
+            batch_bytes_max: self.batch_bytes_max,
+            retention: retention.unwrap_or_default(),
+            compaction: compaction.unwrap_or_default(),
+            settings: settings.filter_map(|(name, value)| Some((name, value?))).collect(),
             use_default_retention: !has_time && compaction.is_none(),
         })
     }
 }
 
 pub(super) async fn run(out: &mut Out, client: &Client, args: &CreateArgs) -> Result<(), Failure> {
-    let (request, name, mut retries) = (args.to_request()?, &args.topic, 0..RETRIES);
+    let (new, name, mut retries) = (args.to_new_topic()?, &args.topic, 0..RETRIES);
     let is_lost = |error: &ClientError| error.is_passing() && error.outcome() == Outcome::MayHaveHappened;
-    let (topic, retention) = loop {
-        match client.create_topic_as(request.clone()).await {
+    let topic = loop {
+        match client.create_topic(name, &new).await {
             Ok(created) => break created,
             Err(error) if args.if_not_exists && error.reason() == Some(Reason::TopicExists) => {
                 if out.is_json() {
                     out.json(&topic_json(&client.describe_topic(name).await?))?;
                 }
                 eprintln!("topic {name} already exists, and was left as it is");
-                let asks_for_limit =
-                    request.retention.is_some() || args.config.iter().any(|it| it.name.starts_with("retention."));
+                let asks_for_limit = new.retention != Retention::default()
+                    || args.config.iter().any(|(name, _)| name.starts_with("retention."));
                 if !asks_for_limit {
                     super::warn_of_retention(client, name).await;
                 }
@@ -100,7 +100,7 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &CreateArgs) -> Re
         }
     };
     done(out, "created", &topic)?;
-    if let Some(age) = retention.age_ms.filter(|_| request.use_default_retention).map(duration_text) {
+    if let Some(age) = topic.retention.age_ms.filter(|_| new.use_default_retention).map(duration_text) {
         eprintln!(
             "records are deleted after {age}, the cluster's default; to keep them: balsa topic alter {name} --retention none"
         );

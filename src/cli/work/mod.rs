@@ -275,7 +275,7 @@ async fn ensure_dead_letter_topic(client: &Client, name: &str, source: &Topic) -
         Err(error) if error.reason() == Some(Reason::UnknownTopic) => {
             // The source's limit is not enough: a dead letter has more headers, and is not compressed.
             let replication = Some(source.replication).filter(|replicas| *replicas > 3);
-            let new = NewTopic { batch_bytes_max: Some(BATCH_BYTES_MAX as u32), replication, partitions: None };
+            let new = NewTopic { batch_bytes_max: Some(BATCH_BYTES_MAX as u32), replication, ..NewTopic::default() };
             match client.create_topic(name, &new).await {
                 Ok(_) => report(&format!("created topic {name} for dead letters")),
                 Err(error) if error.reason() == Some(Reason::TopicExists) => {}

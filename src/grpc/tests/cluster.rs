@@ -146,11 +146,11 @@ async fn a_watch_from_the_beginning_has_the_nodes_and_topics_and_then_says_that_
     let events: Vec<Event> =
         at_once(events.take_while(|event| std::future::ready(*event != Event::Synced(true))).collect()).await;
     let [Event::NodeSet(_), Event::TopicSet(topic)] = &events[..] else { panic!("{events:?}") };
-    assert_eq!((&*topic.name, topic.partitions.len(), topic.retention), ("t", 2, None));
+    assert_eq!((&*topic.name, topic.partitions.len(), topic.retention), ("t", 2, Some(Default::default())));
 }
 
 #[tokio::test]
-async fn a_peer_gets_the_sentences_of_0_3_and_a_client_the_present_text() {
+async fn a_problem_has_the_same_text_with_and_without_its_details() {
     let node = ServingNode::among(2).await;
     node.reach(&[2]);
     node.driver().status.fed = [(NodeId(2), 6)].into();
@@ -159,8 +159,7 @@ async fn a_peer_gets_the_sentences_of_0_3_and_a_client_the_present_text() {
         let status = calls(&node).status(request).await.unwrap().into_inner();
         let problem = status.problem_details[0].clone();
         assert_eq!((&*problem.kind, problem.node, problem.count), ("catching_up", Some(2), Some(6)));
-        let old = "node 2 is being fed what it lacks of 6 logs that node 1 leads";
-        assert_eq!(status.problems, [if local_only { old } else { &problem.text }]);
+        assert_eq!(status.problems, [&*problem.text]);
         assert_eq!(balsa_client::ClusterStatus::from(status).problems, [problem.text]);
     }
 }

@@ -30,7 +30,7 @@ fn names_in(batch: &CopiedBatch, names: &mut BTreeSet<SchemaName>) {
     }
 }
 
-/// The highest id that a registry has assigned or reserved. Unless it is Balsa 0.6.0 or later, that needs `any` id of it.
+/// The highest id that a registry has assigned or reserved. Unless it is Balsa, that needs `any` id of it.
 async fn highest_id(get: impl AsyncFn(&str) -> Result<Option<Value>>, is_balsa: bool, any: Option<u64>) -> Result<u64> {
     let path = match any {
         Some(id) => format!("/schemas/ids/{id}?fetchMaxId=true"),
@@ -45,7 +45,7 @@ async fn highest_id(get: impl AsyncFn(&str) -> Result<Option<Value>>, is_balsa: 
 /// failover, clients may remember ids that were never copied.
 pub(crate) async fn skip_ids(client: &Client, seen: u64) -> Result<()> {
     let (target, gap) = (RegistryClient(client.clone()), u64::from(SCHEMA_ID_GAP));
-    let noted = client.mirror_notes(Kind::HighestId).await?.unwrap_or_default();
+    let noted = client.mirror_notes(Kind::HighestId).await?;
     let theirs =
         noted.iter().filter_map(|note| std::str::from_utf8(&note.value).ok()?.parse().ok()).fold(seen, u64::max);
     let any = target.get::<Value>("/schemas?deleted=true&limit=1").await?[0]["id"].as_u64();

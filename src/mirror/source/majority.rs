@@ -8,7 +8,6 @@ use balsa_kafka::{errors, MAJORITY_RESOURCE};
 use balsa_pipe::exit::Failure;
 
 impl Source {
-    /// A node before 0.6.0 does not know the question, and passes for current.
     pub(crate) async fn current_server(&self) -> Result<String> {
         let (resource_type, name) = MAJORITY_RESOURCE;
         let is_current = |response: &DescribeConfigsResponse| match response

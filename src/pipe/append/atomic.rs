@@ -18,8 +18,8 @@ const NOTHING_APPENDED: &str = "nothing was appended";
 
 pub(super) async fn append_atomically(common: &Common, args: &AppendArgs, client: &Client) -> Result<(), Failure> {
     let started = Instant::now();
-    let (topic, is_compacted) = client.topic_and_compaction(&args.topic).await?;
-    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, is_compacted, Vec::new()));
+    let topic = client.describe_topic(&args.topic).await?;
+    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, Vec::new()));
     let (form, mut feed) = (args.form(partitions)?, Feed::new(args, partitions)?);
     let mut transaction = match &args.transactional_id {
         Some(id) => client.transactional_producer(id, args.transaction_timeout).await?.transaction().await?,

@@ -30,12 +30,12 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub fn new(args: &AppendArgs, topic: &Topic, is_compacted: bool, appended: Vec<Appended>) -> Checks {
+    pub fn new(args: &AppendArgs, topic: &Topic, appended: Vec<Appended>) -> Checks {
         Checks {
             topic: topic.name.clone(),
             // Of a pipe, the records before an oversized one are appended.
             batch_bytes_max: args.source.file_bytes().map_or(usize::MAX, |_| topic.batch_bytes_allowed()),
-            needs_keys: is_compacted && args.source.file_bytes().is_some(),
+            needs_keys: topic.is_compacted() && args.source.file_bytes().is_some(),
             key: args.key.clone(),
             headers: args.headers.clone(),
             routing: Routing::new(args, topic.partitions.len() as u32),

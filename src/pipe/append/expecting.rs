@@ -21,8 +21,8 @@ pub(super) async fn append_expecting(
     first: Offset,
 ) -> Result<(), Failure> {
     let started = Instant::now();
-    let (topic, is_compacted) = client.topic_and_compaction(&args.topic).await?;
-    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, is_compacted, Vec::new()));
+    let topic = client.describe_topic(&args.topic).await?;
+    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, Vec::new()));
     args.check_expected_offset(partitions)?;
     let mut feed = Feed::new(args, partitions)?;
     feed.progress = FileProgress::new(common, args);

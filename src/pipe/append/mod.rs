@@ -336,9 +336,9 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let mut feed = Feed::new(args, producer.partitions())?;
     let appended = resume::appended(args, client, &producer).await?;
     feed.to_skip = appended.iter().map(|it| it.records).collect();
-    let (mut topic, is_compacted) = client.topic_and_compaction(&args.topic).await?;
+    let mut topic = client.describe_topic(&args.topic).await?;
     topic.partitions.truncate(producer.partitions() as usize);
-    let checks = Checks::new(args, &topic, is_compacted, appended);
+    let checks = Checks::new(args, &topic, appended);
     feed.progress = FileProgress::new(common, args);
     let tally: Arc<Mutex<Tally>> = Arc::default();
     let failed = Arc::new(Notify::new());

@@ -77,14 +77,6 @@ async fn only_new_plain_topics_get_the_default_retention() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_low_feature_level_refuses_what_it_would_drop() {
-    let cluster = Cluster::start_with("cli-settings-level", 1, "level_max = 2").await;
-    expect(&run(&cluster, "topic defaults --retention 1h"), 2, &["feature level 5"]);
-    expect(&run(&cluster, "topic create t --config flush.ms=1"), 2, &["feature level 4"]);
-    done(&cluster, "topic create t");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_expires_with_its_lease() {
     let cluster = Cluster::start("cli-lease", 1).await;
     let lease = json_lines(&run(&cluster, "kv put a v --lease 1h -o json"))[0]["lease"].as_i64().expect("an id");

@@ -4,6 +4,7 @@
 //! of seconds 15 and 40.
 
 use balsa::batch::{BatchBuilder, RecordRef};
+use balsa::common::clock::Clock;
 use balsa::common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs, TopicId,
 };
@@ -36,6 +37,7 @@ pub async fn rules() -> String {
         log(0, vec![(1, CatalogCommand::Bootstrap(genesis).encode()), (2, create.encode())]).await,
         log(1, vec![(10, record()), (20, record()), (30, record()), (35, trim)]).await,
         log(2, vec![(15, record()), (40, record())]).await,
+        format!("CopyLog time=true: time_ms={} uptime_ms=60000\n", Clock::default().now().0),
     ]
     .concat()
 }
