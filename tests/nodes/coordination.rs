@@ -215,7 +215,7 @@ async fn rust_programs_have_keys_watches_locks_and_elections() {
         assert_eq!(names.collect::<Vec<_>>(), expected);
     }
     let refused = keys.read(&KeyRange::one("a1"), Some(999), None).await.expect_err("it is in the future");
-    assert_eq!(refused.reason(), Some(Reason::InvalidArgument));
+    assert_eq!(refused.reason(), Some(Reason::FutureRevision));
 
     let lease = keys.lease(Duration::from_secs(10)).await.expect("it is granted");
     keys.put("b", "1", lease.id()).await.expect("it is put");

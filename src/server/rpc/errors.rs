@@ -10,7 +10,7 @@ use balsa_batch::{BatchError, PackedError};
 use balsa_client::Leader;
 use balsa_common::limits::ERROR_TEXT_BYTES_MAX;
 use balsa_common::metrics::Failure;
-use balsa_common::results::{KeysRejection, Rejection, TransactionRejection};
+use balsa_common::results::{KeysRejection, MirrorRejection, Rejection, TransactionRejection};
 use balsa_common::wire;
 use balsa_state::access::AccessFault;
 use prost::Message;
@@ -152,7 +152,8 @@ fn to_wire(error: &ServiceError) -> (Code, wire::ErrorDetail) {
         Cause::Batch(error) | Cause::Packed(PackedError::Batch(error)) => {
             (Code::InvalidArgument, batch_reason(error), 0, 0)
         }
-        Cause::Packed(_) | Cause::KeyMissing { .. } => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
+        Cause::Packed(_) => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
+        Cause::KeyMissing { .. } => (Code::InvalidArgument, Reason::KeyMissing, 0, 0),
         Cause::Unauthenticated(_) => (Code::Unauthenticated, Reason::Unauthenticated, 0, 0),
         Cause::Denied { .. } => (Code::PermissionDenied, Reason::PermissionDenied, 0, 0),
         Cause::Access { fault: AccessFault::Full, .. } => (Code::ResourceExhausted, Reason::LimitReached, 0, 0),
@@ -213,10 +214,10 @@ fn of_keys(rejection: KeysRejection) -> Reason {
         KeysRejection::NoSpace => Reason::LimitReached,
         KeysRejection::Compacted => Reason::RevisionCompacted,
         KeysRejection::AnswerTooLarge => Reason::TooLarge,
-        KeysRejection::KeyNotFound
-        | KeysRejection::LeaseNotFound
-        | KeysRejection::LeaseExists
-        | KeysRejection::FutureRevision => Reason::InvalidArgument,
+        KeysRejection::KeyNotFound => Reason::KeyNotFound,
+        KeysRejection::LeaseNotFound => Reason::LeaseNotFound,
+        KeysRejection::LeaseExists => Reason::LeaseExists,
+        KeysRejection::FutureRevision => Reason::FutureRevision,
     }
 }
 
@@ -240,6 +241,7 @@ fn of_rejection(rejection: &Rejection) -> Row {
         Rejection::Exists => (Code::AlreadyExists, Reason::TopicExists, 0, 0),
         Rejection::NotFound => (Code::NotFound, Reason::UnknownTopic, 0, 0),
         Rejection::Conflict { wanted, actual } => (Code::FailedPrecondition, Reason::InvalidArgument, wanted, actual),
+        Rejection::Mirror(MirrorRejection::ReadOnly) => (Code::FailedPrecondition, Reason::ReadOnly, 0, 0),
         Rejection::Mirror(_) => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
         Rejection::Keys(rejection) => (Code::FailedPrecondition, of_keys(rejection), 0, 0),
         Rejection::Transaction(rejection) => match rejection {
@@ -311,8 +313,8 @@ mod tests {
             (Conflict { wanted: 3, actual: 5 }, failed(Reason::InvalidArgument, 5), false),
             (Keys(KeysRejection::NoSpace), (Code::FailedPrecondition, Reason::LimitReached, 0, 0), false),
             (Keys(KeysRejection::Compacted), (Code::FailedPrecondition, Reason::RevisionCompacted, 0, 0), false),
-            (Keys(KeysRejection::LeaseNotFound), (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0), false),
-            (Keys(KeysRejection::FutureRevision), (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0), false),
+            (Keys(KeysRejection::LeaseNotFound), (Code::FailedPrecondition, Reason::LeaseNotFound, 0, 0), false),
+            (Keys(KeysRejection::FutureRevision), (Code::FailedPrecondition, Reason::FutureRevision, 0, 0), false),
             (Keys(KeysRejection::AnswerTooLarge), (Code::FailedPrecondition, Reason::TooLarge, 0, 0), false),
         ] {
             let error = ServiceError::from(Cause::Rejected { what: String::new(), rejection });
