@@ -38,9 +38,6 @@ impl Target {
     /// The full check of an uncompressed batch.
     pub(super) fn check_batch(&self, batch: &Bytes) -> Result<(), Cause> {
         batch::validate(batch, self.topic.batch_bytes_max as usize)?;
-        if self.level < LEVEL_OF_LARGE_BATCHES {
-            batch::check_narrow(batch)?;
-        }
         self.check_not_a_copy()?;
         self.check_keys(batch)
     }

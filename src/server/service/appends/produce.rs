@@ -8,7 +8,6 @@
 use super::Appends;
 use crate::budget::{resource, Budget};
 use crate::router::RouteError;
-use crate::service::large::LEVEL_OF_LARGE_BATCHES;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
 use balsa_batch as batch;
 use balsa_batch::{ContentLimits, PackedError};
@@ -169,9 +168,8 @@ impl Appends<'_> {
 
     /// The full check of a batch that may be compressed. Returns it as it is to be stored.
     async fn admit_packed(self, target: &Target, batch: Bytes) -> Result<Bytes, Cause> {
-        let mut limits =
-            if target.level < LEVEL_OF_LARGE_BATCHES { ContentLimits::BELOW_LEVEL_4 } else { ContentLimits::NEWEST };
-        match target.admit_packed(batch.clone(), limits.quick()) {
+        let mut limits = ContentLimits::MAX;
+        match target.admit_packed(batch.clone(), ContentLimits::QUICK) {
             Err(Cause::Packed(PackedError::UnpackedTooLong { .. } | PackedError::RecordTooLong { .. })) => {}
             admitted => return admitted,
         }

@@ -54,10 +54,8 @@ fn unpacked(read: &ReadBatch, bytes_max: usize) -> Result<Vec<ReadBatch>, Packed
     Ok(batch::unpack_within(&read.batch, bytes_max)?.into_iter().map(|batch| read.with_batch(batch)).collect())
 }
 
-/// Why a reader of a release before 0.4.0 cannot take an uncompressed batch.
+/// Why a reader without `accepts_large_batches` cannot take an uncompressed batch.
 pub(super) fn beyond_older_readers(batch: &[u8]) -> Option<BatchError> {
-    match batch.len() {
-        len if len > DEFAULT_READER_BYTES_MAX => Some(BatchError::TooLong { len, max: DEFAULT_READER_BYTES_MAX }),
-        _ => batch::check_narrow(batch).err().filter(BatchError::is_size),
-    }
+    let len = batch.len();
+    (len > DEFAULT_READER_BYTES_MAX).then_some(BatchError::TooLong { len, max: DEFAULT_READER_BYTES_MAX })
 }

@@ -1,34 +1,11 @@
-//! Large batches, keys and header lists: which clusters accept them, and which readers get them.
+//! Large batches: which topics accept them, and which readers get them.
 
 use super::*;
 use crate::stub::serving::{gzipped, large};
-use balsa_batch::{self as batch, BatchBuilder, RecordRef};
+use balsa_batch as batch;
 use balsa_client::{AppendConditions, ReadFrom};
 use balsa_common::limits::{LARGE_APPENDS_INFLIGHT_BYTES, READ_RESPONSE_BYTES_MAX};
 use balsa_state::catalog::ConfigureTopic;
-use bytes::Bytes;
-
-fn wide(key_bytes: usize, headers: usize) -> Bytes {
-    let (mut builder, key, headers) = (BatchBuilder::new(), vec![0; key_bytes], vec![("", None); headers]);
-    builder.push(RecordRef { key: Some(&key), headers: &headers, ..RecordRef::default() }).unwrap();
-    builder.build()
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_that_an_older_node_cannot_read_is_accepted_below_level_4() {
-    let (wide_ones, document) = ([wide(65_537, 0), wide(0, 1_001)], gzipped(&large(1, 3_000_000)));
-    for (level, is_accepted) in [(Level(3), false), (Level(4), true)] {
-        let stub = ServingNode::at(1, level).await;
-        stub.topic("t", 1, 1);
-        let target = target_of(&stub).await;
-        target.check_batch(&wide(65_536, 1_000)).unwrap();
-        assert!(wide_ones.iter().all(|batch| target.check_batch(batch).is_ok() == is_accepted));
-        for batch in [wide_ones[0].clone(), gzipped(&wide_ones[1]), document.clone()] {
-            assert_eq!(stub.service.appends().produce(&target, batch).await.is_ok(), is_accepted);
-        }
-        assert_eq!(stub.service.topics().alter_topic("t", None, Some((1 << 20) + 1)).await.is_ok(), is_accepted);
-    }
-}
 
 #[tokio::test]
 async fn a_topic_can_limit_its_decompressed_records() {
@@ -47,8 +24,8 @@ async fn a_topic_can_limit_its_decompressed_records() {
 }
 
 #[tokio::test]
-async fn an_older_reader_gets_the_records_before_a_batch_that_it_cannot_read_and_then_an_error() {
-    for beyond in [large(1, 5_000_000), gzipped(&large(1, 5_000_000)), wide(65_537, 0), wide(0, 1_001)] {
+async fn a_reader_of_small_batches_gets_the_records_before_a_batch_that_it_cannot_read_and_then_an_error() {
+    for beyond in [large(1, 5_000_000), gzipped(&large(1, 5_000_000))] {
         let stub = ServingNode::among(1).await;
         let group = stub.topic("t", 1, 1)[0];
         [small(2), beyond, small(1)].into_iter().for_each(|batch| stub.append(group, batch));
