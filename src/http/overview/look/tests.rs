@@ -84,14 +84,13 @@ async fn a_user_who_may_not_describe_the_cluster_hears_no_name_of_another_topic(
 async fn a_group_is_behind_by_what_can_still_be_read_and_a_partition_names_the_followers_that_lag() {
     let stub = cluster().await;
     let mut look = Look::take(&stub.service, &focus()).await.unwrap();
-    let status = |topic: &str, partition| PartitionStatus {
-        topic: topic.into(),
-        partition,
-        leader: Some(Leader { node: NodeId(1), term: Term(4), address: String::new() }),
-        replicas: vec![NodeId(1), NodeId(2), NodeId(3)],
-        start: Offset(10),
-        tail: Some(Offset(30)),
-        lag: vec![(NodeId(2), 0), (NodeId(3), 5)],
+    let status = |topic: &str, partition| {
+        let leader = Some(Leader { node: NodeId(1), term: Term(4), address: String::new() });
+        let mut status = PartitionStatus::new(topic.into(), partition, leader, vec![NodeId(1), NodeId(2), NodeId(3)]);
+        status.start = Offset(10);
+        status.tail = Some(Offset(30));
+        status.lag = vec![(NodeId(2), 0), (NodeId(3), 5)];
+        status
     };
     look.survey.status.partitions =
         vec![status("s", 0), status("t", 0), status("t", 1), status("t", 2), status("u", 0)];

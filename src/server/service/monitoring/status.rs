@@ -110,14 +110,8 @@ impl<'a> Monitoring<'a> {
         }
         let mut problems = self.cluster_problems(catalog, &nodes, &partitions, &driver.full);
         problems.append(&mut reported);
-        let status = ClusterStatus {
-            cluster_id: catalog.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
-            nodes,
-            partitions,
-            revision: catalog.revision(),
-            problems: Vec::new(),
-            answered_by: self.service.node(),
-        };
+        let cluster_id = catalog.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
+        let status = ClusterStatus::new(cluster_id, nodes, partitions, catalog.revision(), self.service.node());
         StatusReport { status, problems }
     }
 
@@ -141,15 +135,12 @@ impl<'a> Monitoring<'a> {
             let replicas = partition.members.nodes();
             let lag = lags.remove(&partition.group).filter(|_| leads);
             let lag = lag.unwrap_or_else(|| replicas.iter().filter(|_| leads).map(|node| (*node, 0)).collect());
-            partitions.push(PartitionStatus {
-                topic: partition.topic_name.to_string(),
-                partition: partition.number,
-                leader: self.live_leader(partition.group, up),
-                replicas,
-                start: here.map(|(start, ..)| start).unwrap_or_default(),
-                tail: here.map(|(_, tail, _)| tail),
-                lag,
-            });
+            let leader = self.live_leader(partition.group, up);
+            let mut status = PartitionStatus::new(partition.topic_name.to_string(), partition.number, leader, replicas);
+            status.start = here.map(|(start, ..)| start).unwrap_or_default();
+            status.tail = here.map(|(_, tail, _)| tail);
+            status.lag = lag;
+            partitions.push(status);
             if partitions.len() % PARTITIONS_PER_TURN == 0 {
                 tokio::task::yield_now().await;
             }
@@ -174,13 +165,10 @@ impl<'a> Monitoring<'a> {
         let own_usage = Usage::of_this_process();
         catalog
             .nodes()
-            .map(|node| NodeStatus {
-                id: node.id,
-                address: self.service.listed_address(catalog, node),
-                state: state(node.id),
-                version: node.version.to_string(),
-                leads: 0, // counted once all have said who leads
-                usage: own_usage.filter(|_| node.id == self.service.node()),
+            .map(|node| {
+                let address = self.service.listed_address(catalog, node);
+                let usage = own_usage.filter(|_| node.id == self.service.node());
+                NodeStatus::new(node.id, address, state(node.id), node.version.to_string(), usage)
             })
             .collect()
     }

@@ -31,8 +31,9 @@ async fn report(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> S
 }
 
 async fn status(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> ClusterStatus {
-    let StatusReport { status, problems } = report(node, scope, others).await;
-    ClusterStatus { problems: problems.iter().map(|it| it.kind.definition().name.into()).collect(), ..status }
+    let StatusReport { mut status, problems } = report(node, scope, others).await;
+    status.problems = problems.iter().map(|it| it.kind.definition().name.into()).collect();
+    status
 }
 
 async fn problems(node: &ServingNode) -> Vec<Problem> {
@@ -70,23 +71,13 @@ fn partitions(status: &ClusterStatus) -> Vec<String> {
 fn word_of(node: u32, partition: u32, leader: (u32, u64), tail: Option<u64>, problems: &[&str]) -> ClusterStatus {
     let lag = Vec::from_iter((leader.0 == node).then_some((NodeId(1), 4)));
     let leader = Some(Leader { node: NodeId(leader.0), term: Term(leader.1), address: String::new() });
-    let (start, tail) = (Offset(node.into()), tail.map(Offset));
-    ClusterStatus {
-        cluster_id: String::new(),
-        nodes: Vec::new(),
-        partitions: vec![PartitionStatus {
-            topic: "t".into(),
-            partition,
-            leader,
-            replicas: Vec::new(),
-            start,
-            tail,
-            lag,
-        }],
-        revision: Default::default(),
-        problems: problems.iter().map(|problem| (*problem).into()).collect(),
-        answered_by: NodeId(node),
-    }
+    let mut partition = PartitionStatus::new("t".into(), partition, leader, Vec::new());
+    partition.start = Offset(node.into());
+    partition.tail = tail.map(Offset);
+    partition.lag = lag;
+    let mut status = ClusterStatus::new(String::new(), Vec::new(), vec![partition], Default::default(), NodeId(node));
+    status.problems = problems.iter().map(|problem| (*problem).into()).collect();
+    status
 }
 
 fn set_mark(node: &ServingNode, of: u32, mark: NodeMark) {
@@ -273,7 +264,9 @@ async fn each_node_tells_its_own_usage() {
     for (cpu_us, node) in (1..).zip(&mut nodes) {
         node.usage = Some(Usage { cpu_us, resident_bytes: 0, written_bytes: 0 });
     }
-    let merged = status(&node, Scope::Now, &[ClusterStatus { nodes, ..word_of(3, 0, (1, 1), None, &[]) }]).await;
+    let mut word = word_of(3, 0, (1, 1), None, &[]);
+    word.nodes = nodes;
+    let merged = status(&node, Scope::Now, &[word]).await;
     assert_eq!([1, 2].map(|at| merged.nodes[at].usage.map(|usage| usage.cpu_us)), [None, Some(3)]);
 }
 
