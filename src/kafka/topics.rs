@@ -106,7 +106,7 @@ impl Handlers {
         self.check_settings(&Default::default(), &configure, replication.unwrap_or(REPLICATION_DEFAULT)).await?;
         self.service.topics().add_default_retention(&name, &mut configure).await.map_err(to_refusal)?;
         let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
-        let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
+        let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max, ..NewTopic::default() };
         let settings = TopicSettings::default().with(change);
         let configs =
             Some(self.created_configs(&name, &new, self.service.topics().for_new_topic(&new, settings, kept.clone())));

@@ -4,7 +4,7 @@
 
 use balsa_batch as batch;
 use balsa_client::ReadFrom;
-use balsa_client::TailOffsets;
+use balsa_client::Tail;
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
 use balsa_common::level::Level;
@@ -118,8 +118,8 @@ impl Partitions {
         };
         let request = wire::TailRequest { topic: self.topic.to_string(), partition, stale, bookmark: None };
         let point = hop.call(request, |channel, asked| async move { LogClient::new(channel).tail(asked).await });
-        let point = point.await??.into_inner();
-        Ok(Bounds { start: Offset(point.start), stable: point.stable_offset(), tail: Offset(point.tail) })
+        let Tail { start, stable, tail, .. } = Tail::from(point.await??.get_ref());
+        Ok(Bounds { start, stable, tail })
     }
 
     pub async fn offset_for_time(&self, partition: u32, time: TimestampMs) -> Result<Offset, Status> {

@@ -78,7 +78,7 @@ struct Source<'a> {
     asked_after: Option<LogIndex>,
 }
 
-/// Takes a backup into `folder`, and returns it with its list. `clock` names it only if the nodes are too old to say the time.
+/// Takes a backup into `folder`, and returns it with its list.
 ///
 /// # Errors
 /// If a partition has no majority, or the folder can't be written or is damaged. There is no new backup then.
@@ -86,7 +86,7 @@ pub async fn take(
     client: &Client,
     copier: &Copier,
     folder: &Path,
-    clock: &Clock,
+    _clock: &Clock,
 ) -> Result<(Backup, List), RecoveryError> {
     let nodes = client.nodes().await.map_err(|source| failed("the cluster", source))?;
     let disk = &*copier.disk;
@@ -117,7 +117,7 @@ pub async fn take(
         // That may have taken minutes. A second pass copies only what is new, so all states are close to the backup's time.
         (catalog, states) = taking.states(catalog).await?;
     }
-    let list = taking.all(List::new(cluster, earliest), (catalog, states), clock).await?;
+    let list = taking.all(List::new(cluster, earliest), (catalog, states)).await?;
     let backup = list.write(disk, &taking.dir).await?;
     if list.gaps.is_empty() {
         client.report_backup(&Vec::from_iter(taking.up.values().cloned()), backup.time).await;
@@ -231,7 +231,6 @@ impl Taking<'_> {
         &mut self,
         empty: List,
         (mut catalog, mut copied): (Arc<Catalog>, States),
-        clock: &Clock,
     ) -> Result<List, RecoveryError> {
         let had_queues = self.previous.as_ref().is_some_and(List::has_queues);
         let (mut settles, mut name) = (self.consumers.has_transactions || had_queues, String::new());
@@ -243,7 +242,7 @@ impl Taking<'_> {
                 (catalog, copied) = self.states(before).await?;
             }
             let served = self.client.time_served().await.map_err(|source| failed("the cluster", source))?;
-            let now = served.map_or_else(|| clock.now(), |served| served.end);
+            let now = served.end;
             let mut list = List { time_ms: now.0.max(empty.time_ms), ..empty.clone() };
             self.round((&catalog, &copied), &mut list).await?;
             if !self.schemas(&catalog, &mut list).await? {

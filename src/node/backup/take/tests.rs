@@ -296,12 +296,13 @@ async fn a_partition_that_can_not_be_copied_fails_the_backup_unless_its_topic_wa
 
 #[tokio::test]
 async fn a_backup_is_later_than_the_last_one_whatever_the_clock_says_and_writes_nothing_again_that_is_the_same() {
-    let (story, clock) = (Story::new(3).await, Clock::default());
-    let (began, first) = (clock.now(), story.take().await.unwrap());
-    assert!(first.time_ms.abs_diff(began.0) < 600_000, "the first one has the clock's time");
-    clock.set_skew_ms(-3_600_000);
+    let story = Story::new(3).await;
+    story.cluster.node.driver().status.time.0 = 7_200_000;
+    let first = story.take().await.unwrap();
+    assert_eq!(first.time_ms, 7_200_000, "the first one has the cluster's time");
+    story.cluster.node.driver().status.time.0 = 3_600_000;
     story.disk.record_log();
-    let (_, second) = take(&story.cluster.client(), &story.copier, Path::new(FOLDER), &clock).await.unwrap();
+    let (_, second) = take(&story.cluster.client(), &story.copier, Path::new(FOLDER), &Clock::default()).await.unwrap();
     assert_eq!(second, List { time_ms: first.time_ms + 1, ..first });
     let written = Vec::from_iter(story.disk.take_log().into_iter().filter(|it| it.path.iter().count() > 4));
     assert_eq!(written, []);

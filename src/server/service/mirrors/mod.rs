@@ -122,8 +122,12 @@ impl Mirrors<'_> {
                 topics.alter_topic(&name, Some(partitions), None).await?;
             }
         } else {
-            let new =
-                NewTopic { partitions: Some(partitions), replication, batch_bytes_max: configure.batch_bytes_max };
+            let new = NewTopic {
+                partitions: Some(partitions),
+                replication,
+                batch_bytes_max: configure.batch_bytes_max,
+                ..NewTopic::default()
+            };
             topics
                 .create_configured_topic(&name, &new, TopicSettings::default().with(configure.change), configure.kept)
                 .await?;

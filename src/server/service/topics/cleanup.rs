@@ -54,6 +54,17 @@ impl CleanupPolicy {
     }
 }
 
+/// A topic's compaction settings, with the defaults filled in.
+pub(super) fn compaction_settings(catalog: &Catalog, topic: &catalog::Topic) -> CompactionSettings {
+    let cleanup = catalog.cleanup(topic.id);
+    let mut compaction = CompactionSettings::enabled(cleanup.compacts);
+    compaction.tombstone_retention_ms = Some(cleanup.delete_retention_ms);
+    compaction.lag_ms_min = Some(cleanup.lag_ms_min);
+    compaction.lag_ms_max = Some(cleanup.lag_ms_max.unwrap_or(CompactionSettings::UNLIMITED_MS));
+    compaction.dirty_ratio_min = Some(cleanup.dirty_ratio_min);
+    compaction
+}
+
 impl CleanupChange {
     /// Translates the change into Kafka's settings.
     fn to_command(self, name: &str, before: CleanupPolicy) -> ConfigureTopic {
@@ -118,7 +129,7 @@ impl Topics<'_> {
             // A tool that copies only the settings that were set must not give the copy the default.
             configure.set("retention.ms", Some("-1")).map_err(Cause::Invalid)?;
         }
-        let new = NewTopic { batch_bytes_max: configure.batch_bytes_max.or(new.batch_bytes_max), ..*new };
+        let new = NewTopic { batch_bytes_max: configure.batch_bytes_max.or(new.batch_bytes_max), ..new.clone() };
         self.create_configured_topic(name, &new, TopicSettings::default().with(configure.change), configure.kept).await
     }
 
@@ -157,20 +168,6 @@ impl Topics<'_> {
             }
             Err(error) => Err(error),
         }
-    }
-
-    /// The retention that applies to a topic and its compaction settings, as this node knows them.
-    #[must_use]
-    pub fn cleanup_settings(self, name: &str) -> Option<(Retention, CompactionSettings)> {
-        let catalog = self.router.catalog();
-        let topic = catalog.topic(name)?;
-        let cleanup = catalog.cleanup(topic.id);
-        let mut compaction = CompactionSettings::enabled(cleanup.compacts);
-        compaction.tombstone_retention_ms = Some(cleanup.delete_retention_ms);
-        compaction.lag_ms_min = Some(cleanup.lag_ms_min);
-        compaction.lag_ms_max = Some(cleanup.lag_ms_max.unwrap_or(CompactionSettings::UNLIMITED_MS));
-        compaction.dirty_ratio_min = Some(cleanup.dirty_ratio_min);
-        Some((CleanupPolicy::of(&catalog, topic).retention, compaction))
     }
 
     /// How far a partition is compacted.

@@ -534,14 +534,17 @@ impl Topics<'_> {
             replicas: partition.members.nodes(),
             leader: self.service.leader_of(partition.group),
         });
-        Topic {
-            name: topic.name.to_string(),
-            id: uuid::Uuid::from_bytes(topic.id.0).to_string(),
-            partitions: partitions.collect(),
-            batch_bytes_max: topic.batch_bytes_max,
-            created: topic.created,
-            replication: topic.replication,
-        }
+        let mut described = Topic::new(
+            topic.name.to_string(),
+            uuid::Uuid::from_bytes(topic.id.0).to_string(),
+            partitions.collect(),
+            topic.batch_bytes_max,
+            topic.created,
+            topic.replication,
+        );
+        described.retention = CleanupPolicy::of(catalog, topic).retention;
+        described.compaction = cleanup::compaction_settings(catalog, topic);
+        described
     }
 
     /// Checks a topic's new limit on the size of batches.

@@ -110,6 +110,7 @@ impl Watcher {
             CatalogChange::TopicSet(topic) => Some(&topic.name),
             CatalogChange::TopicDeleted(topic) | CatalogChange::LeaderChanged { topic, .. } => Some(topic),
             CatalogChange::NodeSet { .. } | CatalogChange::Synced => None,
+            other => unreachable!("no permission is defined for {other:?}"),
         };
         if topic.is_none_or(|topic| self.service.access().may(Operation::Describe, Kind::Topic, topic)) {
             let _ = self.changes.send(Ok((revision, change))).await; // `follow` notices that nobody listens

@@ -23,6 +23,7 @@ async fn heard(changes: &mut mpsc::Receiver<Watched>) -> (Vec<String>, Revision)
             format!("{topic}/{partition} in group {group}: node {node} at {address} in term {term}")
         }
         Ok(CatalogChange::Synced) => "synced".into(),
+        Ok(other) => format!("{other:?}"),
         Err(error) => error.to_string(),
     };
     (std::iter::from_fn(|| changes.try_recv().ok()).map(words).collect(), last)
