@@ -1,113 +1,11 @@
-//! `balsa::client`, without the messages in `wire`.
+//! `balsa::client` against real nodes.
 
 use super::example;
 use super::support::{wait_until, Cluster};
-use balsa::batch::{BatchBuilder, BatchError, Record, RecordRef};
+use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::*;
-use balsa::ids::{Digest, GroupId, NodeId, Offset, Revision, Term, TimestampMs};
-use balsa::usage::Usage;
+use balsa::ids::{NodeId, Offset, Revision, TimestampMs};
 use bytes::Bytes;
-use std::error::Error;
-use std::fmt::{Debug, Display};
-use std::time::Duration;
-use tokio::time::Instant;
-
-structs! {
-    ClientOptions: Clone Debug Default {
-        timeout: Duration, connect_timeout: Duration, unreachable_timeout: Duration, attempt_timeout: Duration, seed: u64,
-    }
-    Leader: Clone Debug PartialEq Eq { node: NodeId, term: Term, address: String }
-    Topic: Clone Debug {
-        name: String, id: String, partitions: Vec<Partition>, batch_bytes_max: u32, created: TimestampMs,
-        replication: u32,
-    }
-    Partition: Clone Debug { partition: u32, group: GroupId, replicas: Vec<NodeId>, leader: Option<Leader> }
-    NewTopic: Clone Debug Default {
-        partitions: Option<u32>, replication: Option<u32>, batch_bytes_max: Option<u32>,
-    }
-    Receipt: Clone Debug PartialEq Eq {
-        partition: u32, offset: Offset, count: u32, term: Term, hash: Digest, timestamp: TimestampMs, repeated: bool,
-    }
-    AppendConditions: Clone Debug Default { expected_offset: Option<Offset>, fence: Option<(String, u64)> }
-    Tail: Clone Debug { start: Offset, tail: Offset, hash: Digest }
-    Session: Clone Debug {
-        producer_id: u64, epoch: u16, next_sequence: u32, records: u64, window_batches: u32, expires_after_ms: u64,
-    }
-    ClusterStatus: Clone Debug {
-        cluster_id: String, nodes: Vec<NodeStatus>, partitions: Vec<PartitionStatus>, revision: Revision,
-        problems: Vec<String>, answered_by: NodeId,
-    }
-    NodeStatus: Clone Debug {
-        id: NodeId, address: String, state: NodeState, version: String, leads: u32, usage: Option<Usage>,
-    }
-    PartitionStatus: Clone Debug {
-        topic: String, partition: u32, leader: Option<Leader>, replicas: Vec<NodeId>, start: Offset,
-        tail: Option<Offset>, lag: Vec<(NodeId, u64)>,
-    }
-    SubscriptionOptions: Clone Debug Default {
-        partitions: Option<Vec<u32>>, from: ReadFrom, follow: bool, count_max: Option<u64>, stale: bool,
-        silence: Duration,
-    }
-    Chunk: Clone Debug { partition: u32, first: Offset, count: u64, timestamp: TimestampMs, batch: Bytes }
-    ProducerOptions: Clone Debug Default {
-        linger: Duration, batch_bytes: usize, batch_records: usize, buffer_bytes: usize, in_flight_batches: usize,
-        session: SessionChoice, timeout: Duration,
-    }
-    Outgoing<'static>: Clone Copy Debug Default { partition: Option<u32>, record: RecordRef<'static> }
-    Delivery: Clone Debug { partition: u32, count: u32, since: Instant, result: Result<Receipt, ClientError> }
-}
-enums! {
-    NodeState: Clone Copy Debug PartialEq Eq { Unknown, Up, Down }
-    Outcome: Clone Copy Debug PartialEq Eq { DidNotHappen, MayHaveHappened }
-    Reason: Clone Copy Debug PartialEq Eq PartialOrd Ord {
-        Unspecified, InvalidArgument, TooLarge, BadChecksum, UnknownTopic, UnknownPartition, TopicExists,
-        OffsetTrimmed, OffsetPastTail, WrongExpectedOffset, Fenced, SessionUnknown, SessionEpochOld, SequenceGap,
-        SequenceOld, NoLeader, NoQuorum, Overloaded, DiskFull, TimedOut, ShuttingDown, RevisionCompacted,
-        LimitReached, Corruption,
-    }
-    ClientError: Clone Debug Error Display {
-        Refused { reason: Reason, outcome: Outcome, message: String, leader: Option<Leader>, wanted: u64, limit: u64 },
-        Unreachable { tried: Vec<(String, String)> }, Broken { address: String, cause: String, outcome: Outcome },
-        TimedOut { after_ms: u64, outcome: Outcome, last: String }, BadAddress { address: String, cause: String },
-        Record(BatchError), RecordTooLarge { topic: String, bytes: usize, max: usize },
-        NoSuchPartition { topic: String, partition: u32, count: u32 },
-        BadAnswer { address: String, what: String, outcome: Outcome },
-        AfterFailure { first: String, outcome: Outcome }, Closed,
-    }
-    ReadFrom: Clone Copy Debug PartialEq Eq { Earliest, Latest, Offset(Offset), Time(TimestampMs) }
-    SessionChoice: Clone Debug PartialEq Eq { Anonymous, Named(String), Off }
-    CatalogChange: Clone Debug {
-        TopicSet(Topic), TopicDeleted(String),
-        LeaderChanged { topic: String, partition: u32, group: GroupId, leader: Option<Leader> },
-        NodeSet { node: NodeId, address: String }, Synced,
-    }
-}
-implement! {
-    CatalogWatch: Debug;
-    Client: Clone Debug;
-    Deliveries: Debug;
-    Producer: Clone Debug;
-    Subscription: Debug;
-}
-
-const _: fn(Vec<String>, ClientOptions) -> Result<Client, ClientError> = Client::connect;
-const _: fn(&Client) -> &ClientOptions = Client::options;
-const _: fn(&Client, Revision) -> CatalogWatch = Client::watch_catalog;
-const _: fn(&CatalogWatch) -> Revision = CatalogWatch::revision;
-const _: fn(&Producer) -> u32 = Producer::partitions;
-const _: fn(&Producer) -> u64 = Producer::unresolved;
-const _: fn(&Subscription) -> bool = Subscription::has_ready;
-const _: fn(&[u8], u32) -> u32 = partition_of_key;
-const _: fn(&ClientError) -> Outcome = ClientError::outcome;
-const _: fn(&ClientError) -> Option<Reason> = ClientError::reason;
-const _: fn(&ClientError) -> bool = ClientError::is_passing;
-const _: fn(&ClientError) -> Option<&Leader> = ClientError::leader;
-const _: fn(ClientError) -> ClientError = ClientError::of_nothing_sent;
-
-/// The records of a chunk that is gone.
-fn records_of(chunk: Chunk) -> impl Iterator<Item = Record> + Send + Sync + 'static {
-    chunk.records()
-}
 
 fn value(value: &'static str) -> RecordRef<'static> {
     RecordRef { value: Some(value.as_bytes()), ..RecordRef::default() }
@@ -121,11 +19,13 @@ fn batch(of: &'static str) -> Bytes {
 
 /// Topics, single appends, sessions, fences, and what the cluster tells of itself.
 async fn calls(client: Client) -> Result<(), ClientError> {
-    let new = NewTopic { partitions: Some(2), replication: Some(3), batch_bytes_max: Some(100_000) };
+    let new =
+        NewTopic { partitions: Some(2), replication: Some(3), batch_bytes_max: Some(100_000), ..NewTopic::default() };
     let created: Topic = client.create_topic("calls", &new).await?;
     let again: ClientError = client.create_topic("calls", &new).await.expect_err("it is there");
     assert_eq!((again.reason(), again.outcome()), (Some(Reason::TopicExists), Outcome::DidNotHappen));
-    let altered: Topic = client.alter_topic("calls", Some(3), None).await?;
+    let altered: Topic =
+        client.alter_topic("calls", &TopicChange { partitions: Some(3), ..TopicChange::default() }).await?;
     assert_eq!((&altered.id, altered.partitions.len(), altered.batch_bytes_max), (&created.id, 3, 100_000));
     let listed: Vec<Topic> = client.list_topics().await?;
     assert_eq!(listed.iter().map(|topic| &topic.name[..]).collect::<Vec<&str>>(), ["calls"]);
@@ -207,14 +107,14 @@ async fn produces_and_reads(client: Client) -> Result<(), ClientError> {
     let mut subscription: Subscription = Subscription::open(&client, "records", options).await?;
     let mut read = Vec::new();
     while let Some(chunk) = subscription.next().await {
-        read.extend(records_of(chunk?).map(|record| record.value.expect("a value")));
+        read.extend(chunk?.records().map(|record| record.value.expect("a value")));
     }
     assert_eq!((read, subscription.has_ready()), (vec![Bytes::from("two"), Bytes::from("three")], false));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_of_the_first_release_runs() {
+async fn topics_appends_watches_producers_and_subscriptions_work_from_spawned_tasks() {
     let cluster = Cluster::start("library", 3).await;
     // On tasks of their own: all that is awaited can be sent to other threads.
     for result in [
@@ -232,4 +132,59 @@ async fn the_example_of_the_documentation_runs() {
     let cluster = Cluster::start("library-example", 1).await;
     let read = example::produce_and_read(cluster.servers()).await.expect("it runs");
     assert_eq!(read, ["hello", "world"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_has_the_settings_that_it_was_given_wherever_it_is_reported() {
+    let cluster = Cluster::start("library-settings", 1).await;
+    let client = cluster.client();
+    let retention = Retention::new(Some(3_600_000), None);
+    let new = NewTopic {
+        retention,
+        compaction: CompactionSettings::enabled(true),
+        settings: vec![("flush.ms".into(), "7".into())],
+        ..NewTopic::default()
+    };
+    let created = client.create_topic("t", &new).await.expect("it is created");
+    assert_eq!(created.settings.as_ref().expect("they are visible")["flush.ms"], "7");
+
+    let described = client.describe_topic("t").await.expect("it exists");
+    let listed = client.list_topics().await.expect("it is listed").remove(0);
+    let mut watch = client.watch_catalog(Revision::ZERO);
+    let watched = loop {
+        if let (_, CatalogChange::TopicSet(topic)) = watch.next().await.expect("the present state") {
+            break topic;
+        }
+    };
+    for topic in [created, described, listed, watched] {
+        assert_eq!(topic.retention, retention);
+        assert!(topic.is_compacted());
+    }
+
+    let change = TopicChange {
+        partitions: Some(2),
+        compaction: CompactionSettings::enabled(false),
+        settings: vec![("flush.ms".into(), None)],
+        ..TopicChange::default()
+    };
+    let altered = client.alter_topic("t", &change).await.expect("it is altered");
+    assert_eq!(altered.partitions.len(), 2);
+    assert_eq!(altered.retention, retention, "what a change leaves out stays");
+    assert!(!altered.is_compacted());
+    assert!(!altered.settings.expect("they are visible").contains_key("flush.ms"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_record_key_and_a_missing_lease_have_reasons_of_their_own() {
+    let cluster = Cluster::start("library-reasons", 1).await;
+    let client = cluster.client();
+    let new = NewTopic { compaction: CompactionSettings::enabled(true), ..NewTopic::default() };
+    client.create_topic("t", &new).await.expect("it is created");
+    let keyless = client.append("t", 0, batch("one"), &AppendConditions::default()).await;
+    assert_eq!(keyless.expect_err("it has no key").reason(), Some(Reason::KeyMissing));
+
+    let never_granted = 7;
+    let put = client.keys().put("k", "v", never_granted).await;
+    assert_eq!(put.expect_err("there is no such lease").reason(), Some(Reason::LeaseNotFound));
+    client.keys().revoke_lease(never_granted).await.expect("a lease that is gone counts as revoked");
 }

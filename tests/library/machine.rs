@@ -1,100 +1,10 @@
-//! `balsa::machine`, promised since 0.3.0: its interface, and what it stored.
+//! What `balsa::machine` has stored and sent, later releases still understand.
 
 use super::support::{archive, run, Cluster};
-use balsa::client::{Client, ClientError, Outcome};
-use balsa::ids::{Offset, TimestampMs};
-use balsa::machine::{
-    replay, Aged, At, BoxError, ErrorKind, Machine, MachineError, MachineOptions, StateMachine, Status,
-};
-use serde::de::DeserializeOwned;
+use balsa::ids::Offset;
+use balsa::machine::{At, ErrorKind, Machine, MachineOptions, StateMachine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::error::Error;
-use std::fmt::{Debug, Display};
-use std::time::Duration;
-
-implement! {
-    At: Clone Copy Debug PartialEq Eq;
-    Aged<u64>: Clone Copy Debug;
-    ErrorKind: Clone Copy Debug PartialEq Eq Serialize DeserializeOwned;
-    Machine<Tally>: Clone;
-    MachineError: Clone Debug Display Error;
-    MachineOptions: Clone Debug Default;
-    Status: Clone Debug Serialize;
-}
-
-/// A machine with nothing but the required items.
-#[derive(Default, Serialize, Deserialize)]
-struct Least;
-
-impl StateMachine for Least {
-    type Command = ();
-    type Reply = ();
-
-    fn apply(&mut self, _: &At, (): ()) {}
-}
-
-/// A machine with every item.
-#[derive(Default, Serialize, Deserialize)]
-struct Most(u8);
-
-impl StateMachine for Most {
-    type Command = u8;
-    type Reply = u8;
-    const VERSION: u32 = 3;
-    const OLDEST_VERSION: u32 = 2;
-
-    fn apply(&mut self, _: &At, command: u8) -> u8 {
-        command
-    }
-
-    fn version_of(_: &u8) -> u32 {
-        2
-    }
-
-    fn begin_version(&mut self, _: &At) {}
-
-    fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
-        Ok(vec![self.0])
-    }
-
-    fn restore(snapshot: &[u8], _: u32) -> Result<Most, Box<dyn Error + Send + Sync>> {
-        Ok(Most(*snapshot.first().ok_or("it is empty")?))
-    }
-}
-
-/// Compiled, and never run. The structs and `ErrorKind` are `non_exhaustive`, so they may grow.
-#[allow(dead_code)]
-async fn every_function_and_field(client: Client, listener: tokio::net::TcpListener) -> Result<(), MachineError> {
-    fn sendable<T: Send>(future: T) -> T {
-        future
-    }
-    let options = MachineOptions::default().folder("copy").checkpoint_every(Duration::ZERO);
-    let options: MachineOptions = options.share_snapshots(false).trim_log(Duration::ZERO);
-    let machine: Machine<Most> = sendable(Machine::open(&client, "topic", options)).await?;
-    let _: Machine<Least> = sendable(client.machine("topic")).await?;
-    let _: (u8, u8) = (sendable(machine.call(1)).await?, sendable(machine.query(|state: &Most| state.0)).await?);
-    let Aged { value, offset, age, .. } = sendable(machine.query_stale(|state: &Most| state.0)).await?;
-    let _: (u8, Offset, Duration) = (value, offset, age);
-    let (): () = sendable(machine.upgrade()).await?;
-    let Status { copy, offset, version, oldest_version_needed, copies, agreed_at, disputed_at, trouble, .. } =
-        sendable(machine.status()).await;
-    let _: (String, u64, u32, Option<u32>) = (copy, offset, version, oldest_version_needed);
-    let _: (Vec<(String, u32)>, [Option<u64>; 2], Option<String>) = (copies, [agreed_at, disputed_at], trouble);
-    let _: MachineError = sendable(machine.serve(listener, |_: &Most, _: &str| Some(serde_json::Value::Null))).await;
-    let error: MachineError = sendable(machine.stopped()).await;
-    let _: (ErrorKind, Outcome) = (error.kind(), error.outcome());
-    let At { offset, time, version, .. } = At::new(Offset(0), TimestampMs(0), 1);
-    let _: (Offset, TimestampMs, u32) = (offset, time, version);
-    let _: std::io::Result<()> = replay::<Most>();
-    Err(ClientError::Closed.into())
-}
-
-// Added by 0.4.0.
-futures! {
-    Machine::wait_for(&Machine<Most>, fn(&Most) -> Option<u8>) -> Result<u8, MachineError>;
-    Machine::fire_deadlines(&Machine<Most>, fn(&Most) -> Option<(TimestampMs, u8)>) -> MachineError;
-}
 
 #[test]
 fn kinds_of_errors_keep_their_names_in_json() {

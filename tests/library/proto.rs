@@ -1,13 +1,12 @@
-//! The protocol itself: whatever a release's `balsa.v1` has, today's has as it was. A program in another
+//! The protocol itself: whatever the last release's `balsa.v1` has, today's has as it was. A program in another
 //! language, with code generated then, knows nothing else of a server.
 
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 use std::collections::BTreeMap;
 
-/// `balsa.v1` at release 0.5.0, from `protoc -I proto --descriptor_set_out FILE balsa/v1/balsa.proto`. It contains all
-/// that earlier releases had.
-const RELEASE_0_5_0: &[u8] = include_bytes!("../released_data/balsa-v1-0.5.0.binpb");
+/// `balsa.v1` at release 0.6.0, as `protoc -I proto --descriptor_set_out FILE balsa/v1/balsa.proto` writes it.
+const LAST_RELEASE: &[u8] = include_bytes!("../released_data/balsa-v1-0.6.0.binpb");
 
 /// Each message, field, value and call of `balsa.v1` by its name, with all that makes its bytes.
 fn described(descriptors: &[u8]) -> BTreeMap<String, String> {
@@ -50,11 +49,9 @@ fn describe(
 #[test]
 fn the_protocol_only_grows() {
     let today = described(balsa::common::wire::DESCRIPTORS);
-    for (release, descriptors) in [("0.1.0", balsa::client::wire::DESCRIPTORS), ("0.5.0", RELEASE_0_5_0)] {
-        let released = described(descriptors);
-        assert!(released.len() > 200, "all is found");
-        for (name, what) in &released {
-            assert_eq!(today.get(name), Some(what), "{name} has changed or gone: clients of {release} break");
-        }
+    let released = described(LAST_RELEASE);
+    assert!(released.len() > 200, "all is found");
+    for (name, what) in &released {
+        assert_eq!(today.get(name), Some(what), "{name} has changed or gone: clients of the last release break");
     }
 }

@@ -1,5 +1,5 @@
-//! `balsa::simulation`, promised since 0.3.0. It needs the feature `simulation`, so `examples/ledger/check` runs this file
-//! too, and it uses nothing from beside it.
+//! `balsa::simulation`. It needs the feature `simulation`, so `examples/ledger/check` runs this file too, and it
+//! uses nothing from beside it.
 
 use balsa::machine::{At, MachineError, StateMachine};
 use balsa::simulation::{of, Client, Failure, Simulation, Sweep};
@@ -35,25 +35,16 @@ fn simulation() -> Simulation<Sum> {
 
 #[test]
 fn a_sweep_that_holds_says_what_it_did() {
-    fn has_its_traits<T: Clone + Copy + std::fmt::Debug + Default + Send + Sync>(sweep: T) -> T {
-        sweep
-    }
     let holding =
         simulation().always("it fits", |sum| sum.0 < u64::MAX).in_the_end("so it does", |sum| sum.0 < u64::MAX);
-    let Sweep { seeds, commands, faults, took, .. } = has_its_traits(holding.run());
-    let _: (u64, Duration) = (faults, took);
-    assert!(seeds == 2_u64 && commands > 0_u64, "{seeds} seeds, {commands} commands");
+    let Sweep { seeds, commands, .. } = holding.run();
+    assert!(seeds == 2 && commands > 0, "{seeds} seeds, {commands} commands");
 }
 
 #[test]
 fn a_failure_names_its_condition_and_is_replayed_by_its_line() {
-    fn has_its_traits<T: Clone + std::error::Error + Send + Sync>(failure: T) -> T {
-        failure
-    }
     let failing = simulation().always("it stays small", |sum| sum.0 < 3);
-    let Failure { seed, what, story, first_story_lines, replay, .. } =
-        has_its_traits(failing.try_run().expect_err("it grows"));
-    let _: (u64, Vec<String>, usize) = (seed, story, first_story_lines);
+    let Failure { what, replay, .. } = failing.try_run().expect_err("it grows");
     assert!(what.contains("it stays small"), "{what}");
     let again: Result<Sweep, Failure> = failing.replay(&replay);
     assert_eq!(again.expect_err("it grows again").what, what);

@@ -7,7 +7,7 @@ use crate::support::TIMEOUT;
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{
     AppendConditions, CatalogChange, ClientError, ClientOptions, KeyRange, Leader, LockOptions, NewTopic, Outcome,
-    Outgoing, Producer, ProducerOptions, Reason, Receipt, Retention, Subscription, SubscriptionOptions, Tls,
+    Outgoing, Producer, ProducerOptions, Reason, Receipt, Subscription, SubscriptionOptions, Tls, TopicChange,
     TopicDefaults, VerifyStep,
 };
 use balsa::ids::{Digest, GroupId, NodeId, Offset, ProducerId, Revision, Term, TimestampMs};
@@ -160,8 +160,7 @@ async fn after_a_lost_answer_only_what_does_no_harm_twice_is_asked_again() {
     check!("Txn", keys.put("k", "v", 0), harmful);
     check!("DeleteRange", keys.delete(&KeyRange::one("k")), harmful);
     check!("Append", client.append("t", 0, batch_in_a_session(), &AppendConditions::default()), harmless);
-    check!("AlterTopic", client.alter_topic("t", Some(2), None), harmless);
-    check!("AlterTopic", client.set_retention("t", Retention::default()), harmless);
+    check!("AlterTopic", client.alter_topic("t", &TopicChange::default()), harmless);
     check!("Defaults", client.topic_defaults(TopicDefaults::default()), harmless);
     check!("RaiseFence", client.raise_fence("t", 0, "f", 1), harmless);
     check!("OpenSession", client.open_session("t", 0, "s"), harmless);
@@ -174,7 +173,6 @@ async fn after_a_lost_answer_only_what_does_no_harm_twice_is_asked_again() {
     check!("OffsetForTime", client.offset_for_time("t", 0, TimestampMs(1)), read);
     check!("ListTopics", client.list_topics(), read);
     check!("DescribeTopic", client.describe_topic("t"), read);
-    check!("DescribeTopic", client.retention("t"), read);
     check!("Status", client.status(false), read);
     check!("ListNodes", client.layout(), read);
     check!("ListGroups", client.consumer_groups(), read);

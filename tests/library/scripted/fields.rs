@@ -4,7 +4,7 @@ use super::scripted;
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{
     AppendConditions, Finding, GroupPosition, KeyEntry, KeyOutcome, KeyRange, NewTopic, NodeMark, Retention,
-    TopicDefaults, Transaction, VerifyStep,
+    TopicChange, TopicDefaults, Transaction, VerifyStep,
 };
 use balsa::ids::{NodeId, Offset, TimestampMs};
 
@@ -23,7 +23,13 @@ async fn each_argument_is_sent_in_its_own_field() {
     (kept.age_ms, kept.bytes) = (Some(5), Some(6));
     (defaults.create_topics, defaults.topic_partitions) = (Some(false), Some(8));
     let conditions = AppendConditions { expected_offset: Some(Offset(4)), fence: Some(("f".into(), 9)) };
-    let new = NewTopic { partitions: Some(2), replication: Some(3), batch_bytes_max: Some(4) };
+    let new = NewTopic {
+        partitions: Some(2),
+        replication: Some(3),
+        batch_bytes_max: Some(4),
+        retention: kept,
+        ..NewTopic::default()
+    };
     let positions = [("t", 1, 5), ("u", 2, 6)].map(|(topic, partition, offset)| GroupPosition {
         topic: topic.into(),
         partition,
@@ -47,12 +53,14 @@ async fn each_argument_is_sent_in_its_own_field() {
     check!(client.status(true), "Status local_only=true");
     check!(client.nodes(), "Status nodes_only=true");
     check!(
-        client.create_topic_kept("t", &new, kept),
+        client.create_topic("t", &new),
         "CreateTopic name=t partitions=2 replication=3 batch_bytes_max=4 retention={age_ms=5 bytes=6}"
     );
-    check!(client.alter_topic("t", Some(2), Some(4)), "AlterTopic name=t partitions=2 batch_bytes_max=4");
-    check!(client.set_retention("t", kept), "AlterTopic name=t retention={age_ms=5 bytes=6}");
-    check!(client.set_retention("t", Retention::default()), "AlterTopic name=t retention={}");
+    let limits = TopicChange { partitions: Some(2), batch_bytes_max: Some(4), ..TopicChange::default() };
+    let keeping = |retention| TopicChange { retention: Some(retention), ..TopicChange::default() };
+    check!(client.alter_topic("t", &limits), "AlterTopic name=t partitions=2 batch_bytes_max=4");
+    check!(client.alter_topic("t", &keeping(kept)), "AlterTopic name=t retention={age_ms=5 bytes=6}");
+    check!(client.alter_topic("t", &keeping(Retention::default())), "AlterTopic name=t retention={}");
     check!(client.topic_defaults(defaults), "Defaults create_topics=false topic_partitions=8");
     check!(client.delete_topic("t"), "DeleteTopic name=t");
     check!(client.force_delete_topic("t"), "DeleteTopic name=t force=true");
@@ -82,7 +90,7 @@ async fn each_argument_is_sent_in_its_own_field() {
 #[tokio::test]
 async fn offsets_topics_and_groups_reach_the_caller_whole() {
     let (_, client) = scripted(
-        "Tail: start=3 tail=9
+        "Tail: start=3 tail=9 stable=8
          Trim: start=6
          DescribeTopic: name=t id=i batch_bytes_max=4 created_ms=5 replication=2 retention={age_ms=7 bytes=8}
          Defaults: create_topics=true topic_partitions=3
@@ -91,12 +99,12 @@ async fn offsets_topics_and_groups_reach_the_caller_whole() {
     )
     .await;
     let (span, start) = (client.tail("t", 0, false).await.unwrap(), client.trim("t", 0, Offset(4)).await.unwrap());
-    assert_eq!([span.start.0, span.tail.0, start.0], [3, 9, 6]);
-    let (it, kept) = (client.describe_topic("t").await.unwrap(), client.retention("t").await.unwrap());
+    assert_eq!([span.start.0, span.tail.0, span.stable.0, start.0], [3, 9, 8, 6]);
+    let it = client.describe_topic("t").await.unwrap();
     assert_eq!((&*it.name, &*it.id, it.batch_bytes_max, it.created.0, it.replication), ("t", "i", 4, 5, 2));
     let defaults = client.topic_defaults(TopicDefaults::default()).await.unwrap();
     assert_eq!(
-        (kept.age_ms, kept.bytes, defaults.create_topics, defaults.topic_partitions),
+        (it.retention.age_ms, it.retention.bytes, defaults.create_topics, defaults.topic_partitions),
         (Some(7), Some(8), Some(true), Some(3))
     );
 
@@ -110,7 +118,7 @@ async fn offsets_topics_and_groups_reach_the_caller_whole() {
 #[tokio::test]
 async fn nodes_partitions_and_moves_reach_the_caller_whole() {
     let (_, client) = scripted(
-        "Status: cluster_id=c problems=[p] answered_by=2 nodes=[{id=1 address=a state=NODE_STATE_DOWN version=v leads=4}] \
+        "Status: cluster_id=c problem_details=[{text=p}] answered_by=2 nodes=[{id=1 address=a state=NODE_STATE_DOWN version=v leads=4}] \
             partitions=[{topic=t partition=5 replicas=[3 1] tail=9 start=7 lag=[{node=3 entries=8}] tail_known=true} {tail=9}]
          ListNodes: moving=1001 moves=[{topic=t partition=2 from=[1] to=[3 4]}] nodes=[{id=1 address=a peer_address=p \
             state=NODE_STATE_UP mark=NODE_MARK_LEAVING replicas=2 leads=3 coming=4 going=5 votes=true}]

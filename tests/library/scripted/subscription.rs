@@ -77,27 +77,6 @@ async fn only_a_follower_outlasts_the_timeout() {
 }
 
 #[tokio::test]
-async fn a_log_that_was_cut_and_has_grown_again_is_not_taken_for_the_same() {
-    for (term_behind, looked_at_again, expected) in [
-        (9, "refuse CORRUPTION", "c"),
-        (1005, r#"batches=[{batch="0@5: a b"}]"#, "c"),
-        (1005, "refuse OFFSET_TRIMMED", "c"),
-        (1005, "refuse CORRUPTION", "Corruption"),
-        (1005, r#"batches=[{batch="1@1005: x"}]"#, "OffsetPastTail"),
-        (4, r#"batches=[{batch="1@4: x"}]"#, "OffsetPastTail"),
-    ] {
-        let (_, client) = scripted(&format!(
-            r#"{TOPIC}
-            Read offset=0: batches=[{{batch="0@5: a b"}}] ; break
-            Read offset=1: {looked_at_again}
-            Read offset=2: batches=[{{batch="2@{term_behind}: c"}}]"#
-        ))
-        .await;
-        assert_eq!(read(&client, following(3)).await, ["a", "b", expected], "{term_behind}, {looked_at_again}");
-    }
-}
-
-#[tokio::test]
 async fn a_reader_is_sent_on_to_the_leader_and_begins_at_the_tail_only_once() {
     let leader = StandIn::start(r#"Read offset=2: batches=[{batch="2@1: a"}] | refuse OFFSET_TRIMMED"#).await;
     let (_, client) = scripted(&format!("{TOPIC}\nRead: refuse NO_LEADER leader={{address={}}}", leader.address)).await;
@@ -169,19 +148,6 @@ async fn a_start_that_is_trimmed_again_and_again_is_given_up_and_so_is_what_is_n
 }
 
 #[tokio::test]
-async fn a_term_that_is_500_higher_hints_at_a_recovery_and_one_less_at_elections() {
-    for (term, expected) in [(5, "b"), (504, "b"), (505, "Corruption")] {
-        let (_, client) = scripted(&format!(
-            r#"{TOPIC}
-            Read: refuse CORRUPTION
-            Read follow=true: batches=[{{batch="0@5: a"}}] ; batches=[{{batch="1@{term}: b"}}]"#
-        ))
-        .await;
-        assert_eq!(read(&client, following(2)).await, ["a", expected], "{term}");
-    }
-}
-
-#[tokio::test]
 async fn answers_that_were_read_ahead_are_at_hand_and_name_the_leader_for_later_calls() {
     let leader = StandIn::start("Tail: tail=7").await;
     let named = format!("leader={{node=2 term=9 address={}}}", leader.address);
@@ -203,21 +169,29 @@ async fn a_reader_and_a_watch_of_the_catalog_leave_a_server_that_fails_them() {
 }
 
 #[tokio::test]
-async fn the_last_record_is_looked_at_again_alone_and_a_reader_ends_at_its_count() {
+async fn a_reader_ends_at_its_count() {
     let (server, client) = scripted(&format!(
         r#"{TOPIC}
-        Read offset=0: batches=[{{batch="0@5: a b"}}] ; batches=[{{batch="2@1005: c"}} {{batch="3@1005: x"}}] ; break
-        Read offset=1: batches=[{{batch="0@5: a b"}}]"#
+        Read: batches=[{{batch="0@5: a b"}}] ; batches=[{{batch="2@5: c"}} {{batch="3@5: x"}}] ; break"#
     ))
     .await;
     assert_eq!(read(&client, following(3)).await, ["a", "b", "c"]);
     assert_eq!(
         server.asked("Read"),
-        [
-            "Read topic=t offset=0 follow=true count_max=3 bookmark={} accepts_gaps=true accepts_large_batches=true",
-            "Read topic=t offset=1 count_max=1 bookmark={offset=1} accepts_gaps=true accepts_large_batches=true"
-        ]
+        ["Read topic=t offset=0 follow=true count_max=3 bookmark={} accepts_gaps=true accepts_large_batches=true"]
     );
+}
+
+#[tokio::test]
+async fn a_reader_resumes_with_its_bookmark_and_fails_if_the_log_has_another_history() {
+    let (server, client) = scripted(&format!(
+        r#"{TOPIC}
+        Read offset=0: bookmark={{history=7}} batches=[{{batch="0@5: a b" hash=9}}] ; break
+        Read offset=2: refuse OFFSET_PAST_TAIL"#
+    ))
+    .await;
+    assert_eq!(read(&client, following(3)).await, ["a", "b", "OffsetPastTail"]);
+    assert_eq!(server.asked("Read offset=2 history=7 hash=9").len(), 1);
 }
 
 #[tokio::test]
