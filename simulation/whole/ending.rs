@@ -5,7 +5,7 @@ use super::clients::stubs::{self, Wanted};
 use super::clients::{Log, Shared};
 use super::stage::now_us;
 use crate::history::{Append, FinalLog, Outcome, Receipt};
-use balsa::client::{self, AppendConditions, Client, Layout, NodeMark, NodeState, Retention, Tail};
+use balsa::client::{self, AppendConditions, Client, Layout, NodeMark, NodeState, Retention, Tail, TopicChange};
 use balsa::ids::{GroupId, NodeId, ReplicaId};
 use madsim::time::sleep;
 use std::collections::BTreeSet;
@@ -158,9 +158,8 @@ async fn unsettled(shared: &Shared, client: &Client, layout: &Layout, leaves: Op
 pub async fn keep(client: &Client, topic: &str, age_ms: Option<u64>) -> Result<(), String> {
     let begun = now_us();
     loop {
-        let mut retention = Retention::default();
-        retention.age_ms = age_ms;
-        let Err(error) = client.set_retention(topic, retention).await else { return Ok(()) };
+        let change = TopicChange { retention: Some(Retention::new(age_ms, None)), ..TopicChange::default() };
+        let Err(error) = client.alter_topic(topic, &change).await else { return Ok(()) };
         if now_us() - begun > LIVENESS_BOUND.as_micros() as u64 {
             return Err(format!("{topic} can't be told how long to keep its records: {error}"));
         }

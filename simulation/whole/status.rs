@@ -31,7 +31,7 @@ pub struct Paired {
 
 /// Makes the topic. `None` if that takes too long: others judge that.
 pub async fn prepare(shared: Arc<Shared>, client: Client) -> Option<Paired> {
-    let new = NewTopic { partitions: Some(1), replication: Some(2), batch_bytes_max: None };
+    let new = NewTopic { partitions: Some(1), replication: Some(2), ..NewTopic::default() };
     let made = within(async {
         while client.create_topic(TOPIC, &new).await.is_err() && client.describe_topic(TOPIC).await.is_err() {
             sleep(POLL).await;

@@ -412,7 +412,7 @@ async fn make_topics(options: Arc<Options>, stage: Stage, client: Client, seed: 
     let mut logs = Vec::new();
     for (number, partitions) in options.topics.iter().enumerate() {
         let name = format!("events{number}");
-        let new = NewTopic { partitions: Some(*partitions), replication: Some(options.nodes), batch_bytes_max: None };
+        let new = NewTopic { partitions: Some(*partitions), replication: Some(options.nodes), ..NewTopic::default() };
         let topic = loop {
             if let Err(error) = client.create_topic(&name, &new).await {
                 stage.event(0, "topic", &[], || format!("{name}: {error}"));

@@ -51,7 +51,8 @@ async fn topics_that_would_lose_commands_or_their_order_are_refused() {
     ] {
         let new = NewTopic { partitions: Some(partitions), ..NewTopic::default() };
         client.create_topic(topic, &new).await.expect("it is new");
-        client.set_retention(topic, retention).await.expect("it is there");
+        let change = balsa::client::TopicChange { retention: Some(retention), ..Default::default() };
+        client.alter_topic(topic, &change).await.expect("it is there");
         let refused = client.machine::<Text>(machine).await.map(drop).expect_err("it does not fit");
         assert!(
             refused.kind() == ErrorKind::Unfit && refused.to_string().contains(&format!("topic {topic} ")),

@@ -223,7 +223,8 @@ async fn an_open_view_takes_up_new_partitions_and_knows_another_topic_of_its_nam
     let client = cluster.client();
     client.create_topic("users", &NewTopic::default()).await.expect("the topic is created");
     let open = View::open(&client, "users", Newest, ViewOptions::new(dir(&cluster))).await.expect("it opens");
-    client.alter_topic("users", Some(3), None).await.expect("it grows");
+    let change = balsa::client::TopicChange { partitions: Some(3), ..Default::default() };
+    client.alter_topic("users", &change).await.expect("it grows");
     append(&cluster, "users", &String::from_iter((0..30).map(|key| format!("user{key}\tvalue\n"))));
     open.reach_end().await.expect("it reaches the end");
     assert_eq!((open.standing().entries, open.standing().partitions.len()), (30, 3));

@@ -230,7 +230,7 @@ impl Cluster {
 
     /// Makes a topic on all nodes, with so many records in each partition.
     pub async fn make_topic(&self, name: &str, partitions: u32, records: u64) -> Judged<Topic> {
-        let new = NewTopic { partitions: Some(partitions), replication: Some(*NODES.end()), batch_bytes_max: None };
+        let new = NewTopic { partitions: Some(partitions), replication: Some(*NODES.end()), ..NewTopic::default() };
         let make = async || {
             let _ = self.client.create_topic(name, &new).await; // an earlier try may have counted
             said(self.client.describe_topic(name).await)

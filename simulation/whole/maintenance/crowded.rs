@@ -48,7 +48,7 @@ pub async fn play(cluster: &mut Cluster) -> Judged {
 
 /// Returns the partitions of node 1, which have one record each. With one replica, their leader cannot change.
 async fn fill(cluster: &Cluster) -> Judged<Vec<u32>> {
-    let new = NewTopic { partitions: Some(PARTITIONS), replication: Some(1), batch_bytes_max: None };
+    let new = NewTopic { partitions: Some(PARTITIONS), replication: Some(1), ..NewTopic::default() };
     let create = async || {
         let _ = cluster.client.create_topic(TOPIC, &new).await; // an earlier attempt may have succeeded
         said(cluster.client.describe_topic(TOPIC).await)

@@ -190,7 +190,7 @@ impl Strikes {
             }
             let _ = tell.send(Happened::EndLater { node, end: End::Kill, after: Duration::ZERO });
             stage.hit("operator.joins-killed");
-            let new = NewTopic { replication: Some(1), partitions: Some(2), batch_bytes_max: None };
+            let new = NewTopic { replication: Some(1), partitions: Some(2), ..NewTopic::default() };
             let _ = client.create_topic(&format!("lone-{node}"), &new).await;
         });
     }

@@ -205,7 +205,7 @@ impl Restless {
     async fn has_few_replicas(&mut self) {
         let name = format!("few-{}", self.rng.gen_range(0..3));
         let replication = Some(self.rng.gen_range(1..=2));
-        let new = NewTopic { replication, partitions: Some(1), batch_bytes_max: None };
+        let new = NewTopic { replication, partitions: Some(1), ..NewTopic::default() };
         let client = self.client.clone();
         if client.create_topic(&name, &new).await.is_ok() {
             self.stage.hit("operator.few-replicas");

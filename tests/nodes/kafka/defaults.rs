@@ -117,7 +117,7 @@ async fn kafka_clients_get_the_default_retention_also_after_a_restart() {
     cluster.wait_until_serving().await;
     let (node, client) = (&cluster.nodes[0], cluster.client());
     assert_eq!(look_for(node, "automatic"), (NONE, 1));
-    assert_eq!(client.retention("automatic").await.expect("it exists").age_ms, Some(3_600_000));
+    assert_eq!(client.describe_topic("automatic").await.expect("it exists").retention.age_ms, Some(3_600_000));
     for (name, value, age_ms) in
         [("flush.ms", "1", Some(3_600_000)), ("retention.ms", "-1", None), ("cleanup.policy", "compact,delete", None)]
     {
@@ -131,7 +131,7 @@ async fn kafka_clients_get_the_default_retention_also_after_a_restart() {
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
         let _: CreateTopicsResponse = ask(&mut connect(node.client), apis::CREATE_TOPICS, &request);
-        assert_eq!(client.retention(name).await.expect("it exists").age_ms, age_ms, "{name}");
+        assert_eq!(client.describe_topic(name).await.expect("it exists").retention.age_ms, age_ms, "{name}");
     }
     let configuration_keys = Some(vec!["log.retention.ms".into()]);
     let broker = DescribeConfigsResource { resource_type: 4, resource_name: "1".into(), configuration_keys };

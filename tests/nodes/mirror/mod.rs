@@ -176,7 +176,7 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     assert_eq!(frozen.exit_code(), 0);
     assert_eq!(records(target, "t"), moved);
     assert_eq!([committed(target, "late", "t").await, committed(target, "early", "t").await], [Some(30), Some(15)]);
-    assert_eq!(target.client().retention("t").await.unwrap().age_ms, Some(9 * 86_400_000));
+    assert_eq!(target.client().describe_topic("t").await.unwrap().retention.age_ms, Some(9 * 86_400_000));
     for verb in ["promote", "run --once"] {
         pair.mirror(verb, 1, &["34 to 43"]);
     }
@@ -280,5 +280,5 @@ async fn settings_are_not_copied_from_a_node_without_a_majority() {
     pair.source.nodes[0].start();
     wait_for("the node", || pair.source.balsa(&["status"]).status.success().then_some(()));
     pair.mirror("run --once", 5, &["no majority"]);
-    assert_eq!(pair.target.client().retention("t").await.unwrap().age_ms, Some(100 * 86_400_000));
+    assert_eq!(pair.target.client().describe_topic("t").await.unwrap().retention.age_ms, Some(100 * 86_400_000));
 }

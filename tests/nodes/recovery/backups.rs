@@ -121,7 +121,7 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     assert_eq!(numbers(&new, "orders"), Vec::from_iter(0..200));
     assert_eq!(done(&new, "kv get colour"), "green\n");
     assert_eq!(json_lines(&run(&new, "topic defaults -o json"))[0]["retention_ms"], 3_600_000);
-    assert_eq!(new.client().retention("orders").await.expect("it exists").age_ms, None);
+    assert_eq!(new.client().describe_topic("orders").await.expect("it exists").retention.age_ms, None);
     expect(&run(&new, "topic describe later"), 3, &[]);
     assert!(done(&new, "recover show").contains("but deleted/0 only as far as intact backups have them"));
     let beside = format!("restore {folder} --dir {}/missing/..", old.scratch.0.display());

@@ -56,7 +56,7 @@ async fn a_topic_comes_from_the_newest_backup_that_has_it_and_needs_only_its_own
     assert_eq!(numbers(&cluster, "orders-restored"), Vec::from_iter(3..30));
     assert_eq!(done(&cluster, "read orders-restored -p 1"), "other\n");
     assert_eq!([1, 2].map(|line| report[line]["offsets_lower_by"].as_u64()), [Some(3), Some(0)]);
-    assert_eq!(cluster.client().retention("orders-restored").await.expect("it exists").age_ms, None);
+    assert_eq!(cluster.client().describe_topic("orders-restored").await.expect("it exists").retention.age_ms, None);
     restore(&cluster, "orders", 4, &["already exists"]);
     restore(&cluster, "absent", 3, &["no backup has"]);
     restore(&cluster, ":keys", 2, &["--dir"]);
@@ -152,7 +152,7 @@ async fn a_restored_topic_has_no_repeated_uncommitted_or_compacted_records() {
     let copy = contents(&cluster, "copy");
     assert!(copy.len() == 3 && copy == contents(&cluster, "users"));
     assert_eq!(client.describe_topic("copy").await.expect("it exists").batch_bytes_max, 100_000);
-    assert_eq!(client.compaction_settings("copy").await.expect("it exists").and_then(|it| it.enabled), Some(true));
+    assert!(client.describe_topic("copy").await.expect("it exists").is_compacted());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

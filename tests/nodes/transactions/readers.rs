@@ -33,7 +33,7 @@ async fn with_records(name: &str, nodes: u32) -> (Cluster, LogTransaction) {
 async fn the_command_line_views_and_grpc_end_before_an_open_transaction() {
     let (cluster, unfinished) = with_records("stable-read", 1).await;
     let client = cluster.client();
-    assert_eq!(client.stable_offset("t", 0, false).await.unwrap(), Offset(10));
+    assert_eq!(client.tail("t", 0, false).await.unwrap().stable, Offset(10));
     let options = SubscriptionOptions { from: ReadFrom::Latest, follow: true, ..SubscriptionOptions::default() };
     let mut from_latest = Subscription::open(&client, "t", options).await.unwrap();
     for (options, expected) in [

@@ -15,10 +15,9 @@ mod successors;
 use super::cluster::{said, Cluster, NODES};
 use super::Judged;
 use crate::rule;
-use balsa::client::{Client, Retention};
+use balsa::client::{Client, Retention, TopicChange};
 use balsa::common::level::Level;
 use balsa::common::wire::internal::{change_archive_request::Change, Tiers};
-use balsa::common::wire::Setting;
 use balsa::ids::Offset;
 use balsa::state::partition::Row;
 use madsim::time::sleep;
@@ -38,7 +37,7 @@ pub async fn play(cluster: &mut Cluster) -> Judged {
     connect(cluster, store);
     cluster.found(Level::NEWEST).await?;
     cluster.make_topic(TOPIC, 1, 0).await?;
-    retry(cluster, async |it| said(it.set_retention(TOPIC, AMPLE).await)).await?;
+    alter(cluster, TopicChange { retention: Some(AMPLE), ..TopicChange::default() }).await?;
     retry(cluster, async |it| said(it.change_archive(Change::Enable(LOCATION.into())).await)).await?;
     incidents::play(cluster, store, model).await?;
 
@@ -73,10 +72,12 @@ async fn retry<T>(cluster: &Cluster, request: impl AsyncFn(&Client) -> Result<T,
 }
 
 async fn configure(cluster: &Cluster, settings: &[(&str, &str)]) -> Judged {
-    let settings = Vec::from_iter(
-        settings.iter().map(|(name, value)| Setting { name: (*name).into(), value: Some((*value).into()) }),
-    );
-    retry(cluster, async |it| said(it.configure_topic(TOPIC, settings.clone()).await)).await
+    let settings = Vec::from_iter(settings.iter().map(|(name, value)| ((*name).into(), Some((*value).into()))));
+    alter(cluster, TopicChange { settings, ..TopicChange::default() }).await
+}
+
+async fn alter(cluster: &Cluster, change: TopicChange) -> Judged {
+    retry(cluster, async |it| said(it.alter_topic(TOPIC, &change).await.map(drop))).await
 }
 
 async fn set_paused(cluster: &Cluster, is_paused: bool) -> Judged {
@@ -159,7 +160,7 @@ async fn delete_by_size_and_with_topic(cluster: &Cluster, store: &SimStore, mode
     model.write(cluster, 2 * KEPT_RECORDS).await?;
     let before = evicted(cluster).await?;
     let retention = Retention::new(None, Some(2 * KEPT_RECORDS * RECORD_BYTES as u64));
-    retry(cluster, async |it| said(it.set_retention(TOPIC, retention).await)).await?;
+    alter(cluster, TopicChange { retention: Some(retention), ..TopicChange::default() }).await?;
     let is_applied = |it: &Tiers| it.start > before.start && it.start + KEPT_RECORDS <= it.end;
     tiers_when(cluster, "retention leaves as much as it should", is_applied).await?;
     let what = "the bucket has exactly the listed objects";

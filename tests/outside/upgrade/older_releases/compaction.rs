@@ -14,7 +14,7 @@ async fn a_topic_of_the_third_release_is_compacted_and_its_reader_gets_a_clear_e
     run(&cluster, "append users --key-separator ,", "a,first\nb,old\nc,other\nb,new\n");
     for node in 0..cluster.nodes.len() {
         expect(&cluster.balsa(&["topic", "alter", "users", "--compact", "--retention", "1h"]), 2, &["0.4.0"]);
-        assert_eq!(cluster.client().retention("users").await.expect("it is described").age_ms, None);
+        assert_eq!(cluster.client().describe_topic("users").await.expect("it is described").retention.age_ms, None);
         assert!(cluster.nodes[node].stop().success(), "it stops in order");
         cluster.nodes[node].program = BALSA.to_owned();
         cluster.nodes[node].start();
