@@ -15,15 +15,13 @@ pub struct Api {
     pub versions: std::ops::RangeInclusive<i16>,
     /// The first version with varying lengths and tagged fields.
     pub flexible_from: i16,
-    /// The newest version that 0.3.0 serves, if it has the request.
-    newest_at_level_3: Option<i16>,
 }
 
 const NEVER: i16 = i16::MAX;
 
 const fn api(key: i16, from: i16, to: i16, flexible_from: i16) -> Api {
     assert!(table::row_of(NAMES[key as usize]).is_some(), "a request has no row in the permission table");
-    Api { key, versions: from..=to, flexible_from, newest_at_level_3: Some(to) }
+    Api { key, versions: from..=to, flexible_from }
 }
 
 pub const PRODUCE: i16 = 0;
@@ -108,85 +106,72 @@ pub(crate) const OF_CONSUMERS: [i16; 17] = [
     DELETE_SHARE_GROUP_OFFSETS,
 ];
 
-/// These are advertised only once all nodes have them: a client that sees them on any node may send them to any other.
-pub const OF_SUBSCRIBERS: [i16; 9] = [
-    CONSUMER_GROUP_HEARTBEAT,
-    CONSUMER_GROUP_DESCRIBE,
-    SHARE_GROUP_HEARTBEAT,
-    SHARE_GROUP_DESCRIBE,
-    SHARE_FETCH,
-    SHARE_ACKNOWLEDGE,
-    DESCRIBE_SHARE_GROUP_OFFSETS,
-    ALTER_SHARE_GROUP_OFFSETS,
-    DELETE_SHARE_GROUP_OFFSETS,
-];
-
 /// What a transactional producer sends to the same node, one request at a time.
 pub const OF_TRANSACTIONS: [i16; 5] =
     [INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT];
 
 /// All that is served, by key.
 pub const SERVED: [Api; 60] = [
-    api(PRODUCE, 0, 9, 9).at_level_4(13),
-    api(FETCH, 4, 12, 12).at_level_4(18),
-    api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
-    api(METADATA, 0, 12, 9).at_level_4(13),
-    api(OFFSET_COMMIT, 2, 8, 8).at_level_4(10),
-    api(OFFSET_FETCH, 1, 8, 6).at_level_4(10),
-    api(FIND_COORDINATOR, 0, 4, 3).at_level_4(6),
+    api(PRODUCE, 0, 13, 9),
+    api(FETCH, 4, 18, 12),
+    api(LIST_OFFSETS, 1, 11, 6),
+    api(METADATA, 0, 13, 9),
+    api(OFFSET_COMMIT, 2, 10, 8),
+    api(OFFSET_FETCH, 1, 10, 6),
+    api(FIND_COORDINATOR, 0, 6, 3),
     api(JOIN_GROUP, 0, 9, 6),
     api(HEARTBEAT, 0, 4, 4),
-    api(LEAVE_GROUP, 0, 4, 4).at_level_4(5),
+    api(LEAVE_GROUP, 0, 5, 4),
     api(SYNC_GROUP, 0, 5, 4),
     api(DESCRIBE_GROUPS, 0, 6, 5),
-    api(LIST_GROUPS, 0, 4, 3).at_level_4(5),
+    api(LIST_GROUPS, 0, 5, 3),
     api(SASL_HANDSHAKE, 0, 1, NEVER),
-    api(API_VERSIONS, 0, 4, 3).at_level_4(5),
+    api(API_VERSIONS, 0, 5, 3),
     api(CREATE_TOPICS, 2, 7, 5),
     api(DELETE_TOPICS, 1, 6, 4),
     api(DELETE_RECORDS, 0, 2, 2),
     api(INIT_PRODUCER_ID, 0, 4, 2),
     api(OFFSET_FOR_LEADER_EPOCH, 2, 4, 4),
-    api(ADD_PARTITIONS_TO_TXN, 0, 3, 3).not_at_level_3(),
-    api(ADD_OFFSETS_TO_TXN, 0, 4, 3).not_at_level_3(),
-    api(END_TXN, 0, 4, 3).not_at_level_3(),
-    api(WRITE_TXN_MARKERS, 0, 2, 1).not_at_level_3(),
-    api(TXN_OFFSET_COMMIT, 0, 4, 3).not_at_level_3(),
+    api(ADD_PARTITIONS_TO_TXN, 0, 3, 3),
+    api(ADD_OFFSETS_TO_TXN, 0, 4, 3),
+    api(END_TXN, 0, 4, 3),
+    api(WRITE_TXN_MARKERS, 0, 2, 1),
+    api(TXN_OFFSET_COMMIT, 0, 4, 3),
     api(DESCRIBE_ACLS, 0, 3, 2),
     api(CREATE_ACLS, 0, 3, 2),
     api(DELETE_ACLS, 0, 3, 2),
     api(DESCRIBE_CONFIGS, 1, 4, 4),
     api(ALTER_CONFIGS, 0, 2, 2),
-    api(ALTER_REPLICA_LOG_DIRS, 1, 2, 2).not_at_level_3(),
-    api(DESCRIBE_LOG_DIRS, 1, 4, 2).at_level_4(5),
+    api(ALTER_REPLICA_LOG_DIRS, 1, 2, 2),
+    api(DESCRIBE_LOG_DIRS, 1, 5, 2),
     api(SASL_AUTHENTICATE, 0, 2, 2),
     api(CREATE_PARTITIONS, 0, 3, 2),
-    api(DELETE_GROUPS, 0, 2, 2).at_level_4(3),
-    api(ELECT_LEADERS, 0, 2, 2).not_at_level_3(),
+    api(DELETE_GROUPS, 0, 3, 2),
+    api(ELECT_LEADERS, 0, 2, 2),
     api(INCREMENTAL_ALTER_CONFIGS, 0, 1, 1),
-    api(ALTER_PARTITION_REASSIGNMENTS, 0, 1, 0).not_at_level_3(),
-    api(LIST_PARTITION_REASSIGNMENTS, 0, 0, 0).not_at_level_3(),
+    api(ALTER_PARTITION_REASSIGNMENTS, 0, 1, 0),
+    api(LIST_PARTITION_REASSIGNMENTS, 0, 0, 0),
     api(OFFSET_DELETE, 0, 0, NEVER),
     api(DESCRIBE_CLIENT_QUOTAS, 0, 1, 1),
-    api(ALTER_CLIENT_QUOTAS, 0, 1, 1).not_at_level_3(),
+    api(ALTER_CLIENT_QUOTAS, 0, 1, 1),
     api(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(ALTER_USER_SCRAM_CREDENTIALS, 0, 0, 0),
-    api(DESCRIBE_QUORUM, 0, 2, 0).not_at_level_3(),
-    api(DESCRIBE_CLUSTER, 0, 1, 0).at_level_4(2),
-    api(DESCRIBE_PRODUCERS, 0, 0, 0).not_at_level_3(),
-    api(DESCRIBE_TRANSACTIONS, 0, 0, 0).not_at_level_3(),
-    api(LIST_TRANSACTIONS, 0, 1, 0).not_at_level_3(),
-    api(CONSUMER_GROUP_HEARTBEAT, 0, 1, 0).not_at_level_3(),
-    api(CONSUMER_GROUP_DESCRIBE, 0, 1, 0).not_at_level_3(),
-    api(LIST_CONFIG_RESOURCES, 0, 1, 0).not_at_level_3(),
-    api(DESCRIBE_TOPIC_PARTITIONS, 0, 0, 0).not_at_level_3(),
-    api(SHARE_GROUP_HEARTBEAT, 1, 1, 0).not_at_level_3(),
-    api(SHARE_GROUP_DESCRIBE, 1, 1, 0).not_at_level_3(),
-    api(SHARE_FETCH, 1, 2, 0).not_at_level_3(),
-    api(SHARE_ACKNOWLEDGE, 1, 2, 0).not_at_level_3(),
-    api(DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1, 0).not_at_level_3(),
-    api(ALTER_SHARE_GROUP_OFFSETS, 0, 0, 0).not_at_level_3(),
-    api(DELETE_SHARE_GROUP_OFFSETS, 0, 0, 0).not_at_level_3(),
+    api(DESCRIBE_QUORUM, 0, 2, 0),
+    api(DESCRIBE_CLUSTER, 0, 2, 0),
+    api(DESCRIBE_PRODUCERS, 0, 0, 0),
+    api(DESCRIBE_TRANSACTIONS, 0, 0, 0),
+    api(LIST_TRANSACTIONS, 0, 1, 0),
+    api(CONSUMER_GROUP_HEARTBEAT, 0, 1, 0),
+    api(CONSUMER_GROUP_DESCRIBE, 0, 1, 0),
+    api(LIST_CONFIG_RESOURCES, 0, 1, 0),
+    api(DESCRIBE_TOPIC_PARTITIONS, 0, 0, 0),
+    api(SHARE_GROUP_HEARTBEAT, 1, 1, 0),
+    api(SHARE_GROUP_DESCRIBE, 1, 1, 0),
+    api(SHARE_FETCH, 1, 2, 0),
+    api(SHARE_ACKNOWLEDGE, 1, 2, 0),
+    api(DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1, 0),
+    api(ALTER_SHARE_GROUP_OFFSETS, 0, 0, 0),
+    api(DELETE_SHARE_GROUP_OFFSETS, 0, 0, 0),
 ];
 
 /// Kafka's request names by API key. Errors about unsupported requests use them, so that users can search for the name.
@@ -228,16 +213,6 @@ impl Api {
         version >= self.flexible_from
     }
 
-    /// The same with the later versions that 0.4.0 has added.
-    const fn at_level_4(self, to: i16) -> Api {
-        Api { versions: *self.versions.start()..=to, ..self }
-    }
-
-    /// A request that 0.3.0 does not have.
-    const fn not_at_level_3(self) -> Api {
-        Api { newest_at_level_3: None, ..self }
-    }
-
     /// The newest version in which topics have names, and not ids.
     pub fn newest_by_name(&self) -> i16 {
         match self.key {
@@ -245,11 +220,6 @@ impl Api {
             OFFSET_COMMIT | OFFSET_FETCH => OFFSETS_BY_ID - 1,
             _ => *self.versions.end(),
         }
-    }
-
-    /// The versions that can be forwarded to a node of 0.3.0.
-    pub(crate) fn to_wire_at_level_3(&self) -> Option<ApiVersion> {
-        Some(ApiVersion { max_version: self.newest_at_level_3?, ..self.to_wire() })
     }
 
     pub fn to_wire(&self) -> ApiVersion {

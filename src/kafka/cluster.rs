@@ -1,6 +1,6 @@
 //! Discovery requests: API versions, brokers, topics, leaders and the coordinator.
 
-use super::apis::{OF_SUBSCRIBERS, SERVED};
+use super::apis::{Api, SERVED};
 use super::connection::Header;
 use super::errors::{
     self, code_of, Refusal, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE, NONE, UNSUPPORTED_VERSION,
@@ -43,19 +43,9 @@ impl Handlers {
             }
             _ => NONE,
         };
-        let offers_subscribers = self.service.consumer_groups().offers_subscribers();
-        let forwards_to_older = self.options.one_address && !offers_subscribers;
-        let offered =
-            SERVED.iter().filter(|api| offers_subscribers || !OF_SUBSCRIBERS.contains(&api.key)).filter_map(|api| {
-                if forwards_to_older {
-                    api.to_wire_at_level_3()
-                } else {
-                    Some(api.to_wire())
-                }
-            });
         ApiVersionsResponse {
             error_code,
-            api_keys: offered.filter(|_| error_code == NONE).collect(),
+            api_keys: SERVED.iter().filter(|_| error_code == NONE).map(Api::to_wire).collect(),
             throttle_time_ms: 0,
         }
     }
@@ -262,19 +252,16 @@ impl Handlers {
 
     /// `key` is one that the caller may describe.
     async fn coordinator_for(&self, header: &Header, key_type: i8, key: Option<&str>) -> Result<Leader, Refusal> {
-        let unsupported = |reason: String| (self.refuse(header, UNSUPPORTED_VERSION, &reason), reason);
         if matches!(key_type, KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID) {
             self.service.consumer_groups().wait_for_coordinator(ELECTION_TIMEOUT).await;
         }
         let found = match (key_type, key) {
-            (KEY_IS_TRANSACTIONAL_ID, Some(id)) => match self.service.transactions().coordinator(id).await {
-                Err(ServiceError { cause: Cause::Invalid(reason), .. }) => {
-                    return Err(unsupported(format!("transactions are not available: {reason}")))
-                }
-                found => found,
-            },
+            (KEY_IS_TRANSACTIONAL_ID, Some(id)) => self.service.transactions().coordinator(id).await,
             (KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID, _) => self.service.consumer_groups().coordinator().await,
-            _ => return Err(unsupported(format!("there is no coordinator for keys of type {key_type}"))),
+            _ => {
+                let reason = format!("there is no coordinator for keys of type {key_type}");
+                return Err((self.refuse(header, UNSUPPORTED_VERSION, &reason), reason));
+            }
         };
         found.map_err(|error| (COORDINATOR_NOT_AVAILABLE, error.to_string()))
     }

@@ -289,7 +289,6 @@ impl Header {
             return Ok(Err(NotServed { key, version, correlation, client }));
         };
         let client = client?;
-        caller.others.heard(&client);
         let mut tagged = Reader::new(fields.rest(), version, api.is_flexible(version));
         tagged.skip_tagged()?;
         *request = tagged.rest();

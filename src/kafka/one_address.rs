@@ -4,8 +4,8 @@
 //! Each client connection has its own connections to other nodes. They begin with a forwarding marker and the caller's
 //! identity.
 
-use super::apis::{self, Api};
-use super::client_side::{exchange, Asked};
+use super::apis;
+use super::client_side::exchange;
 use super::codec::Field;
 use super::connection::{read_whole, write_parts, Header};
 use super::delayed::{exemption, Age};
@@ -15,7 +15,6 @@ use super::Handlers;
 use balsa_common::dial::Stream;
 use balsa_common::ids::NodeId;
 use balsa_common::limits::READ_RESPONSE_BYTES_MAX;
-use balsa_server::arrival::Port;
 use balsa_server::hop::{Hop, A_NODE};
 use balsa_server::service::Reservation;
 use bytes::Bytes;
@@ -24,7 +23,6 @@ use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -40,14 +38,14 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Others {
     open: Mutex<BTreeMap<NodeId, (Stream, Option<String>)>>,
     /// The client is a node itself: what it wants goes no further.
-    is_a_node: AtomicBool,
+    is_a_node: bool,
     /// A change of permissions does not replace the connections.
     keeps_connections: bool,
 }
 
 impl Others {
     pub fn new(is_a_node: bool) -> Others {
-        Others { is_a_node: is_a_node.into(), ..Others::default() }
+        Others { is_a_node, ..Others::default() }
     }
 
     /// Replacing one of these connections would release the member's records. This node authorizes each fetch itself.
@@ -57,14 +55,7 @@ impl Others {
 
     /// Whether another node forwards a client's requests on this connection.
     pub fn is_forwarded(&self) -> bool {
-        self.is_a_node.load(Ordering::Relaxed)
-    }
-
-    /// Takes note of what a client calls itself.
-    pub fn heard(&self, client: &str) {
-        if client == A_NODE {
-            self.is_a_node.store(true, Ordering::Relaxed);
-        }
+        self.is_a_node
     }
 
     pub async fn ask(&self, hop: &Hop, request: Vec<Bytes>) -> io::Result<Bytes> {
@@ -89,14 +80,8 @@ fn is_open(connection: &mut Stream) -> bool {
 
 async fn introduced(hop: &Hop) -> io::Result<Stream> {
     let mut connection = hop.connect().await?;
-    if hop.port() == Port::Nodes {
-        let mark = hop.caller().map_or_else(|| A_NODE.to_owned(), |caller| format!("{A_NODE}:{caller}"));
-        write_parts(&mut connection, vec![mark.into()]).await?;
-        return Ok(connection);
-    }
-    let api = Api::of(apis::API_VERSIONS).expect("it is served");
-    let introduction = Asked { api, version: 0, correlation: 0, client: A_NODE };
-    exchange(&mut connection, introduction.request(&ApiVersionsRequest::default())).await?;
+    let mark = hop.caller().map_or_else(|| A_NODE.to_owned(), |caller| format!("{A_NODE}:{caller}"));
+    write_parts(&mut connection, vec![mark.into()]).await?;
     Ok(connection)
 }
 

@@ -10,7 +10,6 @@ use balsa_batch::{is_transactional, peek, BatchError, BatchProducer, PackedError
 use balsa_common::access::Operation;
 use balsa_common::results::TransactionRejection;
 use balsa_server::service::{Acknowledgement, Cause, Service, ServiceError};
-use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
 use std::future::{ready, Future};
@@ -60,8 +59,7 @@ impl Handlers {
         deadline: Option<Instant>,
     ) -> impl Future<Output = ProduceResponse> + Send + use<> {
         let mut refused = match request.acks {
-            -1..=1 if request.transactional_id.is_none() || self.service.supports(LEVEL_OF_TRANSACTIONS) => None,
-            -1..=1 => Some((errors::INVALID_REQUEST, "transactions need feature level 4: upgrade all nodes")),
+            -1..=1 => None,
             _ => Some((
                 errors::INVALID_REQUIRED_ACKS,
                 "acks must be 0, 1 or all; Balsa replicates to a majority in each case",
@@ -85,7 +83,7 @@ impl Handlers {
             let mut of_topic: Vec<PendingPartition> = Vec::new();
             for ProducePartition { index, records } in partitions {
                 let records = records.unwrap_or_default();
-                let submitted = match refused.or_else(|| old_format(&records)).or_else(|| self.lacks_id(id, &records)) {
+                let submitted = match refused.or_else(|| old_format(&records)).or_else(|| lacks_id(id, &records)) {
                     Some((code, text)) => Err(failed(index, code, text.to_owned())),
                     None => {
                         let submitted =
@@ -122,12 +120,6 @@ impl Handlers {
             elsewhere.into_iter().for_each(|topic| one_address::add(&mut responses, topic));
             ProduceResponse { responses, throttle_time_ms: 0 }
         }
-    }
-
-    fn lacks_id(&self, transactional_id: Option<&str>, batch: &[u8]) -> Option<(i16, &'static str)> {
-        let text = "the batch is transactional, but the request has no transactional id";
-        (transactional_id.is_none() && is_transactional(batch) && self.service.supports(LEVEL_OF_TRANSACTIONS))
-            .then_some((errors::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, text))
     }
 
     async fn submit(
@@ -227,6 +219,12 @@ fn old_format(records: &[u8]) -> Option<(i16, &'static str)> {
         "the message format is older than magic 2; use a client for Kafka 0.11 or later, or raise its configured \
          protocol version";
     matches!(records.get(MAGIC_AT), Some(0 | 1)).then_some((errors::INVALID_RECORD, text))
+}
+
+fn lacks_id(transactional_id: Option<&str>, batch: &[u8]) -> Option<(i16, &'static str)> {
+    let text = "the batch is transactional, but the request has no transactional id";
+    (transactional_id.is_none() && is_transactional(batch))
+        .then_some((errors::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, text))
 }
 
 /// The first partition of the response that has an error.

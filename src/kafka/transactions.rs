@@ -15,7 +15,6 @@ use balsa_common::results::{Rejection, TransactionRejection};
 use balsa_server::service::consumers::{Committed, GroupError, PartitionOffset};
 use balsa_server::service::transactions::{Sender, TransactionError};
 use balsa_server::service::{Cause, ServiceError, Target};
-use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 
 /// Why a request failed as a whole.
 enum Failure {
@@ -42,7 +41,7 @@ impl Handlers {
         id: &str,
         request: &InitProducerIdRequest,
     ) -> Result<(ProducerId, u16), i16> {
-        self.admit_producer(id).await.map_err(|error| self.refuse_transaction(header, &error))?;
+        self.admit_producer(id).map_err(|error| self.refuse_transaction(header, &error))?;
         let current = match (request.producer_id, request.producer_epoch) {
             (-1, -1) => None,
             (-1, _) | (_, -1) => {
@@ -63,7 +62,7 @@ impl Handlers {
     ) -> Result<AddPartitionsToTxnResponse, End> {
         let AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics } = request;
         let added = async {
-            let sender = self.sender(header, &transactional_id, producer_id, producer_epoch).await?;
+            let sender = self.sender(header, &transactional_id, producer_id, producer_epoch)?;
             let found = self.targets_in(&topics).await?;
             if found.iter().any(Result::is_err) {
                 return Ok(found.into_iter().map(|it| it.err().unwrap_or(OPERATION_NOT_ATTEMPTED)).collect());
@@ -99,7 +98,7 @@ impl Handlers {
     ) -> Result<AddOffsetsToTxnResponse, End> {
         let AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id } = request;
         let added = async {
-            let sender = self.sender(header, &transactional_id, producer_id, producer_epoch).await?;
+            let sender = self.sender(header, &transactional_id, producer_id, producer_epoch)?;
             self.service.transactions().add(sender, &[], Some(&group_id)).await?;
             Ok::<_, Failure>(NONE)
         };
@@ -110,7 +109,7 @@ impl Handlers {
     pub(super) async fn end_txn(&self, header: &Header, request: EndTxnRequest) -> Result<EndTxnResponse, End> {
         let EndTxnRequest { transactional_id, producer_id, producer_epoch, committed } = request;
         let ended = async {
-            let sender = self.sender(header, &transactional_id, producer_id, producer_epoch).await?;
+            let sender = self.sender(header, &transactional_id, producer_id, producer_epoch)?;
             self.service.transactions().end(sender, committed).await?;
             Ok::<_, Failure>(NONE)
         };
@@ -133,8 +132,7 @@ impl Handlers {
 
     /// Returns a code for each offset.
     async fn hold_offsets(&self, header: &Header, request: &TxnOffsetCommitRequest) -> Result<Vec<i16>, Failure> {
-        let sender =
-            self.sender(header, &request.transactional_id, request.producer_id, request.producer_epoch).await?;
+        let sender = self.sender(header, &request.transactional_id, request.producer_id, request.producer_epoch)?;
         let mut offsets = Vec::new();
         for TxnOffsetCommitTopic { name, partitions } in &request.topics {
             offsets.extend(partitions.iter().map(|it| PartitionOffset {
@@ -155,24 +153,13 @@ impl Handlers {
         Ok(codes.collect())
     }
 
-    /// Checks the feature level and the permission on the id, before anything else in a request.
-    async fn admit_producer(&self, id: &str) -> Result<(), TransactionError> {
-        self.service.access().permit(Operation::Write, Kind::TransactionalId, id)?;
-        if !self.service.supports(LEVEL_OF_TRANSACTIONS) {
-            // This waits briefly, since the local catalog may lag.
-            self.service.transactions().coordinator(id).await?;
-        }
-        Ok(())
+    /// Checks the permission on the id, before anything else in a request.
+    fn admit_producer(&self, id: &str) -> Result<(), TransactionError> {
+        Ok(self.service.access().permit(Operation::Write, Kind::TransactionalId, id)?)
     }
 
-    async fn sender<'a>(
-        &self,
-        header: &'a Header,
-        id: &'a str,
-        producer: i64,
-        epoch: i16,
-    ) -> Result<Sender<'a>, Failure> {
-        self.admit_producer(id).await?;
+    fn sender<'a>(&self, header: &'a Header, id: &'a str, producer: i64, epoch: i16) -> Result<Sender<'a>, Failure> {
+        self.admit_producer(id)?;
         // A live client retries on the same connection.
         if header.age == Age::Unknown {
             return Err(Failure::Code(COORDINATOR_LOAD_IN_PROGRESS));

@@ -3,7 +3,6 @@
 use super::client::*;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::NodeId;
-use balsa_common::level::Level;
 use balsa_state::catalog::{CatalogCommand, TopicDefaults};
 
 const TOPIC: i8 = 2;
@@ -205,17 +204,6 @@ async fn the_older_request_resets_what_it_does_not_name_and_a_dry_run_changes_no
     assert_eq!(set_on(&mut client, "t").await, SOME);
     check(client.ask(AlterConfigsRequest { resources: whole.into(), validate_only: false }).await);
     assert_eq!(set_on(&mut client, "t").await, ["flush.ms=3"]);
-}
-
-#[tokio::test]
-async fn during_an_upgrade_the_settings_with_an_effect_are_changed() {
-    let node = ServingNode::at(1, Level(2)).await;
-    node.topic("t", 1, 1);
-    node.lead_new_partitions();
-    let mut client = Client::of(&node);
-    assert_eq!(change(&mut client, "t", &["segment.ms=8"]).await, NONE);
-    assert_eq!(change(&mut client, "t", &SOME).await, NONE);
-    assert_eq!(set_on(&mut client, "t").await, SOME[..4]);
 }
 
 #[tokio::test]
@@ -432,9 +420,6 @@ async fn group_settings_need_their_own_permissions_and_level_4() {
         assert_eq!(describe(&mut ann, OF_GROUP, group, None).await.error_code, described, "{group}");
         assert_eq!(change_group(&mut ann, group, &TIMES, true).await.error_code, altered, "{group}");
     }
-    let older = ServingNode::at(1, Level(3)).await;
-    let refused = change_group(&mut Client::of(&older), "g", &TIMES, false).await;
-    assert!(refused.error_message.unwrap().contains("feature level 4"));
 }
 
 #[tokio::test]

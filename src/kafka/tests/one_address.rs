@@ -2,18 +2,13 @@
 
 use super::client::*;
 use super::transactions::Producer;
-use crate::apis::{Api, API_VERSIONS};
-use crate::client_side::{exchange, Asked};
+use crate::client_side::exchange;
 use crate::one_address::read_caller;
 use crate::KafkaOptions;
 use balsa_common::access::{AccessChange, Kind, Operation};
 use balsa_common::ids::{GroupId, NodeId};
-use balsa_common::level::Level;
-use balsa_listener::stub::{link, on_loopback, Ports};
-use balsa_listener::Listener;
+use balsa_listener::stub::{link, Ports};
 use balsa_server::arrival::{Port, Proof};
-use balsa_server::stub::registration;
-use balsa_state::catalog::{CatalogCommand, NodeRegistration};
 use tokio::io::AsyncReadExt;
 
 const ONE_ADDRESS: KafkaOptions = KafkaOptions {
@@ -162,18 +157,6 @@ async fn the_other_node_judges_the_client_and_not_this_node() {
 }
 
 #[tokio::test]
-async fn what_an_older_node_has_passed_on_goes_no_further() {
-    let story = Story::new().await;
-    let mut older = story.client();
-    let introduction =
-        Asked { api: Api::of(API_VERSIONS).unwrap(), version: 0, correlation: 0, client: "balsa, for a client" };
-    older.send_bytes(introduction.request(&ApiVersionsRequest::default()).concat()).await;
-    older.receive_bytes().await;
-    assert_eq!(older.produce("t", 1, small(1)).await.error_code, NOT_LEADER_OR_FOLLOWER);
-    assert_eq!(codes(&older.ask(commit("g", &[("t", 0, 4)])).await.topics), [("t", 0, NOT_COORDINATOR)]);
-}
-
-#[tokio::test]
 async fn a_connection_at_the_nodes_port_begins_with_a_mark() {
     for (mark, caller) in [
         ("balsa, for a client", Some(None)),
@@ -239,35 +222,16 @@ async fn neither_a_mark_nor_an_answer_is_waited_for_on_the_word_of_a_senseless_l
 }
 
 #[tokio::test]
-async fn an_older_node_is_asked_at_its_clients_port_and_told_to_pass_nothing_on() {
-    let Story { node, other, groups, _ports } = Story::new().await;
-    let mut options = on_loopback();
-    options.kafka.one_address = true;
-    let listener = Listener::start(options, Default::default(), &other.log).await.unwrap();
-    listener.open(other.service.of_nobody()).await;
-    let client_address = listener.address().to_string().into();
-    node.change(CatalogCommand::RegisterNode(NodeRegistration { client_address, ..registration(2, Level::NEWEST) }));
-    node.router.peers().set_level_of(NodeId(2), Level(2));
-    node.give_away(groups[0], 2);
-    other.give_away(groups[0], 3);
-    let response =
-        Client::with(&node, ONE_ADDRESS, Proof::Plain).ask(produce([0, 1].map(|it| ("t", it, small(1))))).await;
-    assert_eq!(produced(&response), [("t", 0, NOT_LEADER_OR_FOLLOWER, -1), ("t", 1, NONE, 0)], "it reaches nobody");
-}
-
-#[tokio::test]
 async fn no_request_is_lost_on_a_connection_that_the_other_node_has_closed() {
     let story = Story::new().await;
-    // An older node is called at its client address, where this test relays each connection for one request.
+    // The other node is called at a relay, which keeps each connection for one request.
     let relay = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client_address = relay.local_addr().unwrap().to_string().into();
-    let registered = NodeRegistration { client_address, ..registration(2, Level::NEWEST) };
-    story.node.change(CatalogCommand::RegisterNode(registered));
+    story.node.router.peers().set_link(NodeId(2), Some(&relay.local_addr().unwrap().to_string()));
     let mut client = story.client();
     for connection in ["first", "second"] {
-        story.node.router.peers().set_level_of(NodeId(2), Level(2));
         let relayed = async {
-            let (mut accepted, mut other) = (relay.accept().await.unwrap().0, Client::of(&story.other));
+            let mut accepted = relay.accept().await.unwrap().0;
+            let mut other = Client::at(Port::Nodes, &story.other, ONE_ADDRESS, Proof::Plain);
             tokio::io::copy_bidirectional(&mut accepted, &mut other.stream).await
         };
         tokio::select! {

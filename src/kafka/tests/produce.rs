@@ -4,7 +4,6 @@ use super::client::*;
 use crate::retries::Retries;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::TimestampMs;
-use balsa_common::level::Level;
 use balsa_common::metrics::Failure;
 use balsa_group::driver::CommandError;
 use bytes::Bytes;
@@ -104,10 +103,6 @@ async fn a_numbered_batch_is_stored_once_and_in_order() {
         assert_eq!((outcome.error_code, outcome.base_offset), expected, "{producer} {epoch} {sequence}");
     }
     assert_eq!(node.service.metrics().appends.failures[Failure::Refused as usize].get(), 4);
-
-    let old = ServingNode::at(1, Level(2)).await;
-    old.topic("t", 1, 1);
-    assert_eq!(Client::of(&old).produce("t", 0, numbered(6, 0, 8)).await.error_code, UNKNOWN_PRODUCER_ID);
 }
 
 #[tokio::test]

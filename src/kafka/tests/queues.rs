@@ -3,7 +3,6 @@
 use super::client::*;
 use crate::KafkaOptions;
 use balsa_common::ids::{GroupId, Offset};
-use balsa_common::level::Level;
 use balsa_common::limits::PARTITIONS_MAX;
 use balsa_group::driver::CommandError;
 use balsa_listener::stub::link;
@@ -167,20 +166,6 @@ async fn another_leader_is_named_or_with_one_address_asked() {
     assert_eq!(acquired(client.ask(poll("a", 2, &[])).await), NOTHING, "the session on the leader continues");
     drop(client);
     assert_eq!(acquired(Client::of(&other).ask(long_poll("b")).await), ["0:0-4#2"]);
-}
-
-#[tokio::test]
-async fn with_one_address_a_new_cluster_advertises_the_newer_groups_at_once() {
-    for (version, count) in
-        [(env!("CARGO_PKG_VERSION"), 9), ("0.1.0", 0), ("0.3.0 level 3/3", 0), ("9.0.0 level 4/4", 9)]
-    {
-        let node = ServingNode::at(1, Level::FIRST).await;
-        let mut registration = balsa_server::stub::registration(1, Level::FIRST);
-        registration.version = version.into();
-        node.change(balsa_state::catalog::CatalogCommand::RegisterNode(registration));
-        let offered = through_one_address(&node).ask_in(2, ApiVersionsRequest::default()).await.api_keys;
-        assert_eq!(offered.iter().filter(|api| matches!(api.api_key, 68 | 69 | 76..=79 | 90..=92)).count(), count);
-    }
 }
 
 #[tokio::test]

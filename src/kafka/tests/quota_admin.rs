@@ -1,7 +1,6 @@
 //! Describing and altering client quotas.
 
 use super::client::*;
-use balsa_common::level::Level;
 use balsa_common::limits::{CLIENT_QUOTAS_BYTES_MAX, QUOTA_NAME_BYTES_MAX};
 
 const RATE: &str = "producer_byte_rate";
@@ -95,7 +94,5 @@ async fn a_refusal_names_its_cause_and_like_a_validation_changes_nothing() {
     for number in 0..CLIENT_QUOTAS_BYTES_MAX / 512 {
         alter(client, change(&format!("user={number:0255} client-id={number:0235}"), &[(RATE, Some(1.0))])).await;
     }
-    assert_eq!(alter(client, largest.clone()).await.0, POLICY_VIOLATION);
-    let upgrading = ServingNode::at(1, Level(3)).await;
-    assert!(alter(&mut Client::of(&upgrading), largest).await.1.contains("0.4.0"));
+    assert_eq!(alter(client, largest).await.0, POLICY_VIOLATION);
 }

@@ -4,10 +4,8 @@ use super::client::*;
 use super::consumers::{self as classic, coordinator};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{NodeId, Term, TopicId};
-use balsa_common::level::Level;
 use balsa_server::stub::callers::grant;
-use balsa_server::stub::registration;
-use balsa_state::catalog::{CatalogCommand, NodeRegistration, RecoveryCommand};
+use balsa_state::catalog::{CatalogCommand, RecoveryCommand};
 
 type Beat = ConsumerGroupHeartbeatRequest;
 
@@ -283,21 +281,6 @@ async fn invalid_requests_write_nothing() {
     assert!(node.proposed(offsets).is_empty());
     let request = Beat { rack_id: Some("r".repeat(512)), ..join("") };
     assert!(client.ask_in(0, request).await.member_id.is_some_and(|id| !id.is_empty()), "version 0 assigns the id");
-}
-
-#[tokio::test]
-async fn the_requests_are_advertised_unless_a_node_has_only_classic_groups() {
-    let new = env!("CARGO_PKG_VERSION");
-    for (other, count) in
-        [(new, 2), ("0.1.0", 0), ("0.3.0 level 1/3", 0), ("0.3.0 level 3/3", 0), ("9.0.0 level 1/4", 2)]
-    {
-        let node = ServingNode::at(2, Level::FIRST).await;
-        for (id, version) in [(1, format!("{new} level 1/4").into()), (2, other.into())] {
-            node.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(id, Level::FIRST) }));
-        }
-        let offered = Client::of(&node).ask_in(2, ApiVersionsRequest::default()).await.api_keys;
-        assert_eq!(offered.iter().filter(|api| matches!(api.api_key, 68 | 69)).count(), count);
-    }
 }
 
 #[tokio::test]

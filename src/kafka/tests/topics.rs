@@ -236,21 +236,3 @@ async fn partitions_beyond_what_a_cluster_can_have_are_invalid() {
     }
     assert_eq!(grow(&mut Client::of(&node), &[("c", 2)], false).await, [INVALID_PARTITIONS]);
 }
-
-#[tokio::test]
-async fn a_topic_that_is_created_without_its_last_settings_is_not_reported_as_refused() {
-    let node = ServingNode::at(1, balsa_common::level::Level(3)).await;
-    node.lead_new_partitions();
-    node.driver().group(CATALOG).lags = true;
-    let mut client = Client::of(&node);
-    let refuse_second_change = async {
-        while node.catalog().topic("t").is_none() {
-            tokio::task::yield_now().await;
-        }
-        node.driver().group(CATALOG).records.refusals.push_back(CommandError::JournalFull);
-        node.driver().group(CATALOG).catch_up();
-    };
-    let creation = create(&mut client, vec![with(&[("segment.ms", "8")], new("t", 1, 1))], false);
-    assert_eq!(futures::join!(creation, refuse_second_change).0, [(REQUEST_TIMED_OUT, -1, -1)]);
-    assert_eq!(there(&node), ["t 1x1"]);
-}

@@ -1,10 +1,9 @@
-//! Transactions: what consumers see, delayed requests, permissions and the feature level. `tests/kafka/original` compares
-//! the error codes with Kafka's.
+//! Transactions: what consumers see, delayed requests and permissions. `tests/kafka/original` compares the error
+//! codes with Kafka's.
 
 use super::client::*;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::ProducerId;
-use balsa_common::level::Level;
 
 const READ_COMMITTED: i8 = 1;
 
@@ -150,17 +149,4 @@ async fn no_node_lists_transactions_while_the_coordinator_is_unreachable() {
     assert_eq!(client.ask(ListTransactionsRequest::default()).await.error_code, COORDINATOR_LOAD_IN_PROGRESS);
     node.reach(&[2]);
     assert_eq!(client.ask(ListTransactionsRequest::default()).await, ListTransactionsResponse::default());
-}
-
-#[tokio::test(start_paused = true)]
-async fn transactions_are_refused_below_feature_level_4() {
-    let node = ServingNode::at(1, Level(3)).await;
-    let _ = (node.topic("t", 1, 1), node.coordinate());
-    let (mut client, producer) = (Client::of(&node), Producer(1, 0));
-    let find = FindCoordinatorRequest { key: "tx".into(), key_type: 1, ..Default::default() };
-    // Each waits some seconds for the level to rise.
-    let mut other = Client::of(&node);
-    let (found, assigned) = futures::join!(client.ask_in(3, find), other.ask(init()));
-    assert_eq!((found.error_code, assigned.error_code), (UNSUPPORTED_VERSION, INVALID_REQUEST));
-    assert_eq!(produced(&client.ask(producer.produce()).await), [("t", 0, INVALID_REQUEST, -1)]);
 }

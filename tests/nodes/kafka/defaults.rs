@@ -51,7 +51,6 @@ async fn a_node_that_is_added_has_the_clusters_settings_whatever_its_file_says()
     assert!(!text.contains("create_topics"), "the cluster has that: {text}");
     assert!(text.contains(&format!("data_dir = \"/var/lib/balsa/node-{}\"", client.port())), "{text}");
 
-    // What `node add` of earlier releases printed.
     let joined = cluster.lay_out_joining(4);
     let text = fs::read_to_string(&joined.config).expect("written");
     fs::write(&joined.config, format!("create_topics = true\n{text}")).expect("written");
@@ -77,27 +76,13 @@ async fn a_node_that_is_added_has_the_clusters_settings_whatever_its_file_says()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_file_counts_until_all_nodes_are_upgraded_and_a_node_that_was_down_hears_of_a_change() {
-    let mut cluster = Cluster::laid_out_with("kafka-upgraded", 3, "");
-    for (node, settings) in
-        cluster.nodes.iter_mut().zip(["level_max = 2\ncreate_topics = true", "", "topic_partitions = 5"])
-    {
+async fn files_that_disagree_give_the_safe_defaults_and_a_node_that_was_down_hears_of_a_change() {
+    let mut cluster = Cluster::laid_out_with("kafka-disagreeing", 3, "");
+    for (node, settings) in cluster.nodes.iter_mut().zip(["create_topics = true", "", "topic_partitions = 5"]) {
         let text = fs::read_to_string(&node.config).expect("written");
         fs::write(&node.config, format!("{settings}\n{text}")).expect("written");
         node.start();
     }
-    cluster.wait_until_up().await;
-    assert_eq!(defaults(&cluster), (None, None));
-    assert_eq!(look_for(&cluster.nodes[1], "first"), (UNKNOWN_TOPIC_OR_PARTITION, 0));
-    assert_eq!(look_for(&cluster.nodes[0], "first"), (NONE, 1));
-    expect(
-        &cluster.balsa(&["topic", "defaults", "--create-topics", "true"]),
-        2,
-        &["this operation needs feature level 3"],
-    );
-
-    // The last node is upgraded. Files don't agree, so the cluster begins with what does no harm.
-    restart_with(&mut cluster.nodes[0], "create_topics = true");
     cluster.wait_until_up().await;
     settle(&cluster, (false, 1));
     assert_eq!(look_for(&cluster.nodes[0], "second"), (UNKNOWN_TOPIC_OR_PARTITION, 0));

@@ -95,10 +95,7 @@ fn position(connection: &mut TcpStream) -> i64 {
 }
 
 async fn with_topic(name: &str) -> (Cluster, TcpStream) {
-    with_topic_in(Cluster::start(name, 1).await).await
-}
-
-async fn with_topic_in(cluster: Cluster) -> (Cluster, TcpStream) {
+    let cluster = Cluster::start(name, 1).await;
     cluster.client().create_topic("read", &NewTopic::default()).await.expect("it is created");
     let mut connection = connect(cluster.nodes[0].client);
     // Whoever asks first has the log of positions made.
@@ -244,34 +241,6 @@ async fn with_a_member(name: &str, session_ms: i32) -> (Cluster, usize) {
 fn hosts_positions(cluster: &Cluster, node: usize) -> bool {
     let (_, text) = crate::support::http::get(cluster.nodes[node].client, "/metrics");
     text.lines().any(|line| line.starts_with("balsa_consumers_bytes ") && !line.ends_with(" 0"))
-}
-
-/// It is said by everything that an operator looks at, and clients give up with a reason.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_there_is_no_room_for_positions_everybody_is_told() {
-    // The limit of this feature level is reached sooner.
-    let (cluster, mut connection) = with_topic_in(Cluster::start_with("kafka-full", 1, "level_max = 3").await).await;
-    expect(&cluster.balsa(&["topic", "alter", "read", "--partitions", "200"]), 0, &[]);
-    let mut fill = |group: usize| {
-        let partition = |partition_index| OffsetCommitPartition {
-            partition_index,
-            committed_offset: 1,
-            committed_metadata: Some("x".repeat(4_000)),
-            ..OffsetCommitPartition::default()
-        };
-        let topics = vec![OffsetCommitTopic { name: "read".into(), partitions: (0..200).map(partition).collect() }];
-        let request =
-            OffsetCommitRequest { group_id: format!("group {group}"), topics, ..OffsetCommitRequest::default() };
-        let told: OffsetCommitResponse = ask(&mut connection, apis::OFFSET_COMMIT, &request);
-        told.topics[0].partitions[0].error_code
-    };
-    let refused = (0..30).map(&mut fill).find(|code| *code != errors::NONE);
-    assert_eq!(refused, Some(errors::INVALID_COMMIT_OFFSET_SIZE));
-    let status = cluster.balsa(&["status"]);
-    assert!(printed(&status).contains("balsa consumers delete"), "{}", printed(&status));
-    wait_for("a line in the log", || cluster.nodes[0].logged().contains("have reached the limit of").then_some(()));
-    expect(&cluster.balsa(&["consumers", "delete", "group 0"]), 0, &[]);
-    assert_eq!(fill(99), errors::NONE);
 }
 
 /// The code of the request if it has one, else that of partition 0.

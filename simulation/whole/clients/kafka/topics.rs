@@ -136,9 +136,7 @@ async fn look_at_cluster(client: &mut Client, at: &mut Connection) -> Option<()>
         format!("expects another cluster, and gets {code}")
     });
     let offered = at.ask(&asked).await?.api_keys;
-    // A node that has just started may not have applied feature level 4 yet.
-    let counts = [apis::SERVED.len(), apis::SERVED.len() - apis::OF_SUBSCRIBERS.len()];
-    client.expect(rule::AS_MODELLED, counts.contains(&offered.len()), || format!("is offered {offered:?}"));
+    client.expect(rule::AS_MODELLED, offered.len() == apis::SERVED.len(), || format!("is offered {offered:?}"));
     let endpoint_type = client.rng.gen_range(1..=2);
     at.ask(&DescribeClusterRequest {
         include_cluster_authorized_operations: true,
