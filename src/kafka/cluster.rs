@@ -5,6 +5,7 @@ use super::connection::Header;
 use super::errors::{
     self, code_of, Refusal, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE, NONE, UNSUPPORTED_VERSION,
 };
+use super::leader_epochs::to_epoch;
 use super::messages::*;
 use super::topics::each_topic;
 use super::{dialled, number, Handlers};
@@ -158,8 +159,10 @@ impl Handlers {
     fn to_metadata(&self, topic: Topic) -> MetadataTopic {
         let (up, health, own) = (self.service.up(), self.service.health(), self.own_broker());
         let partition = |partition: Partition| {
+            let term = self.term_to_report(partition.group, partition.leader.as_ref().map(|leader| leader.term));
+            let leader = partition.leader.filter(|leader| leader.term == term);
             // A leader that lacks the client's listener counts as none.
-            let mut leader = partition.leader.filter(|leader| self.options.one_address || !leader.address.is_empty());
+            let mut leader = leader.filter(|leader| self.options.one_address || !leader.address.is_empty());
             let mut replicas = self.service.nodes().replicas_in_order(partition.group, partition.replicas);
             if self.options.one_address {
                 replicas = vec![own];
@@ -174,7 +177,7 @@ impl Handlers {
                 error_code: if leader.is_some() { NONE } else { LEADER_NOT_AVAILABLE },
                 partition_index: partition.partition as i32,
                 leader_id: leader.as_ref().map_or(-1, |leader| number(leader.node)),
-                leader_epoch: leader.as_ref().map_or(-1, |leader| leader.term.0.min(i32::MAX as u64) as i32),
+                leader_epoch: to_epoch(term),
                 replica_nodes: ids(&replicas),
                 isr_nodes: ids(&here),
                 offline_replicas: ids(&away),

@@ -177,6 +177,7 @@ impl Kafka {
             sessions,
             renewal: None,
             fetch_sessions_opened: self.fetch_sessions_opened.clone(),
+            unrecorded_terms: self.unrecorded_terms.clone(),
         };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         handlers.renewal = Renewal::of(&handlers.service);

@@ -3,6 +3,7 @@
 use super::codec::Batches;
 use super::connection::Header;
 use super::errors::{self, code_of, code_of_read, NONE, UNKNOWN_TOPIC_OR_PARTITION};
+use super::leader_epochs::{to_epoch, to_term};
 use super::messages::*;
 use super::{number, offset, Handlers};
 use balsa_common::access::Operation;
@@ -11,6 +12,7 @@ use balsa_common::results::Rejection;
 use balsa_server::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use futures::future::join_all;
 use std::cmp::Reverse;
+use std::future::Future;
 use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -55,21 +57,30 @@ impl Handlers {
             let mut partitions = Vec::with_capacity(asked.len());
             for partition in asked {
                 let mut response = FetchedPartition { partition_index: partition.partition, ..Default::default() };
+                let epoch = to_term(partition.current_leader_epoch);
                 match self.target_of(Operation::Read, &topic, partition.partition).await {
-                    Ok(target) => {
-                        let is_known = header.leader_terms().get(&target.group()).copied();
-                        let position = Position {
-                            target,
-                            is_known,
-                            reads_committed,
-                            offset: offset(partition.fetch_offset),
-                            bytes_max: partition.partition_max_bytes.max(0) as usize,
-                            follower_term: None,
-                        };
-                        let epoch = u64::try_from(partition.current_leader_epoch).ok().map(Term);
-                        reads.push((position, Slot { topic: responses.len(), partition: partitions.len(), epoch }));
-                    }
-                    Err(error) => (response.error_code, bytes_min) = (topic.code_of(&error, code_of_read(&error)), 0),
+                    Ok(target) => match self.check_epoch(&target, epoch) {
+                        Ok(()) => {
+                            let is_known = header.leader_terms().get(&target.group()).copied();
+                            let position = Position {
+                                target,
+                                is_known,
+                                reads_committed,
+                                offset: offset(partition.fetch_offset),
+                                bytes_max: partition.partition_max_bytes.max(0) as usize,
+                                follower_term: None,
+                            };
+                            reads.push((position, Slot { topic: responses.len(), partition: partitions.len(), epoch }));
+                        }
+                        Err(code) => {
+                            response.error_code = code;
+                            response.preferred_read_replica = self.way_back_to_leader(&target, rack, epoch);
+                        }
+                    },
+                    Err(error) => response.error_code = topic.code_of(&error, code_of_read(&error)),
+                }
+                if response.error_code != NONE {
+                    bytes_min = 0;
                 }
                 partitions.push(response);
             }
@@ -92,7 +103,8 @@ impl Handlers {
         for ((Position { target, follower_term, .. }, slot), outcome) in positions.iter().zip(slots).zip(outcomes) {
             let FetchedTopic { topic, partitions } = &mut responses[slot.topic];
             let response = &mut partitions[slot.partition];
-            match outcome {
+            let outcome = outcome.map_err(|error| topic.code_of(&error, code_of_read(&error)));
+            match self.check_epoch(target, slot.epoch).and(outcome) {
                 Ok(mut found) => {
                     header.leader_terms().insert(target.group(), found.term);
                     if found.is_left_out {
@@ -101,20 +113,35 @@ impl Handlers {
                     rooms.extend(found.room.take());
                     *response = fetched(response.partition_index, found, reads_committed);
                 }
-                Err(error) => {
+                Err(code) => {
                     if follower_term.is_some() {
                         header.leader_terms().remove(&target.group());
                     }
-                    response.error_code = topic.code_of(&error, code_of_read(&error));
-                    // After an error, franz-go leaves a follower only if the metadata has changed. A redirect would keep it
-                    // from refreshing the metadata, so it gets one only if its epoch is current.
-                    let leader =
-                        rack.and(slot.epoch).and_then(|epoch| self.service.reads().other_leader_in(target, epoch));
-                    response.preferred_read_replica = leader.map_or(-1, number);
+                    response.error_code = code;
+                    response.preferred_read_replica = self.way_back_to_leader(target, rack, slot.epoch);
                 }
             }
         }
         (FetchResponse { responses, ..FetchResponse::default() }, rooms)
+    }
+
+    /// The preferred replica to name with an error, because franz-go leaves a follower only if the metadata has changed.
+    /// A redirect would keep it from refreshing the metadata, so it gets one only if its epoch is current.
+    fn way_back_to_leader(&self, target: &Target, rack: Option<&str>, epoch: Option<Term>) -> i32 {
+        rack.and(epoch).and_then(|epoch| self.service.reads().other_leader_in(target, epoch)).map_or(-1, number)
+    }
+
+    /// The result of `read` on a partition, unless the request's `current_leader_epoch` is wrong by then.
+    async fn in_epoch<T, F: Future<Output = Result<T, ServiceError>>>(
+        &self,
+        topic: &str,
+        partition: i32,
+        epoch: i32,
+        read: impl FnOnce(Target) -> F,
+    ) -> Result<T, i16> {
+        let target = self.target(Operation::Describe, topic, partition).await.map_err(|error| code_of_read(&error))?;
+        let outcome = read(target.clone()).await.map_err(|error| code_of_read(&error));
+        self.check_epoch(&target, to_term(epoch)).and(outcome)
     }
 
     /// Answers and removes the reads that a follower in `rack` should serve. Returns whether there were any.
@@ -198,16 +225,16 @@ impl Handlers {
         asked: ListOffsetsPartition,
         reads_committed: bool,
     ) -> ListedOffset {
-        let ListOffsetsPartition { partition_index, timestamp, .. } = asked;
+        let ListOffsetsPartition { partition_index, current_leader_epoch, timestamp } = asked;
         let found = match (timestamp, header.version) {
             (EARLIEST.., _)
             | (HIGHEST_TIME, 7..)
             | (EARLIEST_LOCAL, 8..)
             | (LATEST_TIERED, 9..)
-            | (EARLIEST_PENDING_UPLOAD, 11..) => self
-                .offset_at(&topic, partition_index, timestamp, reads_committed)
-                .await
-                .map_err(|error| code_of_read(&error)),
+            | (EARLIEST_PENDING_UPLOAD, 11..) => {
+                let read = |target| self.offset_at(target, timestamp, reads_committed);
+                self.in_epoch(&topic, partition_index, current_leader_epoch, read).await
+            }
             _ => Err(self.refuse(
                 header,
                 errors::UNSUPPORTED_VERSION,
@@ -228,23 +255,17 @@ impl Handlers {
         EpochEndsResponse { topics, throttle_time_ms: 0 }
     }
 
-    async fn epoch_end(
-        &self,
-        topic: String,
-        EpochPartition { partition, leader_epoch, .. }: EpochPartition,
-    ) -> EpochEnd {
-        // A request without an epoch gets the end offset. So does epoch 0, which no leader has: some clients commit it for
-        // none, and a consumer that resumes there would rewind to the start.
-        let asked = Term(u64::try_from(leader_epoch).ok().filter(|epoch| *epoch > 0).unwrap_or(u64::MAX));
-        let end = async {
-            self.service.reads().term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await
-        };
-        match end.await {
+    async fn epoch_end(&self, topic: String, asked: EpochPartition) -> EpochEnd {
+        let EpochPartition { partition, current_leader_epoch, leader_epoch } = asked;
+        // A request without an epoch gets the end offset. Otherwise a consumer that resumes there would rewind to the start.
+        let term = to_term(leader_epoch).unwrap_or(Term(u64::MAX));
+        let read = |target| async move { self.service.reads().term_end(&target, term).await };
+        match self.in_epoch(&topic, partition, current_leader_epoch, read).await {
             Ok((term, end)) => {
                 let leader_epoch = i32::try_from(term.0).unwrap_or(leader_epoch);
                 EpochEnd { error_code: NONE, partition, leader_epoch, end_offset: end.0 as i64 }
             }
-            Err(error) => EpochEnd { error_code: code_of_read(&error), partition, ..EpochEnd::default() },
+            Err(error_code) => EpochEnd { error_code, partition, ..EpochEnd::default() },
         }
     }
 
@@ -253,14 +274,7 @@ impl Handlers {
         self.service.reads().stable_offset(target, point).await
     }
 
-    async fn offset_at(
-        &self,
-        topic: &str,
-        partition: i32,
-        time: i64,
-        reads_committed: bool,
-    ) -> Result<ListedOffset, ServiceError> {
-        let target = self.target(Operation::Describe, topic, partition).await?;
+    async fn offset_at(&self, target: Target, time: i64, reads_committed: bool) -> Result<ListedOffset, ServiceError> {
         let found = self.offset_in(&target, time, reads_committed).await?;
         // With a later epoch than the record's, franz-go takes the following records for a step back, and commits none.
         let term = match u64::try_from(found.offset) {
@@ -268,7 +282,7 @@ impl Handlers {
             Ok(offset) => Box::pin(self.service.reads().term_at(&target, Offset(offset))).await,
             Err(_) => None,
         };
-        Ok(ListedOffset { leader_epoch: term.map_or(-1, |term| term.0.min(i32::MAX as u64) as i32), ..found })
+        Ok(ListedOffset { leader_epoch: term.map_or(-1, to_epoch), ..found })
     }
 
     async fn offset_in(&self, target: &Target, time: i64, reads_committed: bool) -> Result<ListedOffset, ServiceError> {

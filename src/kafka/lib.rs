@@ -18,6 +18,7 @@ mod delayed;
 pub mod errors;
 mod fetch_session;
 mod inbox;
+mod leader_epochs;
 mod login;
 pub mod messages;
 mod minority;
@@ -49,6 +50,7 @@ use balsa_server::rpc::Entrance;
 use balsa_server::service::Service;
 use balsa_state::catalog::TopicDefaults;
 pub use configs::MAJORITY_RESOURCE;
+use leader_epochs::UnrecordedTerms;
 use queues::{ConnectionSessions, ShareSessions};
 use std::sync::atomic::AtomicU32;
 use std::sync::Arc;
@@ -60,11 +62,18 @@ pub struct Kafka {
     pub options: KafkaOptions,
     sessions: ShareSessions,
     fetch_sessions_opened: Arc<AtomicU32>,
+    unrecorded_terms: UnrecordedTerms,
 }
 
 impl Kafka {
     pub fn new(entrance: Entrance, options: KafkaOptions) -> Kafka {
-        Kafka { entrance, options, sessions: ShareSessions::default(), fetch_sessions_opened: Arc::default() }
+        Kafka {
+            entrance,
+            options,
+            sessions: ShareSessions::default(),
+            fetch_sessions_opened: Arc::default(),
+            unrecorded_terms: UnrecordedTerms::default(),
+        }
     }
 }
 
@@ -84,6 +93,7 @@ struct Handlers {
     sessions: ConnectionSessions,
     renewal: Option<std::sync::Mutex<renewal::Renewal>>,
     fetch_sessions_opened: Arc<AtomicU32>,
+    unrecorded_terms: UnrecordedTerms,
 }
 
 /// Where clients reach a node: host and port.

@@ -2,6 +2,7 @@
 
 use super::connection::Header;
 use super::errors::{self, to_fields, to_refusal, Refusal};
+use super::leader_epochs::to_epoch;
 use super::messages::*;
 use super::topics::LOG_DIR;
 use super::{dialled, number, Handlers};
@@ -210,7 +211,7 @@ impl Handlers {
         let describe = |topic: &str, partition_index| match (topic, partition_index) {
             (METADATA_TOPIC, 0) => DescribedQuorum {
                 leader_id: number(self.service.node()),
-                leader_epoch: term.0.min(i32::MAX as u64) as i32,
+                leader_epoch: to_epoch(term),
                 high_watermark,
                 current_voters: replicas(true),
                 observers: replicas(false),

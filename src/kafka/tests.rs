@@ -10,6 +10,7 @@ mod connection;
 mod consume;
 mod consumers;
 mod fetch_sessions;
+mod leader_epochs;
 mod login;
 mod one_address;
 mod overload;

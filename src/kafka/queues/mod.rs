@@ -11,6 +11,7 @@ pub(super) use sessions::{ConnectionSessions, ShareSessions};
 
 use super::connection::Header;
 use super::errors::*;
+use super::leader_epochs::to_epoch;
 use super::messages::*;
 use super::{dialled, number, offset, Handlers};
 use balsa_common::access::{Kind, Operation};
@@ -195,7 +196,7 @@ impl Handlers {
             let leader = self.share_target(*key).await.ok().and_then(|target| self.service.leader(&target));
             if let Some(leader) = leader.filter(|leader| !leader.address.is_empty()) {
                 let (node_id, (host, port)) = (number(leader.node), dialled(&leader.address));
-                let leader_epoch = leader.term.0.min(i32::MAX as u64) as i32;
+                let leader_epoch = to_epoch(leader.term);
                 partition.current_leader = LeaderIdAndEpoch { leader_id: node_id, leader_epoch };
                 let rack = self.service.nodes().rack_of(leader.node).as_deref().map(Into::into);
                 endpoints.insert(node_id, Broker { node_id, host, port, rack });

@@ -71,7 +71,7 @@ async fn metadata_names_all_nodes_and_each_partitions_leader_and_replicas() {
         offline_replicas: vec![2],
     };
     let partitions =
-        vec![partition(0, NONE, 1, 1), partition(1, NONE, 3, 7), partition(2, LEADER_NOT_AVAILABLE, -1, -1)];
+        vec![partition(0, NONE, 1, 1), partition(1, NONE, 3, 7), partition(2, LEADER_NOT_AVAILABLE, -1, 0)];
     let expected = MetadataResponse {
         brokers: vec![broker(1), broker(3)],
         cluster_id: Some(node.catalog().cluster().unwrap().id.to_string()),

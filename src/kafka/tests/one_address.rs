@@ -50,7 +50,7 @@ async fn it_names_itself_as_the_only_node_the_leader_and_the_coordinator() {
     let partitions = &told.topics[0].partitions;
     assert_eq!(
         partitions.iter().map(|it| (it.leader_id, it.leader_epoch)).collect::<Vec<_>>(),
-        [(-1, -1), (1, 7), (1, 7)]
+        [(-1, 0), (1, 7), (1, 7)]
     );
     assert!(partitions
         .iter()

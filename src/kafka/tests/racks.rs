@@ -92,9 +92,10 @@ async fn the_leader_redirects_only_to_a_follower_that_can_serve_the_fetch() {
     let (node, _, _) = leader().await;
     assert_eq!(read_from(&mut Client::of(&node), "z2", 1, 4).await, Redirected(2), "it does not wait for records");
     assert_eq!(read_from(&mut Client::of(&node), "z2", 1, 5).await, Refused(OFFSET_OUT_OF_RANGE, -1));
-    for (rack, epoch) in [("", 1), ("z1", 1), ("z3", 1), ("unknown", 1), ("z2", 9)] {
+    for (rack, epoch) in [("", 1), ("z1", 1), ("z3", 1), ("unknown", 1)] {
         assert_eq!(read_from(&mut Client::of(&node), rack, epoch, 2).await, Served(vec![2]), "{rack}");
     }
+    assert_eq!(read_from(&mut Client::of(&node), "z2", 9, 2).await, Refused(UNKNOWN_LEADER_EPOCH, -1));
     let mut client = Client::with(&node, KafkaOptions { one_address: true, ..Default::default() }, Proof::Plain);
     assert_eq!(read_from(&mut client, "z2", 1, 2).await, Served(vec![2]));
 }
@@ -115,11 +116,22 @@ async fn a_follower_serves_only_fetches_from_its_zone_in_its_term() {
     for epoch in [-1, 2] {
         assert_eq!(read_from(client, "z1", epoch, 0).await, Served(vec![0, 2]));
     }
-    for (rack, epoch, hint) in [("", 2, -1), ("z3", 2, 2), ("z1", 1, -1), ("z1", 3, -1)] {
+    for (rack, epoch, hint) in [("", 2, -1), ("z3", 2, 2), ("z1", 3, -1)] {
         assert_eq!(read_from(client, rack, epoch, 0).await, Refused(NOT_LEADER_OR_FOLLOWER, hint), "{rack} {epoch}");
     }
+    assert_eq!(read_from(client, "z1", 1, 0).await, Refused(FENCED_LEADER_EPOCH, -1));
     let listed = client.ask(list_offsets(&[("t", 0, -1)])).await;
     assert_eq!(listed.topics[0].partitions[0].error_code, NOT_LEADER_OR_FOLLOWER);
+}
+
+#[tokio::test]
+async fn an_election_ends_a_long_poll_on_a_follower() {
+    let (node, group, mut client) = follower().await;
+    client.send(request("z1", 2, 4)).await;
+    assert!(client.hears_nothing().await);
+    node.driver().group(group).step_down(Some(replica(2, 0)));
+    node.append(group, small(2));
+    assert_eq!(fetched(client.receive::<FetchRequest>().await), [Err(FENCED_LEADER_EPOCH)]);
 }
 
 #[tokio::test]

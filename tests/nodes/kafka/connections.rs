@@ -226,7 +226,8 @@ async fn what_was_read_is_valid_under_every_leader() {
     let (client, anywhere) = (cluster.client(), AppendConditions::default());
     client.create_topic("read", &NewTopic::default()).await.expect("it is created");
     let leader_epoch = client.append("read", 0, batch(10), &anywhere).await.expect("it is taken").term.0 as i32;
-    let partition = |(partition, leader_epoch)| EpochPartition { partition, current_leader_epoch: 9, leader_epoch };
+    let current_leader_epoch = leader_epoch;
+    let partition = |(partition, leader_epoch)| EpochPartition { partition, current_leader_epoch, leader_epoch };
     // kafka-go commits epoch 0 for none.
     let partitions = [(0, leader_epoch), (7, leader_epoch), (0, 0)].map(partition).into();
     let topics = vec![EpochTopic { topic: "read".into(), partitions }];

@@ -24,6 +24,8 @@ pub struct Connection {
     stream: Option<TcpStream>,
     pub wait_max: Duration,
     pub client_id: &'static str,
+    /// From the Metadata response that named this node as a partition's leader, or -1.
+    pub leader_epoch: i32,
     /// Draws versions. Without it all requests have the newest.
     rng: Option<StdRng>,
     /// The versions of the requests that have no answer yet.
@@ -34,7 +36,14 @@ impl Connection {
     /// One that speaks the newest versions.
     pub async fn to(address: SocketAddr, wait_max: Duration) -> Option<Connection> {
         let stream = timeout(wait_max, TcpStream::connect(address)).await.ok()?.ok()?;
-        Some(Connection { stream: Some(stream), wait_max, client_id: "simulated", rng: None, sent: VecDeque::new() })
+        Some(Connection {
+            stream: Some(stream),
+            wait_max,
+            client_id: "simulated",
+            leader_epoch: -1,
+            rng: None,
+            sent: VecDeque::new(),
+        })
     }
 
     /// One that speaks all versions.

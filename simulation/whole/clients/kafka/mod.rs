@@ -33,9 +33,11 @@ pub async fn to_leader(client: &mut Client, topic: &str, partition: u32) -> Opti
         return Some(any);
     }
     let metadata = any.ask(&metadata_of(topic)).await?;
-    let leader = metadata.topics.first()?.partitions.get(partition as usize)?.leader_id;
-    let broker = metadata.brokers.iter().find(|broker| broker.node_id == leader)?;
-    Connection::of(client, address(&broker.host, broker.port)).await
+    let led = metadata.topics.first()?.partitions.get(partition as usize)?;
+    let broker = metadata.brokers.iter().find(|broker| broker.node_id == led.leader_id)?;
+    let mut connection = Connection::of(client, address(&broker.host, broker.port)).await?;
+    connection.leader_epoch = led.leader_epoch;
+    Some(connection)
 }
 
 /// Connects to the node that some node names as the coordinator.

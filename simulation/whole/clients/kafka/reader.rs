@@ -88,7 +88,7 @@ async fn fetch(
         let epoch = last.map_or(-1, |(epoch, _)| epoch);
         let partition = FetchPartition {
             partition: log.partition as i32,
-            current_leader_epoch: epoch,
+            current_leader_epoch: if log.group == logs[0].group { connection.leader_epoch } else { -1 },
             fetch_offset: next as i64,
             last_fetched_epoch: epoch,
             log_start_offset: 0,
@@ -160,8 +160,11 @@ fn fetched(client: &Client, log: &Log, at: &mut Position, answer: &FetchedPartit
 }
 
 pub async fn offset_at(connection: &mut Connection, (topic, partition): (&str, u32), time: i64) -> Option<i64> {
-    let partition =
-        ListOffsetsPartition { partition_index: partition as i32, current_leader_epoch: 1, timestamp: time };
+    let partition = ListOffsetsPartition {
+        partition_index: partition as i32,
+        current_leader_epoch: connection.leader_epoch,
+        timestamp: time,
+    };
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
     let answer = connection
         .ask(&ListOffsetsRequest { replica_id: DEBUGGING, isolation_level: 1, topics, timeout_ms: 1_000 })
@@ -203,8 +206,11 @@ async fn find_by_time(client: &mut Client, connection: &mut Connection, log: &Lo
 async fn check_epoch(client: &mut Client, connection: &mut Connection, log: &Log, position: Position) -> Option<()> {
     let Position { next, last: Some((epoch, _)) } = position else { return Some(()) };
     client.began("operation.kafka-epoch-end", &[log.group]);
-    let partition =
-        EpochPartition { partition: log.partition as i32, current_leader_epoch: epoch, leader_epoch: epoch };
+    let partition = EpochPartition {
+        partition: log.partition as i32,
+        current_leader_epoch: connection.leader_epoch,
+        leader_epoch: epoch,
+    };
     let topics = vec![EpochTopic { topic: log.topic.clone(), partitions: vec![partition] }];
     let answer = connection.ask(&EpochEndsRequest { replica_id: -1, topics }).await?;
     let end = &answer.topics[0].partitions[0];

@@ -1,11 +1,32 @@
-//! The end offset of each leader epoch in a partition. Kafka consumers use it to detect log truncation.
+//! A partition's terms, and the offset at which each ends. Kafka consumers use them as leader epochs, to detect log truncation.
 
 use super::Reads;
 use crate::service::{Cause, ServiceError, Target};
-use balsa_common::ids::{LogIndex, Offset, Term};
+use balsa_common::ids::{GroupId, LogIndex, Offset, Term};
+use balsa_group::replica::Role;
 use balsa_storage::segments::Walk;
 
+/// The term of a local replica, which may have no leader.
+pub struct LocalTerm {
+    pub term: Term,
+    pub is_leader: bool,
+}
+
 impl Reads<'_> {
+    /// `None` if this node has no replica of the partition.
+    #[must_use]
+    pub fn local_term(self, target: &Target) -> Option<LocalTerm> {
+        self.router
+            .driver()
+            .look(target.group(), |view| LocalTerm { term: view.term, is_leader: view.role == Role::Leader })
+    }
+
+    /// The term of the last leader that the catalog has recorded, or zero before the first. `None` if the partition is gone.
+    #[must_use]
+    pub fn recorded_term(self, group: GroupId) -> Option<Term> {
+        Some(self.router.catalog().partition(group)?.leader.map_or(Term::ZERO, |leader| leader.term))
+    }
+
     /// The last term up to `term` that the log has, and the offset at which the next one begins; the tail if none does.
     ///
     /// # Errors

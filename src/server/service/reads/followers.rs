@@ -48,9 +48,7 @@ impl Reads<'_> {
     ) -> Option<(NodeId, Found)> {
         let is_local = self.service.nodes().rack_of(self.service.node()).as_deref() == Some(zone);
         match self.router.leader(position.target.group()) {
-            Leader::Here(term) if !is_local && epoch.is_none_or(|epoch| epoch <= term) => {
-                self.redirect_read(position, zone, routes, now).await
-            }
+            Leader::Here(_) if !is_local => self.redirect_read(position, zone, routes, now).await,
             // A consumer that missed an election must first ask the leader whether the log was truncated.
             Leader::At(_, term) if is_local && epoch.is_none_or(|epoch| epoch == term) => {
                 self.admit_on_follower(position, term, routes, now).await;
