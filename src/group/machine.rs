@@ -163,6 +163,12 @@ pub trait StateMachine: Clone + Sized + Send + Sync + 'static {
         None
     }
 
+    /// The command that moves this state to the newest form of snapshot; `None` if it has that form. A leader proposes it
+    /// ahead of other commands once all nodes support its level. Applying it again changes nothing.
+    fn upgrade(&self) -> Option<Bytes> {
+        None
+    }
+
     /// The state that `snapshot` had.
     ///
     /// # Errors

@@ -37,6 +37,9 @@ pub enum DecodeError {
         /// Those behind it.
         left: usize,
     },
+    /// A snapshot has a section that a later release added.
+    #[error("section {tag} is unknown; a newer version of Balsa wrote it")]
+    UnknownSection { tag: u8 },
     /// The fields can be read, and contradict each other.
     #[error("{0}")]
     Contradiction(String),
@@ -84,20 +87,34 @@ pub(crate) fn chunks_of<'a, T>(
 pub(crate) struct Reader<'a> {
     bytes: &'a Bytes,
     position: usize,
+    /// Invariant: `position <= end <= bytes.len()`.
+    end: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a Bytes) -> Reader<'a> {
-        Reader { bytes, position: 0 }
+        Reader { bytes, position: 0, end: bytes.len() }
     }
 
     /// The next byte, which stays.
     pub(crate) fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.position).copied()
+        self.unread().first().copied()
+    }
+
+    /// All that is left, which stays.
+    pub(crate) fn unread(&self) -> &'a [u8] {
+        &self.bytes[self.position..self.end]
+    }
+
+    /// Passes over the next byte if it is this one.
+    pub(crate) fn skip_if(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.position += usize::from(is_next);
+        is_next
     }
 
     pub(crate) fn take(&mut self, field: &'static str, wanted: usize) -> Result<&'a [u8], DecodeError> {
-        let left = self.bytes.len() - self.position;
+        let left = self.end - self.position;
         if wanted > left {
             return Err(DecodeError::Short { field, position: self.position, wanted, left });
         }
@@ -156,7 +173,7 @@ impl<'a> Reader<'a> {
         if count as usize > limit {
             return Err(DecodeError::TooLarge { field, value: count.into(), limit: limit as u64 });
         }
-        let (wanted, left) = (count as usize * bytes_each, self.bytes.len() - self.position);
+        let (wanted, left) = (count as usize * bytes_each, self.end - self.position);
         if wanted > left {
             return Err(DecodeError::Short { field, position: self.position, wanted, left });
         }
@@ -179,6 +196,14 @@ impl<'a> Reader<'a> {
         Ok(self.bytes.slice_ref(self.take(field, len)?))
     }
 
+    /// The same as a reader of its own.
+    pub(crate) fn part(&mut self, field: &'static str) -> Result<Reader<'a>, DecodeError> {
+        let len = self.u32(field)? as usize;
+        let position = self.position;
+        self.take(field, len)?;
+        Ok(Reader { bytes: self.bytes, position, end: self.position })
+    }
+
     /// A text of at most `limit` bytes after its length as a `u16`.
     pub(crate) fn text(&mut self, field: &'static str, limit: usize) -> Result<Arc<str>, DecodeError> {
         let len = self.u16(field)? as usize;
@@ -192,14 +217,14 @@ impl<'a> Reader<'a> {
 
     /// All that is left, sharing the memory.
     pub(crate) fn rest(&mut self) -> Bytes {
-        let rest = self.bytes.slice(self.position..);
-        self.position = self.bytes.len();
+        let rest = self.bytes.slice(self.position..self.end);
+        self.position = self.end;
         rest
     }
 
     /// Fails unless everything was read.
     pub(crate) fn finish(self) -> Result<(), DecodeError> {
-        match self.bytes.len() - self.position {
+        match self.end - self.position {
             0 => Ok(()),
             left => Err(DecodeError::Trailing { position: self.position, left }),
         }
@@ -214,6 +239,31 @@ pub(crate) fn put_option<B: BufMut, T>(into: &mut B, value: Option<T>, put: impl
     into.put_u8(value.is_some().into());
     if let Some(value) = value {
         put(into, value);
+    }
+}
+
+/// Appends items after their count as a `u32`, or nothing if there are none.
+pub(crate) fn put_unless_empty<T>(into: &mut BytesMut, items: impl Iterator<Item = T>, put: impl Fn(&mut BytesMut, T)) {
+    let start = into.len();
+    into.put_u32_le(0);
+    let mut count = 0_u32;
+    for item in items {
+        put(into, item);
+        count += 1;
+    }
+    match count {
+        0 => into.truncate(start),
+        _ => into[start..start + 4].copy_from_slice(&count.to_le_bytes()),
+    }
+}
+
+/// Appends what `put` writes, or `len` zeros if that is nothing. The versioned form has these where a section would be
+/// left out.
+pub(crate) fn put_or_zeros(into: &mut BytesMut, len: usize, put: impl FnOnce(&mut BytesMut)) {
+    let start = into.len();
+    put(into);
+    if into.len() == start {
+        into.put_bytes(0, len);
     }
 }
 

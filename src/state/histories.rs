@@ -2,8 +2,10 @@
 //!
 //! A machine brings a [`History`]: commands of its own, and what it alone promises.
 
+use crate::form::USE_SECTIONS;
 use crate::stepped::SteppedSnapshot;
 use balsa_common::ids::{LogIndex, Term, TimestampMs};
+use balsa_common::level::Level;
 use balsa_common::limits::SNAPSHOT_BYTES_MAX;
 use balsa_common::results::CommandResult;
 use balsa_group::machine::{Applied, EntryStamp, StateMachine};
@@ -14,7 +16,7 @@ use std::sync::Arc;
 const SEEDS: u64 = 60;
 const COMMANDS: u64 = 200;
 /// Seeds whose last snapshot is damaged, and how often.
-const DAMAGED: u64 = 20;
+const DAMAGED: u64 = 40;
 const DAMAGES: u64 = 300;
 /// Lengths to which it is cut.
 const CUTS: usize = 30;
@@ -71,13 +73,31 @@ impl Log {
     }
 }
 
+/// The same state with sections in its snapshot.
+pub(super) fn upgraded<M: StateMachine>(machine: &M) -> M {
+    let mut upgraded = machine.clone();
+    let place = EntryStamp { index: LogIndex(u64::MAX), term: Term(u64::MAX), timestamp: TimestampMs(u64::MAX) };
+    let applied = upgraded.apply(place, &Bytes::from_static(USE_SECTIONS));
+    assert_eq!(applied, CommandResult::Done { value: machine.tail().0, extra: 0 }.into());
+    assert_eq!(upgraded.upgrade(), None);
+    upgraded
+}
+
 /// Replicas agree, also those that were restored from a snapshot; a refused command takes no offset; and what somebody
 /// holds of a state stays as it is.
+///
+/// Half of the histories change the form of their snapshots on the way. The form changes no result, and both hold the same.
 pub(super) fn replicas_agree<H: History>() {
     for seed in 0..SEEDS {
         let (mut log, mut history, mut steady) = (Log::new(seed), H::default(), H::machine());
         let (mut restored, mut snapshot) = (steady.clone(), steady.snapshot());
+        let mut always_sections = upgraded(&steady);
         for number in 0..COMMANDS {
+            if number == seed * 2 * COMMANDS / SEEDS {
+                steady = upgraded(&steady);
+                restored = upgraded(&restored);
+                snapshot = steady.snapshot();
+            }
             let (place, command) = log.next(&mut history, &steady);
             let (before, at) = (steady.clone(), format!("seed {seed} command {number}"));
             let applied = steady.apply(place, &command);
@@ -92,12 +112,20 @@ pub(super) fn replicas_agree<H: History>() {
             }
             assert!(steady.log_start() >= before.log_start() && steady.tail() >= before.tail(), "{at}");
             history.check(&Step { command: &command, applied: &applied, before: &before, after: &steady, at: &at });
-            restored = H::Machine::restore(&snapshot).unwrap_or_else(|error| panic!("{at}: {error}"));
+            let restore = |snapshot| H::Machine::restore(snapshot).unwrap_or_else(|error| panic!("{at}: {error}"));
+            restored = restore(&snapshot);
+
+            assert_eq!(always_sections.apply(place, &command), applied, "{at}");
+            let sections = always_sections.snapshot();
+            assert_eq!(upgraded(&steady).snapshot(), sections, "{at}");
+            assert_eq!(H::Machine::level_of_snapshot(&sections), Level(7), "{at}");
+            assert_eq!(H::Machine::level_of_snapshot(&snapshot) < Level(7), steady.upgrade().is_some(), "{at}");
+            always_sections = restore(&sections);
         }
     }
 }
 
-/// A damaged snapshot is refused, or it is the one snapshot of another state, which can go on.
+/// A damaged snapshot of either form is refused, or it is the one snapshot of another state, which can go on.
 pub(super) fn damaged_snapshots_are_refused<H: History>() {
     for seed in 0..DAMAGED {
         let (mut log, mut history, mut machine) = (Log::new(seed), H::default(), H::machine());
@@ -105,7 +133,7 @@ pub(super) fn damaged_snapshots_are_refused<H: History>() {
             let (place, command) = log.next(&mut history, &machine);
             machine.apply(place, &command);
         }
-        let snapshot = machine.snapshot();
+        let snapshot = if seed % 2 == 0 { machine.snapshot() } else { upgraded(&machine).snapshot() };
         let longer = Bytes::from([&snapshot[..], &[0]].concat());
         assert!(H::Machine::restore(&longer).is_err(), "seed {seed}");
         for len in (0..snapshot.len()).step_by(1 + snapshot.len() / CUTS) {

@@ -7,13 +7,16 @@ pub mod access;
 pub mod catalog;
 pub mod codec;
 pub mod consumers;
+mod form;
 #[cfg(test)]
 mod histories;
 pub mod keys;
+mod loading;
 pub mod loss;
 mod machine;
 pub mod partition;
 pub mod proposal;
+mod sections;
 pub mod stepped;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@
 
 use super::catalog::{Catalog, CatalogCommand, CatalogMachine, TopicKind};
 use super::consumers::{Consumers, ConsumersCommand, ConsumersMachine};
+use super::form::{self, USE_SECTIONS};
 use super::keys::{Keys, KeysCommand, KeysMachine};
 use super::partition::{PartitionCommand, PartitionMachine, PartitionSettings, PartitionView};
 use super::stepped::SteppedSnapshot;
@@ -62,6 +63,12 @@ impl Machine {
     pub fn initial_catalog() -> Bytes {
         Machine::Catalog(CatalogMachine::new()).snapshot()
     }
+
+    /// The command that makes any machine write its snapshots as sections; see [`StateMachine::upgrade`].
+    #[must_use]
+    pub fn use_sections() -> Bytes {
+        Bytes::from_static(USE_SECTIONS)
+    }
 }
 
 impl MachineView {
@@ -109,6 +116,7 @@ impl Command for Machine {
             .or_else(|| CatalogCommand::level_of(command))
             .or_else(|| KeysCommand::level_of(command))
             .or_else(|| ConsumersCommand::level_of(command))
+            .or_else(|| (command == USE_SECTIONS).then_some(form::LEVEL))
     }
 
     fn bytes_max(command: &Bytes) -> usize {
@@ -266,6 +274,15 @@ impl StateMachine for Machine {
             Machine::Partition(partition) => partition.jumped(from),
             Machine::Consumers(_) => Some(ConsumersCommand::Jump { from }.encode()),
             _ => None,
+        }
+    }
+
+    fn upgrade(&self) -> Option<Bytes> {
+        match self {
+            Machine::Partition(partition) => partition.upgrade(),
+            Machine::Catalog(catalog) => catalog.upgrade(),
+            Machine::Keys(keys) => keys.upgrade(),
+            Machine::Consumers(consumers) => consumers.upgrade(),
         }
     }
 

@@ -7,6 +7,8 @@
 //! The log therefore retains about the same number of bytes regardless of command size.
 
 use super::codec::DecodeError;
+use super::form::Form;
+use super::loading::describe;
 use balsa_common::ids::Offset;
 use balsa_common::level::Level;
 use balsa_common::limits::SNAPSHOT_CHUNK_BYTES;
@@ -79,6 +81,10 @@ pub trait SteppedState: SteppedSnapshot + Clone + Default + Send + Sync + 'stati
     fn steps(&self) -> u64;
 
     fn set_steps(&mut self, steps: u64);
+
+    fn form(&self) -> Form;
+
+    fn form_mut(&mut self) -> &mut Form;
 }
 
 /// The machine that applies commands to such a state.
@@ -97,12 +103,15 @@ impl<S: SteppedState> StateMachine for SteppedMachine<S> {
 
     fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
         let state = Arc::make_mut(&mut self.0);
+        let steps = state.steps();
+        if let Some(applied) = state.form_mut().follow::<S::Command>(command, Offset(steps)) {
+            return applied;
+        }
         state.advance(place);
         let bytes = command.len();
         let Ok(command) = S::decode_command(command) else {
             return CommandResult::Rejected(Rejection::Malformed).into();
         };
-        let steps = state.steps();
         state.set_steps(steps + 1 + (bytes / STEP_BYTES) as u64);
         let before = state.may_end_half_way(&command, bytes).then(|| state.clone());
         match state.decide(place, command) {
@@ -152,8 +161,12 @@ impl<S: SteppedState> StateMachine for SteppedMachine<S> {
         false
     }
 
+    fn upgrade(&self) -> Option<Bytes> {
+        self.0.form().upgrade()
+    }
+
     fn restore(snapshot: &Bytes) -> Result<SteppedMachine<S>, String> {
-        S::decode(snapshot).map(SteppedMachine::from).map_err(|error| format!("snapshot of {}: {error}", S::NAME))
+        S::decode(snapshot).map(SteppedMachine::from).map_err(describe::<S>)
     }
 
     fn view(&self) -> Arc<S> {

@@ -3,6 +3,7 @@
 use super::catalog::{self, CatalogCommand, ConfigureTopic, RecoveryCommand, TopicKind, TopicSettings};
 use super::codec::{chunks_of, DecodeError, Reader};
 use super::consumers::{ConsumersCommand, SetBack};
+use super::histories::upgraded;
 use super::keys::{KeysCommand, TxnOperation, TxnRequest, TxnResponse};
 use super::loss::{account, Ending};
 use super::partition::{self, PartitionCommand};
@@ -94,6 +95,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
     assert!(all_of([18..=22, 138..=139, 200..=210]).iter().all(|kind| of(4).contains(kind)));
     assert!([29, 30, 31, 117, 213].iter().all(|kind| of(5).contains(kind)));
+    assert!(of(7).contains(&254));
     assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
 }
 
@@ -258,9 +260,7 @@ fn an_ending_tells_its_time_in_the_words_of_its_kind_and_names_five_consumer_gro
 
 #[test]
 fn only_a_partition_has_readers_and_consumers_note_jumps_too_and_each_view_is_of_its_own_kind() {
-    let of = |kind| Machine::initial_partition(GroupId(1), kind, 0);
-    let snapshots = [of(TopicKind::Records), Machine::initial_catalog(), of(TopicKind::Keys), of(TopicKind::Consumers)];
-    for (number, snapshot) in snapshots.iter().enumerate() {
+    for (number, snapshot) in first_snapshots().iter().enumerate() {
         let (machine, from) = (Machine::restore(snapshot).unwrap(), TimestampMs(7));
         let view = machine.view();
         let is =
@@ -364,11 +364,43 @@ fn a_chunk_ends_with_the_item_that_fills_it() {
 #[test]
 fn only_keys_and_consumer_groups_load_from_chunks() {
     for (kind, loads) in [(TopicKind::Keys, true), (TopicKind::Consumers, true), (TopicKind::Records, false)] {
-        let machine = Machine::restore(&Machine::initial_partition(GroupId(1), kind, 0)).unwrap();
-        assert!(!machine.is_large());
-        let mut loader = Machine::loader(None).unwrap();
-        let fed = machine.chunks().try_for_each(|chunk| loader.feed(&chunk));
-        let loaded = fed.and_then(|()| loader.finish()).map(|loaded| loaded.snapshot());
-        assert_eq!(loaded.ok(), loads.then(|| machine.snapshot()), "{kind:?}");
+        let versioned = Machine::restore(&Machine::initial_partition(GroupId(1), kind, 0)).unwrap();
+        for machine in [upgraded(&versioned), versioned] {
+            assert!(!machine.is_large());
+            let mut loader = Machine::loader(None).unwrap();
+            let fed = machine.chunks().try_for_each(|chunk| loader.feed(&chunk));
+            let loaded = fed.and_then(|()| loader.finish()).map(|loaded| loaded.snapshot());
+            assert_eq!(loaded.ok(), loads.then(|| machine.snapshot()), "{kind:?}");
+        }
+    }
+}
+
+fn first_snapshots() -> [Bytes; 4] {
+    let of = |kind| Machine::initial_partition(GroupId(1), kind, 0);
+    [of(TopicKind::Records), Machine::initial_catalog(), of(TopicKind::Keys), of(TopicKind::Consumers)]
+}
+
+/// Replicas create it on their own, whichever level their catalogs have heard of.
+#[test]
+fn a_first_base_is_versioned_until_a_command_upgrades_it() {
+    for snapshot in first_snapshots() {
+        assert!(Machine::level_of_snapshot(&snapshot) <= Level(2));
+        let machine = Machine::restore(&snapshot).unwrap();
+        assert_eq!(machine.upgrade(), Some(Bytes::from_static(&[254])));
+        let once = upgraded(&machine).snapshot();
+        assert_eq!(Machine::level_of_snapshot(&once), Level(7));
+        let restored = Machine::restore(&once).unwrap();
+        assert_eq!(restored.upgrade(), None);
+        assert_eq!(upgraded(&restored).snapshot(), once, "two leaders may both propose it");
+    }
+}
+
+#[test]
+fn every_machine_refuses_an_unknown_section_as_a_newer_format() {
+    for snapshot in first_snapshots() {
+        let known = upgraded(&Machine::restore(&snapshot).unwrap()).snapshot();
+        let newer = Bytes::from([&known[..known.len() - 1], &[200, 1, 0, 0, 0, 1, 0]].concat());
+        assert!(Machine::level_of_snapshot(&newer) > Level::NEWEST);
+        assert!(Machine::restore(&newer).unwrap_err().contains("section 200 is unknown; a newer version"));
     }
 }

@@ -8,7 +8,7 @@
 //! changes         u32 x { length u32 | balsa.v1.AccessChange }
 //! ```
 //!
-//! A snapshot contains the changes that rebuild the state from scratch. The rest of the catalog's snapshot follows it.
+//! A snapshot contains the changes that rebuild the state from scratch.
 //! A permission on transactional ids or subjects needs level 4, in a command and in a snapshot, which then begins with 108.
 //! A permission for backups needs level 5, and so do issuers and a snapshot without the secret. See [`LEVEL_5_MARK`].
 
@@ -35,10 +35,10 @@ pub const LEVEL_OF_ORDER: Level = Level(4);
 pub const KIND_WITH_ORDER: u8 = 108;
 /// Since when backups have a permission of their own.
 pub const LEVEL_OF_BACKUPS: Level = Level(5);
-/// Precedes a catalog's snapshot that has such a permission or an issuer, or lacks the secret. An older program rejects it, where it
+/// Precedes a versioned snapshot that has such a permission or an issuer, or lacks the secret. An older program rejects it, where it
 /// would otherwise restore a cluster that signs tokens with zeros.
 pub const LEVEL_5_MARK: u8 = 120;
-/// Begins a catalog's snapshot in which an issuer has options. An older program would drop them silently.
+/// Begins a versioned snapshot in which an issuer has options. An older program would drop them silently.
 pub const LEVEL_6_MARK: u8 = 123;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

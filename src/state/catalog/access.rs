@@ -1,10 +1,10 @@
 //! Users and permissions in the catalog. The catalog's revision orders all changes to them.
 
 use super::view::{Catalog, Change};
-use crate::access::{Access, AccessCommand, LEVEL_5_MARK, LEVEL_6_MARK};
-use crate::codec::{ensure, DecodeError, Reader};
+use crate::access::{Access, AccessCommand};
+use crate::codec::{DecodeError, Reader};
 use balsa_common::results::Rejection;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 
 impl Catalog {
@@ -37,28 +37,13 @@ impl Catalog {
         }
     }
 
-    pub(super) fn encode_level_6_mark(&self, into: &mut BytesMut) {
-        if self.access.needs_level_6_mark() {
-            into.put_u8(LEVEL_6_MARK);
-        }
+    pub(super) fn encode_access(&self, into: &mut BytesMut) {
+        self.access.encode(into);
     }
 
-    pub(super) fn encode_level_5_mark(&self, into: &mut BytesMut) {
-        if self.access.needs_level_5_mark() {
-            into.put_u8(LEVEL_5_MARK);
-        }
-    }
-
-    /// Returns whether the snapshot has the mark.
-    pub(super) fn decode_mark(reader: &mut Reader<'_>, mark: u8) -> bool {
-        reader.peek() == Some(mark) && reader.u8("mark").is_ok()
-    }
-
-    /// `marks` are those of levels 5 and 6.
-    pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>, marks: [bool; 2]) -> Result<(), DecodeError> {
+    pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         self.access = Arc::new(Access::decode(reader)?);
-        let needed = [self.access.needs_level_5_mark(), self.access.needs_level_6_mark()];
-        ensure(marks == needed, || "the mark of a feature level is missing or needless".into())
+        Ok(())
     }
 }
 

@@ -4,10 +4,6 @@
 //! 117 | 1 enable location | 2 disable | 3 forget topic id [16] | 4 release                    from level 5 on
 //! 119 | 1 set deletion delay u64 | 2 release topic id [16]                                   from level 6 on
 //! ```
-//!
-//! If there is an archive, the snapshot begins with
-//! `117 | location | released below u64 | topics u32 x id [16] | former clusters u32 x id [16]`. If one of the later commands
-//! is in effect, `119 | has delay u8, delay u64 | topics u32 x (id [16] | released below u64)` precedes that.
 
 use super::kept::KeptSettings;
 use super::state::Bound;

@@ -3,8 +3,6 @@
 //! ```text
 //! copy limit  124 | bytes per second u64, zero for none                                   from level 6 on
 //! ```
-//!
-//! If there is a limit, the snapshot begins with the same bytes.
 
 use super::view::{Catalog, Change};
 use crate::codec::{ensure, DecodeError, Reader};
@@ -15,7 +13,6 @@ use std::num::NonZeroU64;
 
 pub const LEVEL_OF_COPY_LIMIT: Level = Level(6);
 pub(super) const KIND: u8 = 124;
-pub(super) const LEN: usize = 9;
 
 /// In bytes per second. Zero removes the limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,15 +49,12 @@ impl Catalog {
 
     pub(super) fn encode_copy_limit(&self, into: &mut BytesMut) {
         if let Some(limit) = self.copy_limit() {
-            into.put_slice(&SetCopyLimit(limit).encode());
+            into.put_u64_le(limit);
         }
     }
 
     pub(super) fn decode_copy_limit(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        self.copy_limit = read_limit(reader)?;
+        self.copy_limit = NonZeroU64::new(reader.u64("copy limit")?);
         ensure(self.copy_limit.is_some(), || "the copy limit is zero".into())
     }
 }
@@ -74,6 +68,9 @@ mod tests {
     use balsa_group::machine::{Command, StateMachine};
 
     const GOLDEN: [u8; LEN] = [124, 2, 1, 0, 0, 0, 0, 0, 0];
+
+    /// Of the command, with which a versioned snapshot begins.
+    const LEN: usize = 9;
 
     #[test]
     fn the_limit_has_its_golden_bytes_needs_level_6_and_survives_a_snapshot() {

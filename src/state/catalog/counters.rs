@@ -67,14 +67,14 @@ impl Catalog {
     /// Whether a restore or a recovery of the whole cluster created it, at level 4 or later.
     #[must_use]
     pub fn is_restored(&self) -> bool {
-        self.sections.keys_floor > 0
+        self.extras.keys_floor > 0
     }
 
     /// The revision above which the keys begin when they are created.
     #[must_use]
     pub fn keys_floor(&self) -> u64 {
         match self.is_restored() {
-            true => self.sections.keys_floor,
+            true => self.extras.keys_floor,
             false => u64::from(self.keys_recreated) * LEAP,
         }
     }
@@ -82,7 +82,7 @@ impl Catalog {
     /// The revision at which recovered keys continue, if their surviving replica had reached `known`.
     #[must_use]
     pub fn keys_recovered_at(&self, known: u64) -> u64 {
-        match self.sections.keys_floor {
+        match self.extras.keys_floor {
             floor if floor > known => floor,
             _ => known + LEAP,
         }
@@ -92,8 +92,8 @@ impl Catalog {
     /// restore of any backup continues above them.
     pub(super) fn raise_keys_floor(&mut self) {
         if self.is_restored() {
-            let floor = revision_after(self.sections.keys_floor, self.timestamp, self.timestamp);
-            self.sections_mut().keys_floor = floor;
+            let floor = revision_after(self.extras.keys_floor, self.timestamp, self.timestamp);
+            self.extras_mut().keys_floor = floor;
         }
     }
 }

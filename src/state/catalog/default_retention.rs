@@ -6,8 +6,6 @@
 //! ```text
 //! default retention  116 | ms u64, zero for none                                          from level 5 on
 //! ```
-//!
-//! If there is a default, the snapshot begins with the same bytes.
 
 use super::cleanup::{list_items, Cleanup};
 use super::kept::ConfigureTopic;
@@ -20,7 +18,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub const LEVEL_OF_DEFAULT_RETENTION: Level = Level(5);
 pub(super) const KIND: u8 = 116;
-pub(super) const LEN: usize = 9;
 
 /// Sets the default retention time in milliseconds. Zero turns it off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,15 +64,12 @@ impl Catalog {
 
     pub(super) fn encode_default_retention(&self, into: &mut BytesMut) {
         if let Some(ms) = self.default_retention_ms() {
-            into.put_slice(&SetDefaultRetention(ms).encode());
+            into.put_u64_le(ms);
         }
     }
 
     pub(super) fn decode_default_retention(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        self.default_retention_ms = read_ms(reader)?;
+        self.default_retention_ms = reader.u64("default retention")?;
         ensure(self.default_retention_ms != 0, || "the default retention is zero".into())
     }
 }
@@ -89,6 +83,9 @@ mod tests {
     use balsa_group::machine::{Command, StateMachine};
 
     const GOLDEN: [u8; LEN] = [116, 2, 1, 0, 0, 0, 0, 0, 0];
+
+    /// Of the command, with which a versioned snapshot begins.
+    const LEN: usize = 9;
 
     #[test]
     fn the_default_has_its_golden_bytes_needs_level_5_and_survives_a_snapshot() {

@@ -10,9 +10,6 @@
 //!
 //! defaults        said u8 | create topics u8 | topic partitions u32      said: 1 = whether topics are made, 2 = partitions
 //! ```
-//!
-//! If any defaults are known, the snapshot has the prefix `85 | defaults of the cluster | files u32 x { node id u32 |
-//! defaults }`, ascending by node.
 
 use super::view::{Catalog, Change, NodeMark};
 use crate::codec::{DecodeError, Reader};
@@ -26,7 +23,7 @@ use std::sync::Arc;
 
 /// Since when the catalog has them.
 pub const LEVEL_OF_DEFAULTS: Level = Level(3);
-/// The command's kind, and the first byte of a snapshot that has some.
+/// The command's kind, and the first byte of this part of a versioned snapshot.
 pub(super) const KIND: u8 = 85;
 
 const SAYS_CREATE: u8 = 1;
@@ -194,7 +191,6 @@ impl Catalog {
         if *self.defaults == Defaults::default() {
             return;
         }
-        into.put_u8(KIND);
         self.defaults.cluster.encode(into);
         into.put_u32_le(self.defaults.files.len() as u32);
         for (node, file) in &self.defaults.files {
@@ -204,10 +200,6 @@ impl Catalog {
     }
 
     pub(super) fn decode_defaults(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         let mut defaults = Defaults { cluster: TopicDefaults::decode(reader)?, files: BTreeMap::new() };
         for _ in 0..reader.count("nodes with configured defaults", NODES_MAX, 4 + TopicDefaults::LEN)? {
             let node = NodeId(reader.u32("node with configured defaults")?);
@@ -223,7 +215,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Holds what a snapshot began with against its nodes.
+    /// Checks this part of a snapshot against the nodes.
     pub(super) fn check_defaults(&self) -> Result<(), DecodeError> {
         match self.defaults.files.keys().find(|node| self.node(**node).is_none()) {
             Some(stray) => {

@@ -3,8 +3,6 @@
 //! ```text
 //! set demoted  118 | node id u32 | demoted u8                                             from level 6 on
 //! ```
-//!
-//! The snapshot begins with these bytes for each demoted node, ascending.
 
 use super::view::{Catalog, Change};
 use crate::codec::{ensure, DecodeError, Reader};

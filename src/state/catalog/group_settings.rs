@@ -237,7 +237,7 @@ impl SettingsByGroup {
         into
     }
 
-    /// Reads to the end. `sections` checks the order.
+    /// Reads to the end. The caller checks the order.
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<SettingsByGroup, DecodeError> {
         let (mut groups, mut bytes) = (BTreeMap::new(), 0);
         while reader.peek().is_some() {
@@ -257,12 +257,12 @@ impl SettingsByGroup {
 impl Catalog {
     #[must_use]
     pub fn group_settings(&self, name: &str) -> GroupSettings {
-        GroupSettings(self.sections.group_settings.0.get(name).cloned())
+        GroupSettings(self.extras.group_settings.0.get(name).cloned())
     }
 
     /// The groups that have a setting, by name.
     pub fn configured_groups(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.sections.group_settings.0.keys()
+        self.extras.group_settings.0.keys()
     }
 
     /// The settings that a group would have after a change.
@@ -280,7 +280,7 @@ impl Catalog {
         if values.is_empty() {
             return Ok(GroupSettings::default());
         }
-        let others = self.sections.group_settings.0.iter().filter(|(group, _)| **group != change.group);
+        let others = self.extras.group_settings.0.iter().filter(|(group, _)| **group != change.group);
         let bytes: usize = others.map(|(group, values)| bytes_of(group, values)).sum();
         if bytes + bytes_of(&change.group, &values) > GROUP_SETTINGS_BYTES_MAX {
             let limit = GROUP_SETTINGS_BYTES_MAX as u64;
@@ -294,7 +294,7 @@ impl Catalog {
         self.cluster().ok_or(Rejection::NotFound)?;
         let settings = self.group_settings_after(&change)?;
         if settings != self.group_settings(&change.group) {
-            let groups = &mut self.sections_mut().group_settings.0;
+            let groups = &mut self.extras_mut().group_settings.0;
             match settings.0 {
                 Some(values) => drop(groups.insert(change.group, values)),
                 None => drop(groups.remove(&change.group)),

@@ -4,8 +4,6 @@
 //! incarnation. Replicas planned for the node are not lost by this, provided that no directory can have hosted them.
 //! From feature level 3, a node therefore hosts no partition until it has reported to the catalog. Its first report is
 //! its configured topic defaults.
-//!
-//! If there are such nodes, the catalog's snapshot has the prefix `87 | nodes u32 x node id u32`, ascending.
 
 use super::view::{Catalog, NodeMark};
 use crate::codec::{DecodeError, Reader};
@@ -18,7 +16,7 @@ use std::sync::Arc;
 
 /// Since when they are remembered.
 pub(crate) const LEVEL_OF_COMING: Level = Level(3);
-/// The first byte of a snapshot that names some.
+/// The first byte of this part of a versioned snapshot.
 pub(super) const KIND: u8 = 87;
 
 impl Catalog {
@@ -56,16 +54,11 @@ impl Catalog {
         if self.coming.is_empty() {
             return;
         }
-        into.put_u8(KIND);
         into.put_u32_le(self.coming.len() as u32);
         self.coming.iter().for_each(|node| into.put_u32_le(node.0));
     }
 
     pub(super) fn decode_joining(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         let mut coming = BTreeSet::new();
         for _ in 0..reader.count("joining nodes", NODES_MAX, 4)? {
             let node = NodeId(reader.u32("joining node")?);
@@ -81,7 +74,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Holds what a snapshot began with against its nodes.
+    /// Checks this part of a snapshot against the nodes.
     pub(super) fn check_joining(&self) -> Result<(), DecodeError> {
         match self.coming.iter().find(|node| self.node(**node).is_none()) {
             Some(stray) => Err(DecodeError::Contradiction(format!("joining node {stray} is not in the cluster"))),

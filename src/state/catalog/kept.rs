@@ -8,9 +8,6 @@
 //!                    | kept u32 x { name | u8 = 1 | value } or { name | u8 = 0 }, which forgets one
 //! create with them 109 | length u32 | create topic | configure topic                                   from level 4 on
 //! ```
-//!
-//! If there are any, the snapshot has the prefix `96 | topics u32 x { topic id [16] | kept u32 x { name | value } }`,
-//! with both lists ascending.
 
 use super::command::CatalogCommand;
 use super::settings::SettingsChange;
@@ -30,7 +27,7 @@ use std::sync::Arc;
 pub const LEVEL_OF_KEPT: Level = Level(3);
 /// Since when a topic can be created with its settings in one command.
 pub const LEVEL_OF_CONFIGURED_CREATION: Level = Level(4);
-/// The command's kind, and the first byte of a snapshot that has some.
+/// The command's kind, and the first byte of this part of a versioned snapshot.
 pub(super) const KIND: u8 = 96;
 pub(super) const KIND_CREATE: u8 = 109;
 pub(super) const UNCOUNTED_LEN_MAX: usize = 16
@@ -193,7 +190,6 @@ impl Catalog {
         if self.kept.is_empty() {
             return;
         }
-        into.put_u8(KIND);
         into.put_u32_le(self.kept.len() as u32);
         for (topic, kept) in &self.kept {
             into.put_slice(&topic.0);
@@ -206,10 +202,6 @@ impl Catalog {
     }
 
     pub(super) fn decode_kept(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         for _ in 0..reader.count("topics with settings", TOPICS_MAX, 16 + 4)? {
             let topic = TopicId(reader.array("topic with settings")?);
             let mut kept = KeptSettings::new();
@@ -226,7 +218,7 @@ impl Catalog {
         ensure(!self.kept.is_empty(), || "no topic has settings".into())
     }
 
-    /// Holds what a snapshot began with against its topics.
+    /// Checks this part of a snapshot against the topics.
     pub(super) fn check_kept(&self) -> Result<(), DecodeError> {
         let bytes: usize = self.kept.values().map(|kept| bytes_of(kept, false)).sum();
         ensure(bytes <= KEPT_SETTINGS_BYTES_MAX, || format!("settings take {bytes} bytes"))?;

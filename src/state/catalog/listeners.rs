@@ -4,7 +4,7 @@
 //! set listeners  125 | node id u32 | n u8 | n x { name | address } | incarnation 16 B     from level 6 on
 //! ```
 //!
-//! Names ascend. For each node that has listeners, ascending, the snapshot begins with these bytes without the incarnation.
+//! Names ascend. For each node that has listeners, ascending, the snapshot has these bytes without the incarnation.
 
 use super::view::{Catalog, Change, Node};
 use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};

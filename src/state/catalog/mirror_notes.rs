@@ -3,8 +3,6 @@
 //! ```text
 //! set notes  122 | notes u32 x { kind u8 | name | id | value }, where an empty value removes one     from level 6 on
 //! ```
-//!
-//! If there are any, the snapshot begins with this command for all of them, ascending.
 
 use super::view::Catalog;
 use crate::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};

@@ -30,11 +30,12 @@
 //! - `access`: users and permissions.
 //! - `recreated_keys`: how often the key-value store was recreated.
 //! - `counters`, `schemas`: where counters and schema ids continue after a restore.
-//! - `sections`: state added in feature level 4 or later.
+//! - `extras`: small pieces of state that came with feature level 4.
 //! - `joining`: admitted nodes that have not started yet.
 //! - `tls`: each node's TLS mode for peers.
 //! - [`TopicKind`]: user and internal topics.
-//! - [`snapshot`]: the snapshot format.
+//! - [`snapshot`]: the sections of its snapshot.
+//! - `versioned`: its snapshot below feature level 7.
 //! - `rehearsal`: a mock future feature level, for the simulator only.
 
 mod access;
@@ -48,6 +49,7 @@ mod default_retention;
 mod defaults;
 mod demoted;
 mod disk_space;
+mod extras;
 mod group_settings;
 mod joining;
 mod kept;
@@ -69,7 +71,6 @@ mod recreated_keys;
 pub mod rehearsal;
 mod restore;
 mod schemas;
-mod sections;
 mod settings;
 pub(crate) mod snapshot;
 pub mod state;
@@ -77,6 +78,7 @@ mod tiering;
 mod tls;
 mod topic_settings;
 mod unreachable;
+mod versioned;
 pub mod view;
 mod zones;
 
@@ -93,6 +95,7 @@ pub use counters::{Restart, LEAP, SMALL_LEAP};
 pub use default_retention::{SetDefaultRetention, LEVEL_OF_DEFAULT_RETENTION};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};
 pub use demoted::SetDemoted;
+pub use extras::LEVEL_OF_SECTIONS;
 pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
@@ -108,7 +111,6 @@ pub use quotas::{Quota, QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas
 pub use recovery::{Account, RecoveryCommand, Succession, LEVEL_OF_RECOVERY};
 pub use recreated_keys::LEVEL_OF_COUNTED;
 pub use schemas::{schema_id_at, SCHEMA_ID_GAP};
-pub use sections::LEVEL_OF_SECTIONS;
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tiering::Tiering;

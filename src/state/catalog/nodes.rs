@@ -158,7 +158,7 @@ impl Catalog {
     /// Whether an operator has declared a node lost, or the cluster no longer knows it.
     #[must_use]
     pub fn is_lost(&self, node: NodeId) -> bool {
-        self.node(node).is_none_or(|known| known.mark == NodeMark::Lost) || self.sections.lost.contains(&node)
+        self.node(node).is_none_or(|known| known.mark == NodeMark::Lost) || self.extras.lost.contains(&node)
     }
 
     /// Whether a partition has no majority without the replicas that were declared lost.
@@ -177,14 +177,14 @@ impl Catalog {
         let is_lost = self.is_lost(id);
         self.mark_node(id, Incarnation::default(), mark)?;
         if is_lost {
-            self.sections_mut().lost.insert(id);
+            self.extras_mut().lost.insert(id);
         }
         Ok(0)
     }
 
     pub(super) fn forget_lost(&mut self, id: NodeId) {
-        if self.sections.lost.contains(&id) {
-            self.sections_mut().lost.remove(&id);
+        if self.extras.lost.contains(&id) {
+            self.extras_mut().lost.remove(&id);
         }
     }
 
@@ -202,7 +202,7 @@ impl Catalog {
         self.forget_listeners_of(id);
         self.forget_defaults_of(id);
         self.forget_lost(id);
-        self.sections_mut().zones.by_node.remove(&id);
+        self.extras_mut().zones.by_node.remove(&id);
         self.set_first_start_pending(id, false);
         self.set_tls(id, TlsMode::Off);
         self.record(Change::NodeSet { node: id });

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! order replicas 115 | order                                                              from level 5 on
-//! in a snapshot  121 | orders u32 x order                                                 ascending by group
+//! in a snapshot  orders u32 x order                                                       ascending by group
 //!
 //! order          group u64 | ranks u32 x u8       each replica's position in the ascending list; not all in their own place
 //! ```
@@ -80,16 +80,11 @@ impl Catalog {
         if self.orders.is_empty() {
             return;
         }
-        into.put_u8(SNAPSHOT_KIND);
         into.put_u32_le(self.orders.len() as u32);
         self.orders.iter().for_each(|(group, ranks)| encode(*group, ranks, into));
     }
 
     pub(super) fn decode_orders(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(SNAPSHOT_KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         let mut last = None;
         for _ in 0..reader.count("orders of replicas", PARTITIONS_MAX, ORDER_LEN_MIN)? {
             let (group, ranks) = decode(reader)?;

@@ -153,7 +153,7 @@ impl Catalog {
     /// All quotas, sorted by user and then client id.
     #[must_use]
     pub fn quotas(&self) -> &[(QuotaEntity, QuotaRates)] {
-        &self.sections.quotas.0
+        &self.extras.quotas.0
     }
 
     /// The most specific quota of a kind. As in Kafka, the user matters before the client id, and for each of them a name
@@ -162,7 +162,7 @@ impl Catalog {
     pub fn quota(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<Quota> {
         let [users, clients] = [user, client_id].map(|name| [Some(Some(name)), Some(None), None]);
         users.into_iter().flat_map(|user| clients.map(|client| [user, client])).find_map(|[user, client]| {
-            let bytes_per_second = self.sections.quotas.get([user, client]).get(kind)?;
+            let bytes_per_second = self.extras.quotas.get([user, client]).get(kind)?;
             Some(Quota { bytes_per_second, per_user: user.is_some(), per_client: client.is_some() })
         })
     }
@@ -172,7 +172,7 @@ impl Catalog {
     /// # Errors
     /// `LimitReached` if a new entity does not fit.
     pub fn quotas_after(&self, SetQuotas { entity, rates }: &SetQuotas) -> Result<QuotaRates, Rejection> {
-        let (quotas, none) = (&self.sections.quotas, QuotaRates::default());
+        let (quotas, none) = (&self.extras.quotas, QuotaRates::default());
         let before = quotas.get(entity.parts());
         let after = QuotaRates([0, 1].map(|kind: usize| rates[kind].unwrap_or(before.0[kind])));
         if before == none && after != none && quotas.bytes() + entity_bytes(entity) > CLIENT_QUOTAS_BYTES_MAX {
@@ -185,8 +185,8 @@ impl Catalog {
         let change = SetQuotas::decode(command).map_err(|_| Rejection::Malformed)?;
         self.cluster().ok_or(Rejection::NotFound)?;
         let rates = self.quotas_after(&change)?;
-        if rates != self.sections.quotas.get(change.entity.parts()) {
-            let quotas = &mut self.sections_mut().quotas;
+        if rates != self.extras.quotas.get(change.entity.parts()) {
+            let quotas = &mut self.extras_mut().quotas;
             match quotas.find(change.entity.parts()) {
                 Ok(at) if rates == QuotaRates::default() => drop(quotas.0.remove(at)),
                 Ok(at) => quotas.0[at].1 = rates,
@@ -264,7 +264,7 @@ mod tests {
         let is_done = |result| matches!(result, CommandResult::Done { .. });
         let mut story = Story::of(1);
         assert!((0..CLIENT_QUOTAS_BYTES_MAX / 512).all(|number| is_done(story.apply(&large(number, 1)))));
-        let section = story.machine.catalog().sections.quotas.encode();
+        let section = story.machine.catalog().extras.quotas.encode();
         assert_eq!(section.len(), CLIENT_QUOTAS_BYTES_MAX);
         assert!(!is_readable([vec![1; 18], section.clone()].concat()) && is_readable(section));
         let full = Rejection::LimitReached { which: 50, limit: CLIENT_QUOTAS_BYTES_MAX as u64 };

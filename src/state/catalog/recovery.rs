@@ -7,18 +7,11 @@
 //! read accounts 105 | through u64
 //! empty lost node 107 | node id u32 | mark u8                                                          from level 4 on
 //! ```
-//!
-//! If there is any such state, it follows the nodes' TLS modes in the snapshot:
-//!
-//! ```text
-//! 104 | accounts u32 x { number u64 | log time u64 | read u8 | text } | given up u32 x [16]
-//!     | successions u32 x { group u64 | source u64 | founder u64 | term u64 }                          ascending by group
-//! ```
 
 use super::counters::SMALL_LEAP;
+use super::extras::LEVEL_OF_SECTIONS;
 use super::placement;
 use super::plan::ReplicaPlan;
-use super::sections::LEVEL_OF_SECTIONS;
 use super::state::Bound;
 use super::view::{Catalog, CatalogPartition, Change, Members, NodeMark, Topic};
 use super::TopicKind;
@@ -33,7 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 pub const LEVEL_OF_RECOVERY: Level = Level(3);
-/// The kind of [`RecoveryCommand::Replace`], and the first byte of that part of a snapshot.
+/// The kind of [`RecoveryCommand::Replace`], and the first byte of this part of a versioned snapshot.
 pub(super) const KIND: u8 = 104;
 pub(super) const KIND_READ: u8 = 105;
 pub(super) const KIND_EMPTY_LOST: u8 = 107;
@@ -219,7 +212,7 @@ impl Catalog {
     /// Whether a recovery has replaced this group. Its files may hold what the recovery did not find.
     #[must_use]
     pub fn was_recovered(&self, group: GroupId) -> bool {
-        self.sections.recovered.contains(&group)
+        self.extras.recovered.contains(&group)
     }
 
     pub(super) fn end_succession(&mut self, group: GroupId) {
@@ -302,7 +295,7 @@ impl Catalog {
             self.skip_schema_ids();
         }
         if self.supports(LEVEL_OF_SECTIONS) {
-            let recovered = &mut self.sections_mut().recovered;
+            let recovered = &mut self.extras_mut().recovered;
             recovered.push_back(group);
             if recovered.len() > SUCCESSIONS_MAX {
                 recovered.pop_front();
@@ -318,7 +311,6 @@ impl Catalog {
             return;
         }
         let Recoveries { accounts, given_up, successions } = &*self.recoveries;
-        into.put_u8(KIND);
         into.put_u32_le(accounts.len() as u32);
         for Account { number, at, text, is_read } in accounts {
             into.put_u64_le(*number);
@@ -335,10 +327,6 @@ impl Catalog {
     }
 
     pub(super) fn decode_recoveries(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         let mut read = Recoveries::default();
         for _ in 0..reader.count("accounts", ACCOUNTS_BYTES_MAX / ACCOUNT_LEN_MIN, ACCOUNT_LEN_MIN)? {
             let (number, at) = (reader.u64("account")?, TimestampMs(reader.u64("time of a data-loss report")?));

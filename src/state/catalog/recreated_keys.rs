@@ -3,8 +3,6 @@
 //! Key revisions serve as fencing tokens, and a fence never forgets the highest token. A new store's revisions
 //! therefore start above any that its predecessors could have reached; see [`Catalog::keys_floor`]. In a restored
 //! cluster the count only says whether a store has existed.
-//!
-//! If the store was recreated, the catalog's snapshot has the prefix `86 | times u16`.
 
 use super::kinds::TopicKind;
 use super::view::{Catalog, Change};
@@ -15,7 +13,7 @@ use bytes::{BufMut, BytesMut};
 
 /// Since when it is counted.
 pub const LEVEL_OF_COUNTED: Level = Level(3);
-/// The kind of the command that counts, and the first byte of a snapshot that has a count.
+/// The kind of the command that counts, and the first byte of this part of a versioned snapshot.
 pub(super) const KIND: u8 = 86;
 
 impl Catalog {
@@ -46,16 +44,11 @@ impl Catalog {
 
     pub(super) fn encode_recreated_keys(&self, into: &mut BytesMut) {
         if self.keys_recreated > 0 {
-            into.put_u8(KIND);
             into.put_u16_le(self.keys_recreated);
         }
     }
 
     pub(super) fn decode_recreated_keys(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         self.keys_recreated = reader.u16("number of key store recreations")?;
         match self.keys_recreated {
             0 => Err(DecodeError::Forbidden { field: "number of key store recreations", value: 0 }),

@@ -1,7 +1,7 @@
 //! A mock feature level, one above [`Level::NEWEST`], in the simulator's build only.
 //!
 //! The simulator uses it to test upgrades to a release that does not exist yet. Like a real level, it adds a command,
-//! by which each node reports once that it has reached the level, and a snapshot format that lists those nodes.
+//! by which each node reports once that it has reached the level, and a section of the snapshot that lists those nodes.
 
 use super::view::Catalog;
 use crate::codec::{DecodeError, Reader};
@@ -11,8 +11,7 @@ use balsa_common::limits::NODES_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub const LEVEL: Level = Level(Level::NEWEST.0 + 1);
-/// Its command's kind, and the first byte of its snapshots: `127 | nodes u32 x node id u32 | what the catalog was
-/// before`.
+/// Its command's kind, and the tag of its section: `nodes u32 x node id u32`.
 pub(super) const KIND: u8 = 127;
 
 /// The command by which a node says that it has reached this level: `127 | node id u32`.
@@ -38,21 +37,16 @@ impl Catalog {
         true
     }
 
-    /// A catalog that holds nothing of this level is written as before: a node of the earlier one may have to read it.
+    /// Writes nothing before this level is reached: a node of the earlier one may have to read the snapshot.
     pub(super) fn encode_rehearsed(&self, into: &mut BytesMut) {
         if self.rehearsed.is_empty() {
             return;
         }
-        into.put_u8(KIND);
         into.put_u32_le(self.rehearsed.len() as u32);
         self.rehearsed.iter().for_each(|node| into.put_u32_le(node.0));
     }
 
     pub(super) fn decode_rehearsed(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         for _ in 0..reader.count("nodes of the next level", NODES_MAX, 4)? {
             self.rehearsed.insert(NodeId(reader.u32("node of the next level")?));
         }

@@ -5,9 +5,9 @@
 
 use super::command::{Bootstrap, NodeRegistration};
 use super::counters::{Restart, SMALL_LEAP};
+use super::extras::Extras;
 use super::placement::{self, Load, Machines};
 use super::plan::ReplicaPlan;
-use super::sections::Sections;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Cluster, Members, Node, Topic};
 use super::{TopicKind, Zones};
 use balsa_common::ids::{ClusterId, GroupId, NodeId, ReplicaId, Revision, TimestampMs};
@@ -34,18 +34,19 @@ impl Catalog {
         founders.sort_by_key(|node| node.id);
         let lives = founders.iter().map(|node| (node.id, node.incarnation)).collect();
         let mut new = Catalog {
+            form: self.form,
             // Counters and ids.
             revision: Revision(restart.revision(self.revision.0)),
             next_group: GroupId(self.next_group.0 + restart.groups_skipped()),
             producers_given: self.producers_given + restart.producers_skipped(),
             keys_recreated: self.internal_group(TopicKind::Keys).is_some().into(),
-            sections: Arc::new(Sections {
+            extras: Arc::new(Extras {
                 keys_floor: restart.revision(keys_revision.max(self.keys_floor())),
                 lost: Default::default(),
                 recovered: Default::default(),
-                group_settings: self.sections.group_settings.clone(),
+                group_settings: self.extras.group_settings.clone(),
                 zones: Zones { by_node: BTreeMap::new(), leaders: self.zones().leaders.clone() },
-                quotas: self.sections.quotas.clone(),
+                quotas: self.extras.quotas.clone(),
                 first_schema_id: self.first_restored_schema_id(restart),
             }),
             // What users have stored. Only the cluster's clocks move the log's time.

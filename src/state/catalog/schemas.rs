@@ -25,7 +25,7 @@ impl Catalog {
     /// The lowest id for a new schema.
     #[must_use]
     pub fn first_schema_id(&self) -> u32 {
-        self.sections.first_schema_id.max(1)
+        self.extras.first_schema_id.max(1)
     }
 
     /// The same for a history that begins at `now`. If an earlier clock was ahead, only a gap is left to rely on. The
@@ -49,7 +49,7 @@ impl Catalog {
 
     /// Skips the ids that a deleted or replaced log may have assigned.
     pub(super) fn skip_schema_ids(&mut self) {
-        self.sections_mut().first_schema_id = self.first_schema_id_after(self.timestamp);
+        self.extras_mut().first_schema_id = self.first_schema_id_after(self.timestamp);
     }
 
     /// Takes `:schemas` from a later catalog of this cluster, for a restore. Returns whether it did.
@@ -107,7 +107,7 @@ mod tests {
         let now = TimestampMs(1_800_000_000_000);
         let first_ids = |first_id: u32, ahead_ms: u64| {
             let mut catalog = Catalog::default();
-            catalog.sections_mut().first_schema_id = first_id;
+            catalog.extras_mut().first_schema_id = first_id;
             let restart = |random| Restart { since: now.plus(ahead_ms), now, random: [random; 2] };
             [0, 3 * RANDOM_IDS + 500].map(|random| catalog.first_restored_schema_id(&restart(random)))
         };
@@ -122,7 +122,7 @@ mod tests {
     fn ids_continue_at_the_next_second_or_after_a_gap_if_the_clock_has_not_advanced() {
         let (mut catalog, now) = (Catalog::default(), TimestampMs(1_800_000_000_000));
         assert_eq!(catalog.first_schema_id_after(now), 222_163_201);
-        catalog.sections_mut().first_schema_id = 222_163_201;
+        catalog.extras_mut().first_schema_id = 222_163_201;
         assert_eq!(catalog.first_schema_id_after(now.plus(60_000)), 222_163_261);
         assert_eq!(catalog.first_schema_id_after(now), 223_163_201);
         assert_eq!(catalog.first_schema_id_after(TimestampMs::ZERO), 223_163_201);

@@ -1,68 +1,35 @@
-//! The catalog's snapshot format. Equal states encode to equal bytes.
+//! The sections of the catalog's snapshot. `docs/formats/snapshots.md` has their layouts.
 //!
-//! ```text
-//! version u8 | revision u64 | log time u64 | next group u64
-//! founded u8 | [cluster id [16] | founders u32 x { node id u32 | incarnation [16] }]     ascending by node
-//! the catalog's group:    leader | members
-//! nodes   u32 x node (as in the commands)                                                ascending by id
-//! topics  u32 x { name | id [16] | replication u32 | batch bytes max u32 | created u64   ascending by name
-//!                 partitions u32 x { group u64 | founding u32 x node id u32 | leader | members } }
-//! events  u32 x { kind u8 | ... }                                                        the last one made `revision`
+//! Events are part of the state, so that a watcher can resume on a restarted node. Decoding checks limits, order and every
+//! reference, and reports the violation.
 //!
-//! leader      known u8 | [node id u32 | term u64]
-//! members     index u64 | [three lists as in the commands, unless the index is zero: then the founding ones]
-//! events      1 catalog group set | 2 topic set: id [16], name | 3 topic deleted: id [16], name
-//!             4 leader changed: group u64, topic, partition u32, node id u32, term u64 | 5 node set: node id u32
-//! ```
-//!
-//! That is version 1. Version 2 (feature level 2) is used if the catalog has marks, plans, topic settings, names longer
-//! than 200 bytes, internal topics, or ids allocated since bootstrap. It appends:
-//!
-//! ```text
-//! next node id u32 (zero as long as the nodes tell) | marks u32 x { node id u32 | mark u8 }       ascending by node
-//! plans   u32 x { group u64 | generation u32 | preferred node id u32 (zero: none) | lost u32 x replica u64
-//!                 | wanted u8 | [voters u32 x replica u64 | learners u32 x replica u64] }         ascending by group
-//! producer ids given u64 | settings u32 x { topic id [16] | settings, as in the commands }        ascending by id
-//! ```
-//!
-//! Version 3 (feature level 3) is used if a plan records the revision of its last change or report. It appends:
-//!
-//! ```text
-//! revisions u32 x { group u64 | since u64 | reported u64 }                                        ascending by group
-//! ```
-//!
-//! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. Events are part of the state, so that a
-//! watcher can resume on a restarted node. Decoding checks limits, order and every reference, and reports the
-//! violation.
+//! The file is long because it also has the codecs of sections 1 to 10, which refer to each other. Every other codec stands
+//! beside its piece of the state.
 
-use super::command::{catalog_members, put_list, NodeRegistration, TOPIC_NAME_BYTES_FIRST};
+use super::command::{catalog_members, put_list, NodeRegistration};
 use super::defaults::TopicDefaults;
 use super::kinds::TopicKind;
 use super::names::validate_topic_name;
-use super::placement;
 use super::plan::{ReplicaPlan, Wanted};
 use super::settings::TopicSettings;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Cluster, Leader, Members, Node, NodeMark, Topic};
-use crate::access::{LEVEL_5_MARK, LEVEL_6_MARK};
-use crate::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use super::{archive, demoted, kept, listeners, mirror_notes, order, placement, recovery, versioned, zones};
+use crate::codec::{ensure, put_numbers, put_text, put_unless_empty, text_len, DecodeError, Reader};
+use crate::form::Form;
+use crate::sections::{has_sections, Section, Sections};
 use balsa_common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
 };
+use balsa_common::level::Level;
 use balsa_common::limits::{
-    ACCESS_BYTES_MAX, ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, KEPT_SETTINGS_BYTES_MAX, NODES_MAX,
-    PARTITIONS_MAX, REPLICAS_MAX, SNAPSHOT_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX, TOPIC_PARTITIONS_MAX,
-    VERSION_BYTES_MAX,
+    ACCESS_BYTES_MAX, ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, CLIENT_QUOTAS_BYTES_MAX,
+    GROUP_SETTINGS_BYTES_MAX, KEPT_SETTINGS_BYTES_MAX, NODES_MAX, PARTITIONS_MAX, REPLICAS_MAX, SNAPSHOT_BYTES_MAX,
+    SUCCESSIONS_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX, TOPIC_PARTITIONS_MAX, VERSION_BYTES_MAX,
 };
 use balsa_common::telemetry::listed;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-const VERSION: u8 = 1;
-/// What programs of level 1 can't read.
-pub(super) const VERSION_WITH_PLANS: u8 = 2;
-/// What programs of level 2 can't read.
-pub(super) const VERSION_WITH_REVISIONS: u8 = 3;
 
 const EVENT_CATALOG_GROUP_SET: u8 = 1;
 const EVENT_TOPIC_SET: u8 = 2;
@@ -92,254 +59,94 @@ const fn plan_len_max(replicas: usize) -> usize {
     8 + 4 + 4 + 1 + 3 * 4 + 2 * replicas * 8
 }
 const REVISIONS_LEN: usize = 3 * 8;
-const LEN_MAX: usize = 1
-    + (1 + TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN))
-    + ACCESS_BYTES_MAX
-    + 2 // the marks of levels 5 and 6
-    + super::recovery::LEN_MAX
-    + super::sections::LEN_MAX
-    + super::mirror_notes::LEN_MAX
-    + TOPICS_MAX * super::kept::UNCOUNTED_LEN_MAX
-    + super::demoted::LEN_MAX
-    + super::copy_limit::LEN
-    + super::listeners::LEN_MAX
-    + super::order::LEN_MAX
-    + super::default_retention::LEN
-    + super::archive::LEN_MAX
-    + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
-    + (1 + 2)
-    + (1 + 4 + NODES_MAX * 4)
-    + (1 + 4 + NODES_MAX * 5)
-    + (4 + 4 + NODES_MAX * 5)
-    + (8 + 4 + TOPICS_MAX * (16 + TopicSettings::LEN))
-    + (4 + (PARTITIONS_MAX + 1) * REVISIONS_LEN)
-    + (4 + plan_len_max(NODES_MAX) + PARTITIONS_MAX * plan_len_max(REPLICAS_MAX))
-    + 3 * 8
-    + CATALOG_GROUP_LEN_MAX
-    + (4 + NODES_MAX * NODE_LEN_MAX)
-    + (4 + TOPICS_MAX * TOPIC_LEN_MAX)
-    + PARTITIONS_MAX * PARTITION_LEN_MAX
-    + (4 + CATALOG_EVENTS_MAX * EVENT_LEN_MAX);
-// One byte stays for the tag that tells the catalog's snapshot from a partition's.
-const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
+const HEADER_LEN_MAX: usize = 3 * 8 + CATALOG_GROUP_LEN_MAX;
+const TOPICS_LEN_MAX: usize = 4 + TOPICS_MAX * TOPIC_LEN_MAX + PARTITIONS_MAX * PARTITION_LEN_MAX;
+const PLANS_LEN_MAX: usize = 4 + plan_len_max(NODES_MAX) + PARTITIONS_MAX * plan_len_max(REPLICAS_MAX);
+const DEFAULTS_LEN_MAX: usize = TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN);
+const KEPT_LEN_MAX: usize = 4 + KEPT_SETTINGS_BYTES_MAX + TOPICS_MAX * kept::UNCOUNTED_LEN_MAX;
+// One byte stays for the tag of the machine. The versioned form has the same contents with fewer bytes between them.
+const _: () = assert!(Catalog::SECTIONS.len_max() < SNAPSHOT_BYTES_MAX);
 
 /// Numbers that are only ever counted up stay below this; a snapshot that holds a higher one is none of ours.
 const COUNTER_MAX: u64 = 1 << 62;
 
+pub(super) fn level_of(snapshot: &Bytes) -> Level {
+    match has_sections(snapshot) {
+        true => Catalog::SECTIONS.level_of(snapshot),
+        false => versioned::level_of(snapshot),
+    }
+}
+
 impl Catalog {
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
+    const SECTIONS: Sections<Self> = Sections::new(&[
+        Section::new(1, HEADER_LEN_MAX, Self::encode_header, Self::decode_header),
+        Section::new(2, 4 + NODES_MAX * NODE_LEN_MAX, Self::encode_nodes, Self::decode_nodes),
+        Section::new(3, TOPICS_LEN_MAX, Self::encode_topics, Self::decode_topics),
+        Section::new(4, 4 + CATALOG_EVENTS_MAX * EVENT_LEN_MAX, Self::encode_events, Self::decode_events),
+        Section::new(5, 4, Self::encode_next_node, Self::decode_next_node),
+        Section::new(6, 4 + NODES_MAX * 5, Self::encode_marks, Self::decode_marks),
+        Section::new(7, PLANS_LEN_MAX, Self::encode_plans, Self::decode_plans),
+        Section::new(8, 4 + (PARTITIONS_MAX + 1) * REVISIONS_LEN, Self::encode_revisions, Self::decode_revisions),
+        Section::new(9, 8, Self::encode_producers_given, Self::decode_producers_given),
+        Section::new(10, 4 + TOPICS_MAX * (16 + TopicSettings::LEN), Self::encode_settings, Self::decode_settings),
+        Section::new(11, ACCESS_BYTES_MAX, Self::encode_access, Self::decode_access),
+        Section::new(12, DEFAULTS_LEN_MAX, Self::encode_defaults, Self::decode_defaults),
+        Section::new(13, KEPT_LEN_MAX, Self::encode_kept, Self::decode_kept),
+        Section::new(14, 2, Self::encode_recreated_keys, Self::decode_recreated_keys),
+        Section::new(15, 4 + NODES_MAX * 4, Self::encode_joining, Self::decode_joining),
+        Section::new(16, 4 + NODES_MAX * 5, Self::encode_tls, Self::decode_tls),
+        Section::new(17, recovery::LEN_MAX, Self::encode_recoveries, Self::decode_recoveries),
+        Section::new(18, 8, Self::encode_keys_floor, Self::decode_keys_floor),
+        Section::new(19, NODES_MAX * 4, Self::encode_lost, Self::decode_lost),
+        Section::new(20, SUCCESSIONS_MAX * 8, Self::encode_recovered, Self::decode_recovered),
+        Section::new(21, GROUP_SETTINGS_BYTES_MAX, Self::encode_group_settings, Self::decode_group_settings),
+        Section::new(22, zones::NODES_LEN_MAX, Self::encode_zones, Self::decode_zones),
+        Section::new(23, zones::LEADERS_LEN_MAX, Self::encode_leader_zones, Self::decode_leader_zones),
+        Section::new(24, CLIENT_QUOTAS_BYTES_MAX, Self::encode_quotas, Self::decode_quotas),
+        Section::new(25, 4, Self::encode_first_schema_id, Self::decode_first_schema_id),
+        Section::new(26, order::LEN_MAX, Self::encode_orders, Self::decode_orders),
+        Section::new(27, 8, Self::encode_default_retention, Self::decode_default_retention),
+        Section::new(28, archive::LEN_MAX, Self::encode_archive, Self::decode_archive),
+        Section::new(29, listeners::LEN_MAX, Self::encode_listeners, Self::decode_listeners),
+        Section::new(30, 8, Self::encode_copy_limit, Self::decode_copy_limit),
+        Section::new(31, demoted::LEN_MAX, Self::encode_demoted, Self::decode_demoted),
+        Section::new(32, mirror_notes::LEN_MAX, Self::encode_mirror_notes, Self::decode_mirror_notes),
         #[cfg(planted)]
-        self.encode_rehearsed(into);
-        self.encode_level_6_mark(into);
-        self.encode_mirror_notes(into);
-        self.encode_demoted(into);
-        self.encode_copy_limit(into);
-        self.encode_listeners(into);
-        self.encode_archive(into);
-        self.encode_default_retention(into);
-        self.encode_orders(into);
-        self.encode_level_5_mark(into);
-        self.encode_sections(into);
-        self.access.encode(into);
-        self.encode_defaults(into);
-        self.encode_kept(into);
-        self.encode_recreated_keys(into);
-        self.encode_joining(into);
-        self.encode_tls(into);
-        self.encode_recoveries(into);
-        let version = self.snapshot_version();
-        into.put_u8(version);
-        into.put_u64_le(self.revision.0);
-        into.put_u64_le(self.timestamp.0);
-        into.put_u64_le(self.next_group.0);
-        into.put_u8(self.cluster.is_some().into());
-        if let Some(cluster) = &self.cluster {
-            into.put_slice(&cluster.id.0);
-            into.put_u32_le(cluster.founders.len() as u32);
-            for (node, incarnation) in &cluster.founders {
-                into.put_u32_le(node.0);
-                into.put_slice(&incarnation.0);
-            }
-        }
-        encode_leader(self.catalog_group.leader, into);
-        encode_members(&self.catalog_group.members, into);
-        into.put_u32_le(self.nodes.len() as u32);
-        self.nodes.values().for_each(|node| NodeRegistration::from(&**node).encode(into));
-        into.put_u32_le(self.topics.len() as u32);
-        self.topics.values().for_each(|topic| self.encode_topic(topic, into));
-        into.put_u32_le(self.events.len() as u32);
-        self.events.values().for_each(|change| encode_change(change, into));
-        if version >= VERSION_WITH_PLANS {
-            self.encode_plans(into);
-        }
-        if version >= VERSION_WITH_REVISIONS {
-            let dated = self.plans().filter(|(_, plan)| plan.has_revisions());
-            into.put_u32_le(dated.clone().count() as u32);
-            for (group, plan) in dated {
-                [group.0, plan.since.0, plan.reported.0].into_iter().for_each(|number| into.put_u64_le(number));
-            }
+        Section::new(super::rehearsal::KIND, 4 + NODES_MAX * 4, Self::encode_rehearsed, Self::decode_rehearsed)
+            .since(super::rehearsal::LEVEL),
+    ]);
+
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
+        match self.form {
+            Form::Versioned => self.encode_versioned(into),
+            Form::Sections => Self::SECTIONS.encode(self, into),
         }
     }
 
-    /// The oldest one that can hold this catalog: as long as there is nothing else in it, older programs can read it.
-    fn snapshot_version(&self) -> u8 {
-        if self.plans().any(|(_, plan)| plan.has_revisions()) {
-            VERSION_WITH_REVISIONS
-        } else if self.has_plans() {
-            VERSION_WITH_PLANS
+    pub(crate) fn decode(snapshot: &Bytes) -> Result<Catalog, DecodeError> {
+        let mut catalog = Catalog::default();
+        if has_sections(snapshot) {
+            catalog.form = Form::Sections;
+            Self::SECTIONS.decode(snapshot, &mut catalog)?;
         } else {
-            VERSION
+            catalog.decode_versioned(snapshot)?;
         }
+        catalog.check_references()?;
+        catalog.reckon();
+        Ok(catalog)
     }
 
-    /// Whether there is anything that programs of level 1 don't know.
-    fn has_plans(&self) -> bool {
-        let is_as_founded = |topic: &Topic| {
-            topic.settings == TopicSettings::default()
-                && topic.name.len() <= TOPIC_NAME_BYTES_FIRST
-                && self.partitions_of(topic).all(|partition| {
-                    partition.plan.is_founding() && partition.founding.len() == topic.replication as usize
-                })
-        };
-        let is_long = |change: &Change| match change {
-            Change::TopicSet { name, .. } | Change::TopicDeleted { name, .. } => name.len() > TOPIC_NAME_BYTES_FIRST,
-            Change::LeaderChanged { topic, .. } => topic.len() > TOPIC_NAME_BYTES_FIRST,
-            Change::CatalogGroupSet | Change::NodeSet { .. } => false,
-        };
-        self.next_node != NodeId::default()
-            || self.producers_given > 0
-            || self.events.values().any(is_long)
-            || !self.catalog_group.plan.is_founding()
-            || self.nodes().any(|node| node.mark != NodeMark::None)
-            || !self.topics.values().all(|topic| topic.kind() == TopicKind::Records && is_as_founded(topic))
-    }
-
-    /// Every group's plan, the catalog's first.
-    fn plans(&self) -> impl Iterator<Item = (GroupId, &ReplicaPlan)> + Clone {
-        let partitions = self.partitions().map(|partition| (partition.group, &partition.plan));
-        std::iter::once((GroupId::CATALOG, &self.catalog_group.plan)).chain(partitions)
-    }
-
-    fn encode_plans(&self, into: &mut BytesMut) {
-        into.put_u32_le(self.next_node.0);
-        let marked = self.nodes().filter(|node| node.mark != NodeMark::None);
-        into.put_u32_le(marked.clone().count() as u32);
-        for node in marked {
-            into.put_u32_le(node.id.0);
-            into.put_u8(node.mark as u8);
-        }
-        let changed = self.plans().filter(|(_, plan)| !plan.is_founding());
-        into.put_u32_le(changed.clone().count() as u32);
-        for (group, ReplicaPlan { generation, preferred, lost, wanted, .. }) in changed {
-            into.put_u64_le(group.0);
-            into.put_u32_le(*generation);
-            into.put_u32_le(preferred.unwrap_or_default().0);
-            put_list(into, lost);
-            into.put_u8(wanted.is_some().into());
-            if let Some(Wanted { voters, learners }) = wanted {
-                put_list(into, voters);
-                put_list(into, learners);
-            }
-        }
-        into.put_u64_le(self.producers_given);
-        let set = self.topics_by_id.values().filter(|topic| topic.settings != TopicSettings::default());
-        into.put_u32_le(set.clone().count() as u32);
-        for topic in set {
-            into.put_slice(&topic.id.0);
-            topic.settings.encode(into);
-        }
-    }
-
-    fn decode_settings(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        self.producers_given = reader.u64("allocated producer ids")?;
-        ensure(self.producers_given <= COUNTER_MAX >> 2, || "too many producer ids were allocated".into())?;
-        let mut last = None;
-        for _ in 0..reader.count("settings", TOPICS_MAX, 16 + TopicSettings::LEN)? {
-            let (id, settings) = (TopicId(reader.array("topic with settings")?), TopicSettings::decode(reader)?);
-            let topic = self.topic_by_id(id).filter(|_| last < Some(id) && settings != TopicSettings::default());
-            let topic = topic.ok_or_else(|| DecodeError::Contradiction(format!("topic {id} has wrong settings")))?;
-            last = Some(id);
-            let topic = Arc::new(Topic { settings, ..Topic::clone(topic) });
-            self.topics.insert(topic.name.clone(), topic.clone());
-            self.topics_by_id.insert(id, topic);
-        }
-        Ok(())
-    }
-
-    fn decode_plans(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        self.next_node = NodeId(reader.u32("next node id")?);
-        let mut last = NodeId::default();
-        for _ in 0..reader.count("marks", NODES_MAX, 5)? {
-            let (id, mark) = (NodeId(reader.u32("marked node")?), NodeMark::decode(reader)?);
-            let node = self.node(id).filter(|_| id > last && mark != NodeMark::None);
-            let node = node.ok_or_else(|| DecodeError::Contradiction(format!("node {id} has a wrong mark")))?;
-            let node = Node { mark, ..Node::clone(node) };
-            self.nodes.insert(id, Arc::new(node));
-            last = id;
-        }
-        let mut last = None;
-        for _ in 0..reader.count("plans", PARTITIONS_MAX + 1, 8 + 4 + 4 + 4 + 1)? {
-            let group = GroupId(reader.u64("group with a plan")?);
-            ensure(last < Some(group), || format!("the reassignment of group {group} is out of order"))?;
-            last = Some(group);
-            let plan = self.decode_plan(group, reader)?;
-            self.set_plan(group, plan)?;
-        }
-        self.decode_settings(reader)
-    }
-
-    fn set_plan(&mut self, group: GroupId, plan: ReplicaPlan) -> Result<(), DecodeError> {
-        if group == GroupId::CATALOG {
-            Arc::make_mut(&mut self.catalog_group).plan = plan;
-            return Ok(());
-        }
-        let partition = self.partition(group).map(|partition| CatalogPartition::clone(partition));
-        let partition = partition
-            .ok_or_else(|| DecodeError::Contradiction(format!("group {group} has a reassignment but no topic")))?;
-        self.partitions.insert(group, Arc::new(CatalogPartition { plan, ..partition }));
-        Ok(())
-    }
-
-    fn decode_revisions(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        let mut last = None;
-        for _ in 0..reader.count("revisions of plans", PARTITIONS_MAX + 1, REVISIONS_LEN)? {
-            let group = GroupId(reader.u64("group with revisions")?);
-            let (since, reported) = (Revision(reader.u64("revision of a plan")?), Revision(reader.u64("reported")?));
-            let known = match group {
-                GroupId::CATALOG => Some(&self.catalog_group.plan),
-                group => self.partition(group).map(|partition| &partition.plan),
-            };
-            let plan = ReplicaPlan { since, reported, ..known.cloned().unwrap_or_default() };
-            let is_right = last < Some(group) && since.max(reported) <= self.revision && plan.has_revisions();
-            ensure(is_right, || format!("the reassignment of group {group} has wrong revisions"))?;
-            last = Some(group);
-            self.set_plan(group, plan)?;
-        }
-        Ok(())
-    }
-
-    fn decode_plan(&self, group: GroupId, reader: &mut Reader<'_>) -> Result<ReplicaPlan, DecodeError> {
-        let limit = if group == GroupId::CATALOG { NODES_MAX } else { REPLICAS_MAX };
-        let generation = reader.u32("generation")?;
-        let preferred = Some(NodeId(reader.u32("preferred leader")?)).filter(|node| *node != NodeId::default());
-        let lost = decode_replicas("lost replicas", 3 * limit, reader)?;
-        let wanted = match reader.flag("plan under way")? {
-            false => None,
-            true => Some(Wanted {
-                voters: decode_replicas("wanted voters", limit, reader)?,
-                learners: decode_replicas("wanted learners", limit, reader)?,
-            }),
-        };
-        let plan = ReplicaPlan { generation, preferred, lost, wanted, ..ReplicaPlan::default() };
-        let to_come = || plan.wanted.iter().flat_map(Wanted::replicas);
-        let stranger = to_come()
-            .find(|replica| self.node(replica.node()).is_none() || !(1..=generation).contains(&replica.generation()));
-        ensure(stranger.is_none(), || {
-            format!("the reassignment of group {group} has invalid replica {}", stranger.unwrap_or_default())
-        })?;
-        let is_some = (1..=GENERATION_MAX).contains(&generation) && !plan.is_founding();
-        ensure(is_some, || format!("group {group} has an invalid reassignment"))?;
-        Ok(plan)
+    /// For the parts that are read before the nodes or topics that they name, in one form or both.
+    fn check_references(&self) -> Result<(), DecodeError> {
+        self.check_members(GroupId::CATALOG, &self.catalog_group.members, self.catalog_group.leader)?;
+        self.check_defaults()?;
+        self.check_demoted()?;
+        self.check_listeners()?;
+        self.check_kept()?;
+        self.check_joining()?;
+        self.check_tls()?;
+        self.check_successions()?;
+        self.check_extras()
     }
 
     /// The loads, and which partitions move, follow from the partitions.
@@ -351,6 +158,59 @@ impl Catalog {
                 self.moving.insert(partition.group, ());
             }
         }
+    }
+
+    pub(super) fn encode_header(&self, into: &mut BytesMut) {
+        put_numbers(into, [self.revision.0, self.timestamp.0, self.next_group.0]);
+        into.put_u8(self.cluster.is_some().into());
+        if let Some(cluster) = &self.cluster {
+            into.put_slice(&cluster.id.0);
+            into.put_u32_le(cluster.founders.len() as u32);
+            for (node, incarnation) in &cluster.founders {
+                into.put_u32_le(node.0);
+                into.put_slice(&incarnation.0);
+            }
+        }
+        encode_leader(self.catalog_group.leader, into);
+        encode_members(&self.catalog_group.members, into);
+    }
+
+    pub(super) fn decode_header(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.revision = Revision(reader.u64("revision")?);
+        self.timestamp = TimestampMs(reader.u64("log time")?);
+        self.next_group = GroupId(reader.u64("next group")?);
+        ensure(self.revision.0 <= COUNTER_MAX, || format!("revision {} was never reached", self.revision))?;
+        let counted = self.next_group > GroupId::CATALOG && self.next_group.0 <= COUNTER_MAX;
+        ensure(counted, || format!("next group {} was never reached", self.next_group))?;
+        self.cluster = decode_cluster(reader)?.map(Arc::new);
+        let leader = decode_leader(reader)?;
+        let founders = self.cluster.iter().flat_map(|cluster| &cluster.founders);
+        let founding = catalog_members(founders.map(|(node, _)| *node).collect());
+        let members = decode_members(founding, reader)?;
+        self.catalog_group = Arc::new(CatalogGroup { members, leader, ..CatalogGroup::default() });
+        Ok(())
+    }
+
+    pub(super) fn encode_nodes(&self, into: &mut BytesMut) {
+        put_unless_empty(into, self.nodes.values(), |into, node| NodeRegistration::from(&**node).encode(into));
+    }
+
+    pub(super) fn decode_nodes(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        for _ in 0..reader.count("nodes", NODES_MAX, NodeRegistration::LEN_MIN)? {
+            let node = NodeRegistration::decode(reader)?;
+            let last = self.nodes.last().map(|(last, _)| *last);
+            ensure(last < Some(node.id), || format!("node {} is out of order", node.id))?;
+            let twin = self.nodes().find(|known| known.incarnation == node.incarnation);
+            ensure(twin.is_none(), || format!("node {} has the data directory id of another node", node.id))?;
+            ensure(self.cluster.is_some(), || format!("node {} is in no cluster", node.id))?;
+            Arc::make_mut(&mut self.loads).insert(node.id, placement::Load::default());
+            self.nodes.insert(node.id, Arc::new(node.into()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn encode_topics(&self, into: &mut BytesMut) {
+        put_unless_empty(into, self.topics.values(), |into, topic| self.encode_topic(topic, into));
     }
 
     fn encode_topic(&self, topic: &Topic, into: &mut BytesMut) {
@@ -369,87 +229,9 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn decode(snapshot: &Bytes) -> Result<Catalog, DecodeError> {
-        let mut reader = Reader::new(snapshot);
-        let mut catalog = Catalog::default();
-        #[cfg(planted)]
-        catalog.decode_rehearsed(&mut reader)?;
-        let has_level_6_mark = Catalog::decode_mark(&mut reader, LEVEL_6_MARK);
-        catalog.decode_mirror_notes(&mut reader)?;
-        catalog.decode_demoted(&mut reader)?;
-        catalog.decode_copy_limit(&mut reader)?;
-        catalog.decode_listeners(&mut reader)?;
-        catalog.decode_archive(&mut reader)?;
-        catalog.decode_default_retention(&mut reader)?;
-        catalog.decode_orders(&mut reader)?;
-        let has_level_5_mark = Catalog::decode_mark(&mut reader, LEVEL_5_MARK);
-        catalog.decode_sections(&mut reader)?;
-        catalog.decode_access(&mut reader, [has_level_5_mark, has_level_6_mark])?;
-        catalog.decode_defaults(&mut reader)?;
-        catalog.decode_kept(&mut reader)?;
-        catalog.decode_recreated_keys(&mut reader)?;
-        catalog.decode_joining(&mut reader)?;
-        catalog.decode_tls(&mut reader)?;
-        catalog.decode_recoveries(&mut reader)?;
-        let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_WITH_REVISIONS).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_REVISIONS}")
-        })?;
-        catalog.revision = Revision(reader.u64("revision")?);
-        catalog.timestamp = TimestampMs(reader.u64("log time")?);
-        catalog.next_group = GroupId(reader.u64("next group")?);
-        ensure(catalog.revision.0 <= COUNTER_MAX, || format!("revision {} was never reached", catalog.revision))?;
-        let counted = catalog.next_group > GroupId::CATALOG && catalog.next_group.0 <= COUNTER_MAX;
-        ensure(counted, || format!("next group {} was never reached", catalog.next_group))?;
-        catalog.cluster = decode_cluster(&mut reader)?.map(Arc::new);
-        let leader = decode_leader(&mut reader)?;
-        let founders = catalog.cluster.iter().flat_map(|cluster| &cluster.founders);
-        let founding = catalog_members(founders.map(|(node, _)| *node).collect());
-        let members = decode_members(founding, &mut reader)?;
-        catalog.catalog_group = Arc::new(CatalogGroup { members, leader, ..CatalogGroup::default() });
-        catalog.decode_nodes(&mut reader)?;
-        catalog.check_members(GroupId::CATALOG, &catalog.catalog_group.members, leader)?;
-        let mut names = Names::default();
-        catalog.decode_topics(&mut reader, &mut names)?;
-        catalog.decode_events(&mut reader, &mut names)?;
-        if version >= VERSION_WITH_PLANS {
-            catalog.decode_plans(&mut reader)?;
-        }
-        if version >= VERSION_WITH_REVISIONS {
-            catalog.decode_revisions(&mut reader)?;
-        }
-        let right = catalog.snapshot_version();
-        ensure(version == right, || format!("the content is of version {right}, but the header says {version}"))?;
-        reader.finish()?;
-        catalog.check_defaults()?;
-        catalog.check_demoted()?;
-        catalog.check_listeners()?;
-        catalog.check_kept()?;
-        catalog.check_joining()?;
-        catalog.check_tls()?;
-        catalog.check_successions()?;
-        catalog.check_sections()?;
-        catalog.reckon();
-        Ok(catalog)
-    }
-
-    fn decode_nodes(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        for _ in 0..reader.count("nodes", NODES_MAX, NodeRegistration::LEN_MIN)? {
-            let node = NodeRegistration::decode(reader)?;
-            let last = self.nodes.last().map(|(last, _)| *last);
-            ensure(last < Some(node.id), || format!("node {} is out of order", node.id))?;
-            let twin = self.nodes().find(|known| known.incarnation == node.incarnation);
-            ensure(twin.is_none(), || format!("node {} has the data directory id of another node", node.id))?;
-            ensure(self.cluster.is_some(), || format!("node {} is in no cluster", node.id))?;
-            Arc::make_mut(&mut self.loads).insert(node.id, placement::Load::default());
-            self.nodes.insert(node.id, Arc::new(node.into()));
-        }
-        Ok(())
-    }
-
-    fn decode_topics(&mut self, reader: &mut Reader<'_>, names: &mut Names) -> Result<(), DecodeError> {
+    pub(super) fn decode_topics(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         for _ in 0..reader.count("topics", TOPICS_MAX, TOPIC_LEN_MIN)? {
-            let name = names.shared(reader.text("topic name", TOPIC_NAME_BYTES_MAX)?);
+            let name = reader.text("topic name", TOPIC_NAME_BYTES_MAX)?;
             if TopicKind::of(&name) == TopicKind::Records {
                 validate_topic_name(&name).map_err(|error| DecodeError::Contradiction(error.to_string()))?;
             }
@@ -535,22 +317,183 @@ impl Catalog {
         })
     }
 
-    fn decode_events(&mut self, reader: &mut Reader<'_>, names: &mut Names) -> Result<(), DecodeError> {
+    pub(super) fn encode_events(&self, into: &mut BytesMut) {
+        put_unless_empty(into, self.events.values(), |into, change| encode_change(change, into));
+    }
+
+    pub(super) fn decode_events(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         let count = reader.count("events", CATALOG_EVENTS_MAX, 1)? as u64;
         let before = self.revision.0.checked_sub(count).ok_or(DecodeError::TooLarge {
             field: "number of events",
             value: count,
             limit: self.revision.0,
         })?;
+        let mut names = Names(self.topics.iter().map(|(name, _)| name.clone()).collect());
         for revision in before + 1..=self.revision.0 {
-            self.events.insert(Revision(revision), decode_change(reader, names)?);
+            self.events.insert(Revision(revision), decode_change(reader, &mut names)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn encode_next_node(&self, into: &mut BytesMut) {
+        if self.next_node != NodeId::default() {
+            into.put_u32_le(self.next_node.0);
+        }
+    }
+
+    pub(super) fn decode_next_node(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.next_node = NodeId(reader.u32("next node id")?);
+        Ok(())
+    }
+
+    pub(super) fn encode_marks(&self, into: &mut BytesMut) {
+        put_unless_empty(into, self.nodes().filter(|node| node.mark != NodeMark::None), |into, node| {
+            into.put_u32_le(node.id.0);
+            into.put_u8(node.mark as u8);
+        });
+    }
+
+    pub(super) fn decode_marks(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let mut last = NodeId::default();
+        for _ in 0..reader.count("marks", NODES_MAX, 5)? {
+            let (id, mark) = (NodeId(reader.u32("marked node")?), NodeMark::decode(reader)?);
+            let node = self.node(id).filter(|_| id > last && mark != NodeMark::None);
+            let node = node.ok_or_else(|| DecodeError::Contradiction(format!("node {id} has a wrong mark")))?;
+            let node = Node { mark, ..Node::clone(node) };
+            self.nodes.insert(id, Arc::new(node));
+            last = id;
+        }
+        Ok(())
+    }
+
+    /// Every group's plan, the catalog's first.
+    pub(super) fn plans(&self) -> impl Iterator<Item = (GroupId, &ReplicaPlan)> {
+        let partitions = self.partitions().map(|partition| (partition.group, &partition.plan));
+        std::iter::once((GroupId::CATALOG, &self.catalog_group.plan)).chain(partitions)
+    }
+
+    pub(super) fn encode_plans(&self, into: &mut BytesMut) {
+        let changed = self.plans().filter(|(_, plan)| !plan.is_founding());
+        put_unless_empty(into, changed, |into, (group, ReplicaPlan { generation, preferred, lost, wanted, .. })| {
+            into.put_u64_le(group.0);
+            into.put_u32_le(*generation);
+            into.put_u32_le(preferred.unwrap_or_default().0);
+            put_list(into, lost);
+            into.put_u8(wanted.is_some().into());
+            if let Some(Wanted { voters, learners }) = wanted {
+                put_list(into, voters);
+                put_list(into, learners);
+            }
+        });
+    }
+
+    pub(super) fn decode_plans(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let mut last = None;
+        for _ in 0..reader.count("plans", PARTITIONS_MAX + 1, 8 + 4 + 4 + 4 + 1)? {
+            let group = GroupId(reader.u64("group with a plan")?);
+            ensure(last < Some(group), || format!("the reassignment of group {group} is out of order"))?;
+            last = Some(group);
+            let plan = self.decode_plan(group, reader)?;
+            self.set_plan(group, plan)?;
+        }
+        Ok(())
+    }
+
+    fn decode_plan(&self, group: GroupId, reader: &mut Reader<'_>) -> Result<ReplicaPlan, DecodeError> {
+        let limit = if group == GroupId::CATALOG { NODES_MAX } else { REPLICAS_MAX };
+        let generation = reader.u32("generation")?;
+        let preferred = Some(NodeId(reader.u32("preferred leader")?)).filter(|node| *node != NodeId::default());
+        let lost = decode_replicas("lost replicas", 3 * limit, reader)?;
+        let wanted = match reader.flag("plan under way")? {
+            false => None,
+            true => Some(Wanted {
+                voters: decode_replicas("wanted voters", limit, reader)?,
+                learners: decode_replicas("wanted learners", limit, reader)?,
+            }),
+        };
+        let plan = ReplicaPlan { generation, preferred, lost, wanted, ..ReplicaPlan::default() };
+        let to_come = || plan.wanted.iter().flat_map(Wanted::replicas);
+        let stranger = to_come()
+            .find(|replica| self.node(replica.node()).is_none() || !(1..=generation).contains(&replica.generation()));
+        ensure(stranger.is_none(), || {
+            format!("the reassignment of group {group} has invalid replica {}", stranger.unwrap_or_default())
+        })?;
+        let is_some = (1..=GENERATION_MAX).contains(&generation) && !plan.is_founding();
+        ensure(is_some, || format!("group {group} has an invalid reassignment"))?;
+        Ok(plan)
+    }
+
+    fn set_plan(&mut self, group: GroupId, plan: ReplicaPlan) -> Result<(), DecodeError> {
+        if group == GroupId::CATALOG {
+            Arc::make_mut(&mut self.catalog_group).plan = plan;
+            return Ok(());
+        }
+        let partition = self.partition(group).map(|partition| CatalogPartition::clone(partition));
+        let partition = partition
+            .ok_or_else(|| DecodeError::Contradiction(format!("group {group} has a reassignment but no topic")))?;
+        self.partitions.insert(group, Arc::new(CatalogPartition { plan, ..partition }));
+        Ok(())
+    }
+
+    pub(super) fn encode_revisions(&self, into: &mut BytesMut) {
+        put_unless_empty(into, self.plans().filter(|(_, plan)| plan.has_revisions()), |into, (group, plan)| {
+            put_numbers(into, [group.0, plan.since.0, plan.reported.0]);
+        });
+    }
+
+    pub(super) fn decode_revisions(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let mut last = None;
+        for _ in 0..reader.count("revisions of plans", PARTITIONS_MAX + 1, REVISIONS_LEN)? {
+            let group = GroupId(reader.u64("group with revisions")?);
+            let (since, reported) = (Revision(reader.u64("revision of a plan")?), Revision(reader.u64("reported")?));
+            let known = match group {
+                GroupId::CATALOG => Some(&self.catalog_group.plan),
+                group => self.partition(group).map(|partition| &partition.plan),
+            };
+            let plan = ReplicaPlan { since, reported, ..known.cloned().unwrap_or_default() };
+            let is_right = last < Some(group) && since.max(reported) <= self.revision && plan.has_revisions();
+            ensure(is_right, || format!("the reassignment of group {group} has wrong revisions"))?;
+            last = Some(group);
+            self.set_plan(group, plan)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn encode_producers_given(&self, into: &mut BytesMut) {
+        if self.producers_given > 0 {
+            into.put_u64_le(self.producers_given);
+        }
+    }
+
+    pub(super) fn decode_producers_given(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.producers_given = reader.u64("allocated producer ids")?;
+        ensure(self.producers_given <= COUNTER_MAX >> 2, || "too many producer ids were allocated".into())
+    }
+
+    pub(super) fn encode_settings(&self, into: &mut BytesMut) {
+        let set = self.topics_by_id.values().filter(|topic| topic.settings != TopicSettings::default());
+        put_unless_empty(into, set, |into, topic| {
+            into.put_slice(&topic.id.0);
+            topic.settings.encode(into);
+        });
+    }
+
+    pub(super) fn decode_settings(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let mut last = None;
+        for _ in 0..reader.count("settings", TOPICS_MAX, 16 + TopicSettings::LEN)? {
+            let (id, settings) = (TopicId(reader.array("topic with settings")?), TopicSettings::decode(reader)?);
+            let topic = self.topic_by_id(id).filter(|_| last < Some(id) && settings != TopicSettings::default());
+            let topic = topic.ok_or_else(|| DecodeError::Contradiction(format!("topic {id} has wrong settings")))?;
+            last = Some(id);
+            let topic = Arc::new(Topic { settings, ..Topic::clone(topic) });
+            self.topics.insert(topic.name.clone(), topic.clone());
+            self.topics_by_id.insert(id, topic);
         }
         Ok(())
     }
 }
 
 /// Names that were read, so that equal ones share their memory as they did before.
-#[derive(Default)]
 struct Names(BTreeSet<Arc<str>>);
 
 impl Names {

@@ -117,6 +117,9 @@ impl StateMachine for CatalogMachine {
 
     fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
         let catalog = Arc::make_mut(&mut self.catalog);
+        if let Some(applied) = catalog.form.follow::<CatalogCommand>(command, Offset(catalog.revision.0)) {
+            return applied;
+        }
         catalog.timestamp = catalog.timestamp.max(place.timestamp);
         #[cfg(planted)]
         if catalog.rehearse(command) {
@@ -148,35 +151,8 @@ impl StateMachine for CatalogMachine {
         }
     }
 
-    fn level_of_snapshot(_snapshot: &Bytes) -> Level {
-        #[cfg(planted)]
-        if _snapshot.first() == Some(&super::rehearsal::KIND) {
-            return super::rehearsal::LEVEL;
-        }
-        match _snapshot.first() {
-            Some(&super::archive::KIND) => crate::partition::LEVEL_OF_ARCHIVES,
-            Some(&super::archive::KIND_OF_DELETIONS) => super::LEVEL_OF_ARCHIVE_SCANS,
-            Some(&super::mirror_notes::KIND) => super::LEVEL_OF_MIRROR_NOTES,
-            Some(&super::copy_limit::KIND) => super::LEVEL_OF_COPY_LIMIT,
-            Some(&super::listeners::KIND) => super::LEVEL_OF_LISTENERS,
-            Some(&super::demoted::KIND) => super::demoted::LEVEL,
-            Some(&super::default_retention::KIND) => super::LEVEL_OF_DEFAULT_RETENTION,
-            Some(&super::order::SNAPSHOT_KIND) => super::order::LEVEL,
-            Some(&access::LEVEL_6_MARK) => access::LEVEL_OF_ISSUER_OPTIONS,
-            Some(&access::LEVEL_5_MARK) => access::LEVEL_OF_BACKUPS,
-            Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,
-            Some(&access::KIND_WITH_ORDER) => access::LEVEL_OF_ORDER,
-            Some(&access::KIND) => access::LEVEL_OF_ACCESS,
-            Some(&super::kept::KIND) => super::kept::LEVEL_OF_KEPT,
-            Some(&super::defaults::KIND) => super::defaults::LEVEL_OF_DEFAULTS,
-            Some(&super::recreated_keys::KIND) => super::recreated_keys::LEVEL_OF_COUNTED,
-            Some(&super::joining::KIND) => super::joining::LEVEL_OF_COMING,
-            Some(&super::tls::KIND) => super::tls::LEVEL_OF_TLS,
-            Some(&super::recovery::KIND) => super::recovery::LEVEL_OF_RECOVERY,
-            Some(&snapshot::VERSION_WITH_PLANS) => Level(2),
-            Some(&snapshot::VERSION_WITH_REVISIONS) => Level(3),
-            _ => Level::FIRST,
-        }
+    fn level_of_snapshot(snapshot: &Bytes) -> Level {
+        snapshot::level_of(snapshot)
     }
 
     /// A watcher resumes from the remembered events, never from older entries.
@@ -205,6 +181,10 @@ impl StateMachine for CatalogMachine {
 
     fn has_readers(&self) -> bool {
         false
+    }
+
+    fn upgrade(&self) -> Option<Bytes> {
+        self.catalog.form.upgrade()
     }
 
     fn restore(snapshot: &Bytes) -> Result<CatalogMachine, String> {
@@ -362,16 +342,16 @@ impl Catalog {
             return Err(Rejection::Malformed);
         }
         // Where it was counted before, no older program applies what a node that lags still proposes without a count.
-        let (counted, sections) = (self.keys_recreated, self.sections.clone());
+        let (counted, extras) = (self.keys_recreated, self.extras.clone());
         if kind == TopicKind::Keys && (count || counted > 0) {
             self.count_keys();
         }
         if kind == TopicKind::Schemas {
-            self.sections_mut().first_schema_id = self.first_schema_id();
+            self.extras_mut().first_schema_id = self.first_schema_id();
         }
         let added = self.add_topic(id, kind.name().into(), [1, replication, 0], TopicSettings::default(), unreachable);
         if added.is_err() {
-            (self.keys_recreated, self.sections) = (counted, sections);
+            (self.keys_recreated, self.extras) = (counted, extras);
         }
         added
     }
@@ -466,7 +446,7 @@ impl Catalog {
         let down = unreachable.iter().filter(|node| self.nodes.get(node).is_some() && !closed.contains(node));
         let spare = self.nodes.len().saturating_sub(closed.len() + replicas);
         let closed_or_down = Vec::from_iter(closed.iter().chain(down.take(spare)).copied());
-        let (loads, zones) = (Arc::make_mut(&mut self.loads), &self.sections.zones);
+        let (loads, zones) = (Arc::make_mut(&mut self.loads), &self.extras.zones);
         for _ in 0..count {
             let group = self.next_group;
             self.next_group = group.next();

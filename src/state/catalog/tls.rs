@@ -5,9 +5,6 @@
 //! ```text
 //! register tls 92 | node id u32 | incarnation [16] | mode u8                                           from level 3 on
 //! ```
-//!
-//! If any node uses TLS, the snapshot has `92 | nodes u32 x { node id u32 | mode u8 }`, ascending, after the joining
-//! nodes.
 
 use super::state::conflict;
 use super::view::{Catalog, Change};
@@ -22,7 +19,7 @@ use std::sync::Arc;
 
 /// Since when nodes register it.
 pub const LEVEL_OF_TLS: Level = Level(3);
-/// The command's kind, and the first byte of that part of a snapshot.
+/// The command's kind, and the first byte of this part of a versioned snapshot.
 pub(super) const KIND: u8 = 92;
 
 pub(super) fn decode_mode(reader: &mut Reader<'_>) -> Result<TlsMode, DecodeError> {
@@ -70,7 +67,6 @@ impl Catalog {
         if self.tls.is_empty() {
             return;
         }
-        into.put_u8(KIND);
         into.put_u32_le(self.tls.len() as u32);
         for (node, mode) in self.tls.iter() {
             into.put_u32_le(node.0);
@@ -79,10 +75,6 @@ impl Catalog {
     }
 
     pub(super) fn decode_tls(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(());
-        }
-        reader.u8("kind of snapshot")?;
         for _ in 0..reader.count("nodes with TLS", NODES_MAX, 5)? {
             let (node, mode) = (NodeId(reader.u32("node with TLS")?), decode_mode(reader)?);
             if mode == TlsMode::Off || self.tls.last_key_value().is_some_and(|(last, _)| *last >= node) {
@@ -96,7 +88,7 @@ impl Catalog {
         }
     }
 
-    /// Holds what a snapshot began with against its nodes.
+    /// Checks this part of a snapshot against the nodes.
     pub(super) fn check_tls(&self) -> Result<(), DecodeError> {
         match self.tls.keys().find(|node| self.node(**node).is_none()) {
             Some(stray) => Err(DecodeError::Contradiction(format!("node {stray} uses TLS but is not in the cluster"))),

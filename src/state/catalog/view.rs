@@ -9,14 +9,15 @@
 //! alteration. If the item no longer exists, a later event reports its deletion.
 
 use super::defaults::Defaults;
+use super::extras::Extras;
 use super::kept::KeptSettings;
 use super::kinds::TopicKind;
 use super::placement::Load;
 use super::plan::{ReplicaPlan, LEVEL_OF_REVISIONS};
 use super::recovery::Recoveries;
-use super::sections::Sections;
 use super::settings::TopicSettings;
 use crate::access::Access;
+use crate::form::Form;
 use balsa_common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
 };
@@ -267,6 +268,7 @@ pub struct Compacted {
 /// Nodes, topics, partitions and leaders at one revision.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Catalog {
+    pub(super) form: Form,
     /// Invariant: the revision of the newest event, if there is one.
     pub(super) revision: Revision,
     pub(super) timestamp: TimestampMs,
@@ -310,7 +312,7 @@ pub struct Catalog {
     /// See `tls`. Invariant: each is among `nodes`, and none is `Off`.
     pub(super) tls: Arc<BTreeMap<NodeId, TlsMode>>,
     pub(super) recoveries: Arc<Recoveries>,
-    pub(super) sections: Arc<Sections>,
+    pub(super) extras: Arc<Extras>,
     /// See `order`. Invariant: of existing partitions, and none is ascending.
     pub(super) orders: SharedMap<GroupId, Arc<[u8]>>,
     /// See `rehearsal`.

@@ -21,8 +21,9 @@ use std::sync::Arc;
 
 pub(super) const KIND: u8 = 111;
 pub(super) const KIND_LEADERS: u8 = 112;
-/// The most that both sections contain.
-pub(super) const LEN_MAX: usize = NODES_MAX * (4 + 2 * text_len(ZONE_BYTES_MAX));
+/// The most that the section of the nodes' zones contains, and that of the leaders' zones.
+pub(super) const NODES_LEN_MAX: usize = NODES_MAX * (4 + text_len(ZONE_BYTES_MAX));
+pub(super) const LEADERS_LEN_MAX: usize = NODES_MAX * text_len(ZONE_BYTES_MAX);
 
 /// Accepts the characters of a Kubernetes label value.
 ///
@@ -193,7 +194,7 @@ impl SetLeaderZones {
 impl Catalog {
     #[must_use]
     pub fn zones(&self) -> &Zones {
-        &self.sections.zones
+        &self.extras.zones
     }
 
     pub(super) fn set_zone(&mut self, command: &Bytes) -> Result<u64, Rejection> {
@@ -201,7 +202,7 @@ impl Catalog {
         zone.as_deref().map_or(Ok(()), validate_zone).map_err(|_| Rejection::Malformed)?;
         self.node(node).filter(|known| known.incarnation == incarnation).ok_or(Rejection::NotFound)?;
         if self.zones().of(node) != zone.as_ref() {
-            let by_node = &mut self.sections_mut().zones.by_node;
+            let by_node = &mut self.extras_mut().zones.by_node;
             by_node.remove(&node);
             by_node.extend(zone.map(|zone| (node, zone)));
             self.record(Change::NodeSet { node });
@@ -213,7 +214,7 @@ impl Catalog {
         let leaders = read_names(&mut Reader::new(&command.slice(1..))).map_err(|_| Rejection::Malformed)?;
         self.cluster().ok_or(Rejection::NotFound)?;
         if leaders != self.zones().leaders {
-            self.sections_mut().zones.leaders = leaders;
+            self.extras_mut().zones.leaders = leaders;
             self.record(Change::CatalogGroupSet);
         }
         Ok(0)

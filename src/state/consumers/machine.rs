@@ -6,6 +6,7 @@ use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
 use super::subscribers::{Subscribers, TAKEN};
 use super::TransactionalIds;
 use crate::codec::{text_len, DecodeError};
+use crate::form::Form;
 use crate::partition::jumps::{Jump, Jumps};
 use crate::stepped::{Decided, SteppedMachine, SteppedState};
 use balsa_common::background;
@@ -46,6 +47,7 @@ pub struct ConsumerGroup {
 /// All groups.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Consumers {
+    pub(super) form: Form,
     pub(super) steps: u64,
     pub(super) timestamp: TimestampMs,
     pub(super) groups: SharedMap<Arc<str>, Arc<ConsumerGroup>>,
@@ -271,6 +273,14 @@ impl SteppedState for Consumers {
 
     fn set_steps(&mut self, steps: u64) {
         self.steps = steps;
+    }
+
+    fn form(&self) -> Form {
+        self.form
+    }
+
+    fn form_mut(&mut self) -> &mut Form {
+        &mut self.form
     }
 }
 

@@ -11,7 +11,8 @@
 //! - [`machine`]: applies commands.
 //! - `subscribers`: the members that use `group.protocol=consumer`, and those of share groups.
 //! - `transactions`: the transaction coordinator.
-//! - `snapshot`: the snapshot format.
+//! - `snapshot`: the sections of its snapshot.
+//! - `versioned`: its snapshot below feature level 7.
 
 pub mod command;
 pub mod machine;
@@ -20,6 +21,7 @@ mod recovery;
 mod snapshot;
 mod subscribers;
 mod transactions;
+mod versioned;
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,9 @@ mod model;
 mod snapshots;
 
 use super::*;
+use crate::form::Form;
 use crate::histories::{self, History, Step};
+use crate::sections::HEAD_LEN;
 use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Term, TimestampMs, TopicId};
 use balsa_common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
 use balsa_common::results::{CommandResult, Rejection};
@@ -302,7 +304,12 @@ impl History for ConsumersHistory {
         }
         let zero_epochs = consumers.groups().filter(|(_, group)| group.subscribers.epoch == 0).count();
         let uncounted = uncounted + if snapshot[0] >= 5 { 1 + 4 * zero_epochs } else { 0 };
-        let whole = 1 + 8 + 8 + 4 + consumers.bytes + uncounted + 4 * usize::from(snapshot[0] >= 3);
+        let items = consumers.groups_in_items().count();
+        let framing = match consumers.form {
+            Form::Versioned => 1 + 8 + 8 + 4 + 4 * usize::from(snapshot[0] >= 3),
+            Form::Sections => 2 + 8 + 8 + (1 + items) * HEAD_LEN,
+        };
+        let whole = framing + consumers.bytes + uncounted;
         assert_eq!(snapshot.len(), whole, "{}: what is counted is what is written", step.at);
         if consumers.steps.is_multiple_of(8) {
             histories::loaded_from_chunks(&*consumers, Some(step.before.view()));

@@ -5,25 +5,30 @@
 
 use super::compaction::Garbage;
 use super::quota::Size;
+use super::snapshot::SECTIONS;
 use super::store::{Change, Keys};
 use super::version::{ChangeId, Version};
-use crate::codec::{ensure, DecodeError, Reader};
+use crate::codec::{ensure, DecodeError};
+use crate::form::Form;
+use crate::loading::Builder;
+use crate::sections::Sections;
 use balsa_common::shared_map::MapBuilder;
-use balsa_group::machine::Loader;
 use bytes::Bytes;
 use std::sync::Arc;
 
 /// The average number of versions per bucket.
 const BUCKET_VERSIONS: usize = 8_000;
+/// About as many as the largest quota fills. A false count must take no memory.
+const BUCKETS_MAX: usize = 1 << 12;
 
 #[derive(Default)]
-pub(super) struct KeysLoader {
+pub(super) struct KeysBuilder {
     /// The state that this one replaces.
     older: Option<Arc<Keys>>,
-    has_header: bool,
-    leases_left: u32,
+    /// In the versioned form, once its header was read.
+    pub leases_left: Option<u32>,
     versions_left: u32,
-    keys: Keys,
+    pub keys: Keys,
     live: MapBuilder<Version, ()>,
     deleted: MapBuilder<Version, ()>,
     /// Here `Change::garbage` is that of the change alone.
@@ -32,48 +37,41 @@ pub(super) struct KeysLoader {
     last: Option<(Version, bool)>,
 }
 
-impl Loader<Keys> for KeysLoader {
-    fn feed(&mut self, chunk: &Bytes) -> Result<(), String> {
-        self.read(chunk).map_err(|error| format!("snapshot of keys: {error}"))
+impl Builder for KeysBuilder {
+    type State = Keys;
+
+    const SECTIONS: Sections<Keys, KeysBuilder> = SECTIONS;
+
+    fn read_versioned(&mut self, chunk: &Bytes) -> Result<(), DecodeError> {
+        self.read_versioned_chunk(chunk)
     }
 
-    fn finish(self: Box<Self>) -> Result<Keys, String> {
-        self.into_keys().map_err(|error| format!("snapshot of keys: {error}"))
+    fn build(mut self, form: Form) -> Result<Keys, DecodeError> {
+        let has_leases = form == Form::Sections || self.leases_left == Some(0);
+        let has_versions = self.versions_left == 0 && !matches!(self.last, Some((_, true)));
+        ensure(has_leases && has_versions, || "leases or versions are missing".into())?;
+        self.keys.form = form;
+        match (form, self.keys.quota) {
+            (Form::Versioned, None) => Ok(self.keys), // version 1 was read straight into them
+            _ => self.into_keys(),
+        }
     }
 }
 
-impl KeysLoader {
-    pub fn new(older: Option<Arc<Keys>>) -> KeysLoader {
-        KeysLoader { older, ..KeysLoader::default() }
+impl KeysBuilder {
+    pub fn new(older: Option<Arc<Keys>>) -> KeysBuilder {
+        KeysBuilder { older, ..KeysBuilder::default() }
     }
 
-    pub fn read(&mut self, chunk: &Bytes) -> Result<(), DecodeError> {
-        let mut reader = Reader::new(chunk);
-        if !self.has_header {
-            self.read_header(&mut reader)?;
-        }
-        while self.leases_left > 0 && reader.peek().is_some() {
-            self.keys.decode_lease(&mut reader)?;
-            self.leases_left -= 1;
-        }
-        while self.versions_left > 0 && reader.peek().is_some() {
-            self.add(Version::decode(&mut reader)?)?;
-            self.versions_left -= 1;
-        }
-        reader.finish()
+    /// Must precede [`KeysBuilder::add`].
+    pub fn expect_versions(&mut self, count: u32) {
+        self.versions_left = count;
+        self.buckets.resize_with((1 + count as usize / BUCKET_VERSIONS).min(BUCKETS_MAX), Vec::new);
     }
 
-    fn read_header(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        (self.keys, self.has_header) = (Keys::decode_header(reader)?, true);
-        if self.keys.quota.is_none() {
-            return self.keys.decode_lists(reader);
-        }
-        (self.leases_left, self.versions_left) = (reader.u32("leases")?, reader.u32("versions")?);
-        self.buckets.resize_with(1 + self.versions_left as usize / BUCKET_VERSIONS, Vec::new);
-        Ok(())
-    }
-
-    fn add(&mut self, version: Version) -> Result<(), DecodeError> {
+    pub fn add(&mut self, version: Version) -> Result<(), DecodeError> {
+        ensure(self.versions_left > 0, || "there are more versions than the header says".into())?;
+        self.versions_left -= 1;
         self.keys.check_version(&version)?;
         let ((revision, place), has_older) = (version.id(), version.may_have_older());
         let in_order = match &self.last {
@@ -128,12 +126,7 @@ impl KeysLoader {
         self.buckets[bucket].push((id, Change { version, before, garbage }));
     }
 
-    pub fn into_keys(self) -> Result<Keys, DecodeError> {
-        let is_complete = self.has_header && self.leases_left == 0 && self.versions_left == 0;
-        ensure(is_complete && !matches!(self.last, Some((_, true))), || "leases or versions are missing".into())?;
-        if self.keys.quota.is_none() {
-            return Ok(self.keys);
-        }
+    fn into_keys(self) -> Result<Keys, DecodeError> {
         let (mut changes, mut tombstones) = (MapBuilder::default(), MapBuilder::default());
         let (mut garbage, mut next) = (Garbage::default(), (0, 0));
         for mut bucket in self.buckets {

@@ -4,6 +4,7 @@ use super::command::KeysCommand;
 use super::compaction::SWEPT_MAX;
 use super::store::Keys;
 use crate::codec::DecodeError;
+use crate::form::Form;
 use crate::stepped::{Decided, SteppedMachine, SteppedSnapshot, SteppedState};
 use balsa_common::limits::{KEYS_ANSWER_BYTES_MAX, SNAPSHOT_FILE_BYTES_MIN};
 use balsa_common::results::{KeysRejection, Rejection};
@@ -66,6 +67,14 @@ impl SteppedState for Keys {
 
     fn set_steps(&mut self, steps: u64) {
         self.steps = steps;
+    }
+
+    fn form(&self) -> Form {
+        self.form
+    }
+
+    fn form_mut(&mut self) -> &mut Form {
+        &mut self.form
     }
 }
 

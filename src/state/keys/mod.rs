@@ -14,7 +14,8 @@
 //! - `transaction`: compares, reads and writes at one revision.
 //! - [`leases`]: grants, renews and expires leases.
 //! - [`machine`]: applies commands.
-//! - `snapshot`: the snapshot formats.
+//! - `snapshot`: the sections of its snapshot.
+//! - `versioned`: its snapshot below feature level 7.
 //! - `loader`: builds the keys from a snapshot, chunk by chunk.
 
 mod budget;
@@ -30,6 +31,7 @@ mod snapshot;
 pub(crate) mod store;
 mod transaction;
 mod version;
+mod versioned;
 
 #[cfg(test)]
 mod histories;

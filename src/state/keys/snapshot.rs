@@ -1,72 +1,50 @@
-//! The snapshot formats of the key-value store. Equal states encode to equal bytes. Without a quota:
+//! The sections of the key-value store's snapshot. `docs/formats/snapshots.md` has their layouts.
 //!
-//! ```text
-//! version u8 = 1 | revision i64 | compacted i64 | steps u64 | term u64 | the log's time at its first command u64
-//! leases   u32 x { id i64 | seconds i64 | renewal u64 | renewed u64 }                                  ascending by id
-//! older    u32 x version    what lies below the compacted revision                ascending by key, then by revision
-//! changes  u32 x version    what was changed since                            by revision, and as it was changed there
-//!
-//! version  create revision i64 | revision i64 | version i64 | lease i64 | key u32 x u8 | value u32 x u8
-//! ```
-//!
-//! With a quota (level 4), versions are ordered by key, so that loading needs no search or sort by key:
-//!
-//! ```text
-//! version u8 = 2 | the five numbers above | quota u64 | is large u8 | leases u32 | versions u32
-//! each lease, as above
-//! each version: length u32 | its bytes, see `version`               ascending by key, and each key's newest first
-//! ```
-//!
-//! Numbers are little-endian. Version number zero is a tombstone. The current keys, lease attachments and watch events
-//! are derived from these lists.
+//! Versions are ordered by key, so that loading needs no search or sort by key. The current keys, lease attachments and
+//! watch events are derived from them.
 
-use super::command::LEVEL_OF_QUOTA;
 use super::leases::Lease;
-use super::loader::KeysLoader;
+use super::loader::KeysBuilder;
 use super::range::KeyRange;
-use super::store::{Keys, LEASE_BYTES, VERSION_BYTES};
+use super::store::{Keys, LEASE_BYTES};
 use super::version::Version;
-use crate::codec::{chunks_of, ensure, put_bytes, put_numbers, DecodeError, Reader};
+use super::versioned;
+use crate::codec::{ensure, put_numbers, DecodeError, Reader};
+use crate::form::Form;
+use crate::loading::ChunkLoader;
+use crate::sections::{has_sections, items, Items, Section, Sections, HEAD_LEN};
 use crate::stepped::SteppedSnapshot;
 use balsa_common::ids::{Term, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::limits::{KEYS_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 use balsa_group::machine::{Chunks, Loader};
 use bytes::{BufMut, Bytes, BytesMut};
-use std::iter::once;
 use std::sync::Arc;
 
-const VERSION: u8 = 1;
-const VERSION_WITH_QUOTA: u8 = 2;
+pub(super) const SECTIONS: Sections<Keys, KeysBuilder> = Sections::new(&[
+    Section::new(1, 5 * 8 + 4, Keys::encode_header, KeysBuilder::decode_header),
+    Section::new(2, 8 + 1, Keys::encode_quota, |builder, reader| builder.keys.decode_quota(reader)),
+    Section::list(3, Keys::lease_items, |builder, reader| builder.keys.decode_lease(reader)),
+    Section::list(4, Keys::version_items, KeysBuilder::decode_version),
+]);
+
+// For a state that is stored in bases. Each item adds a head to the bytes that it counts for, and a lease is the smallest.
+// A version adds one more byte, which its key makes up for. One byte stays for the tag of the machine.
+const _: () =
+    assert!(SECTIONS.len_max() + KEYS_BYTES_MAX / LEASE_BYTES * (HEAD_LEN + LEASE_BYTES) < SNAPSHOT_BYTES_MAX);
+
 /// Numbers that are only ever counted up stay below this; a snapshot that holds a higher one is none of ours.
 const COUNTER_MAX: i64 = 1 << 62;
-/// What stands before leases and versions, and the tag of the snapshot.
-const HEADER_BYTES: usize = 1 + 1 + 5 * 8 + 3 * 4;
-const _: () = assert!(HEADER_BYTES + KEYS_BYTES_MAX <= SNAPSHOT_BYTES_MAX);
-
-/// A part of a snapshot of version 2. Chunks end between items.
-enum Item<'a> {
-    Header,
-    Lease(i64, &'a Lease),
-    Version { version: &'a Version, has_older: bool },
-}
 
 impl SteppedSnapshot for Keys {
     const NAME: &'static str = "keys";
 
     fn encode(&self, into: &mut BytesMut) {
-        into.reserve(HEADER_BYTES + self.bytes());
-        if self.quota.is_some() {
-            return self.items().for_each(|item| self.put_item(into, item));
+        into.reserve(self.bytes());
+        match self.form {
+            Form::Versioned => self.encode_versioned(into),
+            Form::Sections => SECTIONS.encode(self, into),
         }
-        self.put_header(into, VERSION);
-        into.put_u32_le(self.leases.len() as u32);
-        self.leases().for_each(|(id, lease)| put_lease(into, id, lease));
-        let older = self.unchanged();
-        into.put_u32_le(older.len() as u32);
-        older.into_iter().for_each(|version| put_version(into, version));
-        into.put_u32_le(self.changes.len() as u32);
-        self.changes.values().for_each(|version| put_version(into, version));
     }
 
     fn bytes(&self) -> usize {
@@ -74,97 +52,81 @@ impl SteppedSnapshot for Keys {
     }
 
     fn decode(snapshot: &Bytes) -> Result<Keys, DecodeError> {
-        let mut loader = KeysLoader::new(None);
-        loader.read(snapshot)?;
-        loader.into_keys()
+        ChunkLoader::new(KeysBuilder::new(None)).decode(snapshot)
     }
 
     fn is_large(&self) -> bool {
         self.is_large
     }
 
-    /// Version 1 is small, and has one chunk.
     fn chunks(&self, chunk_bytes: usize) -> Chunks<'_> {
-        match self.quota {
-            Some(_) => chunks_of(self.items(), chunk_bytes, |into, item| self.put_item(into, item)),
-            None => chunks_of(once(self), 0, |into, keys| keys.encode(into)),
+        match self.form {
+            Form::Versioned => self.versioned_chunks(chunk_bytes),
+            Form::Sections => SECTIONS.chunks(self, chunk_bytes),
         }
     }
 
     fn loader(older: Option<Arc<Keys>>) -> Box<dyn Loader<Keys>> {
-        Box::new(KeysLoader::new(older))
+        Box::new(ChunkLoader::new(KeysBuilder::new(older)))
     }
 
     fn level_of(snapshot: &Bytes) -> Level {
-        match snapshot.first() {
-            Some(&VERSION_WITH_QUOTA) => LEVEL_OF_QUOTA,
-            _ => Level(2),
+        match has_sections(snapshot) {
+            true => SECTIONS.level_of(snapshot),
+            false => versioned::level_of(snapshot),
         }
     }
 }
 
+impl KeysBuilder {
+    fn decode_header(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.keys.decode_counters(reader)?;
+        self.expect_versions(reader.u32("versions")?);
+        Ok(())
+    }
+
+    /// Reads to the end.
+    pub(super) fn decode_version(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.add(Version::decode(reader)?)
+    }
+}
+
 impl Keys {
-    fn items(&self) -> impl Iterator<Item = Item<'_>> + Send {
-        let (mut newest, mut older) = (self.known_in(&KeyRange::all()), None::<&Version>);
-        let versions = std::iter::from_fn(move || {
-            let version = older.or_else(|| newest.next())?;
-            older = self.change_of(version).and_then(|change| self.replaced_by(change));
-            Some(Item::Version { version, has_older: older.is_some() })
-        });
-        once(Item::Header).chain(self.leases().map(|(id, lease)| Item::Lease(id, lease))).chain(versions)
+    fn encode_header(&self, into: &mut BytesMut) {
+        self.encode_counters(into);
+        into.put_u32_le(self.kept_size().versions as u32);
     }
 
-    fn put_item(&self, into: &mut BytesMut, item: Item<'_>) {
-        match item {
-            Item::Header => {
-                self.put_header(into, VERSION_WITH_QUOTA);
-                into.put_u64_le(self.limit_bytes());
-                into.put_u8(self.is_large.into());
-                into.put_u32_le(self.leases.len() as u32);
-                into.put_u32_le(self.kept_size().versions as u32);
-            }
-            Item::Lease(id, lease) => put_lease(into, id, lease),
-            Item::Version { version, has_older } => {
-                let (revision, place) = version.id();
-                version.encode(into, if revision < self.compacted { 0 } else { place }, has_older);
-            }
-        }
-    }
-
-    fn put_header(&self, into: &mut BytesMut, version: u8) {
-        into.put_u8(version);
+    pub(super) fn encode_counters(&self, into: &mut BytesMut) {
         put_numbers(into, [self.revision as u64, self.compacted as u64, self.steps, self.term.0 .0, self.term.1 .0]);
     }
 
-    /// What was there at the compacted revision and not changed at it, in the order of the keys.
-    pub(super) fn unchanged(&self) -> Vec<&Version> {
-        let replaced = self.changes.values().filter_map(|change| self.replaced_by(change));
-        let all = self.live.iter().map(|(version, ())| version).chain(replaced);
-        let mut unchanged: Vec<&Version> = all.filter(|version| version.mod_revision() < self.compacted).collect();
-        unchanged.sort();
-        unchanged
+    pub(super) fn decode_counters(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.revision = reader.i64("revision")?;
+        self.compacted = reader.i64("compacted revision")?;
+        self.steps = reader.u64("steps")?;
+        self.term = (Term(reader.u64("term")?), TimestampMs(reader.u64("time of the term")?));
+        let counted = (1..=COUNTER_MAX).contains(&self.revision) && self.steps <= COUNTER_MAX as u64;
+        ensure(counted && (-1..=self.revision).contains(&self.compacted), || {
+            format!("revision {} was never reached, or {} never compacted", self.revision, self.compacted)
+        })
     }
 
-    /// Reads up to the first count.
-    pub(super) fn decode_header(reader: &mut Reader<'_>) -> Result<Keys, DecodeError> {
-        let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_WITH_QUOTA).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_QUOTA}")
-        })?;
-        let keys = Keys {
-            revision: reader.i64("revision")?,
-            compacted: reader.i64("compacted revision")?,
-            steps: reader.u64("steps")?,
-            term: (Term(reader.u64("term")?), TimestampMs(reader.u64("time of the term")?)),
-            quota: (version == VERSION_WITH_QUOTA).then(|| reader.u64("quota")).transpose()?,
-            is_large: version == VERSION_WITH_QUOTA && reader.flag("flag of a large state")?,
-            ..Keys::default()
-        };
-        let counted = (1..=COUNTER_MAX).contains(&keys.revision) && keys.steps <= COUNTER_MAX as u64;
-        ensure(counted && (-1..=keys.revision).contains(&keys.compacted), || {
-            format!("revision {} was never reached, or {} never compacted", keys.revision, keys.compacted)
-        })?;
-        Ok(keys)
+    pub(super) fn encode_quota(&self, into: &mut BytesMut) {
+        if let Some(quota) = self.quota {
+            into.put_u64_le(quota);
+            into.put_u8(self.is_large.into());
+        }
+    }
+
+    pub(super) fn decode_quota(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.quota = Some(reader.u64("quota")?);
+        self.is_large = reader.flag("flag of a large state")?;
+        Ok(())
+    }
+
+    fn lease_items(&self) -> Items<'_> {
+        items(self.leases(), |into, (id, lease)| put_lease(into, id, lease))
     }
 
     pub(super) fn decode_lease(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
@@ -180,38 +142,23 @@ impl Keys {
         Ok(())
     }
 
-    /// Reads the three lists of version 1.
-    pub(super) fn decode_lists(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        const VERSIONS_MAX: usize = KEYS_BYTES_MAX / VERSION_BYTES;
-        for _ in 0..reader.count("leases", KEYS_BYTES_MAX / LEASE_BYTES, LEASE_BYTES)? {
-            self.decode_lease(reader)?;
-        }
-        for _ in 0..reader.count("older versions", VERSIONS_MAX, VERSION_BYTES)? {
-            let version = self.decode_version(reader)?;
-            let in_order = self.live.last().is_none_or(|(last, ())| *last < version);
-            ensure(in_order && version.mod_revision() < self.compacted && !version.is_deletion(), || {
-                format!("a key's version of revision {} is out of place", version.mod_revision())
-            })?;
-            self.set_newest(&version, None);
-        }
-        for _ in 0..reader.count("changes", VERSIONS_MAX, VERSION_BYTES)? {
-            let version = self.decode_version(reader)?;
-            let (revision, before) = (version.mod_revision(), self.newest(version.key()).cloned());
-            let in_order = revision >= self.changes.last().map_or(self.compacted, |(last, _)| last.0);
-            ensure(in_order && before.as_ref().is_none_or(|before| self.retains(before, &version)), || {
-                format!("the change of revision {revision} is out of order")
-            })?;
-            self.add(version, before);
-        }
-        Ok(())
+    fn version_items(&self) -> Items<'_> {
+        items(self.versions_by_key(), |into, (version, has_older)| self.encode_version(version, has_older, into))
     }
 
-    fn decode_version(&self, reader: &mut Reader<'_>) -> Result<Version, DecodeError> {
-        let (created, revision) = (reader.i64("create revision")?, reader.i64("revision of a version")?);
-        let numbers = [created, revision, reader.i64("number of a version")?, reader.i64("lease of a key")?];
-        let place = self.changes.last().filter(|(last, _)| last.0 == revision).map_or(0, |(last, _)| last.1 + 1);
-        let version = Version::new(&reader.slice("key")?, &reader.slice("value")?, numbers, place, true);
-        self.check_version(&version).map(|()| version)
+    /// All retained versions, each key's newest first, and whether an older one of that key follows.
+    pub(super) fn versions_by_key(&self) -> impl Iterator<Item = (&Version, bool)> + Send {
+        let (mut newest, mut older) = (self.known_in(&KeyRange::all()), None::<&Version>);
+        std::iter::from_fn(move || {
+            let version = older.or_else(|| newest.next())?;
+            older = self.change_of(version).and_then(|change| self.replaced_by(change));
+            Some((version, older.is_some()))
+        })
+    }
+
+    pub(super) fn encode_version(&self, version: &Version, has_older: bool, into: &mut BytesMut) {
+        let (revision, place) = version.id();
+        version.encode(into, if revision < self.compacted { 0 } else { place }, has_older);
     }
 
     pub(super) fn check_version(&self, version: &Version) -> Result<(), DecodeError> {
@@ -220,12 +167,6 @@ impl Keys {
     }
 }
 
-fn put_lease(into: &mut BytesMut, id: i64, lease: &Lease) {
+pub(super) fn put_lease(into: &mut BytesMut, id: i64, lease: &Lease) {
     put_numbers(into, [id as u64, lease.seconds as u64, lease.renewal, lease.renewed.0]);
-}
-
-fn put_version(into: &mut BytesMut, version: &Version) {
-    version.numbers().into_iter().for_each(|number| into.put_i64_le(number));
-    put_bytes(into, version.key());
-    put_bytes(into, version.value());
 }

@@ -9,6 +9,7 @@ use super::leases::Lease;
 use super::quota::Size;
 use super::range::KeyRange;
 use super::version::{ChangeId, Version};
+use crate::form::Form;
 use balsa_common::ids::{Term, TimestampMs};
 use balsa_common::results::KeysRejection;
 use balsa_common::shared_map::SharedMap;
@@ -45,6 +46,7 @@ impl Deref for Change {
 /// See the module's text.
 #[derive(Clone, Debug)]
 pub struct Keys {
+    pub(super) form: Form,
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) steps: u64,
@@ -80,6 +82,7 @@ pub struct Keys {
 impl Default for Keys {
     fn default() -> Keys {
         Keys {
+            form: Form::default(),
             revision: FIRST_REVISION,
             compacted: NEVER_COMPACTED,
             steps: 0,

@@ -43,19 +43,24 @@ impl Version {
         Version::new(&[], &[], [0; 4], 0, false)
     }
 
-    /// Appends the length and the bytes. The stored `place` and `has_older` may describe compacted history, and then differ
+    /// How many bytes [`Version::encode`] appends.
+    pub(super) fn encoded_len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Appends the bytes. The stored `place` and `has_older` may describe compacted history, and then differ
     /// between replicas, so the caller supplies them.
     pub(super) fn encode(&self, into: &mut BytesMut, place: u32, has_older: bool) {
         let (key, rest) = self.0.split_at(self.key_end());
-        into.put_u32_le(self.0.len() as u32);
         into.put_slice(key);
         into.put_u32_le(place);
         into.put_u8(has_older.into());
         into.put_slice(&rest[NUMBERS_AT..]);
     }
 
+    /// Reads to the end.
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Version, DecodeError> {
-        let len = reader.u32("length of a version")? as usize;
+        let len = reader.unread().len();
         let version = Version(reader.take("version", len)?.into());
         let is_valid =
             len >= KEY_AT && len >= version.key_end() + VALUE_AT && version.0[version.key_end() + HAS_OLDER_AT] <= 1;

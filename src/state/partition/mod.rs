@@ -17,7 +17,8 @@
 //! - `archive`: which objects in a bucket contain its older entries.
 //! - `jumps`: clock jumps, which retention ignores.
 //! - `timestamp_types`: which records have `LogAppendTime`.
-//! - [`snapshot`]: the snapshot format.
+//! - [`snapshot`]: the sections of its snapshot.
+//! - `versioned`: its snapshot below feature level 7.
 
 mod archive;
 pub mod command;
@@ -33,6 +34,7 @@ pub(crate) mod snapshot;
 pub mod state;
 mod timestamp_types;
 mod transactions;
+mod versioned;
 
 #[cfg(test)]
 mod histories;

@@ -9,17 +9,18 @@
 //! Expiry uses log time, so replicas agree on which sessions have expired. An expired session is unknown at once; its
 //! memory is freed when the next session is opened.
 
-use super::archive::{Archive, LEVEL_OF_ARCHIVES};
-use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, PRODUCED_AT};
-use super::compaction::{Compaction, LEVEL_OF_COMPACTION};
-use super::idempotency::{self, IdempotencyKeys, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
+use super::archive::Archive;
+use super::command::{AppendCommand, Fence, PartitionCommand, PRODUCED_AT};
+use super::compaction::Compaction;
+use super::idempotency::{self, IdempotencyKeys, IdempotentCommand};
 use super::jumps::{Jump, Jumps};
-use super::mirror::{self, Mirror, MirrorCommand, LEVEL_OF_MIRRORS};
+use super::mirror::{self, Mirror, MirrorCommand};
 use super::producers::{Producer, Producers};
-use super::queues::{Queues, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
+use super::queues::Queues;
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
-use super::timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
-use super::transactions::{Transactions, LEVEL_OF_TRANSACTIONS};
+use super::timestamp_types::TimestampTypes;
+use super::transactions::Transactions;
+use crate::form::Form;
 use balsa_batch::{self as batch, BatchProducer};
 use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
 use balsa_common::level::Level;
@@ -139,6 +140,7 @@ pub struct PartitionView {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionMachine {
+    pub(super) form: Form,
     pub(crate) settings: PartitionSettings,
     /// Invariant: `start <= tail <= i64::MAX`.
     pub(crate) start: Offset,
@@ -185,6 +187,7 @@ impl PartitionMachine {
     #[must_use]
     pub fn new(settings: PartitionSettings) -> PartitionMachine {
         PartitionMachine {
+            form: Form::default(),
             settings,
             start: Offset::ZERO,
             tail: Offset::ZERO,
@@ -532,6 +535,9 @@ impl StateMachine for PartitionMachine {
     type View = PartitionView;
 
     fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
+        if let Some(applied) = self.form.follow::<PartitionCommand>(command, self.tail) {
+            return applied;
+        }
         let before = self.timestamp;
         // Leaders never assign decreasing timestamps. If one did, the maximum would keep expired sessions expired.
         self.timestamp = self.timestamp.max(place.timestamp);
@@ -602,19 +608,7 @@ impl StateMachine for PartitionMachine {
     }
 
     fn level_of_snapshot(snapshot: &Bytes) -> Level {
-        match snapshot.first() {
-            Some(&super::snapshot::VERSION_WITH_PRODUCERS) => Level(2),
-            Some(&super::snapshot::VERSION_OF_LEVEL_3) => LEVEL_OF_PRODUCE_ON,
-            Some(&super::snapshot::VERSION_OF_LEVEL_4) => LEVEL_OF_TIMESTAMP_TYPES,
-            Some(&super::snapshot::VERSION_WITH_COMPACTION) => LEVEL_OF_COMPACTION,
-            Some(&super::snapshot::VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
-            Some(&super::snapshot::VERSION_WITH_QUEUES) => LEVEL_OF_QUEUES,
-            Some(&super::snapshot::VERSION_WITH_TALLIES) => LEVEL_OF_TALLIES,
-            Some(&super::snapshot::VERSION_WITH_IDEMPOTENCY) => LEVEL_OF_IDEMPOTENCY,
-            Some(&super::snapshot::VERSION_WITH_MIRROR) => LEVEL_OF_MIRRORS,
-            Some(&super::snapshot::VERSION_WITH_ARCHIVE) => LEVEL_OF_ARCHIVES,
-            _ => Level::FIRST,
-        }
+        super::snapshot::level_of(snapshot)
     }
 
     fn log_start(&self) -> Offset {
@@ -657,6 +651,10 @@ impl StateMachine for PartitionMachine {
 
     fn jumped(&self, from: TimestampMs) -> Option<Bytes> {
         Some(PartitionCommand::Jump { from }.encode())
+    }
+
+    fn upgrade(&self) -> Option<Bytes> {
+        self.form.upgrade()
     }
 
     fn restore(snapshot: &Bytes) -> Result<PartitionMachine, String> {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::access::AccessCommand;
 use crate::catalog::{ConfigureTopic, KeptSettings, RecoveryCommand, TopicKind};
+use crate::histories::upgraded;
 use balsa_common::access::AccessChange;
 use balsa_common::limits::{
     ACCOUNT_BYTES_MAX, ADDRESS_BYTES_MAX, GIVEN_UP_MAX, REPLICAS_MAX, SUCCESSIONS_MAX, TOPICS_MAX,
@@ -22,8 +23,10 @@ impl Story {
     /// Compares fields: what one snapshot leaves out, the next one does too.
     #[track_caller]
     pub(in crate::catalog) fn assert_restored(&self) {
-        let restored = CatalogMachine::restore(&self.machine.snapshot()).expect("it is read");
-        assert!(restored.catalog() == self.machine.catalog(), "the catalog is another one behind its snapshot");
+        for machine in [&self.machine, &upgraded(&self.machine)] {
+            let restored = CatalogMachine::restore(&machine.snapshot()).expect("it is read");
+            assert!(restored.catalog() == machine.catalog(), "the catalog is another one behind its snapshot");
+        }
     }
 }
 

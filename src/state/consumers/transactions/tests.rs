@@ -404,11 +404,11 @@ impl History for Producers {
     fn check(&mut self, step: &Step<'_, ConsumersMachine>) {
         let (snapshot, counted) = (step.after.snapshot(), step.after.snapshot_bytes());
         assert_eq!(ConsumersMachine::restore(&snapshot).unwrap().view(), step.after.view(), "{}", step.at);
-        assert!(
-            snapshot.len() <= Self::machine().snapshot().len() + 4 + counted && counted <= 3 * snapshot.len(),
-            "{}",
-            step.at
-        );
+        let most = match step.after.upgrade() {
+            Some(_) => Self::machine().snapshot().len() + 4 + counted,
+            None => histories::upgraded(&Self::machine()).snapshot().len() + counted * 5 / 4,
+        };
+        assert!(snapshot.len() <= most && counted <= 3 * snapshot.len(), "{}", step.at);
     }
 }
 

@@ -25,7 +25,9 @@ fn load(rows: &[Row], announced: usize) -> Option<Keys> {
     let mut into = header(Some(KEYS_QUOTA_BYTES_MIN));
     into.put_u32_le(announced as u32);
     for &(key, revision, place, number, has_older) in rows {
-        Version::new(&[key], b"", [2, revision, number, 0], place, has_older).encode(&mut into, place, has_older);
+        let version = Version::new(&[key], b"", [2, revision, number, 0], place, has_older);
+        into.put_u32_le(version.encoded_len() as u32);
+        version.encode(&mut into, place, has_older);
     }
     Keys::decode(&into.freeze()).ok()
 }

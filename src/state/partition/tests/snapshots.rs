@@ -1,6 +1,7 @@
 //! A partition comes back whole from its snapshot: with one thing alone in it, and with everything at its limit.
 
 use super::*;
+use crate::histories::upgraded;
 use crate::partition::jumps::JUMPS_MAX;
 use crate::partition::producers;
 use crate::partition::session::EPOCH_MAX;
@@ -9,8 +10,10 @@ use balsa_common::limits::{NAME_BYTES_MAX, PRODUCERS_MAX};
 impl Story {
     #[track_caller]
     pub(super) fn assert_restored(&self) {
-        let restored = PartitionMachine::restore(&self.partition.snapshot()).expect("it is read");
-        assert!(restored == self.partition, "the partition is another one behind its snapshot");
+        for partition in [&self.partition, &upgraded(&self.partition)] {
+            let restored = PartitionMachine::restore(&partition.snapshot()).expect("it is read");
+            assert!(restored == *partition, "the partition is another one behind its snapshot");
+        }
     }
 
     fn jump(&mut self) {
