@@ -104,6 +104,8 @@ pub struct Replica<S: StateMachine> {
     /// The term led, and the leader known, when last looked.
     pub(super) led: Option<Term>,
     pub(super) leader: u64,
+    /// The last term in which this replica proposed [`StateMachine::upgrade`].
+    pub(super) upgrade_term: Option<Term>,
     pub(super) log: Logger,
 }
 
@@ -211,6 +213,7 @@ impl<S: StateMachine> Replica<S> {
             step_down_at: None,
             deferred_transfer: None,
             led: None,
+            upgrade_term: None,
             leader: INVALID_ID,
             log,
         };

@@ -145,7 +145,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn propose_batch(&mut self) -> Result<(), ProposeError> {
         let Some(Batch { commands, tokens }) = self.proposals.next_batch() else { return Ok(()) };
-        let stamp = self.stamp();
+        let stamp = self.stamp().and_then(|stamp| self.propose_upgrade(stamp).map(|()| stamp));
         match stamp.and_then(|stamp| self.propose_entry(EntryType::EntryNormal, entry::encode(stamp, &commands))) {
             Ok(()) => self.wait_for_last(tokens),
             Err(error) => {
@@ -161,12 +161,27 @@ impl<S: StateMachine> Replica<S> {
     fn stamp(&mut self) -> Result<TimestampMs, ProposeError> {
         let stamp = self.time.stamp();
         let notice = self.time.jumped_from().and_then(|from| self.machine.jumped(from));
-        let is_supported = |command: &Bytes| S::Command::level_of(command).is_some_and(|it| self.time.may_notify(it));
-        if let Some(command) = notice.filter(is_supported) {
+        if let Some(command) = notice.filter(|command| self.is_supported(command)) {
             self.propose_entry(EntryType::EntryNormal, entry::encode(stamp, &[command.into()]))?;
         }
         self.time.jump_told();
         Ok(stamp)
+    }
+
+    /// Moves the state to the newest form of snapshot. This waits for other commands, so that no idle group wakes for it.
+    fn propose_upgrade(&mut self, stamp: TimestampMs) -> Result<(), ProposeError> {
+        let Some(command) = self.machine.upgrade() else { return Ok(()) };
+        let term = Some(Term(self.raw_node.raft.term));
+        if self.upgrade_term != term && self.is_supported(&command) {
+            self.propose_entry(EntryType::EntryNormal, entry::encode(stamp, &[command.into()]))?;
+            self.upgrade_term = term;
+        }
+        Ok(())
+    }
+
+    /// Whether all nodes can apply a command that the leader proposes by itself.
+    fn is_supported(&self, command: &Bytes) -> bool {
+        S::Command::level_of(command).is_some_and(|level| self.time.may_notify(level))
     }
 
     /// Appends an entry to this leader's log.

@@ -5,6 +5,7 @@ use crate::effects::Answer;
 use crate::log_time::{ClockTrust, JumpNotices};
 use crate::replica::ReplicaOptions;
 use balsa_common::ids::{LogIndex, NodeId, TimestampMs};
+use balsa_common::level::Level;
 use raft::eraftpb::Message;
 use raft::eraftpb::MessageType::*;
 
@@ -136,6 +137,29 @@ fn a_jump_is_told_once_and_only_where_all_programs_understand_it() {
         assert_eq!([stamp(&mut lone, 2), stamp(&mut lone, 3)], [90_000; 2]);
         assert_eq!((lone.replica.machine().jumps, lone.last()), (told, 9 + told));
     }
+}
+
+#[test]
+fn an_upgrade_is_proposed_once_ahead_of_other_commands_and_only_at_its_level() {
+    let mut lone = Lone::leader();
+    lone.propose("level 2", 1);
+    lone.acknowledges(2);
+    for notices in [JumpNotices::Unclear, JumpNotices::Yes(Level(Level::NEWEST.0 - 1))] {
+        lone.replica.set_jumps(notices);
+        stamp(&mut lone, 2);
+        assert_eq!(lone.replica.machine().level, 2);
+    }
+
+    let before = lone.last();
+    lone.replica.set_jumps(JumpNotices::Yes(Level::NEWEST));
+    lone.heard_ticks(&[2], 3);
+    assert_eq!(lone.last(), before, "an idle group writes nothing");
+    lone.propose("trim 0", 3);
+    lone.propose("trim 0", 4);
+    assert_eq!(lone.last(), before + 3);
+    lone.acknowledges_through(2, before + 1);
+    assert_eq!(lone.replica.machine().level, 3);
+    assert!(lone.answered(3).is_none());
 }
 
 #[test]

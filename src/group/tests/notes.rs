@@ -114,6 +114,11 @@ impl StateMachine for Notes {
         Some(format!("jumped {}", self.jumps + 1).into())
     }
 
+    /// A state that a test has put at level 2 asks for level 3.
+    fn upgrade(&self) -> Option<Bytes> {
+        (self.level == 2).then(|| "level 3".into())
+    }
+
     fn restore(snapshot: &Bytes) -> Result<Notes, String> {
         let fields = snapshot.get(..FIELDS_BYTES).ok_or("it is too short")?;
         let field = |at: usize| u64::from_le_bytes(fields[8 * at..][..8].try_into().unwrap());
