@@ -18,6 +18,7 @@ use balsa_state::catalog::command::{Bootstrap, CatalogCommand, NodeRegistration}
 use balsa_state::catalog::TopicSettings;
 use balsa_state::partition::command::{opened, AppendCommand, Fence, PartitionCommand};
 use balsa_state::partition::{IdempotencyKey, IdempotentCommand};
+use balsa_state::Machine;
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;
 
@@ -181,6 +182,11 @@ impl Clients {
     fn draw(&mut self, number: usize, shared: &mut Shared) -> Operation {
         let (chance, client) = (&mut self.chance, &mut self.clients[number]);
         client.made += 1;
+        // This world has no feature levels, so a client stands in for the leader that changes the form of snapshots.
+        if !shared.options.has_guests && client.purpose != Purpose::Reader && chance.ratio(1, 200) {
+            shared.coverage.hit("operation.use-sections");
+            return command(Machine::use_sections());
+        }
         if client.purpose == Purpose::Catalog {
             shared.coverage.hit("operation.catalog");
             return command(catalog_command(client.made, shared.options.nodes, chance));
