@@ -122,6 +122,12 @@ async fn three_clients_read_from_their_zone_through_kills() {
     play_with("racks", None, "zone = 'z{node}'").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Go, Maven and Python; run: cargo test --test outside -- --ignored"]
+async fn three_clients_read_every_record_through_many_elections() {
+    play("elections").await;
+}
+
 /// Only `cargo campaign --only tables` runs these.
 mod soak {
     use super::{play, play_variant, play_with};
