@@ -12,6 +12,8 @@ use balsa::client::{AppendConditions, NewTopic};
 use balsa::ids::Offset;
 use forge::{base, base_index, Segment};
 use serde_json::Value;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 const TOPIC: &str = "t";
@@ -161,17 +163,16 @@ async fn what_differs_on_one_node_is_named_from_its_first_offset_on_though_all_c
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_and_a_missing_file_are_named_and_what_lies_behind_them_is_compared() {
-    let mut cluster = filled("verify-damage").await;
+    let cluster = filled("verify-damage").await;
     let files = segments(&cluster, 2);
-    cluster.nodes[2].stop();
     let segment = Segment::read(&files[1]);
     let offset = segment.offsets().start + BATCH_RECORDS;
-    let mut bytes = std::fs::read(&files[1]).expect("the segment");
-    bytes[segment.position_of(offset) as usize + 1_000] ^= 4;
-    std::fs::write(&files[1], bytes).expect("the damaged segment");
-    cluster.nodes[2].start();
-    cluster.wait_until_up().await;
-    std::fs::remove_file(&files[0]).expect("the file goes while the node runs");
+    // The node keeps running, because it would scrub these files after a restart, and repair them.
+    let file = File::options().read(true).write(true).open(&files[1]).expect("the segment");
+    let (position, mut byte) = (segment.position_of(offset) + 1_000, [0]);
+    file.read_exact_at(&mut byte, position).expect("a byte");
+    file.write_all_at(&[byte[0] ^ 4], position).expect("the damaged segment");
+    std::fs::remove_file(&files[0]).expect("the file goes");
 
     let found = verified(&cluster, 7);
     let told: Vec<_> = findings(&found, 2).iter().map(|one| (one["what"].clone(), one["offset"].clone())).collect();
