@@ -6,7 +6,7 @@
 
 use super::later_releases::{as_etcdctl_prints, hash_of};
 use super::{unpacked, Reopened};
-use crate::support::wait_until;
+use crate::support::{balsa_with, json_lines, wait_until};
 use balsa::batch::RecordRef;
 use balsa::client::Outgoing;
 use serde::Deserialize;
@@ -77,6 +77,12 @@ impl Reopened {
             "keys" => self.keys(0).await.iter().map(as_etcdctl_prints).collect(),
             "leases" => self.leases().await.into_iter().map(|id| json!({ "id": id })).collect(),
             "history" | "standby" | "promoted" | "hooks" => self.records(what, 0).await,
+            "purged" => only(&self.json_lines("read purged --from earliest"), &["offset", "timestamp", "value"]),
+            "copy limit" => self.json_lines("partition throttle"),
+            "demoted" => {
+                let status = balsa_with(&self.servers, &["status", "-o", "json"], b"");
+                vec![json_lines(&status)[0]["notes"].to_string().contains("node 3 is demoted").into()]
+            }
             "issuers" => {
                 let listed = self.json_lines("issuer list");
                 only(listed[0]["issuers"].as_array().expect("a list"), &["name", "url", "audiences", "roles"])

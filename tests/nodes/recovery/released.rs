@@ -62,12 +62,23 @@ async fn the_backups_of_release_0_4_0_are_restored() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "is slow; run: cargo test --test nodes -- --ignored recovery::released"]
 async fn the_backups_of_release_0_5_0_are_restored() {
-    let new = restored(include_bytes!("../../released_data/format-5.tar.zst")).await;
-    assert_eq!(done(&new, "read history").lines().count(), 12_700, "archived records need no bucket");
+    check_archived_and_mirrored_topics(&restored(include_bytes!("../../released_data/format-5.tar.zst")).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "is slow; run: cargo test --test nodes -- --ignored recovery::released"]
+async fn the_backups_of_release_0_6_0_are_restored() {
+    let new = restored(include_bytes!("../../released_data/format-6.tar.zst")).await;
+    check_archived_and_mirrored_topics(&new);
+    assert_eq!(done(&new, "read purged").lines().count(), 10);
+}
+
+fn check_archived_and_mirrored_topics(new: &Cluster) {
+    assert_eq!(done(new, "read history").lines().count(), 12_700, "archived records need no bucket");
     for (topic, records) in [("transfers", 120), ("standby", 400), ("promoted", 401), ("hooks", 1)] {
-        assert_eq!(done(&new, &format!("read {topic}")).lines().count(), records, "{topic}");
+        assert_eq!(done(new, &format!("read {topic}")).lines().count(), records, "{topic}");
     }
-    assert_eq!(done(&new, "read small --last 1"), "between two backups\n");
-    assert_eq!(done(&new, "schema list"), "items\norders-value\nthings\n");
+    assert_eq!(done(new, "read small --last 1"), "between two backups\n");
+    assert_eq!(done(new, "schema list"), "items\norders-value\nthings\n");
     new.nobody_panicked();
 }
