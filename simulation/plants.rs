@@ -973,9 +973,8 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::OLDER_PROGRAM_REFUSED,
     },
     Plant {
-        name: "half-replaced-node-let-in",
-        what: "a node that peers registered at their own feature level, in order to replace it, is assumed to support \
-         that level",
+        name: "node-below-the-floor-let-in",
+        what: "a node connects with a peer that is older than the previous release",
         incident: "Balsa: `node replace` was interrupted during an upgrade, and the old version restarted",
         worlds: WHOLE,
         found_by: rule::WHOLE_OR_NOT_AT_ALL,

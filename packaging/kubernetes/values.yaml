@@ -55,7 +55,7 @@ zones:
 external:
   # The name that nodes advertise, such as balsa-%d.example.org.
   host: ""
-  # Recommended: only outside clients are given that name. Otherwise pods must reach it too. Needs feature level 6.
+  # Recommended: only outside clients are given that name. Otherwise pods must reach it too.
   listener: false
   # Required for load balancers: the networks that may connect.
   sourceRanges: []

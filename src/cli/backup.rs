@@ -7,7 +7,7 @@ use super::output::{bytes_text, cell, counted, Table};
 use super::signals::unless_stopped;
 use super::{values, Common};
 use balsa_client::{Client, ClientOptions};
-use balsa_common::clock::{utc_text, Clock};
+use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
 use balsa_node::backup::{self, Backup, List};
 use balsa_node::recovery::{Copier, RecoveryError};
@@ -149,14 +149,9 @@ async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Durat
         )));
     }
     let options = ClientOptions { timeout: common.timeout, attempt_timeout: PIECE_TIMEOUT, ..ClientOptions::default() };
-    let (client, clock, began) = (common.client_with(options)?, Clock::default(), Instant::now());
+    let (client, began) = (common.client_with(options)?, Instant::now());
     let take = || {
-        with_bar(
-            &copier,
-            "copied",
-            estimate_bytes(&client, &copier, folder),
-            backup::take(&client, &copier, folder, &clock),
-        )
+        with_bar(&copier, "copied", estimate_bytes(&client, &copier, folder), backup::take(&client, &copier, folder))
     };
     let mut taken = take().await;
     if let (Some(keep), true) = (keep, taken.as_ref().is_err_and(RecoveryError::is_no_room)) {

@@ -81,8 +81,6 @@ position! {
 impl GroupId {
     /// The catalog's group: nodes, topics, partitions and their leaders.
     pub const CATALOG: GroupId = GroupId(0);
-    /// [`GroupId::CATALOG`], as the first release called it.
-    pub const METADATA: GroupId = GroupId::CATALOG;
 }
 
 /// A node's number, chosen by the operator, unique in its cluster, from one.

@@ -5,6 +5,8 @@
 //! that its binary supports, and the one written in its `IDENTITY`. Once all nodes support a level, each writes it to
 //! `IDENTITY` and registers again; older binaries then refuse that data directory. The cluster's level is the lowest
 //! written level, and no newer command is proposed. `docs/upgrade.md` describes this for operators.
+//!
+//! A node serves only from [`Level::FLOOR`] on, so no code outside the state machines checks a level up to the floor.
 
 use std::fmt;
 
@@ -17,6 +19,14 @@ impl Level {
     pub const FIRST: Level = Level(1);
     /// The newest that this program knows.
     pub const NEWEST: Level = Level(7);
+    /// The oldest that this program serves at, and that its peers must know.
+    pub const FLOOR: Level = Level::NEWEST.floor();
+
+    /// The floor of a program that knows this level: that of the previous release.
+    #[must_use]
+    pub const fn floor(self) -> Level {
+        Level(self.0 - 1)
+    }
 }
 
 impl fmt::Display for Level {
@@ -47,9 +57,6 @@ pub struct Program<'a> {
 
 const LEVELS: &str = " level ";
 
-/// The version with which others register a node that was lost under an older program, so that it holds back nobody.
-pub const LEFT_BEHIND: &str = "left behind";
-
 impl<'a> Program<'a> {
     /// Reads what a node registered with. Text that names no levels comes from a program that knows the first alone.
     #[must_use]
@@ -60,18 +67,6 @@ impl<'a> Program<'a> {
         });
         let (version, written, known) = levels.unwrap_or((text, Level::FIRST, Level::FIRST));
         Program { version, written, known }
-    }
-}
-
-impl Program<'_> {
-    /// What the node's program knows if it does not say so when it calls. Programs of levels 1 and 2 don't, and one that was
-    /// registered by others may be of the first.
-    #[must_use]
-    pub fn known_if_silent(&self) -> Level {
-        if self.version == LEFT_BEHIND {
-            return Level::FIRST;
-        }
-        self.known.min(Level(2))
     }
 }
 
@@ -98,14 +93,6 @@ mod tests {
             "though this node had registered that it knows level 2"
         );
         assert_eq!(to_write(Level(2), Level(2), Level(1)), Level(2), "too late");
-    }
-
-    #[test]
-    fn whoever_does_not_say_its_level_is_an_old_program() {
-        let silent = |version| Program::registered(version).known_if_silent();
-        assert_eq!(silent("0.1.0"), Level(1));
-        assert_eq!(silent("0.3.0 level 3/3"), Level(2), "the old program is back");
-        assert_eq!(silent("left behind level 2/2"), Level(1), "others said that");
     }
 
     #[test]

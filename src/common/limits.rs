@@ -19,7 +19,7 @@ const fn bound(real: usize, simulated: usize) -> usize {
 /// Largest batch a client may append, in bytes as it is sent, unless its topic has another limit. Batches that the server
 /// builds exceed it only for a single record.
 pub const BATCH_BYTES_DEFAULT: usize = 1 << 20;
-/// The highest limit that a topic can have, from level 4 on.
+/// The highest limit that a topic can have.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 /// Batches, requests and entries above this size are *large*. They have their own memory budgets and queues, so that
 /// small ones never wait behind many of them.
@@ -40,9 +40,9 @@ pub const ENTRY_COALESCED_BYTES_MAX: usize = 256 << 10;
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
 /// Largest command that a state machine is given, in bytes: a batch of the default size and its envelope.
 pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_DEFAULT + (64 << 10);
-/// The same of a transaction on keys, from level 3 on. Programs of before end at such an entry.
+/// The same of a transaction on keys.
 pub const KEYS_COMMAND_BYTES_MAX: usize = KEYS_REQUEST_BYTES_MAX + (64 << 10);
-/// The same of a partition's command, from level 4 on.
+/// The same of a partition's command.
 pub const PARTITION_COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
 /// Largest entry that the journal, the segments and the peers take, in bytes.
 pub const ENTRY_BYTES_MAX: usize = PARTITION_COMMAND_BYTES_MAX + (64 << 10);
@@ -215,7 +215,7 @@ pub const STRANGER_MS_MAX: u64 = 30_000;
 
 /// Producer sessions open in one partition.
 pub const SESSIONS_MAX: usize = bound(1_024, 12);
-/// From level 6, this many sessions without a name can be open however many have one. Named ones last for days.
+/// This many sessions without a name can be open however many have one. Named ones last for days.
 pub const UNNAMED_SESSIONS_RESERVED: usize = bound(256, 2);
 /// Batches that a producer session remembers, hence how many it may have in flight; a retry of an older one is answered
 /// with a typed error.
@@ -373,7 +373,7 @@ const _: () = assert!(PEER_BATCH_BYTES_MAX + PARTITION_COMMAND_BYTES_MAX < PEER_
 const _: () = assert!((ENTRY_BYTES_MAX < FORWARD_HELD_BYTES_MAX || cfg!(madsim)) && LINK_WINDOW_BATCHES >= 4);
 const _: () = assert!(RAFT_MESSAGE_BYTES_MAX as usize + ENTRY_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 const _: () = assert!(SMALL_BYTES_MAX + (1 << 20) <= REQUEST_BYTES_MAX);
-// No entry is large below level 4, so an older node is never sent one in parts.
+// Only a partition's entries are large, and sent in parts.
 const _: () = assert!(KEYS_COMMAND_BYTES_MAX + (64 << 10) <= SMALL_BYTES_MAX);
 // The details have a leader's address as well, and are four thirds as long in a header.
 const _: () = assert!(3 * ERROR_TEXT_BYTES_MAX + (ERROR_TEXT_BYTES_MAX + ADDRESS_BYTES_MAX + 256) * 4 / 3 < 8 << 10);

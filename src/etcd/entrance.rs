@@ -148,7 +148,7 @@ pub(super) mod whole {
     }
 
     pub async fn pass_on(hop: Hop, mut request: Request) -> Answer {
-        // This node enforces the deadline. A node of 0.3.0 would answer `DEADLINE_EXCEEDED` shortly before it.
+        // This node enforces the deadline.
         request.headers_mut().remove(deadline::HEADER);
         match hop.pass(request).await {
             Ok(answer) => transport::unless_broken(answer, || LOST.into()),

@@ -8,14 +8,10 @@
 use super::machine::StateMachine;
 use super::replica::Replica;
 use balsa_common::ids::{Digest, GroupId, LogIndex, ReplicaId, TimestampMs};
-use balsa_common::level::Level;
 use balsa_peers::wire;
 use balsa_storage::segments::Segments;
 use bytes::Bytes;
 use std::collections::VecDeque;
-
-/// From this level on replicas tell each other their digests. An older program ends a link that brings one.
-pub(crate) const LEVEL_OF_DIGESTS: Level = Level(3);
 
 /// Each entry whose index is a multiple of this is a milestone. Programs that differ here compare less often, no more.
 const MILESTONE_ENTRIES: u64 = if cfg!(madsim) { 64 } else { 1 << 18 };

@@ -29,15 +29,15 @@ pub enum ClockTrust {
     Untrusted,
 }
 
-/// Since when a state is told where the log's time jumps.
+/// The feature level of the command that tells a state where the log's time jumps.
 pub const LEVEL_OF_JUMPS: Level = Level(3);
 
 /// Whether states can be told that the log's time jumps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum JumpNotices {
-    /// This node has yet to hear whether all others' programs understand it: the log's time does not jump.
+    /// The node does not serve yet: the log's time does not jump.
     Unclear,
-    /// There are older programs.
+    /// The log's time jumps, and nobody is told.
     No,
     /// If the notice needs no higher feature level than this.
     Yes(Level),
@@ -108,7 +108,7 @@ impl LogTime {
 
     /// What the last stamp would be by ticks alone, if the state is to be told that it jumped.
     pub(super) fn jumped_from(&self) -> Option<TimestampMs> {
-        let is_told = self.may_notify(LEVEL_OF_JUMPS) && self.jumped_ms > 0;
+        let is_told = matches!(self.jumps, JumpNotices::Yes(_)) && self.jumped_ms > 0;
         is_told.then(|| TimestampMs(self.last.0.saturating_sub(self.jumped_ms)))
     }
 
@@ -221,7 +221,7 @@ mod tests {
         time.set_jumps(JumpNotices::Unclear);
         time.tick(1, TimestampMs(90_000), Trusted);
         assert_eq!(time.stamp(), TimestampMs(1_000 + 50 + 6 + JUMP_MS_MIN), "nobody could be told yet");
-        time.set_jumps(JumpNotices::Yes(LEVEL_OF_JUMPS));
+        time.set_jumps(JumpNotices::Yes(Level::NEWEST));
         time.tick(2, TimestampMs(90_000), Steady);
         let last = 1_000 + 50 + 6 + JUMP_MS_MIN;
         assert_eq!((time.jumped_from(), time.stamp()), (None, TimestampMs(90_000)));
@@ -238,7 +238,7 @@ mod tests {
         time.saw(TimestampMs(900_100));
         assert_eq!(time.jumped_from(), None, "another leader has told of it");
         let mut new = LogTime::new(50, 500, TimestampMs::ZERO);
-        new.set_jumps(JumpNotices::Yes(LEVEL_OF_JUMPS));
+        new.set_jumps(JumpNotices::Yes(Level::NEWEST));
         new.tick(1, TimestampMs(90_000), Trusted);
         assert_eq!((new.stamp(), new.jumped_from()), (TimestampMs(90_000), None), "there was nothing before");
     }
@@ -247,7 +247,7 @@ mod tests {
     fn a_jump_is_more_than_ten_seconds_and_an_eighth_beyond_the_ticks() {
         for (now, jumped_from) in [(15_500, None), (15_501, Some(TimestampMs(5_000)))] {
             let mut time = log_time();
-            time.set_jumps(JumpNotices::Yes(LEVEL_OF_JUMPS));
+            time.set_jumps(JumpNotices::Yes(Level::NEWEST));
             time.tick(80, TimestampMs(now), Steady);
             assert_eq!((time.stamp(), time.jumped_from()), (TimestampMs(now), jumped_from));
         }

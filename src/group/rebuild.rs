@@ -180,7 +180,7 @@ pub struct LogEnd {
     /// The tail behind the entries that it knows to be committed.
     pub agreed: Offset,
     /// With the members that the replica goes by, and with the state if nobody reads the log. Otherwise
-    /// [`LogEnd::lacking`] and [`LogEnd::stable`] take the place of the state, where nodes before 0.4.0 ignore them.
+    /// [`LogEnd::lacking`] and [`LogEnd::stable`] take the place of the state.
     pub base: Base,
 }
 

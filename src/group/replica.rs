@@ -13,7 +13,7 @@ use super::effects::{Answer, ProposeError, Token};
 use super::elections::{yield_to_rival, Elections, Standing};
 use super::entry::{self, Commands, COMMAND_HEADER_LEN};
 use super::inbound::{self, StepRejection};
-use super::log_time::{ClockTrust, JumpNotices, LogTime};
+use super::log_time::{ClockTrust, LogTime};
 use super::log_view::LogView;
 use super::machine::{Command, StateMachine};
 use super::membership;
@@ -259,11 +259,6 @@ impl<S: StateMachine> Replica<S> {
     /// Whether the wall clock can be trusted changed since the last tick; `now` is what it says.
     pub(crate) fn check_clock(&mut self, now: TimestampMs, trust: ClockTrust) {
         self.time.look(now, trust);
-    }
-
-    /// Whether the state can be told that the log's time jumps.
-    pub fn set_jumps(&mut self, jumps: JumpNotices) {
-        self.time.set_jumps(jumps);
     }
 
     /// A message of a peer. Its sender was authenticated: `from` is a replica of the node at the other end.

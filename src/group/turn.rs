@@ -8,6 +8,7 @@
 use super::contacts::Link;
 use super::effects::{Answer, Effects, ProposeError, Token, UnknownCommand};
 use super::entry;
+use super::log_time::JumpNotices;
 use super::machine::{Command, EntryStamp, StateMachine};
 use super::membership::{self, ChangeRejection, MemberChange, Situation};
 use super::proposals::{AppliedEntry, Batch, TokenWaiter};
@@ -177,6 +178,11 @@ impl<S: StateMachine> Replica<S> {
             self.upgrade_term = term;
         }
         Ok(())
+    }
+
+    /// Whether the state can be told that the log's time jumps.
+    pub fn set_jumps(&mut self, jumps: JumpNotices) {
+        self.time.set_jumps(jumps);
     }
 
     /// Whether all nodes can apply a command that the leader proposes by itself.

@@ -112,7 +112,7 @@ fn archive_to_wire(VisibleArchive { location, delay_ms, topics }: VisibleArchive
     });
     wire::ArchiveState {
         is_enabled: true,
-        deletion_delay_ms: delay_ms,
+        deletion_delay_ms: Some(delay_ms),
         location: location.unwrap_or_default().to_string(),
         topics: topics.collect(),
     }

@@ -91,8 +91,11 @@ impl wire::mirrors_server::Mirrors for GrpcService {
 
     async fn list_mirror_notes(&self, request: Request<wire::ListMirrorNotesRequest>) -> Reply<wire::MirrorNotes> {
         let notes = self.service.mirrors().notes(request.get_ref().kind()).await?;
-        let notes = notes.unwrap_or_default().0.into_iter().map(|(NoteKey { kind, name, id }, value)| {
-            wire::MirrorNote { kind: kind.into(), name: name.to_string(), id: id.to_string(), value }
+        let notes = notes.0.into_iter().map(|(NoteKey { kind, name, id }, value)| wire::MirrorNote {
+            kind: kind.into(),
+            name: name.to_string(),
+            id: id.to_string(),
+            value,
         });
         Ok(Response::new(wire::MirrorNotes { are_supported: true, notes: notes.collect() }))
     }

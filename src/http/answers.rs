@@ -79,9 +79,7 @@ impl Shared {
         match self.entrance.service() {
             _ if self.stopping.load(Ordering::Relaxed) => Some("the node is stopping".into()),
             Some(_) => None,
-            None => {
-                Some("the node is starting: it is waiting for the other initial members, or loading its data".into())
-            }
+            None => Some(self.entrance.absence().to_string()),
         }
     }
 

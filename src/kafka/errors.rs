@@ -256,7 +256,6 @@ pub(crate) fn code_of_group(error: &GroupError) -> i16 {
         GroupError::BadPattern(_) => INVALID_REGULAR_EXPRESSION,
         GroupError::BadRequest(_) => INVALID_REQUEST,
         GroupError::HiddenTopics => TOPIC_AUTHORIZATION_FAILED,
-        GroupError::NotUpgraded => UNSUPPORTED_VERSION,
         GroupError::NotEmpty => NON_EMPTY_GROUP,
         GroupError::NotFound => GROUP_ID_NOT_FOUND,
         GroupError::BadName => INVALID_GROUP_ID,

@@ -190,6 +190,11 @@ impl Listener {
         Ok(PeerServer::start(address, self.protocols.tls.to_nodes_port(), self.protocols.log.clone(), serve))
     }
 
+    /// Lets in the calls with which an operator finishes an upgrade.
+    pub fn open_to_operators(&self, service: Service) {
+        self.protocols.entrance.open_to_operators(service);
+    }
+
     /// Lets clients in.
     pub async fn open(&self, service: Service) {
         self.protocols.entrance.open(service);

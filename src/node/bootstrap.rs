@@ -11,11 +11,14 @@
 //!
 //! A sole initial member has nobody to ask. It listens for a moment instead, because nodes that joined it keep calling.
 //!
+//! The cluster starts at the highest feature level that all initial members allow.
+//!
 //! Members that disagree on the member list exit with an error that shows both lists.
 
 use super::identity::{DataDir, Genesis, IdentityError, InitialMember};
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{ClusterId, Incarnation, NodeId};
+use balsa_common::level::Level;
 use balsa_common::limits::ADDRESS_BYTES_MAX;
 use balsa_common::random::Random;
 use balsa_common::telemetry::{chain, listed};
@@ -32,7 +35,7 @@ use tokio::time::{timeout, Instant};
 /// How long one introduction may take.
 const INTRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Twice the longest pause between a peer's attempts to connect.
-const CALLS_AWAITED_FOR: Duration = Duration::from_secs(2);
+pub(crate) const CALLS_AWAITED_FOR: Duration = Duration::from_secs(2);
 /// How often to log who is missing.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
@@ -43,6 +46,8 @@ pub struct BootstrapOptions {
     pub founders: BTreeMap<NodeId, String>,
     pub client_address: String,
     pub peer_address: String,
+    /// The highest feature level that this node allows.
+    pub level: Level,
 }
 
 /// Why this node can't found its cluster. Nothing was promised to anybody.
@@ -98,6 +103,10 @@ pub enum BootstrapError {
         /// What it was known under.
         known: Incarnation,
     },
+    #[error(
+        "node {node} runs an older release of balsa; start all initial members of a new cluster with the same one"
+    )]
+    OlderRelease { node: NodeId },
     /// A sole initial member was wiped after other nodes had joined it.
     #[error(
         "node {node}'s directory is empty, but nodes of an existing cluster are calling {address}; to rejoin them, run \
@@ -147,13 +156,13 @@ pub async fn found(
             if listens && timeout(CALLS_AWAITED_FOR, peer_server.called()).await.is_ok() {
                 return Err(BootstrapError::Called { node: dir.node(), address: options.peer_address.clone() });
             }
-            let genesis = founding.agree(peer_server.tls(), log, PROGRESS_EVERY).await?;
-            dir.record_genesis(genesis.clone()).await?;
+            let (genesis, level) = founding.agree(peer_server.tls(), log, PROGRESS_EVERY).await?;
+            dir.record_genesis(genesis.clone(), level).await?;
             info!(log, "cluster bootstrapped"; "cluster" => %genesis.cluster_id, "founders" => genesis.founders.len());
             genesis
         }
     };
-    peer_server.introduce_as(introduction(dir.node(), &genesis));
+    peer_server.introduce_as(introduction(dir.node(), &genesis, dir.level()));
     Ok(genesis)
 }
 
@@ -173,9 +182,9 @@ fn check_initial_members(dir: &DataDir, genesis: &Genesis, options: &BootstrapOp
 }
 
 /// What a node says of itself once it has a genesis.
-pub(super) fn introduction(node: NodeId, genesis: &Genesis) -> Introduction {
+pub(super) fn introduction(node: NodeId, genesis: &Genesis, level: Level) -> Introduction {
     let founders = genesis.founders.iter().map(|(node, founder)| (*node, Founder::from(founder)));
-    Introduction { node, cluster_id: Some(genesis.cluster_id), founders: founders.collect() }
+    Introduction { node, cluster_id: Some(genesis.cluster_id), founders: founders.collect(), level }
 }
 
 impl From<&InitialMember> for Founder {
@@ -216,12 +225,21 @@ impl Bootstrapper {
         let mut founders: BTreeMap<_, _> = others.keys().map(|other| (*other, Founder::default())).collect();
         let (client_address, peer_address) = (options.client_address.clone(), options.peer_address.clone());
         founders.insert(node, Founder { incarnation: Some(incarnation), client_address, peer_address });
-        Ok(Bootstrapper { me: Introduction { node, cluster_id: None, founders }, incarnation, others })
+        Ok(Bootstrapper {
+            me: Introduction { node, cluster_id: None, founders, level: options.level },
+            incarnation,
+            others,
+        })
     }
 
     /// Polls the other initial members until all respond in one round, or one knows the genesis of this node's cluster.
-    /// Logs the missing members at the interval `every`.
-    async fn agree(&self, tls: Option<&Connector>, log: &Logger, every: Duration) -> Result<Genesis, BootstrapError> {
+    /// Returns the genesis and the cluster's feature level. Logs the missing members at the interval `every`.
+    async fn agree(
+        &self,
+        tls: Option<&Connector>,
+        log: &Logger,
+        every: Duration,
+    ) -> Result<(Genesis, Level), BootstrapError> {
         let mut random = Random::new(self.me.node.0.into());
         let mut backoff = Backoff::REQUEST;
         let mut next_progress = Instant::now() + every;
@@ -230,18 +248,25 @@ impl Bootstrapper {
                 (*node, address, introduce(address, tls, *node, &self.me, INTRODUCE_TIMEOUT).await)
             });
             let (mut founders, mut missing) = (BTreeMap::new(), BTreeMap::new());
+            let mut level = self.me.level;
             for (node, address, answer) in join_all(asking).await {
-                match answer.map(|said| self.weigh(node, address, said)) {
-                    Ok(Ok(Heard::Founded(genesis))) => return Ok(genesis),
-                    Ok(Ok(Heard::Founder(founder))) => {
-                        founders.insert(node, founder);
-                    }
-                    Ok(Ok(Heard::Nothing)) => {
-                        missing.insert(node, format!("{address} is still starting"));
-                    }
-                    Ok(Err(error)) => return Err(error),
+                let said = match answer {
+                    Ok(said) => said,
                     Err(error) => {
                         missing.insert(node, chain(&error));
+                        continue;
+                    }
+                };
+                let theirs = said.level;
+                level = level.min(theirs);
+                match self.weigh(node, address, said)? {
+                    Heard::Nothing => {
+                        missing.insert(node, format!("{address} is still starting"));
+                    }
+                    _ if theirs < Level::FIRST => return Err(BootstrapError::OlderRelease { node }),
+                    Heard::Founded(genesis) => return Ok((genesis, level)),
+                    Heard::Founder(founder) => {
+                        founders.insert(node, founder);
                     }
                 }
             }
@@ -249,7 +274,7 @@ impl Bootstrapper {
                 founders.extend(
                     self.me.founders.get(&self.me.node).and_then(to_initial_member).map(|me| (self.me.node, me)),
                 );
-                return Ok(Genesis::new(founders));
+                return Ok((Genesis::new(founders), level));
             }
             if Instant::now() >= next_progress {
                 next_progress = Instant::now() + every;
@@ -303,7 +328,6 @@ mod tests {
     use super::*;
     use crate::tests::served::{until, Served, DEADLINE};
     use crate::tests::stored::genesis;
-    use balsa_common::level::Level;
     use balsa_storage::disk::sim::SimDisk;
     use std::sync::Arc;
 
@@ -316,7 +340,12 @@ mod tests {
 
     fn options(founders: &[u32]) -> BootstrapOptions {
         let founders = founders.iter().map(|node| (NodeId(*node), format!("moved{node}:2"))).collect();
-        BootstrapOptions { founders, client_address: "moved1:1".into(), peer_address: "moved1:2".into() }
+        BootstrapOptions {
+            founders,
+            client_address: "moved1:1".into(),
+            peer_address: "moved1:2".into(),
+            level: Level::NEWEST,
+        }
     }
 
     #[tokio::test]
@@ -347,7 +376,7 @@ mod tests {
     async fn a_genesis_is_adopted_only_if_its_id_follows_from_its_founders() {
         let founding = Bootstrapper::new(&first().await, &options(&[1, 2])).unwrap();
         let weigh = |said| founding.weigh(NodeId(2), "moved2:2", said);
-        let mut said = introduction(NodeId(2), &genesis(2));
+        let mut said = introduction(NodeId(2), &genesis(2), Level::NEWEST);
         assert!(matches!(weigh(said.clone()), Ok(Heard::Founded(adopted)) if adopted == genesis(2)));
         said.founders.get_mut(&NodeId(2)).unwrap().client_address.push('0');
         assert!(matches!(weigh(said), Err(BootstrapError::Forged { witness: NodeId(2), .. })));
@@ -355,7 +384,8 @@ mod tests {
 
     /// What a founder says before there is a cluster.
     fn unfounded(node: u32, founders: u8) -> Introduction {
-        let mut said = Introduction { cluster_id: None, ..introduction(NodeId(node), &genesis(founders)) };
+        let mut said =
+            Introduction { cluster_id: None, ..introduction(NodeId(node), &genesis(founders), Level::NEWEST) };
         said.founders.iter_mut().filter(|(id, _)| id.0 != node).for_each(|(_, other)| *other = Founder::default());
         said
     }
@@ -375,7 +405,7 @@ mod tests {
                 unfounded(2, 3),
                 "node 2 lists the initial members [1, 2, 3], but this node's configuration lists [1, 2];",
             ),
-            (introduction(NodeId(2), &genesis(2)), &wiped),
+            (introduction(NodeId(2), &genesis(2), Level::NEWEST), &wiped),
         ] {
             let error = founding.weigh(NodeId(2), "there", said).err().unwrap().to_string();
             assert!(error.starts_with(expected), "{error}");
@@ -387,7 +417,12 @@ mod tests {
         let (mut dir, one, two) = (first().await, Served::among(1).await, Served::among(1).await);
         let [at_one, at_two] = [&one, &two].map(|node| node.peer_server.local_address().to_string());
         let founders = [(NodeId(1), at_one.clone()), (NodeId(2), at_two)].into();
-        let options = BootstrapOptions { founders, client_address: "host1:1".into(), peer_address: "host1:2".into() };
+        let options = BootstrapOptions {
+            founders,
+            client_address: "host1:1".into(),
+            peer_address: "host1:2".into(),
+            level: Level::NEWEST,
+        };
         let ask = async || introduce(&at_one, None, NodeId(1), &unfounded(2, 2), DEADLINE).await.unwrap();
         // The second founder refuses to answer, then knows nothing of itself, and then tells.
         for said in [Introduction { node: NodeId(2), ..unfounded(1, 2) }, unfounded(2, 2)] {
@@ -398,11 +433,37 @@ mod tests {
         }
         let founded = timeout(DEADLINE, found(&one.peer_server, &mut dir, &options, &one.node.log)).await;
         assert_eq!(founded.unwrap().unwrap(), genesis(2));
-        assert_eq!((dir.genesis(), ask().await), (Some(&genesis(2)), introduction(NodeId(1), &genesis(2))));
+        assert_eq!(
+            (dir.genesis(), ask().await),
+            (Some(&genesis(2)), introduction(NodeId(1), &genesis(2), Level::NEWEST))
+        );
         assert_eq!(
             one.node.logged("cluster bootstrapped"),
             [format!("cluster bootstrapped founders=2 cluster={}", genesis(2).cluster_id)]
         );
+    }
+
+    #[tokio::test]
+    async fn a_cluster_starts_at_the_highest_level_that_all_founders_allow_and_not_with_an_older_release() {
+        let two = Served::among(1).await;
+        let (newest, floor) = (Level::NEWEST, Level::FLOOR);
+        for (ours, theirs, expected) in [
+            (newest, newest, Some(newest)),
+            (newest, floor, Some(floor)),
+            (floor, newest, Some(floor)),
+            (newest, Level(0), None),
+        ] {
+            two.peer_server.introduce_as(Introduction { level: theirs, ..unfounded(2, 2) });
+            let founders =
+                [(NodeId(1), "host1:2".into()), (NodeId(2), two.peer_server.local_address().to_string())].into();
+            let options = BootstrapOptions { founders, level: ours, ..options(&[]) };
+            let founding = Bootstrapper::new(&first().await, &options).unwrap();
+            match founding.agree(None, &two.node.log, DEADLINE).await {
+                Ok((_, level)) => assert_eq!(Some(level), expected),
+                Err(BootstrapError::OlderRelease { node }) => assert_eq!((node, None), (NodeId(2), expected)),
+                Err(error) => panic!("{error}"),
+            }
+        }
     }
 
     #[tokio::test]

@@ -538,11 +538,12 @@ impl Checker<'_> {
 
     fn level_max(&self, level: Option<&Spanned<u32>>) -> Result<Level, ConfigError> {
         match level {
-            Some(level) if *level.get_ref() == 0 => Err(self.refuse(
+            Some(level) if *level.get_ref() < Level::FLOOR.0 => Err(self.refuse(
                 "level_max",
                 level,
-                "is not a valid level",
-                "feature levels start at 1; omit it to allow all of them",
+                &format!("is below {}, the oldest feature level of this release", Level::FLOOR),
+                "remove it, and finish the upgrade with the previous release first, or stop all nodes and start them \
+                 with this one; see docs/upgrade.md",
             )),
             level => Ok(level.map_or(Level(u32::MAX), |level| Level(*level.get_ref()))),
         }

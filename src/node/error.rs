@@ -3,6 +3,8 @@
 use super::bootstrap::BootstrapError;
 use super::identity::IdentityError;
 use super::joining::JoinError;
+use balsa_common::ids::NodeId;
+use balsa_common::level::Level;
 use balsa_group::driver::DriverError;
 use balsa_listener::ListenError;
 use balsa_peers::BindError;
@@ -14,6 +16,13 @@ pub enum NodeError {
     /// The data directory is refused.
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    /// The directory is below the floor, and a node of an older release is running. Nothing in it was changed.
+    #[error(
+        "this data directory is at feature level {level}, and node {node} still runs an older release; an upgrade node \
+         by node needs level {floor}. Either stop all nodes and then start them with this release, or start this node \
+         with its old binary and upgrade one release at a time; see docs/upgrade.md"
+    )]
+    OlderNode { node: NodeId, level: Level, floor: Level },
     /// The peers' address can't be had.
     #[error(transparent)]
     Bind(#[from] BindError),
@@ -74,6 +83,7 @@ impl NodeError {
             NodeError::Driver(error) => error.is_corruption(),
             NodeError::RolledBack(_) => true,
             NodeError::Tls(_)
+            | NodeError::OlderNode { .. }
             | NodeError::MustRestart(_)
             | NodeError::TlsStillRequired
             | NodeError::GivenUp(_)

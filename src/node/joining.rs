@@ -33,6 +33,8 @@ pub(super) struct JoinOptions {
     /// The program's version, and the newest level that it knows.
     pub version: &'static str,
     pub level: Level,
+    /// The lowest level at which it serves.
+    pub floor: Level,
     pub seed: u64,
     /// An incarnation that no directory has.
     pub fresh: Incarnation,
@@ -53,6 +55,11 @@ pub enum JoinError {
      the cluster runs, or a later one"
     )]
     TooOld { cluster: Level, known: Level },
+    #[error(
+        "the cluster is at feature level {cluster}, and this balsa joins only from level {floor} on; upgrade the \
+     cluster first, or run the version that it runs; see docs/upgrade.md"
+    )]
+    BelowFloor { cluster: Level, floor: Level },
     #[error(
         "{} is the directory of node {node}, an initial member of its cluster, so it cannot be used to join; \
          start it with its [[nodes]] list (with --host, use the host listed there), or join with an empty \
@@ -159,12 +166,15 @@ async fn ask(
     if answer.level > options.level {
         return Err(JoinError::TooOld { cluster: answer.level, known: options.level });
     }
+    if answer.level < options.floor {
+        return Err(JoinError::BelowFloor { cluster: answer.level, floor: options.floor });
+    }
     if answer.level > dir.level() {
         dir.raise_level(answer.level).await?;
         return Ok(Err("upgrading the data directory to the cluster's feature level first".to_owned()));
     }
     // Fetch the genesis with the same handshake that initial members use.
-    let me = Introduction { node: dir.node(), cluster_id: None, founders: Default::default() };
+    let me = Introduction { node: dir.node(), cluster_id: None, founders: Default::default(), level: dir.level() };
     let tls = options.tls.to_nodes_port();
     let said = introduce(&answer.peer_address, tls.as_ref(), NodeId::default(), &me, INTRODUCE_TIMEOUT).await;
     let genesis = said.map_err(|error| chain(&error)).and_then(|said| {

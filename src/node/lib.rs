@@ -1,9 +1,9 @@
 //! A node. This is the only crate that constructs all components and shuts them down, each in a fixed order.
 //!
 //! Startup order: data directory, listeners, genesis, journal, peer links, driver, reconciler, service. Clients are
-//! refused until startup is complete. Shutdown order: transfer leadership, close client streams, close the listeners,
-//! flush the links. After a journal failure the node skips these steps and exits immediately, because it can no longer
-//! make anything durable.
+//! refused until startup is complete, and the cluster's feature level has reached the floor. Shutdown order: transfer
+//! leadership, close client streams, close the listeners, flush the links. After a journal failure the node skips these
+//! steps and exits immediately, because it can no longer make anything durable.
 
 pub mod backup;
 pub mod bootstrap;
@@ -12,6 +12,7 @@ mod dismissal;
 mod error;
 pub mod identity;
 pub mod joining;
+mod older_data;
 pub mod recovery;
 mod rejoin;
 mod rollback;
@@ -27,7 +28,7 @@ pub use world::{Sizes, World};
 
 use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
-use balsa_common::level::Level;
+use balsa_common::level::{Level, Program};
 use balsa_common::limits::{BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, NODES_MAX, SCRUB_ROUND_MS, SCRUB_SECOND_BYTES};
 use balsa_common::metrics::Metrics;
 use balsa_common::{telemetry, watch};
@@ -82,8 +83,7 @@ const RECLAIM_MS_MAX: u64 = 10_000;
 /// How long a graceful shutdown waits for the journal's last group commit and its sync marker.
 const JOURNAL_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The version that a node registers, together with its feature levels. The node that bootstraps the cluster first
-/// registers the initial members without levels.
+/// The version that a node registers, together with its feature levels.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Runs a node until `shutdown` completes or a fatal error occurs. The future is boxed, so that the node is compiled and
@@ -160,6 +160,7 @@ impl Node {
             }
             self.service.access().recall_access(self.joined).await;
             self.service.access().catch_up_on_access().await;
+            older_data::await_floor(&self.replacement.router, &self.service, &self.clients, &self.log).await;
             // A node that joins must not change who may use the cluster.
             if let Some(name) = self.initial_administrator.as_ref().filter(|_| self.joined == Revision::ZERO) {
                 self.service.access().add_initial_administrator(name).await;
@@ -232,9 +233,15 @@ async fn start(
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
 
     warn_about_settings(&config, &world, &dir, &log);
+    tokio::select! {
+        biased;
+        checked = older_data::refuse_older_nodes(&peer_server, &dir, world.level, config.timeout_factor(), &log) => checked?,
+        () = shutdown.as_mut() => return Ok(None),
+    }
     let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
     let Some((genesis, stored)) = recovering.await? else { return Ok(None) };
     let (node, joined, incarnation) = (dir.node(), dir.joined(), dir.incarnation());
+    let bootstrap = bootstrap(&genesis, dir.level());
 
     let (groups_dir, segments) = (stored.options.groups_dir.clone(), stored.options.segments);
     let hosts_catalog = stored.recovered.groups.contains_key(&GroupId::CATALOG);
@@ -245,7 +252,7 @@ async fn start(
     let catalog_view = tokio::select! {
         biased;
         failure = &mut failed => return Err(failure.into()),
-        view = host_catalog(&driver, catalog_replica, &genesis, hosts_catalog) => view,
+        view = host_catalog(&driver, catalog_replica, &bootstrap, hosts_catalog) => view,
         () = shutdown => return Ok(None),
     };
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
@@ -282,7 +289,7 @@ async fn start(
         level_max: config.level_max,
         topic_defaults: config.topic_defaults,
         overruled: TopicDefaults::default(),
-        bootstrap: bootstrap(&genesis),
+        bootstrap,
         names,
         log: log.clone(),
     };
@@ -291,7 +298,6 @@ async fn start(
     service.access().set_issuer_token_files(config.issuer_token_files.clone());
     service.monitoring().set_client_ports(ClientPorts {
         are_beyond_loopback: config.client_ports().any(|(address, _)| !address.ip().is_loopback()),
-        are_any_named: !config.listeners.is_empty(),
         is_one_address: config.one_address,
     });
     let tasks =
@@ -358,7 +364,7 @@ impl Starting<'_> {
             // A waiting node retries repeatedly, and has already logged its findings.
             let quiet = if logged.is_empty() { log.clone() } else { telemetry::silent_logger() };
             match self.open_stored(dir, &quiet).await {
-                Err(error) if error.is_corruption() && dir.can_rejoin() && dir.needs_approval_to_rejoin() => {
+                Err(error) if error.is_corruption() && dir.can_rejoin() => {
                     let options = self.join_options(dir, tls);
                     let (fresh, damage) = (random_incarnation(&mut self.random), telemetry::chain(&error));
                     tokio::select! {
@@ -366,10 +372,6 @@ impl Starting<'_> {
                         asked = rejoin::ask(dir, &options, fresh, &damage, &mut logged, log) => asked?,
                         () = &mut shutdown => return Ok(None),
                     }
-                }
-                Err(error) if error.is_corruption() && dir.can_rejoin() => {
-                    rejoin::tell(dir, &telemetry::chain(&error), log);
-                    dir.start_new_incarnation(random_incarnation(&mut self.random)).await?;
                 }
                 opened => {
                     let opened = opened?;
@@ -467,7 +469,7 @@ impl Starting<'_> {
         let (config, log, options) = (self.config, self.log, self.join_options(dir, tls));
         let mut wiped = None;
         if config.join.is_empty() && dir.joined().is_none() && dir.former().is_none() {
-            match found(peer_server, dir, &bootstrap_options(config), log).await {
+            match found(peer_server, dir, &bootstrap_options(config, options.level), log).await {
                 // The cluster has another directory registered for this node, but may have declared it lost.
                 Err(error @ BootstrapError::Wiped { .. }) => wiped = Some(error),
                 founded => return Ok(founded?),
@@ -478,11 +480,13 @@ impl Starting<'_> {
         let genesis = match dir.genesis().filter(|_| is_member && dir.former().is_none()) {
             Some(genesis) => genesis.clone(),
             None => match (join(dir, &options, log).await, wiped) {
-                (Err(JoinError::Refused(_) | JoinError::TooOld { .. }), Some(wiped)) => return Err(wiped.into()),
+                (Err(JoinError::Refused(_) | JoinError::TooOld { .. } | JoinError::BelowFloor { .. }), Some(wiped)) => {
+                    return Err(wiped.into())
+                }
                 (joined, _) => joined?,
             },
         };
-        peer_server.introduce_as(introduction(dir.node(), &genesis));
+        peer_server.introduce_as(introduction(dir.node(), &genesis, dir.level()));
         Ok(genesis)
     }
 
@@ -496,6 +500,7 @@ impl Starting<'_> {
             peer_address: config.me.peer.clone(),
             version: VERSION,
             level: self.world.level.min(config.level_max),
+            floor: self.world.level.floor(),
             seed,
             fresh: random_incarnation(&mut StdRng::seed_from_u64(seed)),
         }
@@ -509,10 +514,7 @@ impl Starting<'_> {
         let (mut journal, mut recovered) = open_journal(dir, self.world, log).await?;
         tombstones::forget(&mut journal, &mut recovered);
         let (options, begun) = (self.host_options(dir, &journal), Instant::now());
-        // The catalog knows that a replica is permanently gone only from the feature level at which nodes ask before
-        // they rejoin.
-        let segments =
-            event_loops::open(&self.world.disk, &options, &recovered, dir.needs_approval_to_rejoin(), log).await?;
+        let segments = event_loops::open(&self.world.disk, &options, &recovered, log).await?;
         Ok(Stored { journal, recovered, options, segments, begun })
     }
 
@@ -620,11 +622,11 @@ async fn open_journal(dir: &mut DataDir, world: &World, log: &Logger) -> Result<
 async fn host_catalog(
     driver: &DriverHandle<Machine>,
     replica: ReplicaId,
-    genesis: &Genesis,
+    bootstrap: &Bootstrap,
     hosted: bool,
 ) -> balsa_server::router::View {
     if !hosted {
-        let members = bootstrap(genesis).catalog_members();
+        let members = bootstrap.catalog_members();
         let numbers = |replicas: &[ReplicaId]| replicas.iter().map(|replica| replica.0).collect();
         let base = first_base(numbers(&members.voters), numbers(&members.learners), Machine::initial_catalog());
         let _ = driver.host(GroupId::CATALOG, replica, base, None).await;
@@ -642,12 +644,13 @@ fn random_incarnation(random: &mut StdRng) -> Incarnation {
     incarnation
 }
 
-fn bootstrap_options(config: &NodeConfig) -> BootstrapOptions {
+fn bootstrap_options(config: &NodeConfig, level: Level) -> BootstrapOptions {
     let me = &config.me;
     BootstrapOptions {
         founders: config.nodes.iter().map(|node| (node.id, node.peer.clone())).collect(),
         client_address: me.client.clone(),
         peer_address: me.peer.clone(),
+        level,
     }
 }
 
@@ -657,8 +660,8 @@ fn founders(genesis: &Genesis, config: &NodeConfig) -> BTreeMap<NodeId, PeerAddr
     let configured = |id| config.nodes.iter().find(|node| node.id == id).map(|node| node.peer.clone());
     let founders = genesis.founders.iter().map(|(id, founder)| {
         let address = configured(*id).unwrap_or_else(|| founder.peer_address.clone());
-        let (level, known) = (Level::FIRST, Level::FIRST); // until the catalog is known
-        (*id, PeerAddress { incarnation: Some(founder.incarnation), address, level, known })
+        let level = Level::FIRST; // until the catalog is known
+        (*id, PeerAddress { incarnation: Some(founder.incarnation), address, level })
     });
     founders.collect()
 }
@@ -674,13 +677,15 @@ fn registration(config: &NodeConfig, id: NodeId, incarnation: Incarnation) -> No
     }
 }
 
-fn bootstrap(genesis: &Genesis) -> Bootstrap {
+/// The command that creates the cluster at this feature level.
+fn bootstrap(genesis: &Genesis, level: Level) -> Bootstrap {
+    let program = Program { version: VERSION, written: level, known: level };
     let founders = genesis.founders.iter().map(|(id, node)| NodeRegistration {
         id: *id,
         incarnation: node.incarnation,
         client_address: node.client_address.as_str().into(),
         peer_address: node.peer_address.as_str().into(),
-        version: VERSION.into(),
+        version: program.to_string().into(),
     });
     Bootstrap { cluster_id: genesis.cluster_id, founders: founders.collect() }
 }

@@ -69,7 +69,7 @@ pub(super) async fn ask(
 }
 
 /// Logs that the node rejoins under a new incarnation.
-pub(super) fn tell(dir: &DataDir, damage: &str, log: &Logger) {
+fn tell(dir: &DataDir, damage: &str, log: &Logger) {
     warn!(log, "this node's data is damaged and its Raft votes are lost; it rejoins as an empty node and copies its data \
      from the other nodes"; "damage" => damage, "kept" => %dir.journal_path().display(),
         "advice" => "check this node's disk; see docs/troubleshooting.md#damage");

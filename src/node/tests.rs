@@ -42,7 +42,7 @@ async fn replicas_get_the_sizes_of_the_file_and_count_all_times_in_its_ticks() {
     let config = config("tick_ms = 500\nelection_ticks = 20\nreserve_bytes = 7\nsegment_bytes = 5000000");
     let (world, log) = (world(), telemetry::silent_logger());
     let mut dir = dir_in(&world).await;
-    dir.record_genesis(genesis(2)).await.unwrap();
+    dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap();
     let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
     let options = starting.open_stored(&mut dir, &log).await.unwrap().options;
     assert!(dir.journal_created());
@@ -60,12 +60,12 @@ async fn replicas_get_the_sizes_of_the_file_and_count_all_times_in_its_ticks() {
 
 #[tokio::test]
 async fn a_node_asks_all_others_that_it_knows_of_and_offers_no_level_beyond_its_operators() {
-    let (config, world, log) = (config("level_max = 2"), world(), telemetry::silent_logger());
+    let (config, world, log) = (config("level_max = 6"), world(), telemetry::silent_logger());
     let mut dir = dir_in(&world).await;
-    dir.keep_up(Level(2), vec!["later:1".into(), "new1:1".into()]).await.unwrap();
+    dir.keep_up(Level(6), vec!["later:1".into(), "new1:1".into()]).await.unwrap();
     let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
     let options = starting.join_options(&dir, &Tls::default());
-    assert_eq!((options.servers, options.level), (vec!["later:1".to_owned(), "new1:1".to_owned()], Level(2)));
+    assert_eq!((options.servers, options.level), (vec!["later:1".to_owned(), "new1:1".to_owned()], Level(6)));
     assert_eq!((&*options.client_address, &*options.peer_address), ("new2:1", "new2:2"));
 }
 
@@ -143,7 +143,7 @@ async fn replicas_get_their_node_their_level_and_the_sizes_of_their_world() {
     let sizes = Sizes { journal, unsynced_bytes_max: 11, index_stride_bytes: 22, tail_cache_bytes: 33 };
     let (config, world, log) = (config(""), World { sizes, level: Level(2), ..world() }, telemetry::silent_logger());
     let mut dir = dir_in(&world).await;
-    dir.record_genesis(genesis(2)).await.unwrap();
+    dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap();
     let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
     let options = starting.open_stored(&mut dir, &log).await.unwrap().options;
     assert_eq!(
@@ -160,7 +160,7 @@ async fn replicas_get_their_node_their_level_and_the_sizes_of_their_world() {
 async fn a_start_forgets_the_removed_replicas_of_deleted_topics() {
     let (config, world, log) = (config(""), world(), telemetry::silent_logger());
     let (mut dir, mut catalog) = (dir_in(&world).await, stored::Logs::default().catalog);
-    dir.record_genesis(genesis(2)).await.unwrap();
+    dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap();
     catalog.add(9, balsa_state::catalog::CatalogCommand::DeleteTopic { name: "orders".into() }.encode());
     let base = first_base(vec![1], Vec::new(), catalog.base(catalog.last()).state.clone());
     let removal = |group| journal::GroupWrite { group, generation: 1, removed: true, ..Default::default() };
@@ -182,9 +182,12 @@ fn a_node_registers_and_founds_with_the_addresses_at_which_others_reach_it() {
         words(registration(&config(""), NodeId(5), Incarnation([9; 16]))),
         format!("5 9 new2:1 new2:2 {VERSION}")
     );
-    let founders = bootstrap(&genesis(2)).founders.into_iter().map(words);
-    assert_eq!(Vec::from_iter(founders), [1, 2].map(|id| format!("{id} {id} host{id}:1 host{id}:2 {VERSION}")));
-    let BootstrapOptions { founders, client_address, peer_address } = bootstrap_options(&config(""));
+    let founders = bootstrap(&genesis(2), Level(6)).founders.into_iter().map(words);
+    assert_eq!(
+        Vec::from_iter(founders),
+        [1, 2].map(|id| format!("{id} {id} host{id}:1 host{id}:2 {VERSION} level 6/6"))
+    );
+    let BootstrapOptions { founders, client_address, peer_address, .. } = bootstrap_options(&config(""), Level::NEWEST);
     assert_eq!(founders, [(NodeId(1), "new1:2".to_owned()), (NodeId(2), "new2:2".to_owned())].into());
     assert_eq!([client_address, peer_address], ["new2:1", "new2:2"]);
 }

@@ -43,8 +43,6 @@ pub(super) struct Peer {
     pub tried: watch::Sender<bool>,
     /// The last attempt to connect found that nobody listens.
     pub is_stopped: AtomicBool,
-    /// The level that its program said it knows when the link came up.
-    pub level: AtomicU32,
     /// It was just heard of: a link that waits before its next attempt tries at once.
     pub dial_now: Notify,
     /// Held by the one incoming link that may deliver, so that an old one of the same node never mixes with a new one.
@@ -92,11 +90,10 @@ impl Whereabouts {
         addresses
     }
 
-    /// Refuses the peer if its program knows less than the cluster's level. `told` is what it said of that.
-    pub fn hold_level(&self, node: NodeId, told: Option<Level>) -> Result<(), HandshakeError> {
-        let Some(PeerAddress { level, known, .. }) = &self.catalog else { return Ok(()) };
-        match told.unwrap_or(*known) {
-            theirs if theirs < *level => Err(HandshakeError::TooOld { node, theirs, level: *level }),
+    /// Refuses the peer if its program, which knows `theirs`, does not know the cluster's level.
+    pub fn hold_level(&self, node: NodeId, theirs: Level) -> Result<(), HandshakeError> {
+        match self.catalog {
+            Some(PeerAddress { level, .. }) if theirs < level => Err(HandshakeError::TooOld { node, level }),
             _ => Ok(()),
         }
     }
@@ -182,7 +179,6 @@ impl Peer {
             up: watch::Sender::new(None),
             tried: watch::Sender::new(false),
             is_stopped: AtomicBool::new(false),
-            level: AtomicU32::new(0),
             dial_now: Notify::new(),
             delivery: Arc::default(),
             incoming: watch::Sender::new(0),

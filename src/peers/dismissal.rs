@@ -12,7 +12,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// How the refusals begin. Programs of 0.3.0 know the first; older ones exit on the code alone.
+/// How the refusals begin.
 const GIVEN_UP: &str = "given up: ";
 const REPLACED: &str = "it was replaced: ";
 /// How long a node that starts waits for its first word with the others. The simulator has no time to spare.

@@ -2,7 +2,7 @@
 //!
 //! There is one request and one response, and both carry a handshake. A node that fails the handshake's checks gets no
 //! data, and its data is not accepted. A response has a few megabytes, which the requester verifies against the hash
-//! chain. An older version that does not support the request counts as not having the data.
+//! chain.
 
 use super::handshake::check_answerer;
 use super::inbound::caller;
@@ -33,7 +33,7 @@ pub enum Piece {
     Size,
     /// What all entries amount to there, committed or not: a `LogEnd`.
     End,
-    /// The same of the log that a snapshot has replaced there. From feature level 5 on.
+    /// The same of the log that a snapshot has replaced there.
     PreviousEnd,
 }
 

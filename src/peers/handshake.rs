@@ -1,9 +1,9 @@
 //! The peer handshake: the checks that both sides of every stream apply to the first frame.
 //!
-//! Pure. Rejects a node that belongs to another cluster, uses another protocol version, meant to reach a different
-//! node, or does not match the id and incarnation in the catalog (promise 7: a wiped node is a new node). Nothing on a
-//! stream is processed until its Hello has passed. This protects Raft, which aborts on messages that an impostor could
-//! send.
+//! Pure. Rejects a node that belongs to another cluster, uses another protocol version, is older than the previous
+//! release, meant to reach a different node, or does not match the id and incarnation in the catalog (promise 7: a wiped
+//! node is a new node). Nothing on a stream is processed until its Hello has passed. This protects Raft, which aborts on
+//! messages that an impostor could send.
 //!
 //! A node that joined after the locally known catalog revision is accepted: this node has not learned of it yet, and
 //! may need that very node to catch up. A node learns the revision at which it joined only from the catalog's group.
@@ -84,12 +84,12 @@ pub enum HandshakeError {
         "node {node} is not a member of this cluster; correct its configuration, or add it with: balsa start --join"
     )]
     Unknown { node: NodeId },
-    /// The speaker's program is older than what the cluster has agreed on.
+    /// The speaker's program does not know the cluster's feature level, or this node's floor.
     #[error(
-        "node {node} runs a version of balsa that supports feature level {theirs}, but the cluster is at level \
-         {level}; run the version that the cluster runs"
+        "node {node} runs a version of balsa that does not support feature level {level}; run the version that the \
+         cluster runs"
     )]
-    TooOld { node: NodeId, theirs: Level, level: Level },
+    TooOld { node: NodeId, level: Level },
     /// The catalog knows the speaker under another incarnation.
     #[error(
         "node {node} has directory id {theirs}, but is registered with {known}: its data directory was wiped or \
@@ -105,8 +105,8 @@ pub(super) struct Speaker {
     pub boot: u64,
     pub incarnation: Incarnation,
     pub joined: Revision,
-    /// `None` if its program does not say it.
-    pub level: Option<Level>,
+    /// The newest level that its program knows.
+    pub level: Level,
 }
 
 /// What the catalog knows of a node.
@@ -167,7 +167,10 @@ fn check_common(us: &PeerIdentity, hello: Option<wire::Hello>) -> Result<(wire::
     }
     let incarnation = Incarnation::from_slice(&hello.incarnation);
     let incarnation = incarnation.ok_or(HandshakeError::Malformed { what: "the directory id is not 16 bytes" })?;
-    let level = Some(Level(hello.level)).filter(|level| *level >= Level::FIRST);
+    let level = Level(hello.level);
+    if level < us.level.floor() {
+        return Err(HandshakeError::TooOld { node, level: us.level.floor() });
+    }
     let speaker = Speaker { node, boot: hello.boot, incarnation, joined: Revision(hello.joined), level };
     Ok((hello, speaker))
 }
@@ -211,7 +214,7 @@ mod tests {
             incarnation,
             boot: 5,
             joined: Revision(0),
-            level: Level(3),
+            level: Level::NEWEST,
         }
     }
 
@@ -251,6 +254,19 @@ mod tests {
         for node_id in [2, 8] {
             let newer = wire::Hello { node_id, joined: 71, incarnation: vec![4; 16].into(), ..good.clone() };
             assert_eq!(call(newer).map(|s| s.node.0), Ok(node_id), "it joined after what is known here");
+        }
+    }
+
+    #[test]
+    fn a_node_speaks_with_the_previous_release_and_no_older_one() {
+        let hello = |level| Some(wire::Hello { level, ..identity(2).hello(NodeId(1)) });
+        let as_caller = |level| check_caller(&identity(1), hello(level), known).map(drop);
+        let as_answerer = |level| check_answerer(&identity(1), hello(level), NodeId(2), None, Revision(70)).map(drop);
+        for level in 0..=Level::NEWEST.0 + 1 {
+            let too_old = HandshakeError::TooOld { node: NodeId(2), level: Level::FLOOR };
+            let expected = if level < Level::FLOOR.0 { Err(too_old) } else { Ok(()) };
+            assert_eq!(as_caller(level), expected);
+            assert_eq!(as_answerer(level), expected);
         }
     }
 

@@ -86,7 +86,7 @@ pub(super) fn caller(
         Some(address) if speaker.joined > shared.directory.revision() => {
             let (incarnation, address) = (Some(speaker.incarnation), address.clone());
             // What the cluster's level is when it joined, this node has yet to hear.
-            let at = PeerAddress { incarnation, address, level: Level::FIRST, known: Level::FIRST };
+            let at = PeerAddress { incarnation, address, level: Level::FIRST };
             shared.meet(speaker.node, at, speaker.joined)
         }
         _ => shared.directory.find(speaker.node).ok_or_else(|| Status::internal("the peer is gone"))?,

@@ -7,6 +7,7 @@
 
 use super::{connect, wire};
 use balsa_common::ids::{ClusterId, Incarnation, NodeId};
+use balsa_common::level::Level;
 use balsa_common::limits;
 use balsa_common::tls::Connector;
 use std::collections::BTreeMap;
@@ -33,6 +34,8 @@ pub struct Introduction {
     /// The sender's list of initial members. Before the cluster exists, only the sender's own entry has more than an
     /// id.
     pub founders: BTreeMap<NodeId, Founder>,
+    /// The highest feature level that the sender allows; once it has synced a genesis, that of its directory.
+    pub level: Level,
 }
 
 /// Why an introduction failed.
@@ -90,6 +93,7 @@ impl Introduction {
             to_node_id: to.0,
             cluster_id: sixteen(self.cluster_id.map(|cluster| cluster.0)),
             founders: founders.collect(),
+            level: self.level.0,
         }
     }
 
@@ -120,6 +124,6 @@ impl Introduction {
             0 => None,
             _ => Some(ClusterId::from_slice(&said.cluster_id).ok_or("the cluster id is not 16 bytes")?),
         };
-        Ok(Introduction { node: NodeId(said.node_id), cluster_id, founders })
+        Ok(Introduction { node: NodeId(said.node_id), cluster_id, founders, level: Level(said.level) })
     }
 }

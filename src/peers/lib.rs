@@ -89,8 +89,6 @@ pub struct PeerAddress {
     /// The cluster's feature level. A peer that supports less is rejected, because it would skip data that it does not
     /// understand.
     pub level: Level,
-    /// What its program knows if it does not say so itself.
-    pub known: Level,
 }
 
 /// What a node needs to speak with its peers.
@@ -289,6 +287,12 @@ impl Peers {
         self.shared.directory.level()
     }
 
+    /// The newest level that this node's program knows.
+    #[must_use]
+    pub fn own_level(&self) -> Level {
+        self.shared.me.level
+    }
+
     /// Names the Raft groups of the catalog and the internal topics. They have their own share of each queue.
     pub fn set_coordination_groups(&self, groups: Vec<GroupId>) {
         *self.coordination_groups() = groups;
@@ -332,12 +336,10 @@ impl Peers {
         }
     }
 
-    /// Where the link to `node` stands, if it does, and the level that its program said it knows.
+    /// Where the link to `node` stands, if it does.
     #[must_use]
-    pub fn reached_at(&self, node: NodeId) -> Option<(Arc<str>, Level)> {
-        let peer = self.shared.directory.find(node)?;
-        let address = peer.up.borrow().clone()?;
-        Some((address, Level(peer.level.load(Ordering::Relaxed))))
+    pub fn reached_at(&self, node: NodeId) -> Option<Arc<str>> {
+        self.shared.directory.find(node)?.up.borrow().clone()
     }
 
     /// Completes when the cluster has removed this node, or a peer has [dismissed](Peers::dismissal) it.

@@ -16,7 +16,6 @@
 
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_answerer, HandshakeError};
-use super::health::LEVEL_OF_REPORTS;
 use super::outbox::{weight_of, Outbox, Outgoing};
 use super::parts::Part;
 use super::sequences::RolledBack;
@@ -104,7 +103,7 @@ struct Connection {
     boot: u64,
     address: Arc<str>,
     incarnation: Option<Incarnation>,
-    level: Option<Level>,
+    level: Level,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -231,9 +230,7 @@ impl Link {
             let greeted = tokio::time::timeout(limit, self.greet(address, incarnation, limit)).await;
             match greeted.unwrap_or(Err(ConnectError::TimedOut { address: address.to_owned(), limit })) {
                 Ok(connection) => {
-                    self.peer.level.store(connection.level.unwrap_or(Level::FIRST).0, Ordering::Relaxed);
-                    let is_timed = connection.level >= Some(LEVEL_OF_REPORTS);
-                    self.window = Window::new(is_timed.then(|| began.elapsed()));
+                    self.window = Window::new(Some(began.elapsed()));
                     self.good = Some(connection.address.clone());
                     return Ok(connection);
                 }

@@ -164,7 +164,7 @@ impl Outbox {
         self.turns.insert((self.clock + (weight(next).min(bytes_max) / share) as u64, group));
     }
 
-    /// A new connection cannot continue an entry of which parts were sent, and its peer may run an older release.
+    /// A new connection cannot continue an entry of which parts were sent.
     pub fn restart_parts(&mut self) {
         self.in_parts = None;
         std::mem::take(&mut self.waiting_for_parts).into_iter().for_each(|group| self.schedule(group, 0));

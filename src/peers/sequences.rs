@@ -83,7 +83,7 @@ impl Sequences {
         }
     }
 
-    /// Checks the runs with which a node greets. Programs before 0.4.0 send none.
+    /// Checks the runs with which a node greets.
     pub(super) fn accept(
         &self,
         (node, incarnation): (NodeId, Incarnation),
@@ -168,7 +168,7 @@ mod tests {
             ("a restart", &[(6, 1), (7, 20), (8, 50)], true),
             ("a restart after more was synced", &[(7, 20), (8, 60), (9, 61)], true),
             ("the run is forgotten", &[(30, 50)], true),
-            ("an older program", &[], true),
+            ("no runs", &[], true),
             ("a copy made during the run", &[(6, 1), (7, 20), (8, 49)], false),
             ("a copy made before the run", &[(6, 1), (8, 20)], false),
             ("a copy that has counted on alone", &[(6, 1), (8, 20), (9, 70)], false),

@@ -8,9 +8,11 @@
 //! All input is untrusted, and a message is limited to `limits::PEER_MESSAGE_BYTES_MAX`.
 
 use super::introduce::Introduction;
+use super::wire::link_frame::Frame;
 use super::wire::peers_server::{Peers, PeersServer};
 use super::{fetch, forwarded, inbound, wire, Shared, FLUSH_TIMEOUT};
-use balsa_common::ids::NodeId;
+use balsa_common::ids::{ClusterId, NodeId};
+use balsa_common::level::Level;
 use balsa_common::limits;
 use balsa_common::telemetry::chain;
 use balsa_common::tls::Connector;
@@ -20,7 +22,7 @@ use slog::{debug, error, Logger};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{broadcast, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -56,6 +58,8 @@ struct State {
     opened: OnceLock<Arc<Shared>>,
     /// A peer has asked for a link, which only members of a cluster do.
     is_called: watch::Sender<bool>,
+    /// The handshakes of links that are asked to retry. A receiver that lags misses some, and the peers repeat them.
+    early_hellos: broadcast::Sender<wire::Hello>,
 }
 
 impl PeerServer {
@@ -73,7 +77,9 @@ impl PeerServer {
         let greetings = Arc::new(Semaphore::new(GREETINGS_MAX));
         let fetches = Arc::new(Semaphore::new(FETCHES_MAX));
         let is_called = watch::channel(false).0;
-        let state = Arc::new(State { log: log.clone(), greetings, fetches, introduction, opened, is_called });
+        let early_hellos = broadcast::channel(GREETINGS_MAX).0;
+        let state =
+            Arc::new(State { log: log.clone(), greetings, fetches, introduction, opened, is_called, early_hellos });
         let service = PeersServer::new(PeerService { state: state.clone() })
             .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
@@ -111,6 +117,20 @@ impl PeerServer {
     /// Completes once a member of some cluster has tried to reach a node at this address.
     pub async fn called(&self) {
         let _ = self.state.is_called.subscribe().wait_for(|is_called| *is_called).await.is_ok();
+    }
+
+    /// Completes once a node of `cluster` asks for a link, and its program does not know `level`. Only before links are
+    /// let in.
+    pub async fn called_by_older(&self, cluster: ClusterId, level: Level) -> NodeId {
+        let mut hellos = self.state.early_hellos.subscribe();
+        loop {
+            match hellos.recv().await {
+                Ok(hello) if hello.cluster_id[..] == cluster.0 && hello.level < level.0 => {
+                    return NodeId(hello.node_id)
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Lets links in.
@@ -160,6 +180,18 @@ impl PeerService {
         turn.map_err(|_| Status::unavailable(format!("{GREETINGS_MAX} handshakes are already pending; retry later")))
     }
 
+    /// Reads the handshake of a link that comes too early, if somebody waits for it.
+    async fn overhear(&self, frames: &mut Streaming<wire::LinkFrame>) -> Result<(), Status> {
+        if self.state.early_hellos.receiver_count() == 0 {
+            return Ok(());
+        }
+        let _turn = self.greeting()?;
+        if let Some(Frame::Hello(hello)) = inbound::first(frames).await?.and_then(|first| first.frame) {
+            let _ = self.state.early_hellos.send(hello);
+        }
+        Ok(())
+    }
+
     fn log_ended(&self, what: &str, status: &Status) {
         debug!(self.state.log, "stream not accepted"; "what" => what, "reason" => status.message());
     }
@@ -171,8 +203,11 @@ impl Peers for PeerService {
 
     async fn link(&self, frames: Request<Streaming<wire::LinkFrame>>) -> Result<Response<Self::LinkStream>, Status> {
         self.state.is_called.send_replace(true);
-        let (shared, turn) = (self.opened()?, self.greeting()?);
-        let accepted = inbound::accept(shared, turn, frames.into_inner()).await;
+        let (opened, mut frames) = (self.opened(), frames.into_inner());
+        if opened.is_err() {
+            self.overhear(&mut frames).await?;
+        }
+        let accepted = inbound::accept(opened?, self.greeting()?, frames).await;
         accepted.map(Response::new).inspect_err(|status| self.log_ended("link", status))
     }
 
@@ -205,6 +240,7 @@ impl Peers for PeerService {
 mod tests {
     use super::*;
     use crate::tests::by_hand::{poll, stream, Lines, Node, DEADLINE, ONE, TWO};
+    use crate::PeerIdentity;
     use balsa_common::telemetry::silent_logger;
     use futures::FutureExt;
     use tokio::sync::oneshot;
@@ -248,14 +284,33 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_starting_node_hears_of_an_older_caller_of_its_own_cluster_only() {
+        let server = PeerServer::in_memory();
+        let service = PeerService { state: server.state.clone() };
+        let (me, peer) = (PeerIdentity::founder(1), PeerIdentity::founder(2));
+        let mut older = server.called_by_older(me.cluster_id, me.level).boxed();
+        assert_eq!(poll(&mut older), None);
+        for (caller, expected) in [
+            (peer, None),
+            (PeerIdentity { cluster_id: ClusterId([1; 16]), level: Level::FLOOR, ..peer }, None),
+            (PeerIdentity { level: Level::FLOOR, ..peer }, Some(TWO)),
+        ] {
+            let (to_link, link) = stream();
+            to_link.send(wire::LinkFrame { frame: Some(Frame::Hello(caller.hello(ONE))) }).unwrap();
+            let refused = service.link(Request::new(link)).await.map(drop).unwrap_err();
+            assert_eq!((refused.code(), poll(&mut older)), (Code::Unavailable, expected));
+        }
+    }
+
+    #[tokio::test]
     async fn an_introduction_is_answered_with_the_last_word_once_there_is_one() {
         let server = PeerServer::in_memory();
         let service = PeerService { state: server.state.clone() };
-        let said = |node| Introduction { node, cluster_id: None, founders: Default::default() };
+        let said = |node| Introduction { node, cluster_id: None, founders: Default::default(), level: Level(9) };
         let ask = || service.introduce(Request::new(said(TWO).to_wire(ONE))).now_or_never();
         assert_eq!(refusal(ask()), Some((Code::Unavailable, "the node is still starting".to_owned())));
         [NodeId(0), ONE].into_iter().for_each(|node| server.introduce_as(said(node)));
-        let expected = wire::Introduction { node_id: 1, to_node_id: 2, ..Default::default() };
+        let expected = wire::Introduction { node_id: 1, to_node_id: 2, level: 9, ..Default::default() };
         assert_eq!(ask().unwrap().unwrap().into_inner(), expected);
     }
 

@@ -64,13 +64,7 @@ impl Peers {
     /// The link to a known node counts as standing at this address, or as broken.
     pub fn set_link(&self, node: NodeId, address: Option<&str>) {
         let peer = self.shared.directory.find(node).expect("it is known");
-        peer.level.store(Level::NEWEST.0, Ordering::Relaxed);
         peer.set_up(address.map(Into::into));
-    }
-
-    /// The program at the other end of that link knows this level.
-    pub fn set_level_of(&self, node: NodeId, level: Level) {
-        self.shared.directory.find(node).expect("it is known").level.store(level.0, Ordering::Relaxed);
     }
 
     #[must_use]
@@ -94,7 +88,7 @@ impl Peers {
         let (ours, theirs) = (self.shared.clone(), other.shared.clone());
         let (peer, mut ends) = Peer::new(theirs.me.node_id, None);
         let (peer, level) = (Arc::new(peer), Level::FIRST);
-        let at = PeerAddress { incarnation: None, address: String::new(), level, known: level };
+        let at = PeerAddress { incarnation: None, address: String::new(), level };
         peer.learn(Some(at), Revision::ZERO);
         ours.directory.add(peer.clone());
         tokio::spawn(async move {

@@ -128,8 +128,7 @@ fn whoever_answers_must_be_of_this_cluster_and_in_the_life_that_the_catalog_know
         check_answerer(&PeerIdentity::founder(1), Some(hello), NodeId(2), Some(Incarnation([2; 16])), Revision(10))
     };
     let wiped = || wire::Hello { incarnation: vec![9; 16].into(), ..hello(2) };
-    assert_eq!(answer(hello(2)).map(|speaker| speaker.level), Ok(Some(Level::NEWEST)));
-    assert_eq!(answer(wire::Hello { level: 0, ..hello(2) }).map(|speaker| speaker.level), Ok(None));
+    assert_eq!(answer(hello(2)).map(|speaker| speaker.level), Ok(Level::NEWEST));
     assert!(matches!(answer(wire::Hello { joined: 10, ..wiped() }), Err(HandshakeError::Incarnation { .. })));
     assert!(answer(wire::Hello { joined: 11, ..wiped() }).is_ok());
     let foreign = wire::Hello { cluster_id: vec![8; 16].into(), joined: 11, ..hello(2) };
@@ -195,7 +194,7 @@ async fn a_node_is_reached_where_its_link_stands_until_it_is_lost() {
     let (peers, _events) = node().await;
     assert_eq!([2, 9].map(|node| peers.lost(NodeId(node)).now_or_never()), [Some(()); 2]);
     peers.set_link(NodeId(2), Some("moved"));
-    assert_eq!([2, 3].map(|node| peers.reached_at(NodeId(node))), [Some(("moved".into(), Level::NEWEST)), None]);
+    assert_eq!([2, 3].map(|node| peers.reached_at(NodeId(node))), [Some("moved".into()), None]);
     let mut lost = peers.lost(NodeId(2)).boxed();
     assert_eq!((&mut lost).now_or_never(), None);
     peers.set_link(NodeId(2), None);
@@ -209,7 +208,7 @@ fn introduction(founders: u32) -> Introduction {
         peer_address: format!("{node:0width$}", width = limits::ADDRESS_BYTES_MAX),
     };
     let founders = (1..=founders).map(|node| (NodeId(node), founder(node))).collect();
-    Introduction { node: NodeId(2), cluster_id: Some(ClusterId([7; 16])), founders }
+    Introduction { node: NodeId(2), cluster_id: Some(ClusterId([7; 16])), founders, level: Level::NEWEST }
 }
 
 #[test]
@@ -247,14 +246,14 @@ async fn a_node_that_starts_waits_for_a_first_word_with_each_peer() {
 }
 
 #[tokio::test]
-async fn a_node_whose_life_is_not_recorded_is_let_in_and_a_silent_one_is_judged_by_what_it_registered() {
+async fn a_node_whose_life_is_not_recorded_is_let_in_and_one_that_lacks_the_clusters_level_is_not() {
     let (peers, _events) = node().await;
     let unrecorded = PeerAddress { incarnation: None, ..at(2, "node2") };
-    let old = PeerAddress { known: Level(1), ..at(3, "node3") };
-    peers.set_peers([(NodeId(2), unrecorded), (NodeId(3), old)].into(), Revision(11));
-    let silent = |node| wire::Hello { level: 0, ..hello(node) };
-    assert_eq!(call(&peers, wire::Hello { incarnation: vec![9; 16].into(), ..silent(2) }), Ok(()));
-    assert_eq!([silent(3), hello(3)].map(|hello| call(&peers, hello)), [Err(Code::FailedPrecondition), Ok(())]);
+    let newest = PeerAddress { level: Level::NEWEST, ..at(3, "node3") };
+    peers.set_peers([(NodeId(2), unrecorded), (NodeId(3), newest)].into(), Revision(11));
+    let previous = |node| wire::Hello { level: Level::FLOOR.0, ..hello(node) };
+    assert_eq!(call(&peers, wire::Hello { incarnation: vec![9; 16].into(), ..previous(2) }), Ok(()));
+    assert_eq!([previous(3), hello(3)].map(|hello| call(&peers, hello)), [Err(Code::FailedPrecondition), Ok(())]);
 }
 
 #[tokio::test]

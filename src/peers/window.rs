@@ -1,7 +1,7 @@
 //! Limits the data in flight on a link to what it carries in two round trips and 50 ms.
 //!
 //! Priority in the send queue is useless if seconds of entries are already in the socket. So the sender times some frames,
-//! and scales the window by the result. Peers before 0.6.0 do not acknowledge on request, and get the largest window.
+//! and scales the window by the result.
 
 use super::outbox::Allowance;
 use balsa_common::limits::{LINK_WINDOW_BATCHES, LINK_WINDOW_BYTES, PEER_BATCH_BYTES_MAX};
@@ -36,7 +36,7 @@ pub(super) struct Window {
     taken: u64,
     /// When the peer last acknowledged a frame, or was first given one.
     progress: Option<Instant>,
-    /// The fastest so far. `None` if frames cannot be timed.
+    /// The fastest so far. `None` while no replies are read.
     round_trip: Option<Duration>,
     /// By how much the last probe exceeded it.
     delay: Option<Duration>,

@@ -45,13 +45,14 @@ impl<'a> Candidate<'a> {
         let normalize = options.normalize || registry.config(Some(subject)).normalize == Some(true);
         // Java normalizes its own schema, and then counts no entries. A client that sends a descriptor always counts them.
         let folds_maps = options.normalize && original.text.contains(['{', ';']);
-        let wanted = Style { normalize, folds_maps, is_level_4: options.is_level_4 };
+        let wanted = Style { normalize, folds_maps, is_level_4: false };
         let mut forms = Vec::new();
         match &parsed {
             Ok(schema) => {
-                let other_level = (original.format == Format::Protobuf).then_some(!wanted.is_level_4);
+                // Stored versions may have the text that release 0.4.0 printed.
+                let printers: &[bool] = if original.format == Format::Protobuf { &[false, true] } else { &[false] };
                 for normalize in [normalize].into_iter().chain(normalize.then_some(false)) {
-                    for is_level_4 in [wanted.is_level_4].into_iter().chain(other_level) {
+                    for &is_level_4 in printers {
                         let (style, mut references) =
                             (Style { normalize, is_level_4, ..wanted }, original.references.clone());
                         if normalize {

@@ -23,7 +23,6 @@ pub use balsa_server::service::schemas::state;
 pub use error::{Code, RegistryError};
 
 use balsa_common::access::{Kind, Operation};
-use balsa_common::level::Level;
 use balsa_schema::{Interrupt, Schema};
 use balsa_server::service::{Service, ServiceError};
 use error::Result;
@@ -44,10 +43,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 /// A larger body is parsed on a background thread.
 const INLINE_BODY_BYTES_MAX: usize = 16 << 10;
-
-/// From it on, Protobuf texts keep their message indexes, and an import keeps GUIDs. A node of an earlier release would not find
-/// such a text again.
-const LEVEL_OF_INDEXES: Level = Level(5);
 
 /// Whether responses have a schema's `guid`. Old Java clients refuse fields that they do not know; newer ones say that they don't.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -122,7 +117,7 @@ async fn perform(service: &Service, method: &str, path_and_query: &str, body: &[
         Job::new(move |_| request::parse(&method, &path_and_query, &body)).run().await?
     };
     permissions::permit(service, &request)?;
-    (options.shows_guids, options.is_level_4) = (guids == Guids::Shown, !service.will_support(LEVEL_OF_INDEXES).await);
+    options.shows_guids = guids == Guids::Shown;
     match request {
         Request::Read(read) => answer(service.clone(), read, options).await,
         Request::Write(write) => commit::write(service, write, options).await.map_err(RegistryError::with_outcome),

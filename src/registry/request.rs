@@ -80,8 +80,6 @@ pub(super) struct Options {
     pub subject_prefix: String,
     /// From a header.
     pub shows_guids: bool,
-    /// Whether the cluster is below feature level 5.
-    pub is_level_4: bool,
     offset: usize,
     limit: Option<usize>,
 }

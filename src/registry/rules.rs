@@ -85,8 +85,7 @@ fn register(
         return Err(Code::NotPermitted.because("only a version that is imported with its id can be 'deleted'"));
     }
     // Records may name the schema by it.
-    let guid =
-        submitted.guid.or(Some(candidate.submitted_guid)).filter(|_| imported_id.is_some() && !options.is_level_4);
+    let guid = submitted.guid.or(Some(candidate.submitted_guid)).filter(|_| imported_id.is_some());
     let existing = candidate.matches()?.into_iter().rfind(|version| {
         version.deleted == submitted.deleted
             && submitted.id.is_none_or(|id| id == version.id)

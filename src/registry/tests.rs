@@ -17,22 +17,14 @@ use serde_json::{json, Value};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]
-struct Api(Registry, Level);
-
-#[derive(Clone, Copy, Default, PartialEq)]
-enum Level {
-    Four,
-    #[default]
-    Five,
-}
+struct Api(Registry);
 
 impl Api {
     /// `line` has the method and the path. The caller may not list the subject `hidden`.
     fn call(&mut self, line: &str, body: &Value) -> Result<Value> {
         let (method, path) = line.split_once(' ').unwrap();
-        let ((request, mut options), interrupt) =
+        let ((request, options), interrupt) =
             (request::parse(method, path, body.to_string().as_bytes())?, &Interrupt::default());
-        options.is_level_4 = self.1 == Level::Four;
         match (request, options) {
             (Request::Read(read), options) => {
                 let text = Reader { registry: &self.0, options: &options, may: &|_, name| name != "hidden", interrupt }

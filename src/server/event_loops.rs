@@ -18,10 +18,9 @@ pub fn open<'a>(
     disk: &'a Arc<dyn Disk>,
     options: &'a HostOptions,
     recovered: &'a Recovered,
-    replaces_alone: bool,
     log: &'a Logger,
 ) -> BoxFuture<'a, Result<Opened, DriverError>> {
-    Box::pin(driver::open::<Machine>(disk, options, recovered, replaces_alone, log))
+    Box::pin(driver::open::<Machine>(disk, options, recovered, log))
 }
 
 /// [`driver::start`] for the built-in state machines.

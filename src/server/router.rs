@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long to wait for a new cluster to reach its feature level. Shorter than client timeouts.
+/// How long to wait for this node's catalog to reach a command's feature level. Shorter than client timeouts.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of a Raft group, as its local replica publishes it.
@@ -343,25 +343,31 @@ impl Router {
 
     /// Checks that the cluster's feature level allows the command. A replica on an older binary would stop at it.
     ///
-    /// A new cluster reaches its level moments after bootstrap, and looks like an older cluster until then. The check
-    /// therefore waits briefly before it refuses.
+    /// This node may lag behind the entry that raised the level, so the check waits briefly before it refuses.
     ///
     /// # Errors
     /// `LevelTooLow` if the cluster has not reached the command's feature level.
     pub(crate) async fn require_level(&self, command: &Bytes) -> Result<(), RouteError> {
-        self.await_level(Machine::level_of(command).unwrap_or(Level::FIRST)).await
-    }
-
-    /// The same for a given feature level.
-    ///
-    /// # Errors
-    /// `LevelTooLow` if the cluster has not reached it.
-    pub(crate) async fn await_level(&self, wanted: Level) -> Result<(), RouteError> {
-        if wanted == Level::FIRST || self.catalog().supports(wanted) {
+        let wanted = Machine::level_of(command).unwrap_or(Level::FIRST);
+        if self.catalog().supports(wanted) {
             return Ok(());
         }
         let risen = Box::pin(self.catalog_when(LEVEL_TIMEOUT, |catalog| catalog.supports(wanted))).await;
         risen.map(drop).ok_or_else(|| RouteError::LevelTooLow { wanted, level: self.catalog().level() })
+    }
+
+    /// The lowest feature level at which this node serves.
+    #[must_use]
+    pub fn floor(&self) -> Level {
+        self.peers().own_level().floor()
+    }
+
+    /// Waits until the cluster's feature level is at least this one. Never completes if the node stops first.
+    pub async fn reached(&self, level: Level) {
+        let has_reached = |catalog: &Catalog| catalog.cluster().is_some() && catalog.supports(level);
+        if self.catalog_view().wait_for(|view| has_reached(&catalog_of(view))).await.is_err() {
+            std::future::pending().await
+        }
     }
 
     /// Proposes a command on the given node, without retries.

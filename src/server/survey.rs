@@ -27,7 +27,7 @@ pub struct Survey {
     pub work: Vec<wire::NodeWork>,
     pub keys: Option<wire::KeysUsage>,
     pub tolerance: Option<wire::FailureTolerance>,
-    /// Each peer with the nodes that it does not reach. Older releases say this too, although they send no health reports.
+    /// Each peer with the nodes that it does not reach.
     pub unreached: Vec<(NodeId, NodeId)>,
 }
 
@@ -103,10 +103,8 @@ pub async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<
         })
         .await;
     let mut status = status.ok()?.ok()?.into_inner();
-    // An older program says nothing of TLS, and has none.
-    let without = wire::NodeTls { node: status.answered_by, ..wire::NodeTls::default() };
     let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
-    reports.tls.extend((!asked.nodes_only).then(|| status.tls.pop().unwrap_or(without)));
+    reports.tls.append(&mut status.tls);
     reports.keys = reports.keys.or(status.keys);
     reports.work.append(&mut status.work);
     let report = StatusReport { problems: problems::of_peer(&status), status: status.into() };

@@ -305,7 +305,7 @@ fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
     assert_eq!(reply(CatalogCommand::allocate_producer_ids(3), &give), ProducerId(extra));
 
     let open = PartitionCommand::OpenSession { name: Some("n".into()) }.encode();
-    let opened = reply(PartitionCommand::open_session(Some("n".into()), Level::FIRST), &open);
+    let opened = reply(PartitionCommand::open_session(Some("n".into())), &open);
     assert_eq!((opened.producer, opened.epoch, opened.next_sequence), (ProducerId(5), 6, 7));
     let query = PartitionCommand::QuerySession { producer }.encode();
     assert_eq!(reply(PartitionCommand::query_session(producer), &query), (Offset(5), extra));

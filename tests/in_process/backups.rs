@@ -2,7 +2,6 @@
 
 use crate::faults::{append_large, serving_alone, TOPIC};
 use balsa::client::Client;
-use balsa::common::clock::Clock;
 use balsa::ids::Offset;
 use balsa::node::backup::{backups_in, check, take, List, ListedLog};
 use balsa::node::recovery::{Copier, CopySizes, RecoveryError};
@@ -22,9 +21,9 @@ fn copier(disk: &SimDisk) -> Copier {
 }
 
 /// The list, what it says of the topic, and how many large records were copied. The backup outlives a loss of power.
-async fn back_up(client: &Client, disk: &SimDisk, clock: &Clock) -> (List, ListedLog, u64) {
+async fn back_up(client: &Client, disk: &SimDisk) -> (List, ListedLog, u64) {
     let writer = copier(disk);
-    let (backup, list) = take(client, &writer, Path::new(FOLDER), clock).await.expect("it is taken");
+    let (backup, list) = take(client, &writer, Path::new(FOLDER)).await.expect("it is taken");
     let checked = check(&copier(&disk.fork().crash_with(&mut |_| Survival::Lost)), Path::new(FOLDER)).await;
     let newest = checked.expect("the folder is there").pop().expect("a backup");
     assert_eq!((newest.backup, newest.damage), (backup, vec![]));
@@ -34,25 +33,24 @@ async fn back_up(client: &Client, disk: &SimDisk, clock: &Clock) -> (List, Liste
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_builds_on_the_files_that_are_there_and_is_always_the_newest() {
-    let ((node, client), disk, clock) = (serving_alone().await, SimDisk::new(), Clock::default());
+    let ((node, client), disk) = (serving_alone().await, SimDisk::new());
     let append = || append_large(client.clone(), 1, Arc::default());
-    let (_, empty, _) = back_up(&client, &disk, &clock).await;
+    let (_, empty, _) = back_up(&client, &disk).await;
     assert_eq!((empty.since_ms, empty.ends.offset), (None, 0));
     append().await;
-    let (_, first, _) = back_up(&client, &disk, &clock).await;
+    let (_, first, _) = back_up(&client, &disk).await;
     append().await;
-    let (list, second, _) = back_up(&client, &disk, &clock).await;
+    let (list, second, _) = back_up(&client, &disk).await;
     assert_eq!((second.since_ms, second.begins.offset, second.ends.offset), (Some(first.ends.time_ms), 0, 2));
     assert!(second.files[0] == first.files[0] && second.bytes / 100_000 == 2, "{second:?}");
 
-    clock.set_skew_ms(-3_600_000);
-    let (again, same, copied) = back_up(&client, &disk, &clock).await;
-    assert!(again.time_ms > list.time_ms, "the clock of this machine does not count");
+    let (again, same, copied) = back_up(&client, &disk).await;
+    assert!(again.time_ms > list.time_ms);
     assert_eq!((same, copied), (second.clone(), 0));
 
     let backups = || async { backups_in(&disk, Path::new(FOLDER)).await.expect("the folder is there") };
     assert!(disk.flip(&backups().await.last().expect("a backup").path, 30, 1));
-    let (_, same, copied) = back_up(&client, &disk, &clock).await;
+    let (_, same, copied) = back_up(&client, &disk).await;
     assert_eq!((same, copied), (second.clone(), 0), "without the last list the files tell");
 
     // A run that broke off has left no list, and has lost the log's first file.
@@ -61,13 +59,13 @@ async fn a_backup_builds_on_the_files_that_are_there_and_is_always_the_newest() 
     for file in disk.files().iter().filter(|file| file.to_string_lossy().contains(&begins_log)) {
         assert!(disk.lose_file(file));
     }
-    let (_, whole, copied) = back_up(&client, &disk, &clock).await;
+    let (_, whole, copied) = back_up(&client, &disk).await;
     assert_eq!((whole.begins, whole.ends, copied), (second.begins, second.ends, 2));
 
     client.trim(TOPIC, 0, Offset(1)).await.expect("it is trimmed");
-    assert_eq!(back_up(&client, &disk, &clock).await.1.start, 1);
+    assert_eq!(back_up(&client, &disk).await.1.start, 1);
     let _writing = disk.lock(&Path::new(FOLDER).join("LOCK")).await.expect("it is free");
-    let refused = take(&client, &copier(&disk), Path::new(FOLDER), &clock).await;
+    let refused = take(&client, &copier(&disk), Path::new(FOLDER)).await;
     assert!(matches!(refused, Err(RecoveryError::Refused(_))), "{refused:?}");
     node.stop().await;
 }
@@ -75,10 +73,10 @@ async fn a_backup_builds_on_the_files_that_are_there_and_is_always_the_newest() 
 /// On one thread, so that the backup stands still while it is not polled.
 #[tokio::test]
 async fn a_topic_that_is_deleted_while_a_backup_is_taken_is_named_and_the_backup_is_whole() {
-    let ((node, client), disk, clock) = (serving_alone().await, SimDisk::new(), Clock::default());
+    let ((node, client), disk) = (serving_alone().await, SimDisk::new());
     append_large(client.clone(), 1, Arc::default()).await;
     let writer = copier(&disk);
-    let mut taking = pin!(take(&client, &writer, Path::new(FOLDER), &clock));
+    let mut taking = pin!(take(&client, &writer, Path::new(FOLDER)));
     let has_catalog = || disk.files().iter().any(|file| file.extension().is_some_and(|it| it == "seg"));
     poll_fn(|context| {
         assert!(taking.as_mut().poll(context).is_pending());

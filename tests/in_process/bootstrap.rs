@@ -39,7 +39,12 @@ type Founders = BTreeMap<NodeId, String>;
 
 fn options(founders: &Founders, node: u32) -> BootstrapOptions {
     let peer_address = founders.get(&NodeId(node)).cloned().unwrap_or("127.0.0.1:1".to_owned());
-    BootstrapOptions { founders: founders.clone(), client_address: format!("client-{node}:7400"), peer_address }
+    BootstrapOptions {
+        founders: founders.clone(),
+        client_address: format!("client-{node}:7400"),
+        peer_address,
+        level: Level::NEWEST,
+    }
 }
 
 /// One node that may be founding: its disk, and the server for peers that its configuration names.
@@ -198,9 +203,9 @@ fn genesis_of_one(byte: u8) -> Genesis {
 async fn a_directory_is_used_by_no_other_node_and_for_no_other_cluster() {
     let disk = SimDisk::new();
     let mut dir = open(&disk, 2, 0xa).await.unwrap();
-    dir.record_genesis(genesis_of_one(0xa)).await.unwrap();
-    dir.record_genesis(genesis_of_one(0xa)).await.unwrap();
-    let error = dir.record_genesis(genesis_of_one(0xb)).await.unwrap_err();
+    dir.record_genesis(genesis_of_one(0xa), Level::NEWEST).await.unwrap();
+    dir.record_genesis(genesis_of_one(0xa), Level::NEWEST).await.unwrap();
+    let error = dir.record_genesis(genesis_of_one(0xb), Level::NEWEST).await.unwrap_err();
     assert!(matches!(error, IdentityError::OtherCluster { .. }), "{error}");
     drop(dir);
     let text = open(&disk, 1, 0xa).await.err().unwrap().to_string();
@@ -219,7 +224,7 @@ async fn nothing_starts_empty_over_what_it_does_not_know() {
     // Once there was a journal there must be one.
     let disk = SimDisk::new();
     let mut dir = open(&disk, 2, 0xa).await.unwrap();
-    dir.record_genesis(genesis_of_one(0xa)).await.unwrap();
+    dir.record_genesis(genesis_of_one(0xa), Level::NEWEST).await.unwrap();
     disk.create_dir_all(&journal).await.unwrap();
     dir.record_journal_created().await.unwrap();
     drop(dir);
@@ -274,7 +279,7 @@ async fn a_crash_at_any_moment_of_the_first_start_leaves_a_directory_that_opens_
     let mut done = Vec::new();
     let mut dir = open(&disk, 2, 0xa).await.unwrap();
     done.push(disk.operations());
-    dir.record_genesis(genesis_of_one(0xa)).await.unwrap();
+    dir.record_genesis(genesis_of_one(0xa), Level::NEWEST).await.unwrap();
     done.push(disk.operations());
     disk.create_dir_all(&data().join("journal")).await.unwrap();
     dir.record_journal_created().await.unwrap();

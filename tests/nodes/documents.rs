@@ -8,7 +8,6 @@
 
 use crate::support::{admit, free_ports, in_repository, wait_for, Admission, Scratch, BALSA};
 use rustix::process::{kill_process_group, Pid, Signal};
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::ops::Range;
@@ -194,18 +193,10 @@ impl Page {
         let (set, going_on) = (SHELL.to_owned(), Vec::new());
         let mut page = Page { path: path.to_owned(), scratch, port, nodes, set, typed: 0, going_on, _admission };
         page.write_files();
-        let [secure, credentials] = match path == "docs/security.md" {
-            true => [" --secure", " --credentials balsa-data/credentials.toml"],
-            false => ["", ""],
-        };
+        let secure = if path == "docs/security.md" { " --secure" } else { "" };
         let up = page.begin("balsa-up", &format!("balsa up --nodes {nodes} --port {port}{secure}"));
         wait_for("the cluster to be up", || up.printed().contains("Ctrl-C stops the nodes").then_some(()));
         page.going_on.push(up);
-        wait_for("the cluster to do all that its program can", || {
-            let status = page.run(0, &format!("balsa status -o json{credentials}"));
-            let status: Value = serde_json::from_str(&status).expect("JSON");
-            (status["level"] == status["nodes"][0]["level_known"]).then_some(())
-        });
         page
     }
 

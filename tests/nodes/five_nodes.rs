@@ -2,15 +2,13 @@
 
 use crate::kafka::connections::{ask, connect};
 use crate::schemas::call;
-use crate::support::metrics::scrape;
-use crate::support::{json_lines, printed, run, wait_for, wait_until, Cluster, TIMEOUT};
+use crate::support::{json_lines, run, wait_for, wait_until, Cluster, TIMEOUT};
 use balsa::batch::RecordRef;
 use balsa::client::{Acknowledged, Client, GroupPosition, Outgoing};
 use balsa::ids::Offset;
 use balsa::kafka::messages::*;
 use balsa::kafka::{apis, errors};
 use serde_json::{json, Value};
-use std::fs;
 use std::net::SocketAddr;
 
 fn status(cluster: &Cluster) -> Option<Value> {
@@ -23,10 +21,6 @@ fn wait_for_tolerance(cluster: &Cluster, failures: u32, limit: &str) -> Value {
         status["tolerance"]["node_failures"] == failures && status["tolerance"]["limits"][0]["kind"] == limit
     };
     wait_for(&format!("a tolerance of {failures}, limited by {limit}"), || status(cluster).filter(holds))
-}
-
-fn partition<'a>(status: &'a Value, topic: &str) -> &'a Value {
-    status["partitions"].as_array().expect("a list").iter().find(|it| it["topic"] == topic).expect("it exists")
 }
 
 /// Kills two nodes, and returns once the others have elected all leaders.
@@ -98,36 +92,6 @@ async fn join_a_group(cluster: &Cluster, address: SocketAddr, round: u64) {
     })
     .await;
     assert_eq!(assignment.topic_partitions[0].partitions, [0]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgraded_cluster_survives_the_loss_of_two_of_its_three_earlier_coordinator_replicas() {
-    let mut cluster = Cluster::laid_out("five-upgraded", 5);
-    let unpinned = fs::read_to_string(&cluster.nodes[0].config).expect("it is read");
-    fs::write(&cluster.nodes[0].config, format!("level_max = 4\n{unpinned}")).expect("it is written");
-    cluster.nodes.iter_mut().for_each(|node| node.start());
-    cluster.wait_until_up().await;
-    wait_for("feature level 4", || status(&cluster).filter(|status| status["level"] == 4));
-    run(&cluster, "topic create t --replication 5", "");
-    use_everything(&cluster, 0, 0).await;
-    let pinned = wait_for_tolerance(&cluster, 1, "feature_level");
-    assert_eq!(pinned["tolerance"]["limits"][0]["topics"], json!([":consumers", ":schemas"]));
-
-    cluster.nodes[0].stop();
-    fs::write(&cluster.nodes[0].config, unpinned).expect("it is written");
-    cluster.nodes[0].start();
-    wait_for_tolerance(&cluster, 2, "node_count");
-    cluster.wait_until_up().await;
-    assert!(printed(&cluster.balsa(&["status"])).contains("tolerates 2 node failures"));
-    let gauge = || scrape(cluster.nodes[0].client).get("balsa_tolerated_node_failures").copied();
-    wait_for("the gauge to rise", || gauge().filter(|failures| *failures > 1.0));
-
-    let pair = [0, 1].map(|at| partition(&pinned, ":consumers")["replicas"][at].as_u64().expect("an id") as usize - 1);
-    kill(&mut cluster, pair);
-    use_everything(&cluster, (0..5).find(|node| !pair.contains(node)).expect("three are left"), 1).await;
-    run(&cluster, "topic create later --partitions 10", "");
-    wait_for_leaders_outside(&cluster, pair);
-    cluster.nobody_panicked();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

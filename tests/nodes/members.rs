@@ -2,14 +2,11 @@
 //! as operators type them.
 
 use crate::support::numbers::Numbers;
-use crate::support::{admit_heavy, expect, free_address, journal_files, json_lines, wait_for, Cluster, Node, TIMEOUT};
+use crate::support::{admit_heavy, expect, free_address, journal_files, json_lines, wait_for, Cluster, Node};
 use balsa::client::{NewTopic, Reason, Subscription, SubscriptionOptions};
-use balsa::common::wire::{log_client::LogClient, read_request, ReadRequest};
 use balsa::ids::NodeId;
 use std::collections::BTreeSet;
 use std::fs;
-use tokio::time::timeout;
-use tonic::{transport::Channel, Code};
 
 const TOPIC: &str = "events";
 const PARTITIONS: u32 = 4;
@@ -174,31 +171,6 @@ async fn a_reader_that_waits_goes_on_when_its_replica_moves_and_ends_when_the_to
     }
     cluster.client().delete_topic(TOPIC).await.expect("it is deleted");
     assert_eq!(reader.next().await.expect("an error").unwrap_err().reason(), Some(Reason::UnknownTopic));
-}
-
-/// Below level 3 the replica stays on its node, and never gets another record.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn during_an_upgrade_a_replica_that_moved_away_sends_its_readers_on() {
-    let cluster = Cluster::start_with("left-behind", 2, "level_max = 2").await;
-    make_topic(&cluster, 1).await;
-    let from = cluster.leader_of(TOPIC, 0).await;
-    let channel = Channel::from_shared(format!("http://{}", cluster.nodes[from].client)).expect("an address");
-    let mut log = LogClient::new(channel.connect().await.expect("the node answers"));
-    let start = Some(read_request::From::Offset(0));
-    let read = ReadRequest { topic: TOPIC.into(), from: start, follow: true, ..ReadRequest::default() };
-    let mut followed = log.read(read.clone()).await.expect("a read").into_inner();
-    expect(&cluster.balsa(&["partition", "move", TOPIC, "--to", &(2 - from).to_string()]), 0, &[]);
-    expect(&cluster.balsa(&["append", TOPIC, "--partition", "0", "next"]), 0, &[]);
-    let ended = timeout(TIMEOUT, async {
-        loop {
-            if let Err(status) = followed.message().await {
-                return status.code();
-            }
-        }
-    });
-    assert_eq!(ended.await.expect("the reader is told"), Code::Unavailable);
-    let mut passed_on = log.read(read).await.expect("a read").into_inner();
-    assert_eq!(passed_on.message().await.expect("no error").expect("no end").tail, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,7 +24,7 @@ async fn appends_and_reads_stay_below_the_quota_of_their_client_id_and_keep_thei
     let cluster = Cluster::start("quotas", 1).await;
     done(&cluster, "topic create t --batch-bytes-max 250000");
     let set = ["quota", "set", "--client-id", "balsa", "--produce", "400KiB", "--consume", "400KiB"];
-    wait_for("feature level 4", || cluster.balsa(&set).status.success().then_some(()));
+    expect(&cluster.balsa(&set), 0, &[]);
     let lines: String = (0..RECORDS).map(|number| number.to_string().repeat(RECORD_BYTES) + "\n").collect();
 
     let began = Instant::now();
@@ -63,7 +63,7 @@ async fn a_throttled_append_outlasts_its_timeout() {
     let cluster = Cluster::start("quotas-slow", 1).await;
     done(&cluster, "topic create t --batch-bytes-max 250000");
     let set = ["quota", "set", "--client-id", "balsa", "--produce", "80KiB"];
-    wait_for("feature level 4", || cluster.balsa(&set).status.success().then_some(()));
+    expect(&cluster.balsa(&set), 0, &[]);
     let lines = ("x".repeat(RECORD_BYTES) + "\n").repeat(RECORDS);
     expect(&cluster.balsa_fed(&["append", "t", "--timeout", "4s"], lines.as_bytes()), 0, &[]);
     assert!(done(&cluster, "read t") == lines);

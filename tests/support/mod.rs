@@ -181,7 +181,7 @@ impl Node {
         self.child = Some(child);
     }
 
-    /// Older releases lack the option, and nodes under a tracer or a resource limit keep the default.
+    /// The previous release, and nodes under a tracer or a resource limit keep the default.
     fn next_threads(&mut self) -> Option<String> {
         let is_set = self.options.iter().any(|option| option == "--threads");
         if is_set || self.program != BALSA || !self.wrapped_in.is_empty() {
@@ -324,12 +324,11 @@ impl Cluster {
         let mut cluster = Cluster::laid_out_with(name, count, settings);
         cluster.nodes.iter_mut().for_each(Node::start);
         cluster.wait_until_up().await;
-        // A new cluster begins at level 1. A node that stops before it has recorded a higher one cannot rebuild itself.
-        let has_left_level_1 = |node: &Node| {
-            fs::read_to_string(node.dir.join("IDENTITY")).is_ok_and(|text| !text.starts_with("balsa identity 1\n"))
-        };
-        wait_until("the feature level to rise", || async { cluster.nodes.iter().all(has_left_level_1).then_some(()) })
-            .await;
+        // A node that stops before it has recorded who can decide without it cannot rebuild itself.
+        let names_others =
+            |node: &Node| fs::read_to_string(node.dir.join("IDENTITY")).is_ok_and(|text| text.contains("\nother "));
+        let have_all = || async { (count < 3 || cluster.nodes.iter().all(names_others)).then_some(()) };
+        wait_until("the nodes to record each other", have_all).await;
         cluster
     }
 

@@ -13,6 +13,9 @@
 {{- if not (regexMatch `^[0-9]{1,9}$` (toString (default 0 .Values.levelMax))) }}
 {{- fail "levelMax must be a feature level, as balsa status shows it, or 0 for no limit" }}
 {{- end }}
+{{- if and (int .Values.levelMax) (lt (int .Values.levelMax) 6) }}
+{{- fail "this release needs feature level 6: finish the upgrade to 0.6.0 first; see docs/upgrade.md" }}
+{{- end }}
 {{- if and (int .Values.levelMax) (regexMatch `(?m)^\s*level_max\b` .Values.settings) }}
 {{- fail "set either levelMax or level_max in settings, not both" }}
 {{- end }}

@@ -12,9 +12,6 @@
 {{- if and $external.firstNodePort $external.sourceRanges }}
 {{- fail "external.sourceRanges does not apply to node ports: use a firewall" }}
 {{- end }}
-{{- if and $external.listener (int .Values.levelMax) (lt (int .Values.levelMax) 6) }}
-{{- fail "external.listener needs feature level 6: raise or remove levelMax first" }}
-{{- end }}
 {{- $target := ternary 7400 7402 (empty $external.listener) }}
 {{- range $pod := until (int .Values.replicas) }}
 ---

@@ -25,10 +25,10 @@ pub struct Hello {
     /// the catalog's revision at which this incarnation joined the cluster; 0: it founded it
     #[prost(uint64, tag = "8")]
     pub joined: u64,
-    /// the newest that the speaker's program knows; programs of levels 1 and 2 don't say it
+    /// the newest that the speaker's program knows
     #[prost(uint32, tag = "9")]
     pub level: u32,
-    /// the last runs of the speaker's journal, its own last; programs before 0.4.0 don't say them
+    /// the last runs of the speaker's journal, its own last
     #[prost(message, repeated, tag = "10")]
     pub runs: ::prost::alloc::vec::Vec<Run>,
     /// fills a packet, so that a path that drops large ones fails the handshake
@@ -76,7 +76,6 @@ pub mod link_frame {
         Hello(super::Hello),
         #[prost(message, tag = "2")]
         Batch(super::Batch),
-        /// from level 4 on
         #[prost(message, tag = "3")]
         Part(super::EntryPart),
     }
@@ -113,10 +112,10 @@ pub struct Batch {
     /// the sender's journal has synced all group commits below this one; 0: it does not say
     #[prost(uint64, tag = "5")]
     pub sequence: u64,
-    /// the sender times this batch, and wants the reply at once; from 0.6.0 on
+    /// the sender times this batch, and wants the reply at once
     #[prost(bool, tag = "6")]
     pub acknowledge: bool,
-    /// the sender's own, and those that it passes on; from 0.6.0 on
+    /// the sender's own, and those that it passes on
     #[prost(message, repeated, tag = "7")]
     pub reports: ::prost::alloc::vec::Vec<HealthReport>,
 }
@@ -425,6 +424,9 @@ pub struct Introduction {
     /// carry their incarnations, until then only the speaker does.
     #[prost(message, repeated, tag = "4")]
     pub founders: ::prost::alloc::vec::Vec<Founder>,
+    /// The highest feature level that the speaker allows; once there is a cluster id, that of its directory. 0 from 0.6.0.
+    #[prost(uint32, tag = "5")]
+    pub level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Founder {

@@ -105,7 +105,7 @@ fn long() -> wire::Retention {
     wire::Retention { age_ms: Some(1 << 50), bytes: Some(1 << 50) }
 }
 
-/// Sometimes a setting that has no effect. Low feature levels refuse it.
+/// Sometimes a setting that has no effect.
 fn draw_settings(client: &mut Client) -> Vec<wire::Setting> {
     let setting = wire::Setting { name: "flush.ms".to_owned(), value: Some("1000".to_owned()) };
     Vec::from_iter(client.rng.gen_bool(0.25).then_some(setting))

@@ -1,13 +1,13 @@
 //! Interrupts an operator's request. The client stops, usually with the serving node, after any entry that the catalog
 //! writes meanwhile. The outcome is checked before any retry.
 //!
-//! The cluster is bootstrapped with any release and then upgraded, and may lose a node meanwhile. At feature level 1,
-//! the catalog cannot store a plan to replace that node. The replacement may then stop halfway, provided that the old
-//! directory is excluded and repeating the request completes it.
+//! The cluster is upgraded first, and may lose a node meanwhile. If it skips a release, its data is below the floor, and
+//! it serves only once that node is declared lost. That may stop halfway, provided that the old program is excluded and
+//! repeating the request completes it.
 
 use super::super::clients::patient;
 use super::super::machine::{client_address, End};
-use super::super::upgrades::written;
+use super::super::upgrades::{written, NEXT, PRESENT};
 use super::cluster::{said, Cluster, NODES};
 use super::Judged;
 use crate::rule::{self, WHOLE_OR_NOT_AT_ALL};
@@ -42,17 +42,17 @@ impl Request {
 }
 
 pub async fn play(cluster: &mut Cluster) -> Judged {
-    let highest = if cluster.rng.gen_bool(0.6) { Level::FIRST } else { Level::NEWEST };
-    let level = Level(cluster.rng.gen_range(Level::FIRST.0..=highest.0));
-    cluster.found(level).await?;
+    let upgrades = [(Level::FLOOR, NEXT), (Level::FLOOR, NEXT), (Level::FLOOR, PRESENT), (PRESENT, PRESENT)];
+    let (old, new) = upgrades[cluster.rng.gen_range(0..upgrades.len())];
+    cluster.found(old).await?;
     cluster.make_topic(TOPIC, 2, 2).await?;
     let lost = cluster.rng.gen_bool(0.8).then(|| cluster.rng.gen_range(NODES));
     if let Some(lost) = lost {
         cluster.crash(lost);
     }
-    upgrade(cluster, lost).await?;
+    upgrade(cluster, lost, old, new).await?;
     if let Some(lost) = lost {
-        replace(cluster, lost).await?;
+        replace(cluster, lost, new).await?;
     }
 
     // With fewer replicas there is somewhere to go for them.
@@ -72,18 +72,23 @@ pub async fn play(cluster: &mut Cluster) -> Judged {
     Ok(())
 }
 
-/// All nodes but a lost one get the newest program.
-async fn upgrade(cluster: &mut Cluster, lost: Option<u32>) -> Judged {
+/// All nodes but a lost one get the new program: one by one, or after a full stop if the old one is below its floor.
+async fn upgrade(cluster: &mut Cluster, lost: Option<u32>, old: Level, new: Level) -> Judged {
+    if old < new.floor() {
+        cluster.stage.hit("maintenance.older-data");
+        NODES.for_each(|node| _ = cluster.machine(node).end(End::Kill));
+        cluster.pause(1_000..2_000).await;
+    }
     for node in NODES.filter(|node| Some(*node) != lost) {
         cluster.machine(node).end(End::Kill);
-        cluster.machine(node).set_program(Level::NEWEST);
+        cluster.machine(node).set_program(new);
         cluster.start(node);
         cluster.pause(0..1_000).await;
     }
     let is_known = async || {
         let nodes = said(cluster.client.nodes().await)?;
         let mut others = nodes.iter().filter(|node| Some(node.id.0) != lost);
-        let is_known = others.all(|node| Program::registered(&node.version).known == Level::NEWEST);
+        let is_known = others.all(|node| Program::registered(&node.version).known == new);
         is_known.then_some(()).ok_or_else(|| format!("{nodes:?}"))
     };
     cluster.until(rule::LIVENESS, "upgraded nodes register", is_known).await?;
@@ -92,7 +97,7 @@ async fn upgrade(cluster: &mut Cluster, lost: Option<u32>) -> Judged {
 }
 
 /// The replacement of a node is broken off, and the node comes back after all. Then it is replaced for good.
-async fn replace(cluster: &mut Cluster, lost: u32) -> Judged {
+async fn replace(cluster: &mut Cluster, lost: u32, new: Level) -> Judged {
     let (request, machine) = (Request::Mark(lost, NodeMark::Lost), cluster.machine(lost).clone());
     break_off(cluster, &request).await;
     cluster.pause(2_000..3_000).await;
@@ -113,10 +118,10 @@ async fn replace(cluster: &mut Cluster, lost: u32) -> Judged {
     cluster.onlooker.seen().received.clear();
     cluster.start(lost);
     cluster.pause(3_000..4_000).await;
-    if is_left_behind && cluster.onlooker.seen().received.contains_key(&machine.id) {
+    if machine.program() < level.max(new.floor()) && cluster.onlooker.seen().received.contains_key(&machine.id) {
         let what = format!(
-            "the replacement of node {lost} was broken off, and its mark is {mark:?}; the others have gone on to level {level} \
-             without it, and it takes part again with a program of level {}",
+            "the replacement of node {lost} was broken off, and its mark is {mark:?}; the others run a program of level {new} \
+             at level {level}, and it takes part again with a program of level {}",
             machine.program()
         );
         return Err((WHOLE_OR_NOT_AT_ALL, what));
@@ -125,7 +130,7 @@ async fn replace(cluster: &mut Cluster, lost: u32) -> Judged {
     machine.end(End::Kill);
     let again = async || request.send(&cluster.client).await;
     cluster.until(WHOLE_OR_NOT_AT_ALL, "the same request finishes a replacement", again).await?;
-    cluster.start_empty(lost, Level::NEWEST);
+    cluster.start_empty(lost, new);
     settle(cluster, "a new directory takes the place of the lost one").await
 }
 

@@ -3,7 +3,6 @@
 
 use super::super::clients::{patient, servers, Shared};
 use super::restored::{self, Owed, Truth};
-use super::scene::true_clock;
 use super::Judged;
 use crate::rule;
 use balsa::common::telemetry::chain;
@@ -92,7 +91,7 @@ impl Archive {
             self.disk.freeze_after(self.rng.gen_range(1..80));
         }
         let before = Truth::now(&stage);
-        let took = backup::take(&client, &self.copier(&self.disk), Path::new(FOLDER), &true_clock(&stage)).await;
+        let took = backup::take(&client, &self.copier(&self.disk), Path::new(FOLDER)).await;
         let after = Truth::now(&stage);
         stage.event(0, "backup", &[u64::from(took.is_ok())], || match &took {
             Ok((_, list)) => format!("{list:?}"),

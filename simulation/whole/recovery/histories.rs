@@ -4,7 +4,7 @@
 
 use super::super::clients::{patient, stubs};
 use super::archive::{draw_sizes, FOLDER};
-use super::scene::{said, true_clock, Scene};
+use super::scene::{said, Scene};
 use super::{successor, Judged};
 use crate::rule;
 use balsa::client::{AppendConditions, Bookmark, Client, ClientError, Lock, LockOptions, NewTopic, Outcome, Reason};
@@ -75,7 +75,7 @@ pub async fn outlive(scene: &mut Scene) -> Judged {
         }
         clients.use_topic(scene, KEPT, history).await?;
         if history == 0 || scene.chance(0.5) {
-            match backup::take(&scene.client, &copier, Path::new(FOLDER), &true_clock(&scene.shared.stage)).await {
+            match backup::take(&scene.client, &copier, Path::new(FOLDER)).await {
                 Ok((backup, _)) => backups.push(backup.time.0.to_string()),
                 Err(_) if history == 0 => return Ok(()), // faults may have cost a partition its majority
                 Err(_) => {}

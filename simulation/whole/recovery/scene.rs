@@ -4,7 +4,7 @@ use super::super::clients::{patient, stubs, Shared};
 use super::super::compacted::operator::request_pass;
 use super::super::machine::{client_address, End, Happened, Machine, Watch};
 use super::super::network::{between, Network};
-use super::super::stage::{now_us, Stage};
+use super::super::stage::now_us;
 use super::super::strikes::Machines;
 use super::Judged;
 use crate::rule;
@@ -83,13 +83,6 @@ struct Unwatched;
 impl Watch for Unwatched {
     fn step(&self, _: &Machine, _: GroupId, _: &Observed<'_>) {}
     fn operation(&self, _: &Machine, _: &Operation) {}
-}
-
-/// A clock that knows of the hours in which all machines were suspended.
-pub fn true_clock(stage: &Stage) -> Clock {
-    let clock = Clock::default();
-    clock.set_skew_ms((stage.true_ms() - clock.now().0) as i64);
-    clock
 }
 
 /// One node's answer, if it comes in time.

@@ -156,10 +156,9 @@ impl Strikes {
     }
 }
 
-/// Whether nobody but an operator can help: the identity is damaged, or an old one. A directory of the first level does
-/// not begin anew by itself either, nor one that last saw the others without a majority.
+/// Whether nobody but an operator can help: the identity is damaged, or an old one. A directory that last saw the others
+/// without a majority does not rejoin by itself either.
 fn needs_an_operator(machine: &Machine, error: &NodeError) -> bool {
     matches!(error, NodeError::Identity(_) | NodeError::Joining(_) | NodeError::Founding(_) | NodeError::GivenUp(_))
-        || written(&machine.disk()) < Some(PRESENT.0)
         || !names_others(&machine.disk())
 }

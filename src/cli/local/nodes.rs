@@ -13,7 +13,6 @@ use balsa_client::{Client, ClientOptions};
 use balsa_common::level::{Level, Program};
 use balsa_common::telemetry::listed;
 use balsa_common::wire::{NodeState, StatusRequest};
-use balsa_state::catalog::LEVEL_OF_SECTIONS;
 use futures::future::join_all;
 use rustix::process::{kill_process, Pid, Signal};
 use std::fs;
@@ -180,12 +179,10 @@ impl<'a> Nodes<'a> {
         let began = Instant::now();
         let mut waiting: Vec<u32> = self.cluster.ids().collect();
         let (clients, zones, ids) = (self.clients()?, self.zones(), self.cluster.ids());
-        // A test uses all features at once. An existing cluster may have to stay at a lower level.
-        let level = if self.temporary.is_some() { Level::NEWEST } else { Level::FIRST };
         loop {
             let mut left = Vec::new();
             for id in waiting {
-                if !is_ready(&clients[(id - self.cluster.ids().start) as usize], &ids, &zones, level).await {
+                if !is_ready(&clients[(id - self.cluster.ids().start) as usize], &ids, &zones).await {
                     left.push(id);
                 }
             }
@@ -214,15 +211,14 @@ impl<'a> Nodes<'a> {
     /// Those that don't serve now, or don't see all others.
     pub(crate) async fn unready(&self) -> Result<Vec<u32>, Failure> {
         let ids = self.cluster.ids();
-        let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &ids, &[], Level::FIRST))).await;
+        let ready = join_all(self.clients()?.iter().map(|client| is_ready(client, &ids, &[]))).await;
         Ok(self.cluster.ids().zip(ready).filter(|(_, is_ready)| !is_ready).map(|(id, _)| id).collect())
     }
 
     /// The zones that the children will register.
     fn zones(&self) -> Vec<(u32, &'a str)> {
         let cluster = self.cluster;
-        let is_allowed = cluster.configs.iter().all(|config| config.level_max >= LEVEL_OF_SECTIONS);
-        self.pids().filter(|_| is_allowed).filter_map(|(id, _)| Some((id, cluster.zone(id)?))).collect()
+        self.pids().filter_map(|(id, _)| Some((id, cluster.zone(id)?))).collect()
     }
 
     /// One for each node.
@@ -292,12 +288,12 @@ pub(crate) fn probe_options() -> ClientOptions {
     }
 }
 
-async fn is_ready(client: &Client, ids: &std::ops::Range<u32>, zones: &[(u32, &str)], level: Level) -> bool {
+async fn is_ready(client: &Client, ids: &std::ops::Range<u32>, zones: &[(u32, &str)]) -> bool {
     let status = client.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await;
     let mut nodes = status.map(|status| status.nodes).unwrap_or_default();
     nodes.retain(|node| ids.contains(&node.id));
     let has_zones = nodes.iter().all(|node| zones.iter().all(|(id, zone)| node.id != *id || node.zone() == *zone));
-    let has_level = nodes.iter().all(|node| Program::registered(&node.version).written >= level);
+    let has_level = nodes.iter().all(|node| Program::registered(&node.version).written >= Level::FLOOR);
     !nodes.is_empty() && has_zones && has_level && nodes.iter().all(|node| node.state() == NodeState::Up)
 }
 

@@ -66,7 +66,7 @@ impl Issuer {
         self.options().locked_users.iter().any(|locked| locked == name || locked == "*")
     }
 
-    /// Default options are not stored, so that earlier releases can read the issuer.
+    /// Default options are not stored.
     #[must_use]
     pub fn with_options(self, options: IssuerOptions) -> Issuer {
         self.changed(|issuer| issuer.options = Some(options).filter(|it| *it != IssuerOptions::default()))

@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::kv::only_if;
-use balsa_common::limits::KEYS_BYTES_MAX;
+use balsa_common::limits::KEYS_QUOTA_BYTES_MIN;
 use balsa_listener::stub::link;
 use balsa_server::stub::serving::once_answered;
 use balsa_server::stub::{replica, StubNode};
+use balsa_state::keys::KeysCommand;
 use balsa_state::stepped::SteppedSnapshot;
 
 #[tokio::test]
@@ -72,9 +73,11 @@ async fn a_status_names_the_leader_or_says_that_there_is_none() {
 
 #[tokio::test]
 async fn an_alarm_stands_while_the_keys_alone_fill_all_room() {
-    let stub = ServingNode::at(1, balsa_common::level::Level(3)).await;
+    let stub = ServingNode::among(1).await;
     stub.create_keys(1);
     stub.host(KEYS, balsa_state::catalog::TopicKind::Keys);
+    let quota = KeysCommand::SetQuota { bytes: KEYS_QUOTA_BYTES_MIN, is_default: false };
+    stub.agree(KEYS, &quota.change().command);
     let (etcd, keys) = (Client::of(&stub), stub.keys().await);
     let alarms = async || {
         let (alarm, status) = (etcd.must("Alarm", json!({})).await, etcd.must("Status", json!({})).await);
@@ -82,13 +85,13 @@ async fn an_alarm_stands_while_the_keys_alone_fill_all_room() {
     };
     etcd.must("Compact", json!({"revision": 1})).await;
     assert_eq!(alarms().await, json!([null, null]));
-    while let room @ 1_000.. = KEYS_BYTES_MAX - keys.local().bytes() {
-        let (key, value) = (room.to_string().into(), vec![0; (room - 100).min(1_000_000)].into());
+    while let room @ 1_000.. = KEYS_QUOTA_BYTES_MIN - keys.local().used_bytes() {
+        let (key, value) = (room.to_string().into(), vec![0; (room as usize - 500).min(500_000)].into());
         let put = Request::RequestPut(PutRequest { key, value, ..PutRequest::default() });
         keys.transact(only_if(Vec::new(), put)).await.unwrap();
     }
     assert_eq!(alarms().await, json!([[{"memberID": 1, "alarm": "NOSPACE"}], ["memberID:1 alarm:NOSPACE "]]));
-    etcd.must("DeleteRange", json!({"key": KEYS_BYTES_MAX.to_string()})).await;
+    etcd.must("DeleteRange", json!({"key": KEYS_QUOTA_BYTES_MIN.to_string()})).await;
     assert_eq!(alarms().await, json!([null, null]));
 }
 

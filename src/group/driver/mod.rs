@@ -38,10 +38,10 @@ pub use opening::{lacking, open, open_segments, Opened};
 pub use request::DriverRequest;
 pub use status::{DiskSpace, DriverStatus};
 
-use crate::digests::{StateDigest, LEVEL_OF_DIGESTS};
+use crate::digests::StateDigest;
 use crate::host::{replica_of_dir, DamagedReplica, Host, HostError, HostOptions, SyncState};
 use crate::jobs::JobDone;
-use crate::log_time::{JumpNotices, LEVEL_OF_JUMPS};
+use crate::log_time::JumpNotices;
 use crate::machine::StateMachine;
 use crate::observe::Observer;
 use crate::quarantine::Quarantine;
@@ -471,14 +471,8 @@ impl<S: StateMachine> Driver<S> {
         if self.siblings.is_first() {
             self.peers.set_local_report(now, self.host.free_bytes(), self.host.reserve_reached());
         }
-        let jumps = self.peers.cluster_level().map(|level| {
-            if level >= LEVEL_OF_JUMPS {
-                JumpNotices::Yes(level)
-            } else {
-                JumpNotices::No
-            }
-        });
-        self.host.set_jumps(jumps.unwrap_or(JumpNotices::Unclear));
+        let level = self.peers.cluster_level().filter(|level| *level >= self.peers.own_level().floor());
+        self.host.set_jumps(level.map_or(JumpNotices::Unclear, JumpNotices::Yes));
         self.host.set_coordination_groups(&self.peers.coordination_groups());
         self.host.tick_groups(present, full);
         if self.siblings.is_first() {
@@ -501,9 +495,7 @@ impl<S: StateMachine> Driver<S> {
         self.host.feed(&mut self.shell);
         self.host.heal(&mut self.shell);
         self.host.scrub(&mut self.shell);
-        if self.peers.cluster_level() >= Some(LEVEL_OF_DIGESTS) {
-            self.host.compare(&mut self.shell);
-        }
+        self.host.compare(&mut self.shell);
         self.check_leader_transfers();
     }
 

@@ -28,7 +28,7 @@ pub struct Opened {
     pub damaged: BTreeMap<GroupId, String>,
 }
 
-/// Opens the segments. With `replaces_alone`, a damaged partition replica is not an error: the cluster replaces it.
+/// Opens the segments. A damaged partition replica is not an error: the cluster replaces it.
 ///
 /// # Errors
 /// If any other group cannot resume from its files. This includes a diverged catalog, whose node has to rejoin.
@@ -36,7 +36,6 @@ pub async fn open<S: StateMachine>(
     disk: &Arc<dyn Disk>,
     options: &HostOptions,
     recovered: &Recovered,
-    replaces_alone: bool,
     log: &Logger,
 ) -> Result<Opened, DriverError> {
     make_groups_dir(&**disk, &options.groups_dir).await.map_err(DriverError::GroupsDir)?;
@@ -62,7 +61,7 @@ pub async fn open<S: StateMachine>(
                 log_report(group, &segments.segments, log);
                 opened.intact.insert(group, segments);
             }
-            Err(error) if replaces_alone && error.is_corruption() && group != GroupId::CATALOG => {
+            Err(error) if error.is_corruption() && group != GroupId::CATALOG => {
                 let reason = telemetry::chain(&error);
                 warn!(log, "a replica is damaged and cannot start"; "group" => %group, "reason" => &reason,
                     "advice" => "the cluster rebuilds it if the other replicas have a majority; see \

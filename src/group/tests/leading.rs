@@ -129,7 +129,7 @@ fn a_leader_whose_clock_is_behind_stamps_no_earlier_than_what_it_applied_or_inst
 
 #[test]
 fn a_jump_is_told_once_and_only_where_all_programs_understand_it() {
-    for (jumps, told) in [(JumpNotices::Yes(crate::log_time::LEVEL_OF_JUMPS), 1), (JumpNotices::No, 0)] {
+    for (jumps, told) in [(JumpNotices::Yes(balsa_common::level::Level::NEWEST), 1), (JumpNotices::No, 0)] {
         let mut lone = Lone::leader();
         lone.replica.set_jumps(jumps);
         stamp(&mut lone, 1);

@@ -3,7 +3,7 @@
 use super::*;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Incarnation, LogIndex, NodeId, Term};
-use balsa_common::level::{Level, Program};
+use balsa_common::level::Level;
 use balsa_common::tls::TlsMode;
 use balsa_group::driver::DriverRequest;
 use balsa_peers::Piece;
@@ -104,10 +104,6 @@ async fn a_node_that_cannot_join_is_told_why() {
         assert_refused(calls.join(Request::new(request)), reason, words).await;
     }
     assert_eq!(node.catalog().revision(), revision);
-
-    let old = ServingNode::at(1, Level::FIRST).await;
-    assert_refused(super::calls(&old).join(Request::new(newcomer(2))), Reason::Overloaded, "needs feature level 2")
-        .await;
 }
 
 #[tokio::test]
@@ -325,52 +321,6 @@ async fn the_placement_shows_a_user_its_topics_and_no_leader_that_is_out_of_reac
 }
 
 #[tokio::test]
-async fn a_cluster_of_level_two_takes_nodes_in_gives_them_up_and_remembers_leaders() {
-    let node = ServingNode::at(3, Level(2)).await;
-    let (group, calls) = (node.topic("t", 1, 3)[0], calls(&node));
-    node.reach(&[3]);
-    answer(calls.transfer_leader(Request::new(wire::TransferLeaderRequest {
-        topic: "t".into(),
-        partition: 0,
-        to_node: 3,
-    })))
-    .await;
-    assert_eq!(plan(&node, group).1, Some(3));
-    answer(calls.mark_node(Request::new(mark(2, Lost)))).await;
-    assert_eq!(
-        (mark_of(&node, 2), node.catalog().node(NodeId(2)).unwrap().incarnation),
-        (NodeMark::Lost, Incarnation([2; 16]))
-    );
-    let joined = answer(calls.join(Request::new(newcomer(2)))).await;
-    assert_eq!((joined.level, joined.replica as u32), (2, 2));
-}
-
-#[tokio::test]
-async fn a_node_that_was_lost_under_the_first_release_is_left_behind_and_shut_out() {
-    let node = ServingNode::at(3, Level::FIRST).await;
-    let calls = calls(&node);
-    node.reach(&[2]);
-    let register = |of, written| {
-        let version = Program { version: "1.0.0", written, known: Level(2) }.to_string().into();
-        node.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(of, written) }));
-    };
-    let give_up =
-        || calls.mark_node(Request::new(wire::MarkNodeRequest { incarnation: vec![3; 16].into(), ..mark(3, Lost) }));
-    register(1, Level::FIRST);
-    assert_refused(give_up(), INVALID, "these nodes run an older version: 2;").await;
-    register(2, Level::FIRST);
-    let others_rise = async {
-        settle().await;
-        assert_eq!((node.catalog().level_known(), mark_of(&node, 3)), (Level(2), NodeMark::None));
-        [1, 2].into_iter().for_each(|of| register(of, Level(2)));
-    };
-    tokio::join!(give_up(), others_rise).0.unwrap();
-    let lost = node.catalog().node(NodeId(3)).unwrap().clone();
-    assert_eq!((lost.mark, lost.incarnation), (NodeMark::Lost, Incarnation([!3; 16])));
-    assert_eq!(answer(give_up()).await.incarnation, [!3_u8; 16][..], "a retry means the same life");
-}
-
-#[tokio::test]
 async fn a_lost_node_is_taken_back_unless_a_recovery_has_given_up_its_directory() {
     let node = ServingNode::among(5).await;
     let (group, calls) = (node.topic("t", 1, 3)[0], calls(&node));
@@ -514,14 +464,16 @@ async fn the_size_of_a_partition_that_is_to_move_is_asked_of_its_leader() {
 
 #[tokio::test]
 async fn an_outgoing_replica_still_counts_and_one_whose_directory_is_gone_has_yet_to_come() {
-    let node = ServingNode::at(4, Level(2)).await; // later reports name no outgoing voters
+    let node = ServingNode::at(4, Level(2)).await; // older data; later reports name no outgoing voters
     let (group, calls) = (node.topic("t", 1, 3)[0], calls(&node));
     // Replicas, coming and going of nodes 2 to 4.
     let counts = async || {
         let nodes = answer(calls.list_nodes(Request::new(wire::ListNodesRequest {}))).await.nodes;
         nodes[1..].iter().map(|it| [it.replicas, it.coming, it.going]).collect::<Vec<_>>()
     };
-    answer(calls.join(Request::new(anew(2)))).await;
+    let former = Incarnation([2; 16]);
+    let anew = NodeRegistration { incarnation: Incarnation([9; 16]), ..registration(2, Level(2)) };
+    node.change(CatalogCommand::Join { node: anew, former });
     assert_eq!(counts().await, [[1, 1, 0], [1, 0, 0], [0, 0, 0]]);
 
     node.place(group, &[1, 3, 4]);
@@ -557,15 +509,6 @@ async fn a_handover_to_the_preferred_leader_or_to_a_replica_that_leaves_changes_
         answer(calls.transfer_leader(Request::new(request))).await;
         assert_eq!((node.orders().await, node.proposed(CATALOG)), (vec![format!("hand {group} to {to_node}")], vec![]));
     }
-}
-
-#[tokio::test]
-async fn a_cluster_of_the_first_level_hands_over_without_waiting_for_a_plan() {
-    let node = ServingNode::at(2, Level::FIRST).await;
-    let group = node.topic("t", 1, 2)[0];
-    let request = wire::TransferLeaderRequest { topic: "t".into(), partition: 0, to_node: 2 };
-    answer(calls(&node).transfer_leader(Request::new(request))).await;
-    assert_eq!(node.orders().await, [format!("hand {group} to 2")]);
 }
 
 /// Two nodes may be given up at once, each through a node that has not heard of the other.

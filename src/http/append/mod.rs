@@ -21,7 +21,6 @@ use axum::Json;
 use balsa_batch::BatchError;
 use balsa_client::partition_of_key;
 use balsa_common::access::Operation;
-use balsa_common::level::Level;
 use balsa_common::limits::REQUEST_BYTES_MAX;
 use balsa_registry::RegistryError;
 use balsa_server::arrival::Arrival;
@@ -42,8 +41,6 @@ use tonic::Status;
 
 const PARAMETERS: &str =
     "key, partition, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
-/// Older nodes would refuse the retry of a request whose fingerprint covers its format.
-const LEVEL_OF_FORMATS: Level = Level(6);
 /// A larger body is parsed off the network threads.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
@@ -164,7 +161,7 @@ fn fingerprint(body: &[u8], partition: Option<u32>, encoders: &[Option<Encoder>]
     IdempotencyKey::of([body, &partition].into_iter().chain(subjects).chain(keys)).to_number()
 }
 
-/// Returns the key's first use, which may precede an upgrade.
+/// Returns the key's first use.
 async fn claim(
     service: &Service,
     topic: &str,
@@ -176,8 +173,8 @@ async fn claim(
     let [of_key, of_value] = encoders.each_ref().map(|it| it.as_ref().map(Encoder::parameters).unwrap_or_default());
     let parts = [&content.to_le_bytes()[..], &format, of_key.as_bytes(), of_value.as_bytes()];
     let with_format = IdempotencyKey::of(parts).to_number();
-    let fingerprint = if service.supports(LEVEL_OF_FORMATS) { with_format } else { content };
-    match service.appends().claim_key(topic, key, fingerprint).await {
+    match service.appends().claim_key(topic, key, with_format).await {
+        // A key that was stored below feature level 6 has the fingerprint of the content alone.
         Ok(first) if [content, with_format].contains(&first.fingerprint) => Ok(first),
         Ok(_) => {
             let why =

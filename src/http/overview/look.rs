@@ -8,7 +8,7 @@ use balsa_common::level::Program;
 use balsa_common::metrics::Durations;
 use balsa_common::wire;
 use balsa_server::service::{
-    ClusterFigures, EventKind, Problem, ProblemKind, RecentEvent, Service, Severity, TopicFigures, TopicPlacement,
+    ClusterFigures, EventKind, Problem, RecentEvent, Service, Severity, TopicFigures, TopicPlacement,
 };
 use balsa_server::survey::{self, Survey};
 use balsa_state::catalog::NodeMark;
@@ -20,8 +20,6 @@ use tonic::Status;
 
 /// How long the coordinator may take to describe a group.
 const GROUP_TIMEOUT: Duration = Duration::from_millis(500);
-/// A follower that lacks no more is taken to be level: they are on their way.
-const IN_FLIGHT_ENTRIES: u64 = 8;
 
 /// What the page shows in detail.
 pub(super) struct Focus {
@@ -95,10 +93,6 @@ impl Look {
     pub fn to_json(&self, service: &Service, focus: &Focus, earlier: Earlier<'_>) -> Value {
         let Survey { status, problems, notes, .. } = &self.survey;
         let problems = problems.iter().filter(|problem| self.is_whole || problem.kind.definition().is_public);
-        let mut followers = status.partitions.iter().flat_map(|partition| &partition.lag);
-        let one_lags = followers.any(|(node, entries)| *entries > IN_FLIGHT_ENTRIES && !self.is_down(*node));
-        // Older releases also report a follower as catching up while the first append after a pause is in flight.
-        let problems = problems.filter(|problem| one_lags || problem.kind != ProblemKind::CatchingUp);
         let lags = self.figures.lags.iter().map(|lag| {
             json!({
                 "group": *lag.group, "topic": *lag.topic, "members": lag.members, "records": lag.records,

@@ -14,7 +14,6 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use balsa_common::access::Kind;
 use balsa_server::service::{Service, TopicFigures};
-use balsa_state::partition::LEVEL_OF_IDEMPOTENCY;
 use look::{Focus, Look};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -77,7 +76,6 @@ async fn watch(
         let mut json = look.to_json(service, focus, earlier.front().map(|(at, figures)| (begun - *at, &figures[..])));
         json["may"] = focus.permitted_actions(service);
         json["read_only"] = read_only.into();
-        json["has_idempotency"] = service.supports(LEVEL_OF_IDEMPOTENCY).into();
         json["has_coordinator"] = service.monitoring().has_coordinator().into();
         drop(turn);
         let taken = begun.elapsed();

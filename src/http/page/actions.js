@@ -50,7 +50,7 @@ export function changeSetting(topic, name, before) {
   };
 }
 
-export function appendRecord(topic, hasIdempotency) {
+export function appendRecord(topic) {
   /** The idempotency key of each request that was sent. */
   const keys = new Map();
   const asJson = (name, text) => {
@@ -63,7 +63,7 @@ export function appendRecord(topic, hasIdempotency) {
   return {
     title: `Append a record to ${topic}`,
     label: "Append",
-    retry: hasIdempotency ? "Press Append again: the record is not appended twice." : undefined,
+    retry: "Press Append again: the record is not appended twice.",
     fields: [
       area("Value", "value", "", { rows: 5 }),
       h("div.pair", input("Key", "key", { placeholder: "none" }), input("Partition", "partition", { ...DIGITS, placeholder: "by key" })),
@@ -81,7 +81,7 @@ export function appendRecord(topic, hasIdempotency) {
       const nulls = { key: key_schema && key.trim() === "null" && key, encode_null: schema && value.trim() === "null" };
       const path = `topics/${encodeURIComponent(topic)}/records?${parametersOf({ format: "records", partition, schema, key_schema, ...nulls })}`;
       if (!keys.has(path + body)) keys.set(path + body, crypto.getRandomValues(new Uint32Array(4)).join("-"));
-      const [at] = (await json(path, body, hasIdempotency && { "idempotency-key": keys.get(path + body) })).records;
+      const [at] = (await json(path, body, { "idempotency-key": keys.get(path + body) })).records;
       return ["Appended at ", h("a", { href: href("topics", topic, { partition: `${at.partition}`, from: `${at.offset}` }) }, `partition ${at.partition}, offset ${at.offset}`), "."];
     },
   };

@@ -11,15 +11,13 @@ export function topicView(name, parameters) {
   const [figures, below] = [h("div.tiles"), h("div.stack")];
   const records = recordsCard(name, parameters);
   const settings = settingsCard("Topic", name, (setting, value) => openAction(changeSetting(name, setting, value)));
-  const heading = h("div.heading", h("h1", name), actionButton("Append record", "append", () => appendRecord(name, hasIdempotency)));
-  let hasIdempotency;
+  const heading = h("div.heading", h("h1", name), actionButton("Append record", "append", () => appendRecord(name)));
 
   function show(look) {
     const topic = look.topics.find((topic) => topic.name === name);
     const lags = look.lags.filter((lag) => lag.topic === name);
     patch(figures, topic ? tiles(topic) : []);
     patch(below, lags.length > 0 && card("Consumer groups", null, lagsTable(lags)), topic && partitionsCard(topic, look));
-    hasIdempotency = look.has_idempotency;
     settings.element.hidden = !topic;
     if (topic) settings.refresh();
     if (topic) records.checkTransactions();

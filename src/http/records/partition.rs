@@ -7,7 +7,6 @@ use balsa_client::ReadFrom;
 use balsa_client::Tail;
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Offset, TimestampMs, TopicId};
-use balsa_common::level::Level;
 use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_common::wire::{self, log_client::LogClient, records_client::RecordsClient};
 use balsa_server::service::{Served, Service, Target};
@@ -17,9 +16,6 @@ use futures::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
-
-/// Since when all nodes understand an event id that has hashes.
-const LEVEL_OF_EVENT_HASHES: Level = Level(4);
 
 /// About so much is read of one partition before the next has its turn.
 const FETCH_BYTES: u32 = 128 << 10;
@@ -64,11 +60,6 @@ impl Partitions {
         let [a, b, c, d, ..] = self.id.0;
         let mark = u32::from_be_bytes([a, b, c, d]).wrapping_add(groups.max().unwrap_or_default().0 as u32);
         format!("{:08x}", mark ^ self.service.reads().restore_mark())
-    }
-
-    /// Whether all nodes understand an event id that has hashes.
-    pub fn ids_have_hashes(&self) -> bool {
-        self.service.supports(LEVEL_OF_EVENT_HASHES)
     }
 
     /// The hash chain at the record before an offset; `None` if there is no such record.
@@ -176,9 +167,7 @@ impl Partitions {
             Ok(ReadBatch { batch, base_offset, count, timestamp: TimestampMs(timestamp_ms), hash })
         });
         let batches: Vec<ReadBatch> = batches.collect::<Result<_, Status>>()?;
-        // A node before 0.4.0 sends no next offset.
-        let after = batches.last().map_or(from, |last| last.base_offset.plus(last.count.into()));
-        Ok(Found { batches, next: after.max(Offset(answer.next_offset)), tail: Offset(answer.tail) })
+        Ok(Found { batches, next: Offset(answer.next_offset), tail: Offset(answer.tail) })
     }
 
     pub async fn is_here(&self, partition: u32) -> bool {

@@ -327,10 +327,9 @@ impl Reader {
         let mut id = "id: ".to_owned();
         self.spans.iter().for_each(|span| write!(id, "{},", span.next).expect("a string takes all"));
         id.pop();
-        let has_hashes = !self.wanted.skips && self.partitions.ids_have_hashes();
         let mark = Mark {
             topic: self.partitions.mark(self.spans.iter().map(|span| span.group)),
-            hashes: has_hashes.then(|| Hashes::of(self.spans.iter().map(|span| span.hash))),
+            hashes: (!self.wanted.skips).then(|| Hashes::of(self.spans.iter().map(|span| span.hash))),
         };
         self.chunk.extend_from_slice(format!("{id}~{mark}\n").as_bytes());
         self.has_moved = false;

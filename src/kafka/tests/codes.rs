@@ -120,7 +120,6 @@ fn a_consumer_is_told_the_same_in_a_commit_and_a_fetch_of_offsets_with_two_excep
         (GroupError::StaleEpoch, [113; 3]),
         (GroupError::BadPattern(String::new()), [128; 3]),
         (GroupError::Concurrent, [14; 3]),
-        (GroupError::NotUpgraded, [35; 3]),
         (service(denied(Kind::Group)), [30; 3]),
         (service(denied(Kind::Topic)), [29; 3]),
         (GroupError::TooLarge, [81, 28, 81]),

@@ -73,7 +73,7 @@ async fn a_node_that_is_up_and_does_not_confirm_in_time_lags() {
 }
 
 #[tokio::test]
-async fn a_ping_measures_skew_and_fetches_the_last_backup_unless_the_peer_is_too_old() {
+async fn a_ping_measures_skew_and_fetches_the_last_backup() {
     let (stub, peer) = (ServingNode::among(3).await, ServingNode::among(3).await);
     let _ports = link(&stub, 2, &peer).await;
     peer.clock.set_skew_ms(-7_000);
@@ -83,6 +83,4 @@ async fn a_ping_measures_skew_and_fetches_the_last_backup_unless_the_peer_is_too
             .await;
     assert!(timing.skew_ms.unwrap().abs_diff(-7_000) < 500 && timing.round_trip < Duration::from_millis(500));
     assert_eq!((timing.node, stub.service.backups().last_backup()), (NodeId(2), Some(TimestampMs(5))));
-    stub.router.peers().set_level_of(NodeId(2), Level(3));
-    assert!(stub.service.monitoring().ping_peers().await.is_empty());
 }

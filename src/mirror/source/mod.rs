@@ -217,7 +217,9 @@ pub(crate) fn check(code: i16, action: impl FnOnce() -> String) -> Result<()> {
         errors::UNKNOWN_TOPIC_OR_PARTITION | errors::UNKNOWN_TOPIC_ID => "the topic is unknown".into(),
         errors::UNSTABLE_OFFSET_COMMIT => "a transaction is open".into(),
         errors::COORDINATOR_LOAD_IN_PROGRESS..=errors::NOT_COORDINATOR => "the coordinator is changing".into(),
-        errors::NOT_LEADER_OR_FOLLOWER | errors::FENCED_LEADER_EPOCH => "the leader is changing".into(),
+        errors::NOT_LEADER_OR_FOLLOWER | errors::FENCED_LEADER_EPOCH | errors::UNKNOWN_LEADER_EPOCH => {
+            "the leader is changing".into()
+        }
         other => format!("Kafka error {other}"),
     };
     Err(Failure::unavailable(format!("cannot {} in the source: {why}", action())))

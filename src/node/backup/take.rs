@@ -26,7 +26,6 @@ use super::list::{
 use crate::recovery::copy::{backup_file, is_same_place, Layout, LogCopy};
 use crate::recovery::{Copier, RecoveryError};
 use balsa_client::{Client, ClientError, LogPiece, NodeState};
-use balsa_common::clock::Clock;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
 use balsa_group::machine::StateMachine;
 use balsa_server::hop::ConsumersSummary;
@@ -82,12 +81,7 @@ struct Source<'a> {
 ///
 /// # Errors
 /// If a partition has no majority, or the folder can't be written or is damaged. There is no new backup then.
-pub async fn take(
-    client: &Client,
-    copier: &Copier,
-    folder: &Path,
-    _clock: &Clock,
-) -> Result<(Backup, List), RecoveryError> {
+pub async fn take(client: &Client, copier: &Copier, folder: &Path) -> Result<(Backup, List), RecoveryError> {
     let nodes = client.nodes().await.map_err(|source| failed("the cluster", source))?;
     let disk = &*copier.disk;
     let _lock = list::lock(disk, folder).await?;

@@ -1,8 +1,7 @@
-//! Finds settings that have no effect. Earlier releases accepted them, so they cause warnings instead of errors.
+//! Finds settings that have no effect. They cause warnings instead of errors.
 
 use super::{Checker, NodeConfig, Raw};
 use balsa_server::tls::TlsMode;
-use balsa_state::catalog::LEVEL_OF_LISTENERS;
 use std::fmt::Debug;
 use toml::Spanned;
 
@@ -26,11 +25,6 @@ impl Checker<'_> {
             warnings.extend(self.if_set("tls_clients_ca", &raw.tls_clients_ca, why));
             warnings.extend(self.if_set("tls_clients_certificate", &raw.tls_clients_certificate, why));
             warnings.extend(self.if_set("tls_clients_names", &raw.tls_clients_names, why));
-        }
-        if let Some(level) = raw.level_max.as_ref().filter(|_| config.level_max < LEVEL_OF_LISTENERS) {
-            let way_out = format!("they need feature level {LEVEL_OF_LISTENERS}");
-            let warning = self.refuse("level_max", level, "keeps the named listeners closed", &way_out);
-            warnings.extend((!config.listeners.is_empty()).then(|| warning.to_string()));
         }
         if config.log_level == slog::Level::Trace && !cfg!(debug_assertions) {
             warnings.extend(self.if_set("log_level", &raw.log_level, "this build has no such messages; use debug"));

@@ -62,7 +62,7 @@ fn contradictions_are_refused_with_line_key_and_way_out() {
         ("client = \"127.0.0.1:7410\"", "client = \"0.0.0.0:7410\"", "insecure_beyond_loopback = true"),
         ("client = \"127.0.0.1:7410\"", "client = \"localhost\"", "is not a valid listen address"),
         ("node_id = 2", "node_id = 2\nelection_ticks = 2", "line 3: election_ticks = 2 is outside the range 6 to 1000"),
-        ("node_id = 2", "node_id = 2\nlevel_max = 0", "levels start at 1"),
+        ("node_id = 2", "node_id = 2\nlevel_max = 5", "docs/upgrade.md"),
         ("node_id = 2", "node_id = 2\ntopic_partitions = 0", "topic_partitions = 0 is outside the range 1 to 10000"),
         ("node_id = 2", "node_id = 2\norigins = [\"*\"]", "invalid web origin"),
         ("node_id = 2", "node_id = 2\ntls = \"on\"", "tls = \"on\" is not a TLS mode; choose off, also or only"),
@@ -172,7 +172,7 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
     assert_eq!(read_with(""), Ok(defaults.clone()));
     let all = read_with(
         "log_level = 'warning'\nlog_format = 'json'\ntick_ms = 50\nelection_ticks = 20\nreserve_bytes = 0\n\
-         segment_bytes = 5000000\nlevel_max = 2\ncreate_topics = false\ntopic_partitions = 12\none_address = true\n\
+         segment_bytes = 5000000\nlevel_max = 6\ncreate_topics = false\ntopic_partitions = 12\none_address = true\n\
          origins = ['https://a.example', 'http://b:3000']\nread_only_page = true\nthreads = 6",
     );
     let set = NodeConfig {
@@ -183,7 +183,7 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         threads: Some(6),
         reserve_bytes: 0,
         segment_bytes: 5_000_000,
-        level_max: Level(2),
+        level_max: Level(6),
         topic_defaults: TopicDefaults { create_topics: Some(false), topic_partitions: Some(12) },
         one_address: true,
         read_only_page: true,
@@ -202,7 +202,7 @@ fn numbers_are_taken_up_to_their_bounds_and_no_further() {
         ("election_ticks", 6, 1_000),
         ("segment_bytes", 4_194_304, 1_073_741_824),
         ("topic_partitions", 1, 10_000),
-        ("level_max", 1, 4_294_967_295_u64),
+        ("level_max", Level::FLOOR.0.into(), 4_294_967_295_u64),
     ] {
         let taken = [least - 1, least, most, most + 1].map(|value| read_with(&format!("{key} = {value}")).is_ok());
         assert_eq!(taken, [false, true, true, false], "{key}");
@@ -447,7 +447,6 @@ fn listeners_and_administrators_that_could_not_work_are_refused() {
         ("listeners.'a b' = {listen = '127.0.0.1:1'}", "name"),
         ("listeners.a = {listen = '127.0.0.1:1', advertise = 'SSL://a:1'}", "listeners.a.advertise"),
         ("insecure_beyond_loopback = true\nlisteners.a = {listen = '[::]:7410'}", "listeners.a.listen"),
-        (&format!("{secure}\ntls_nodes = 'only'\nlevel_max = 2"), "level_max"),
         (&many, "listeners.l9"),
         (&format!("listeners.{} = {{listen = '127.0.0.1:1'}}", "x".repeat(502)), "513 bytes"),
         ("initial_administrator = 'ann'", "tls_nodes"),
@@ -465,7 +464,6 @@ fn a_setting_without_effect_is_accepted_with_a_warning() {
         ("advertise = {client = 'a:1', peer = 'a:2'}", "advertise.client"),
         ("tls = 'off'\ntls_ca = 'a'", "tls_ca"),
         (&format!("{WITH_CERTIFICATE}\ntls_nodes = 'only'\ntls_clients_ca = 'a'"), "tls_clients_ca"),
-        ("level_max = 5\nlisteners.a = {listen = '127.0.0.1:1'}", "level_max"),
     ] {
         let warnings = read_with(lines).unwrap().warnings;
         assert!(matches!(&warnings[..], [warning] if warning.contains(ignored)), "{lines}: {warnings:?}");

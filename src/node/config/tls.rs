@@ -3,7 +3,6 @@
 use super::{Checker, ConfigError, Raw};
 use balsa_common::access::check_name;
 use balsa_server::tls::{NameRule, TlsMode, TlsOptions};
-use balsa_state::catalog::LEVEL_OF_TLS;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,9 +64,6 @@ impl Checker<'_> {
         let Some(tls) = tls.filter(|tls| tls.nodes == TlsMode::Only) else {
             return Err(refuse("turns permissions on, which need TLS between nodes", "set tls_nodes = \"only\""));
         };
-        if raw.level_max.as_ref().is_some_and(|level| *level.get_ref() < LEVEL_OF_TLS.0) {
-            return Err(refuse(&format!("needs feature level {LEVEL_OF_TLS}"), "raise or remove level_max"));
-        }
         let is_set = |mode: &Option<Spanned<String>>| mode.as_ref().is_some_and(|mode| mode.get_ref() != "off");
         if tls.clients_ca.is_none() || !(is_set(&raw.tls) || raw.listeners.values().any(|it| is_set(&it.tls))) {
             return Err(refuse("has no password, and logs in with a certificate", "set tls and tls_clients_ca"));

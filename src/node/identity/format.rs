@@ -19,11 +19,10 @@
 //!
 //! A node that has no id yet is node 0.
 
-use super::{Genesis, InitialMember, Joined, LEVEL_OF_LIVES};
+use super::{Genesis, InitialMember, Joined};
 use balsa_common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::Level;
 use balsa_common::limits;
-use balsa_state::catalog::LEVEL_OF_TLS;
 use bytes::Bytes;
 use std::fmt::Write;
 use std::iter;
@@ -46,7 +45,6 @@ pub(super) struct NodeIdentity {
     /// Where nodes serve clients that can decide without this one. Empty if none can: what it promised is then nowhere
     /// else.
     pub others: Vec<String>,
-    /// Written from `LEVEL_OF_TLS` on: older programs would take its line for damage.
     pub is_tls_only: bool,
     pub genesis: Option<Genesis>,
     pub journal_created: bool,
@@ -59,7 +57,7 @@ pub(super) enum DecodeError {
 
 impl NodeIdentity {
     pub fn fresh(node: NodeId, incarnation: Incarnation) -> NodeIdentity {
-        let level = Level::FIRST; // until the whole cluster is further
+        let level = Level::FIRST; // until it has a cluster
         let (former, next, joined, others, is_tls_only, genesis, journal_created) = Default::default();
         NodeIdentity {
             level,
@@ -77,7 +75,7 @@ impl NodeIdentity {
     }
 
     pub(crate) fn can_rejoin(&self) -> bool {
-        self.level >= LEVEL_OF_LIVES && !self.others.is_empty()
+        !self.others.is_empty()
     }
 
     pub fn encode(&self) -> Bytes {
@@ -97,7 +95,7 @@ impl NodeIdentity {
         for other in &self.others {
             let _ = writeln!(text, "other {other}");
         }
-        if self.is_tls_only && self.level >= LEVEL_OF_TLS {
+        if self.is_tls_only {
             text.push_str("tls only\n");
         }
         if let Some(genesis) = &self.genesis {
@@ -284,10 +282,5 @@ mod tests {
             let decoded = NodeIdentity::decode(whole.as_bytes(), Level(2));
             assert!(matches!(decoded, Err(DecodeError::Damaged("a line is malformed"))), "{to}");
         }
-    }
-
-    #[test]
-    fn a_directory_of_the_first_level_never_begins_anew() {
-        assert_eq!([1, 2].map(|level| NodeIdentity { level: Level(level), ..identity() }.can_rejoin()), [false, true]);
     }
 }

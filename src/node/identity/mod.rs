@@ -24,10 +24,6 @@ use std::sync::Arc;
 const IDENTITY: &str = "IDENTITY";
 const IDENTITY_NEW: &str = "IDENTITY.new";
 pub const LOCK: &str = "LOCK";
-/// The first feature level at which a directory may rejoin under a new incarnation.
-const LEVEL_OF_LIVES: Level = Level(2);
-/// From this level on it asks first.
-const LEVEL_OF_QUESTIONS: Level = Level(3);
 
 /// The record of a cluster's bootstrap. It is the same on all initial members.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -186,12 +182,6 @@ impl DataDir {
         &self.path
     }
 
-    /// Whether this process created the directory.
-    #[must_use]
-    pub(crate) fn is_new(&self) -> bool {
-        self.is_new
-    }
-
     /// Where the journal is, or will be.
     #[must_use]
     pub(crate) fn journal_path(&self) -> PathBuf {
@@ -233,12 +223,6 @@ impl DataDir {
         self.identity.next
     }
 
-    /// Whether the node needs the cluster's approval before it rejoins.
-    #[must_use]
-    pub(crate) fn needs_approval_to_rejoin(&self) -> bool {
-        self.identity.level >= LEVEL_OF_QUESTIONS
-    }
-
     /// Whether the journal's folder is missing or empty: that is a volume that was not mounted yet, and no damage.
     pub(crate) async fn journal_is_away(&self) -> bool {
         let listed = self.disk.list(&self.journal_path()).await.unwrap_or_default();
@@ -270,11 +254,11 @@ impl DataDir {
         self.identity.journal_created
     }
 
-    /// Sets the cluster, once and for all; durable when this returns.
+    /// Sets the cluster, once and for all, and the feature level at which it starts; durable when this returns.
     ///
     /// # Errors
     /// `OtherCluster` if there is another one already, or those of the disk.
-    pub async fn record_genesis(&mut self, genesis: Genesis) -> Result<(), IdentityError> {
+    pub async fn record_genesis(&mut self, genesis: Genesis, level: Level) -> Result<(), IdentityError> {
         if let Some(present) = &self.identity.genesis {
             if *present == genesis {
                 return Ok(());
@@ -282,7 +266,7 @@ impl DataDir {
             let (found, wanted) = (present.cluster_id, genesis.cluster_id);
             return Err(IdentityError::OtherCluster { path: self.path.clone(), found, wanted });
         }
-        let changed = NodeIdentity { genesis: Some(genesis), ..self.identity.clone() };
+        let changed = NodeIdentity { level, genesis: Some(genesis), ..self.identity.clone() };
         self.replace(changed).await
     }
 
@@ -391,7 +375,6 @@ impl DataDir {
     /// Those of the disk. Either may be kept all the same after the next start.
     pub async fn keep_up(&mut self, level: Level, others: Vec<String>) -> Result<(), IdentityError> {
         let level = level.max(self.identity.level);
-        let others = if level >= LEVEL_OF_LIVES { others } else { Vec::new() };
         self.update(NodeIdentity { level, others, ..self.identity.clone() }).await
     }
 
@@ -401,7 +384,7 @@ impl DataDir {
         self.identity.is_tls_only
     }
 
-    /// Keeps that for the next start. It is durable when this returns, or else with the level that knows of TLS.
+    /// Keeps that for the next start. Durable when this returns.
     ///
     /// # Errors
     /// Those of the disk.

@@ -27,13 +27,13 @@ async fn create_journal(disk: &SimDisk, dir: &mut DataDir) {
 /// Node 1, which has a journal.
 async fn founder(disk: &SimDisk) -> DataDir {
     let mut dir = open(disk, 1).await.unwrap();
-    dir.record_genesis(genesis(1)).await.unwrap();
+    dir.record_genesis(genesis(1), Level::NEWEST).await.unwrap();
     create_journal(disk, &mut dir).await;
     dir
 }
 
 #[test]
-fn an_identity_has_its_golden_text_and_tells_of_tls_only_from_level_3_on() {
+fn an_identity_has_its_golden_text() {
     let identity = NodeIdentity {
         level: Level(3),
         life: 2,
@@ -54,24 +54,19 @@ fn an_identity_has_its_golden_text_and_tells_of_tls_only_from_level_3_on() {
     assert!(identity.encode().starts_with(golden.as_bytes()), "{:?}", identity.encode());
     let read_back = |identity: &NodeIdentity| NodeIdentity::decode(&identity.encode(), Level(3)).ok().unwrap();
     assert_eq!(read_back(&identity), identity);
-    assert!(!read_back(&NodeIdentity { level: Level(2), ..identity }).is_tls_only);
 }
 
 #[tokio::test]
-async fn the_level_only_rises_and_says_whether_a_directory_may_begin_anew_and_has_to_ask() {
+async fn the_level_only_rises_and_a_directory_may_rejoin_if_others_can_decide_without_it() {
     let (disk, others) = (SimDisk::new(), || vec!["a:1".to_owned()]);
     let mut dir = founder(&disk).await;
-    for (level, others, expected) in [
-        (1, others(), (1, 0, false, false)),
-        (2, others(), (2, 1, true, false)),
-        (1, others(), (2, 1, true, false)),
-        (3, Vec::new(), (3, 0, false, true)),
-        (3, others(), (3, 1, true, true)),
-    ] {
+    for (level, others, expected) in
+        [(7, others(), (7, 1, true)), (6, others(), (7, 1, true)), (7, Vec::new(), (7, 0, false))]
+    {
         dir.keep_up(Level(level), others).await.unwrap();
         dir.raise_level(Level(level)).await.unwrap();
         let kept = reopened(&disk).await;
-        assert_eq!((kept.level().0, kept.others().len(), kept.can_rejoin(), kept.needs_approval_to_rejoin()), expected);
+        assert_eq!((kept.level().0, kept.others().len(), kept.can_rejoin()), expected);
     }
 }
 
@@ -169,7 +164,7 @@ async fn the_identity_of_the_largest_cluster_with_the_longest_addresses_is_read_
     let founder = || InitialMember { incarnation: life(1), client_address: address(), peer_address: address() };
     let genesis = Genesis::new((1..=64).map(|node| (NodeId(node), founder())).collect());
     let mut dir = open(&disk, 1).await.unwrap();
-    dir.record_genesis(genesis.clone()).await.unwrap();
+    dir.record_genesis(genesis.clone(), Level::NEWEST).await.unwrap();
     dir.keep_up(Level::NEWEST, vec![address(); 64]).await.unwrap();
     let kept = reopened(&disk).await;
     assert_eq!((kept.genesis(), kept.others().len()), (Some(&genesis), 64));
@@ -193,10 +188,10 @@ async fn a_refusal_names_the_directory_and_what_is_wrong_with_it() {
     let mut dir = founder(&disk).await;
     assert!(refusal(&disk, 1).await.starts_with("/data is in use by another process;"));
     let operations = disk.operations();
-    dir.record_genesis(genesis(1)).await.unwrap();
+    dir.record_genesis(genesis(1), Level::NEWEST).await.unwrap();
     dir.raise_level(Level::FIRST).await.unwrap();
     let [found, wanted] = [1, 2].map(|nodes| genesis(nodes).cluster_id);
-    let another = dir.record_genesis(genesis(2)).await.unwrap_err().to_string();
+    let another = dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap_err().to_string();
     assert!(another.starts_with(&format!("/data belongs to cluster {found}, not to cluster {wanted};")));
     assert_eq!(disk.operations(), operations, "nothing is written");
     drop(dir);

@@ -10,11 +10,11 @@ use super::archiving::{Archiving, ListFate};
 use super::copy::{Copier, Handover, LogCopy, StoredLog};
 use super::state::{for_new_history, StoredState};
 use super::RecoveryError;
+use crate::bootstrap;
 use crate::identity::{self, Genesis, InitialMember};
 use crate::tasks::first_base;
-use crate::{bootstrap, VERSION};
 use balsa_common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ReplicaId, Term, TimestampMs, TopicId};
-use balsa_common::level::{Level, Program};
+use balsa_common::level::Level;
 use balsa_group::host::dir_name;
 use balsa_group::machine::StateMachine;
 use balsa_server::archive::{Folder, Salvage};
@@ -158,10 +158,7 @@ fn genesis_of(nodes: &[NewNode], random: &mut StdRng) -> Genesis {
 
 /// The initial members. They start at the newest feature level, because their logs contain commands of that level.
 fn registered(genesis: &Genesis) -> balsa_state::catalog::Bootstrap {
-    let program = Program { version: VERSION, written: Level::NEWEST, known: Level::NEWEST };
-    let mut bootstrap = bootstrap(genesis);
-    bootstrap.founders.iter_mut().for_each(|founder| founder.version = program.to_string().into());
-    bootstrap
+    bootstrap(genesis, Level::NEWEST)
 }
 
 pub(super) type Endings = BTreeMap<(TopicId, u32), Ending>;

@@ -14,7 +14,6 @@ use balsa_group::driver::Leadership;
 use balsa_peers::health::{HealthTable, Rank};
 use balsa_server::coordinator::leader_task::{LeaderTask, Next, Tick};
 use balsa_server::router::Router;
-use balsa_state::catalog::LEVEL_OF_PLANS;
 use futures::future::join_all;
 use slog::{debug, Logger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -183,8 +182,7 @@ impl Leaders {
 
 /// Groups that are led here and should be led by another of their nodes.
 fn misplaced(tick: &Tick, me: NodeId) -> impl Iterator<Item = (Leadership, NodeId)> + '_ {
-    let partitions = tick.catalog.partitions().filter(|_| tick.catalog.supports(LEVEL_OF_PLANS));
-    partitions.filter_map(move |partition| {
+    tick.catalog.partitions().filter_map(move |partition| {
         let to = partition.preferred().filter(|to| *to != me && partition.members.nodes().contains(to))?;
         let leader = tick.leadership(partition.group)?;
         partition.plan.wanted.is_none().then_some((leader, to))

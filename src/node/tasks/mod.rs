@@ -1,4 +1,6 @@
 //! A node's background tasks, which start together and stop together.
+//!
+//! Below the floor only those run that raise the feature level, or that an operator needs to see why it does not rise.
 
 #[cfg(not(madsim))] // simulated ports accept no plain connections
 mod addresses;
@@ -27,6 +29,7 @@ use balsa_server::coordinator::{leader_task, leases};
 use balsa_server::service::{queues::QueueUpkeep, Service};
 use balsa_storage::disk::Disk;
 use compaction::Cleaner;
+use futures::future::BoxFuture;
 use leaders::Leaders;
 use moves::Moves;
 use nodes_tls::NodesTls;
@@ -60,31 +63,42 @@ impl BackgroundTasks {
         let previous_logs = PreviousLogs { router: router.clone(), disk: disk.clone(), groups_dir, log: log.clone() };
         let monitored = disk.clone();
         let segment_io = Box::new(move || monitored.longest_bulk_operation());
+        let retention = Retention {
+            service: service.clone(),
+            router: router.clone(),
+            clock,
+            log: log.clone(),
+            is_for_archived: false,
+        };
+        let from_floor = |task: BoxFuture<'static, ()>| {
+            let router = router.clone();
+            tokio::spawn(async move {
+                router.reached(router.floor()).await;
+                task.await;
+            })
+        };
         BackgroundTasks(vec![
-            tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
-            tokio::spawn(router.peers().monitor_health(service.metrics().clone(), segment_io)),
-            #[cfg(not(madsim))]
-            tokio::spawn(addresses::check(service.clone(), router.clone())),
             tokio::spawn(reconciler.run(elected)),
+            tokio::spawn(router.peers().monitor_health(service.metrics().clone(), segment_io)),
             tokio::spawn(service.access().follow_access()),
-            tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),
-            tokio::spawn(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
-            tokio::spawn(leader_task::run(router.clone(), cleaner)),
-            tokio::spawn(leader_task::run(router.clone(), previous_logs)),
-            tokio::spawn(leader_task::run(router.clone(), sweep)),
-            tokio::spawn(leader_task::run(router.clone(), QueueUpkeep::new(service.clone()))),
-            tokio::spawn(leases::run(router.clone(), log.clone())),
-            tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
-            tokio::spawn(leader_task::run(
-                router.clone(),
-                Retention { service: service.clone(), router, clock, log: log.clone(), is_for_archived: false },
-            )),
-            tokio::spawn(service.consumer_groups().coordinate(log)),
-            tokio::spawn(service.keys().set_default_keys_quota()),
-            tokio::spawn(service.clients().log_shortages()),
-            tokio::spawn(service.monitoring().record_events()),
-            tokio::spawn(service.backups().persist_last_backup(disk, journal_dir)),
-            tokio::spawn(archiver.run()),
+            from_floor(Box::pin(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run())),
+            #[cfg(not(madsim))]
+            from_floor(Box::pin(addresses::check(service.clone(), router.clone()))),
+            from_floor(Box::pin(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone())))),
+            from_floor(Box::pin(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone())))),
+            from_floor(Box::pin(leader_task::run(router.clone(), cleaner))),
+            from_floor(Box::pin(leader_task::run(router.clone(), previous_logs))),
+            from_floor(Box::pin(leader_task::run(router.clone(), sweep))),
+            from_floor(Box::pin(leader_task::run(router.clone(), QueueUpkeep::new(service.clone())))),
+            from_floor(Box::pin(leases::run(router.clone(), log.clone()))),
+            from_floor(Box::pin(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() }))),
+            from_floor(Box::pin(leader_task::run(router.clone(), retention))),
+            from_floor(Box::pin(service.consumer_groups().coordinate(log))),
+            from_floor(Box::pin(service.keys().set_default_keys_quota())),
+            from_floor(Box::pin(service.clients().log_shortages())),
+            from_floor(Box::pin(service.monitoring().record_events())),
+            from_floor(Box::pin(service.backups().persist_last_backup(disk, journal_dir))),
+            from_floor(Box::pin(archiver.run())),
         ])
     }
 

@@ -166,7 +166,7 @@ impl Moves {
         if plan.wanted.is_some() && coming.all(|voter| up.contains(&voter.node())) {
             leaders.extend(tick.leadership(GroupId::CATALOG));
         }
-        if leaders.is_empty() && catalog.as_of().is_some() {
+        if leaders.is_empty() {
             let unknown = catalog.partitions().filter(|partition| partition.plan.lacks_report());
             leaders = unknown.filter_map(led).take(AT_ONCE).collect();
         }
@@ -262,7 +262,7 @@ fn next_action(
     now: &Membership,
     mut up: BTreeSet<NodeId>,
 ) -> Action {
-    let is_known = known.has_same(&now.conf) && (catalog.as_of().is_none() || plan.is_reported());
+    let is_known = known.has_same(&now.conf) && plan.is_reported();
     let (voters, learners) = match &plan.wanted {
         Some(wanted) => (&wanted.voters, &wanted.learners),
         None => (&known.voters, &known.learners),

@@ -11,7 +11,7 @@ use balsa_common::results::CommandResult;
 use balsa_common::telemetry::{chain, listed};
 use balsa_server::router::{CommitMark, Router};
 use balsa_server::tls::{Tls, TlsMode};
-use balsa_state::catalog::{Catalog, CatalogCommand, LEVEL_OF_TLS};
+use balsa_state::catalog::{Catalog, CatalogCommand};
 use slog::{info, warn, Logger};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -68,14 +68,10 @@ impl NodesTls {
             TlsMode::Only if tls.nodes() != TlsMode::Only && !catalog.access().is_on() => {
                 let others = catalog.nodes().map(|node| node.id).filter(|node| *node != self.router.node());
                 let awaited: Vec<NodeId> = others.filter(|node| catalog.tls_of(*node) == TlsMode::Off).collect();
-                let reason = match catalog.level() {
-                    level if level < LEVEL_OF_TLS => {
-                        format!("it needs feature level {LEVEL_OF_TLS}, the cluster is at {level}")
-                    }
-                    _ if awaited.is_empty() => return (TlsMode::Only, None),
-                    _ => format!("these nodes have not reported TLS support: {}", listed(awaited)),
-                };
-                (TlsMode::Also, Some(reason))
+                if awaited.is_empty() {
+                    return (TlsMode::Only, None);
+                }
+                (TlsMode::Also, Some(format!("these nodes have not reported TLS support: {}", listed(awaited))))
             }
             configured => (configured, None),
         }
@@ -89,7 +85,7 @@ impl NodesTls {
         }
         // The catalog here may be old, so only its group's answer lets this node cease.
         let ceases = wanted < tls.nodes();
-        if !catalog.supports(LEVEL_OF_TLS) || (catalog.tls_of(self.router.node()) == wanted && !ceases) {
+        if catalog.tls_of(self.router.node()) == wanted && !ceases {
             return true;
         }
         let command =

@@ -24,9 +24,8 @@ use balsa_group::previous_log::PreviousLog;
 use balsa_group::snapshot_file::OpenedLog;
 use balsa_server::archive::Folder;
 use balsa_server::router::Router;
-use balsa_state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP, LEVEL_OF_ARCHIVE_SCANS};
+use balsa_state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
 use balsa_state::consumers::{ConsumersCommand, CoordinatorCommand};
-use balsa_state::partition::LEVEL_OF_TRANSACTIONS;
 use balsa_state::Machine;
 use balsa_storage::journal::base::Base;
 use balsa_storage::segments::{Segments, SegmentsOptions, StoredFrame};
@@ -167,7 +166,7 @@ impl PartitionRecoverer {
         let (to, origin) = ((partition.group, Layout::Replicas, vec![dir.to_owned()]), Path::new("the old replica"));
         let Some(source) = succession.source else {
             let catalog = self.router.catalog();
-            if catalog.is_archived(partition.topic) && catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
+            if catalog.is_archived(partition.topic) {
                 let (bucket, clusters) = (self.router.bucket()?, catalog.archive_clusters());
                 let salvage =
                     Box::pin(bucket.salvage(Folder::of(partition), &clusters, &Base::default(), Offset::ZERO)).await?;
@@ -267,8 +266,7 @@ impl PartitionRecoverer {
         let Some(consumers) = catalog.internal_group(TopicKind::Consumers) else { return true };
         let cut = ConsumersCommand::CutOffsets { topic: partition.topic, partition: partition.number, end: base.tail };
         let abort = CoordinatorCommand::AbortAt { partition: (partition.topic, partition.number) };
-        let abort = catalog.supports(LEVEL_OF_TRANSACTIONS).then(|| abort.encode());
-        for command in abort.into_iter().chain([cut.encode()]) {
+        for command in [abort.encode(), cut.encode()] {
             let committed = self.router.propose(consumers, command).await;
             if matches!(committed.map(|committed| committed.result), Err(_) | Ok(CommandResult::Rejected(_))) {
                 return false;

@@ -22,7 +22,7 @@ use balsa_server::service::{command_for, defaults_text};
 use balsa_state::catalog::rehearsal;
 use balsa_state::catalog::{
     Bootstrap, Catalog, CatalogCommand, CatalogGroup, CatalogPartition, GroupStanding, Listeners, NodeRegistration,
-    SetListeners, SetZone, TopicDefaults, TopicKind, LEVEL_OF_LISTENERS, LEVEL_OF_SECTIONS,
+    SetListeners, SetZone, TopicDefaults, TopicKind,
 };
 use balsa_state::Machine;
 use balsa_storage::journal::base::Base;
@@ -213,6 +213,9 @@ impl Reconciler {
         if catalog.is_first_start_pending(me) {
             return false;
         }
+        if !catalog.supports(self.router.floor()) {
+            return false;
+        }
         self.successions.follow(catalog, |group| self.left.forget(group));
         let mut hosted = self.router.driver().hosted();
         hosted.extend(self.damaged.keys());
@@ -269,7 +272,7 @@ impl Reconciler {
                 self.damaged.remove(&group);
                 goes = true;
             } else if let Some((partition, replica)) = catalog.partition(group).zip(replica) {
-                // It stays until there is proof that it has left, which below level 3 there never is.
+                // It stays until there is proof that it has left.
                 let is_omitted = partition.plan.omits(&partition.members, replica);
                 let is_news = if is_omitted { self.omitted.insert(group) } else { self.omitted.remove(&group) };
                 if is_news {
@@ -300,14 +303,13 @@ impl Reconciler {
             }
             return !self.propose("cluster bootstrap", CatalogCommand::Bootstrap(self.bootstrap.clone())).await;
         }
+        if !catalog.supports(self.router.floor()) {
+            return !self.register(catalog).await;
+        }
         // First, because replicas that are placed before the zone is known may have to move again.
         let mut left = !self.register_zone(catalog).await;
-        left |= !self.keep_up(catalog).await;
         left |= !self.register_listeners(catalog).await;
-        let me = self.registration().await;
-        if !is_registered(catalog, &me) && self.router.leader(GroupId::CATALOG) != Leader::Nobody {
-            left |= !self.propose("node registration", CatalogCommand::RegisterNode(me)).await;
-        }
+        left |= !self.register(catalog).await;
         let (node, said) = (self.router.node(), self.topic_defaults);
         if catalog.asks_for_defaults(node, said) {
             left |= !self.propose("topic defaults", CatalogCommand::SetDefaults { node, said }).await;
@@ -330,11 +332,21 @@ impl Reconciler {
         left
     }
 
+    /// Writes this node's feature level, and registers it with its addresses. Returns false if that is to be tried again.
+    async fn register(&self, catalog: &Catalog) -> bool {
+        let is_written = self.keep_up(catalog).await;
+        let me = self.registration().await;
+        if is_registered(catalog, &me) || self.router.leader(GroupId::CATALOG) == Leader::Nobody {
+            return is_written;
+        }
+        self.propose("node registration", CatalogCommand::RegisterNode(me)).await && is_written
+    }
+
     /// Sets or clears this node's zone in the catalog. Returns false if that is to be tried again.
     async fn register_zone(&self, catalog: &Catalog) -> bool {
         let (node, incarnation) = (self.me.id, self.me.incarnation);
         let is_admitted = catalog.node(node).is_some_and(|known| known.incarnation == incarnation);
-        if catalog.zones().of(node) == self.zone.as_ref() || !is_admitted || !catalog.supports(LEVEL_OF_SECTIONS) {
+        if catalog.zones().of(node) == self.zone.as_ref() || !is_admitted {
             return true;
         }
         let command = SetZone { node, incarnation, zone: self.zone.clone() }.change().command;
@@ -345,7 +357,7 @@ impl Reconciler {
     async fn register_listeners(&self, catalog: &Catalog) -> bool {
         let (node, incarnation) = (self.me.id, self.me.incarnation);
         let is_admitted = catalog.node(node).is_some_and(|known| known.incarnation == incarnation);
-        if *catalog.listeners_of(node) == self.listeners || !is_admitted || !catalog.supports(LEVEL_OF_LISTENERS) {
+        if *catalog.listeners_of(node) == self.listeners || !is_admitted {
             return true;
         }
         let command = SetListeners { node, incarnation, listeners: self.listeners.clone() }.change().command;
@@ -359,13 +371,14 @@ impl Reconciler {
     /// would open and misread.
     async fn keep_up(&self, catalog: &Catalog) -> bool {
         let level = level::to_write(catalog.level_known(), catalog.level(), self.level_max).min(self.level);
+        if level < self.router.floor() {
+            return true; // the old binary must still be able to read the file
+        }
         let mut dir = self.dir.lock().await;
         let (before, others) = (dir.level(), who_decides_without(catalog, dir.node()));
         match dir.keep_up(level, others).await {
             Ok(()) => {
-                if before < dir.level() && dir.is_new() {
-                    info!(self.log, "saved the cluster's feature level"; "cluster_level" => %level);
-                } else if before < dir.level() {
+                if before < dir.level() {
                     info!(self.log, "all nodes support a higher feature level; older versions of balsa can no longer open this \
                      data directory"; "cluster_level" => %level);
                 }
@@ -422,11 +435,11 @@ impl Reconciler {
 fn peers_in(catalog: &Catalog) -> BTreeMap<NodeId, PeerAddress> {
     let level = catalog.level();
     let peers = catalog.nodes().map(|node| {
-        let (address, known) = (node.peer_address.to_string(), node.program().known_if_silent());
+        let address = node.peer_address.to_string();
         // A link to a retired directory is closed, as if the directory had been replaced.
         let is_given_up = catalog.given_up().any(|id| id == node.incarnation.0);
         let incarnation = if is_given_up { Incarnation::default() } else { node.incarnation };
-        (node.id, PeerAddress { incarnation: Some(incarnation), address, level, known })
+        (node.id, PeerAddress { incarnation: Some(incarnation), address, level })
     });
     peers.collect()
 }

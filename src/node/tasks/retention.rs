@@ -178,10 +178,7 @@ impl Retention {
         if is_outdated {
             return;
         }
-        let command = match catalog.as_of() {
-            Some(as_of) => PartitionCommand::LetGo { as_of, offset },
-            None => PartitionCommand::TrimTo { offset },
-        };
+        let command = PartitionCommand::LetGo { as_of: catalog.revision(), offset };
         match self.router.propose_as(leader, command.encode()).await {
             Ok(Committed { result: CommandResult::Rejected(reason), .. }) => {
                 debug!(self.log, "retention skipped: the topic's settings have changed"; "reason" => %reason);

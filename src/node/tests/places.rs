@@ -16,7 +16,7 @@ const NEXT: Incarnation = Incarnation([8; 16]);
 /// The directory of node 2 of three, at the newest level.
 async fn founder(world: &World) -> DataDir {
     let mut dir = dir_in(world).await;
-    dir.record_genesis(genesis(3)).await.unwrap();
+    dir.record_genesis(genesis(3), Level::NEWEST).await.unwrap();
     dir.raise_level(Level::NEWEST).await.unwrap();
     dir
 }
@@ -95,7 +95,7 @@ async fn a_node_whose_catalog_has_no_leader_hears_from_others_that_its_place_is_
 #[tokio::test]
 async fn a_new_directory_keeps_its_number_its_replica_the_clusters_level_and_whom_it_asked() {
     let cluster = Served::among(3).await;
-    cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));
+    cluster.peer_server.introduce_as(introduction(ME, &genesis(3), Level::NEWEST));
     let mut dir = DataDir::open(world().disk, Path::new("/4"), NodeId(0), NEXT, Level::NEWEST).await.unwrap();
     let joined = timeout(DEADLINE, join(&mut dir, &cluster.join_options(), &cluster.node.log)).await;
     assert_eq!((joined.unwrap().unwrap(), dir.genesis()), (genesis(3), Some(&genesis(3))));
@@ -115,9 +115,9 @@ async fn a_directory_that_has_joined_asks_nobody_whatever_its_file_names_and_tel
     let mut starting = Starting { config: &config, world: &world, log, random };
     assert_eq!(starting.bootstrap_or_join(&ports.peer_server, &mut dir, &Tls::default()).await.unwrap(), genesis(3));
 
-    let newcomer = Introduction { node: NodeId(0), cluster_id: None, founders: BTreeMap::new() };
+    let newcomer = Introduction { node: NodeId(0), cluster_id: None, founders: BTreeMap::new(), level: Level::NEWEST };
     let said = introduce(&ports.peer_server.local_address().to_string(), None, NodeId(0), &newcomer, DEADLINE).await;
-    assert_eq!(said.unwrap(), introduction(NodeId(2), &genesis(3)));
+    assert_eq!(said.unwrap(), introduction(NodeId(2), &genesis(3), dir.level()));
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn a_damaged_directory_that_has_to_wait_says_why_once() {
 #[tokio::test]
 async fn a_directory_that_may_have_been_copied_joins_under_another_incarnation() {
     let (cluster, world) = (Served::among(3).await, world());
-    cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));
+    cluster.peer_server.introduce_as(introduction(ME, &genesis(3), Level::NEWEST));
     let open = async || DataDir::open(world.disk.clone(), Path::new("/4"), NodeId(0), NEXT, Level::NEWEST).await;
     open().await.unwrap().raise_level(Level::NEWEST).await.unwrap();
     let (mut dir, options) = (open().await.unwrap(), cluster.join_options());
@@ -169,7 +169,7 @@ async fn a_directory_that_may_have_been_copied_joins_under_another_incarnation()
 #[tokio::test]
 async fn a_node_that_joins_says_once_what_it_waits_for() {
     let (cluster, lines) = (Served::among(3).await, balsa_server::stub::StubNode::unfounded().await);
-    cluster.peer_server.introduce_as(Introduction { cluster_id: None, ..introduction(ME, &genesis(3)) });
+    cluster.peer_server.introduce_as(Introduction { cluster_id: None, ..introduction(ME, &genesis(3), Level::NEWEST) });
     let mut dir = DataDir::open(world().disk, Path::new("/4"), NodeId(0), NEXT, Level::NEWEST).await.unwrap();
     let (options, mut proposed, began) = (cluster.join_options(), 0, Instant::now());
     let asked_often = until(|| {
@@ -196,7 +196,7 @@ fn beside(cluster: &Served) -> NodeConfig {
     let (mut config, peer) = (config(""), cluster.peer_server.local_address().to_string());
     config.me = config::NodeAddresses { id: NodeId(2), client: cluster.address.clone(), peer };
     config.nodes = [1, 2].map(|id| config::NodeAddresses { id: NodeId(id), ..config.me.clone() }).into();
-    cluster.peer_server.introduce_as(introduction(ME, &genesis(2)));
+    cluster.peer_server.introduce_as(introduction(ME, &genesis(2), Level::NEWEST));
     config
 }
 
@@ -256,7 +256,7 @@ async fn an_initial_member_starts_with_a_join_list_that_has_its_own_address() {
 #[tokio::test]
 async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
     let (cluster, world) = (Served::among(3).await, world());
-    cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));
+    cluster.peer_server.introduce_as(introduction(ME, &genesis(3), Level::NEWEST));
     open_journal(&mut founder(&world).await, &world, &cluster.node.log).await.unwrap();
     let mut dir = dir_in(&world).await;
     let config = NodeConfig { join: vec![cluster.address.clone()], nodes: Vec::new(), ..config("") };

@@ -58,6 +58,7 @@ impl Served {
             peer_address: self.peer_server.local_address().to_string(),
             version: VERSION,
             level: Level::NEWEST,
+            floor: Level::FLOOR,
             seed: 1,
             fresh: Incarnation([9; 16]),
         }

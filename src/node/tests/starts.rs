@@ -48,24 +48,28 @@ async fn cluster() -> (Router, String) {
 fn asking(server: &str, level: Level) -> JoinOptions {
     let (servers, client_address, peer_address) = (vec![server.into()], "127.0.0.2:0".into(), "127.0.0.3:0".into());
     let (tls, fresh) = (Tls::default(), Incarnation([9; 16]));
-    JoinOptions { servers, tls, client_address, peer_address, version: VERSION, level, seed: 1, fresh }
+    JoinOptions {
+        servers,
+        tls,
+        client_address,
+        peer_address,
+        version: VERSION,
+        level,
+        floor: level.floor(),
+        seed: 1,
+        fresh,
+    }
 }
 
 #[tokio::test]
-async fn a_directory_begins_anew_only_for_damage_only_if_others_can_decide_and_from_level_3_on_it_asks_first() {
-    for (level, others, is_damaged, expected) in [
-        (2, 1, true, "rejoins"),
-        (3, 1, true, "asks"),
-        (3, 0, true, "is damaged"),
-        (2, 1, false, "can't be read"),
-        (3, 1, false, "can't be read"),
-    ] {
+async fn a_directory_asks_to_rejoin_only_for_damage_and_only_if_others_can_decide() {
+    for (others, is_damaged, expected) in [(1, true, "asks"), (0, true, "is damaged"), (1, false, "can't be read")] {
         let disk = SimDisk::new();
         let on_disk = || World { disk: Arc::new(disk.clone()), ..world() };
         let mut dir = dir_in(&on_disk()).await;
-        dir.record_genesis(genesis(2)).await.unwrap();
+        dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap();
         open_journal(&mut dir, &on_disk(), &silent_logger()).await.unwrap();
-        dir.keep_up(Level(level), vec![NOWHERE.into(); others]).await.unwrap();
+        dir.keep_up(Level::NEWEST, vec![NOWHERE.into(); others]).await.unwrap();
         if is_damaged {
             for file in disk.list(&dir.journal_path()).await.unwrap() {
                 disk.flip(&file, 20, 1);
@@ -77,16 +81,14 @@ async fn a_directory_begins_anew_only_for_damage_only_if_others_can_decide_and_f
         drop(dir);
         let lines = StubNode::unfounded().await;
         let started = start(local(2), on_disk(), lines.log.clone(), pin!(ready(()))).await.map(|node| node.is_some());
-        assert_eq!(lines.logged("it rejoins as an empty node").len(), usize::from(expected == "rejoins"));
         let dir = dir_in(&on_disk()).await;
         let outcome = match (&started, dir.incarnation() == Incarnation([2; 16]), dir.next().is_some()) {
-            (Err(NodeError::Joining(_)), false, false) => "rejoins",
             (Ok(false), true, true) => "asks",
             (Err(error), true, false) if error.is_corruption() => "is damaged",
             (Err(_), true, false) => "can't be read",
             other => panic!("{other:?}"),
         };
-        assert_eq!(outcome, expected, "level {level}, {others} others: {started:?}");
+        assert_eq!(outcome, expected, "{others} others: {started:?}");
     }
 }
 
@@ -139,6 +141,10 @@ async fn a_node_is_not_taken_in_with_an_older_program_or_under_a_number_that_is_
     let refused = join(&mut dir, &old, &log).await;
     assert!(matches!(refused, Err(JoinError::TooOld { cluster: Level::NEWEST, known: Level(2) })), "{refused:?}");
     assert_eq!(dir.level(), Level::FIRST, "that program can still open it");
+    let two_ahead = JoinOptions { floor: Level(Level::NEWEST.0 + 1), ..asking(&server, Level(Level::NEWEST.0 + 2)) };
+    let refused = join(&mut dir, &two_ahead, &log).await;
+    assert!(matches!(refused, Err(JoinError::BelowFloor { cluster: Level::NEWEST, .. })), "{refused:?}");
+    assert_eq!(dir.level(), Level::FIRST, "the cluster's program can still open it");
     let refused = join(&mut dir, &new, &log).await;
     assert!(matches!(refused, Err(JoinError::Refused(_))), "{refused:?}");
     dir.claim(NodeId(2), new.fresh).await.unwrap();
@@ -226,7 +232,7 @@ async fn a_start_is_refused_with_other_founders_or_without_the_tls_that_its_dire
     for is_tls_only in [false, true] {
         let world = world();
         let mut dir = dir_in(&world).await;
-        dir.record_genesis(genesis(3)).await.unwrap();
+        dir.record_genesis(genesis(3), Level::NEWEST).await.unwrap();
         dir.raise_level(Level::NEWEST).await.unwrap();
         dir.record_tls_only(is_tls_only).await.unwrap();
         drop(dir);
@@ -244,7 +250,7 @@ async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_direct
         let (Served { peer_server, node: lines, .. }, disk, mut config) =
             (Served::among(1).await, SimDisk::new(), local(2));
         let on_disk = || World { disk: Arc::new(disk.clone()), ..world() };
-        dir_in(&on_disk()).await.record_genesis(genesis(2)).await.unwrap();
+        dir_in(&on_disk()).await.record_genesis(genesis(2), Level::NEWEST).await.unwrap();
         config.nodes[0].peer = peer_server.local_address().to_string();
         let (me, (address, peers)) =
             (PeerIdentity { cluster_id: genesis(2).cluster_id, ..PeerIdentity::founder(1) }, Default::default());
@@ -291,7 +297,8 @@ async fn a_node_looks_at_the_rights_once_it_has_tried_its_peers_and_knows_the_ca
 async fn the_catalog_is_founded_only_where_the_journal_does_not_hold_it() {
     for (is_hosted, orders) in [(true, vec![]), (false, vec!["host 0 as 2.1"])] {
         let node = StubNode::unfounded().await;
-        host_catalog(node.router.driver(), ReplicaId::founding(NodeId(2)), &genesis(2), is_hosted).await;
+        let bootstrap = bootstrap(&genesis(2), Level::NEWEST);
+        host_catalog(node.router.driver(), ReplicaId::founding(NodeId(2)), &bootstrap, is_hosted).await;
         assert_eq!(node.orders().await, orders);
     }
 }
@@ -299,7 +306,7 @@ async fn the_catalog_is_founded_only_where_the_journal_does_not_hold_it() {
 #[tokio::test]
 async fn a_node_that_took_tls_alone_does_so_before_it_listens() {
     let (file, mut dir) = (CertificateFile::new(LASTING), dir_in(&world()).await);
-    dir.record_genesis(genesis(2)).await.unwrap();
+    dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap();
     let config = config(&format!("tls_nodes = 'only'\ntls_certificate = {0:?}\ntls_key = {0:?}", file.path));
     let config = NodeConfig { me: local(1).me, ..config };
     for (was_only, mode) in [(false, TlsMode::Also), (true, TlsMode::Only)] {
@@ -313,7 +320,7 @@ async fn a_start_warns_of_a_group_commit_that_a_crash_left_half_written() {
     let (disk, lines) = (SimDisk::new(), StubNode::unfounded().await);
     let on = |disk: &SimDisk| World { disk: Arc::new(disk.clone()), ..world() };
     let mut dir = dir_in(&on(&disk)).await;
-    dir.record_genesis(genesis(2)).await.unwrap();
+    dir.record_genesis(genesis(2), Level::NEWEST).await.unwrap();
     let (mut journal, _) = open_journal(&mut dir, &on(&disk), &lines.log).await.unwrap();
     let founding = journal::GroupWrite::of_base(GroupId(1), first_base(vec![1], Vec::new(), vec![7; 99].into()));
     let crashed = disk.fork();
@@ -329,13 +336,16 @@ async fn a_start_warns_of_a_group_commit_that_a_crash_left_half_written() {
 }
 
 #[tokio::test]
-async fn a_node_tells_its_cluster_of_the_level_that_its_file_or_its_program_allows() {
-    for (level_max, level, loops) in [(2, 3, 1), (3, 2, 3)] {
-        let config = NodeConfig { level_max: Level(level_max), ..local(1) };
-        let world = World { level: Level(level), loops, ..world() };
+async fn a_new_cluster_starts_at_the_level_that_its_file_and_its_program_allow() {
+    let (newest, floor) = (Level::NEWEST, Level::FLOOR);
+    for (level_max, level, loops, expected) in
+        [(floor, newest, 1, floor), (newest, floor, 3, floor), (newest, newest, 1, newest)]
+    {
+        let (config, world) = (NodeConfig { level_max, ..local(1) }, World { level, loops, ..world() });
         let node = start(config, world, silent_logger(), pin!(pending())).await.unwrap().unwrap();
-        let catalog = node.replacement.router.catalog_when(DEADLINE, |it| it.supports(Level(2))).await.unwrap();
-        assert_eq!(*catalog.node(NodeId(2)).unwrap().version, format!("{VERSION} level 2/2"));
+        assert_eq!(node.replacement.dir.lock().await.level(), expected);
+        let catalog = node.replacement.router.catalog_when(DEADLINE, |it| it.cluster().is_some()).await.unwrap();
+        assert_eq!(catalog.level(), expected);
     }
 }
 

@@ -20,7 +20,6 @@ pub use table::{HealthTable, LinkFault, Rank};
 
 use crate::Peers;
 use balsa_common::ids::{GroupId, NodeId};
-use balsa_common::level::Level;
 use balsa_common::limits::NODES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,8 +28,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use unacknowledged::UnacknowledgedAppends;
 
-/// Programs that know this level send reports, and acknowledge frames on request.
-pub(crate) const LEVEL_OF_REPORTS: Level = Level(6);
 /// The mean time between two reports of a node.
 const PERIOD: Duration = Duration::from_millis(500);
 /// An older report is dropped.

@@ -2,7 +2,7 @@
 
 use super::assessment::Assessment;
 use super::meter::{Samples, SyncTimes};
-use super::{lock, HealthReport, HealthTable, LinkReport, AGE_MAX, LEVEL_OF_REPORTS, PERIOD};
+use super::{lock, HealthReport, HealthTable, LinkReport, AGE_MAX, PERIOD};
 use crate::directory::Peer;
 use crate::{Peers, Shared};
 use balsa_common::ids::NodeId;
@@ -162,9 +162,6 @@ impl Monitor {
 
     /// Sends this node's report, and those of the nodes that have no link with `peer`.
     fn send(&self, peer: &Peer, table: &HealthTable) {
-        if self.shared.me.level.0.min(peer.level.load(Relaxed)) < LEVEL_OF_REPORTS.0 {
-            return;
-        }
         let received = lock(&self.shared.health.received);
         let others = received.iter().filter(|(node, it)| it.is_direct && table.is_down(**node, peer.node));
         let others = others.map(|(_, it)| HealthReport { age_ms: it.age().as_millis() as u32, ..it.report.clone() });

@@ -116,7 +116,7 @@ fn a_delay_belongs_to_a_node_if_all_peers_see_it_and_otherwise_to_the_link() {
 fn a_link_is_cut_only_while_both_nodes_run_and_then_even_a_demoted_node_leads() {
     let mut cluster = Cluster::with_syncs(&[1, 1, 1]);
     cluster.link(2, 3).is_up = false;
-    cluster.reports.remove(&NodeId(3)); // an older release
+    cluster.reports.remove(&NodeId(3)); // its report has not arrived
     let table = HealthTable { demoted: [ME].into(), ..cluster.after(4) };
     assert_eq!(table.bad_links, [((NodeId(2), NodeId(3)), LinkFault::Cut)].into());
     assert!(table.rank(ME) < table.rank(NodeId(2)) && table.rank(NodeId(2)) == table.rank(NodeId(3)));

@@ -22,7 +22,7 @@ fn link() -> (Node, Link) {
 
 fn connection() -> (Connection, Far) {
     let ((frames, sent), (replier, replies)) = (mpsc::channel(1), stream());
-    let (address, incarnation, level) = (NO_URL.into(), Some(Incarnation([2; 16])), Some(Level(2)));
+    let (address, incarnation, level) = (NO_URL.into(), Some(Incarnation([2; 16])), Level(2));
     (Connection { frames, replies, boot: 1, address, incarnation, level }, Far { frames: sent, replies: replier })
 }
 
@@ -155,8 +155,8 @@ async fn a_connection_is_left_once_the_catalog_has_its_peer_elsewhere_or_wants_a
         (None, None, true),
         (None, Some(at(2, "moved")), true),
         (None, Some(at(9, NO_URL)), true),
-        (None, Some(PeerAddress { level: Level(3), known: Level(3), ..at(2, NO_URL) }), true),
-        (None, Some(PeerAddress { known: Level(1), ..at(2, NO_URL) }), false),
+        (None, Some(PeerAddress { level: Level(3), ..at(2, NO_URL) }), true),
+        (None, Some(PeerAddress { level: Level(1), ..at(2, NO_URL) }), false),
         (Some("moved"), Some(at(2, NO_URL)), false),
         (Some(NO_URL), Some(at(2, "moved")), false),
     ] {
@@ -352,12 +352,11 @@ async fn the_address_that_was_good_is_tried_first_and_the_first_failure_reports_
         for _ in 0..2 {
             link.connected(1, &NO_URL.into()).await;
             let is_there = link.attempt(&target).await.is_ok_and(|connection| *connection.address == *there);
-            attempts.push((is_there, node.other.level.load(Ordering::Relaxed), node.heard().join(", ")));
+            attempts.push((is_there, node.heard().join(", ")));
         }
         attempts
     });
-    let newest = Level::NEWEST.0;
-    assert_eq!(attempts.await, [(true, newest, "2 up, 2 lost".to_owned()), (true, newest, "2 up".to_owned())]);
+    assert_eq!(attempts.await, [(true, "2 up, 2 lost".to_owned()), (true, "2 up".to_owned())]);
 }
 
 #[tokio::test]

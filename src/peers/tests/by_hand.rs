@@ -35,7 +35,7 @@ pub struct Node {
 /// The catalog's word on a node in this life, in a cluster of level 2.
 pub fn at(life: u8, address: &str) -> PeerAddress {
     let incarnation = Some(Incarnation([life; 16]));
-    PeerAddress { incarnation, address: address.to_owned(), level: Level(2), known: Level(2) }
+    PeerAddress { incarnation, address: address.to_owned(), level: Level(2) }
 }
 
 /// From node 2 to node 1, with so many bytes in an entry.

@@ -1,6 +1,8 @@
 //! Schemas that come from Confluent's registry, or from release 0.4.0.
 
 use super::*;
+use crate::state::{Change, Definition};
+use balsa_schema::{Format, Schema, Style};
 
 const FOLDED: &str = "message Event { map<string, string> labels = 1; message Deposit {} }";
 const SPELLED_OUT: &str = "message Event { repeated LabelsEntry labels = 1;
@@ -18,10 +20,20 @@ fn importing() -> Api {
     api
 }
 
+/// A registry with these Protobuf schemas as release 0.4.0 stored them.
 fn upgraded(versions: &[(&str, &str)]) -> Api {
-    let mut api = Api(Registry::default(), Level::Four);
-    versions.iter().for_each(|(subject, body)| _ = api.register(subject, &proto(body)));
-    Api(api.0, Level::Five)
+    let mut api = Api::default();
+    for (id, (subject, body)) in (1..).zip(versions) {
+        let schema = Schema::parse(Format::Protobuf, &format!("syntax = \"proto3\"; {body}"), &[]).unwrap();
+        let text = schema.canonical(Style { is_level_4: true, ..Style::default() });
+        store(&mut api, subject, id, Definition { format: Format::Protobuf, text, references: Vec::new() });
+    }
+    api
+}
+
+/// Adds a subject's first version without a GUID.
+fn store(api: &mut Api, subject: &str, id: u32, definition: Definition) {
+    api.0.apply(Change::Register { subject: subject.into(), version: 1, id, definition, guid: None });
 }
 
 fn in_doubt(api: &Api) -> Vec<u32> {
@@ -116,9 +128,14 @@ fn a_schema_is_found_by_the_guid_that_confluent_gave_it() {
         "01234567-89ab-cdef-0123-456789abcdef",
     );
     let (mut api, schema) = (importing(), json!({"id": 7, "schema": "{\"type\": \"int\"}"}));
-    let mut before_level_5 = Api(api.0.clone(), Level::Four);
-    before_level_5.register("a", &schema);
-    for mut api in [api.clone(), Api(before_level_5.0, Level::Five)] {
+    let mut without_guid = api.clone();
+    store(
+        &mut without_guid,
+        "a",
+        7,
+        Definition { format: Format::Avro, text: "\"int\"".into(), references: Vec::new() },
+    );
+    for mut api in [api.clone(), without_guid] {
         assert_eq!(api.ask(&format!("GET /schemas/guids/{spaced}")), 40403);
         api.register("a", &schema);
         for guid in [own, spaced] {

@@ -4,8 +4,7 @@
 //! as long as the other node is reachable. A frozen node keeps its connections open, so the peer links detect its loss,
 //! within a second. [`Lost`] says whether the request may have happened.
 //!
-//! The request goes to the peer port with the caller's identity. Versions before feature level 3 receive it on the
-//! client port, where a forwarded identity is never trusted.
+//! The request goes to the peer port with the caller's identity.
 //!
 //! Each client connection has its own connections to other nodes. On a shared connection, a client that stops reading,
 //! cancels many calls or opens many streams would block or break the calls of other clients.
@@ -32,7 +31,6 @@ use crate::arrival::Port;
 use balsa_client::connections::for_much;
 use balsa_common::dial::{self, Channels, Stream};
 use balsa_common::ids::NodeId;
-use balsa_common::level::Level;
 use balsa_common::tls::Connector;
 use balsa_peers::Peers;
 use futures::future::{BoxFuture, FutureExt, Shared};
@@ -55,8 +53,6 @@ pub const ARRIVED: &str = "balsa-arrived";
 pub const A_NODE: &str = "balsa, for a client";
 /// The largest list or description that another node may answer with: as much as clients take. gRPC's own bound is 4 MiB.
 pub const LISTING_BYTES_MAX: usize = 64 << 20;
-/// Programs that know this level take requests at the nodes' port.
-const LEVEL_OF_CALLERS: Level = Level(3);
 /// How long a connection to another node may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The keep-alive interval and timeout. Keep-alives detect a lost node when the peer links do not: during a response,
@@ -124,11 +120,9 @@ impl Hops {
             Some(links) => links.lost(node).boxed(),
             None => std::future::pending().boxed(),
         };
-        let (address, port, tls) = match self.links.as_ref().map(|links| links.reached_at(node)) {
-            Some(Some((address, level))) if level >= LEVEL_OF_CALLERS => (Some(address), Port::Nodes, self.tls.clone()),
-            Some(Some(_)) => (Some(client_address.into()), Port::Clients, None), // such a program has no TLS
-            Some(None) => (None, Port::Nodes, None),
-            None => (Some(client_address.into()), Port::Clients, self.tls.clone()),
+        let (address, port) = match &self.links {
+            Some(links) => (links.reached_at(node), Port::Nodes),
+            None => (Some(client_address.into()), Port::Clients),
         };
         let (channels, is_last) = (self.channels.clone(), self.links.is_some());
         let timeout_factor = self.links.as_ref().map_or(1, Peers::timeout_factor);
@@ -137,7 +131,7 @@ impl Hops {
             address,
             port,
             caller: None,
-            tls,
+            tls: self.tls.clone(),
             channels,
             lost: lost.shared(),
             timeout_factor,

@@ -5,6 +5,7 @@ use crate::arrival::{Arrival, Proof};
 use crate::stub::serving::ServingNode;
 use crate::stub::{at_once, StubNode};
 use crate::tls::stub::{CertificateFile, LASTING};
+use balsa_common::level::Level;
 use balsa_common::wire::{cluster_client::ClusterClient, StatusRequest};
 use std::future::{pending, ready};
 
@@ -102,7 +103,7 @@ async fn a_whole_request_loses_what_its_client_says_in_a_nodes_name_and_is_marke
 }
 
 #[tokio::test]
-async fn a_program_before_level_3_is_asked_at_its_clients_port_without_tls_and_without_a_name() {
+async fn a_node_is_asked_at_its_peer_port_with_the_callers_name_unless_there_are_no_links_yet() {
     let (node, file) = (ServingNode::among(2).await, CertificateFile::new(LASTING));
     let (links, two) = (node.router.peers(), NodeId(2));
     links.set_link(two, Some("nodes"));
@@ -114,12 +115,7 @@ async fn a_program_before_level_3_is_asked_at_its_clients_port_without_tls_and_w
             [hop.tls.is_some(), hop.caller().is_some(), hop.is_last],
         )
     };
-    for (level, expected) in
-        [(3, ("nodes".into(), Port::Nodes, [true; 3])), (2, ("clients".into(), Port::Clients, [false, false, true]))]
-    {
-        links.set_level_of(two, Level(level));
-        assert_eq!(way(Hops::new(Some(links.clone()), Some(file.connector()))), expected);
-    }
+    assert_eq!(way(Hops::new(Some(links.clone()), Some(file.connector()))), ("nodes".into(), Port::Nodes, [true; 3]));
     assert_eq!(way(Hops::new(None, Some(file.connector()))), ("clients".into(), Port::Clients, [true, false, false]));
 }
 

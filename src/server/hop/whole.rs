@@ -29,7 +29,7 @@ impl Hops {
 }
 
 impl Hop {
-    /// The id of the cluster that answers. `None` if none does, or it is older than 0.6.0.
+    /// The id of the cluster that answers. `None` if none does.
     pub async fn cluster_id(self) -> Option<String> {
         let request = Request::post("/balsa.v1.Topics/ListTopics").header("content-type", "application/grpc");
         let request = request.header(CLUSTER_HEADER, NO_CLUSTER).body(Body::empty()).ok()?;

@@ -1,7 +1,8 @@
 //! The entry point of every gRPC request: checks that the node is ready, and identifies the caller.
 //!
 //! The server runs as soon as the node has bound its address. While the node waits for the other initial members or
-//! loads its data, it refuses requests immediately, so that clients try the next server.
+//! loads its data, it refuses requests immediately, so that clients try the next server. While the cluster's data is of a
+//! feature level below the floor, it admits only the calls with which an operator finishes the upgrade.
 
 use super::deadline::Expiry;
 use super::errors::CallError;
@@ -22,6 +23,14 @@ use tonic::Status;
 
 /// How long a forwarded request waits for this node to finish starting.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The calls that work below the floor. They check no feature level.
+const OPERATOR_CALLS: [&str; 4] = [
+    "/balsa.v1.Access/IssueToken",
+    "/balsa.v1.Cluster/Status",
+    "/balsa.v1.Nodes/ListNodes",
+    "/balsa.v1.Nodes/MarkNode",
+];
 
 const _: () = {
     let mut calls = balsa_common::wire::CALLS;
@@ -73,6 +82,8 @@ pub struct Entrance(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     service: OnceLock<Service>,
+    /// Answers [`OPERATOR_CALLS`] before the node serves.
+    for_operators: OnceLock<Service>,
     #[cfg(not(madsim))]
     cluster_id: OnceLock<http::HeaderValue>,
     opened: Notify,
@@ -88,6 +99,20 @@ impl Entrance {
         let opened = self.0.service.set(service);
         assert!(opened.is_ok(), "a node starts serving only once");
         self.0.opened.notify_waiters();
+    }
+
+    /// Lets in the calls with which an operator finishes an upgrade.
+    pub fn open_to_operators(&self, service: Service) {
+        self.0.for_operators.get_or_init(|| service);
+    }
+
+    /// Why requests are refused before the node serves.
+    #[must_use]
+    pub fn absence(&self) -> CallError {
+        match self.0.for_operators.get() {
+            Some(_) => CallError::Upgrading,
+            None => CallError::NotServing,
+        }
     }
 
     #[must_use]
@@ -160,12 +185,16 @@ impl<P: Protocol, S: Handler> Guarded<P, S> {
         if let Some(of_client) = transport::header(&request, ARRIVED).map(|client| arrival.of_client(client)) {
             arrival = transport::set_arrival(&mut request, of_client);
         }
+        let for_operators = self.entrance.0.for_operators.get();
         let service = match self.entrance.service() {
             Some(service) => Some(service),
+            None if for_operators.is_some() => {
+                for_operators.filter(|_| OPERATOR_CALLS.contains(&transport::path(&request)))
+            }
             None if is_passed_on => Box::pin(self.entrance.opened()).await, // the other node knows nobody better
             None => return self.protocol.answer_early(request).await,
         };
-        let Some(service) = service else { return transport::refused(CallError::NotServing.into()) };
+        let Some(service) = service else { return transport::refused(self.entrance.absence().into()) };
         let on_behalf_of = transport::header(&request, ON_BEHALF_OF).filter(|_| arrival.is_from_node());
         let authorization = transport::header(&request, "authorization").or(transport::header(&request, "token"));
         let entered = service.access().enter(&arrival, on_behalf_of, authorization).await;

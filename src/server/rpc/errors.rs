@@ -33,6 +33,8 @@ pub enum CallError {
     /// The node does not serve yet.
     #[error("the node is starting: it is waiting for the other initial members or loading its data; try another node")]
     NotServing,
+    #[error("the cluster is being upgraded from an older release; `balsa status` names the nodes that it waits for")]
+    Upgrading,
     #[error("this node has reached its limit of connections; `balsa clients` shows who has them")]
     TooManyConnections,
     #[error(
@@ -84,7 +86,7 @@ impl From<CallError> for Status {
             CallError::Lost(Lost { may_have_happened: false, .. }) => (Code::Unavailable, Reason::NoLeader, 0, 0),
             // Programs know no reason of its own for a node that starts; what they do about one that stops is right
             // here, too.
-            CallError::NotServing | CallError::TooManyConnections | CallError::OtherCluster => {
+            CallError::NotServing | CallError::Upgrading | CallError::TooManyConnections | CallError::OtherCluster => {
                 (Code::Unavailable, Reason::ShuttingDown, 0, 0)
             }
             CallError::Lost(_) | CallError::Expired => (Code::DeadlineExceeded, Reason::TimedOut, 0, 0),

@@ -8,12 +8,9 @@ use super::memory::ReadSize;
 use super::{Cause, Target};
 use balsa_batch::{self as batch, ContentLimits};
 use balsa_common::background;
-use balsa_common::level::Level;
 use balsa_common::limits::SMALL_BYTES_MAX;
 use balsa_storage::segments::ReadBatch;
 use bytes::Bytes;
-
-pub(super) const LEVEL_OF_LARGE_BATCHES: Level = Level(4);
 
 /// Runs the node's own `work` on a background thread. That of a request uses `Service::compute`.
 pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Cause> {

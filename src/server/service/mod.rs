@@ -9,7 +9,7 @@
 //! caller's permissions (`access`).
 //!
 //! The service itself has only what all capabilities need: it resolves partitions (`target`, `internal`), finds their
-//! leaders (`leaders`) and `addresses`, replicates commands (`agreement`), and knows the feature level (`level`).
+//! leaders (`leaders`) and `addresses`, and replicates commands (`agreement`).
 //!
 //! Most operations act on a partition that [`Service::target_for`] has resolved. Appends resolve it themselves, because
 //! they reserve memory first.
@@ -32,7 +32,6 @@ mod internal;
 mod keys;
 mod large;
 mod leaders;
-mod level;
 mod memory;
 pub mod mirrors;
 mod monitoring;

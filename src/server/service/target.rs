@@ -3,7 +3,6 @@
 use super::{Cause, Service, ServiceError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset, TopicId};
-use balsa_common::level::Level;
 use balsa_state::catalog::{validate_topic_name, CatalogPartition, MirrorStage, Topic, TopicKind};
 use std::fmt;
 use std::sync::Arc;
@@ -16,8 +15,6 @@ pub struct Target {
     pub(super) is_compacted: bool,
     /// A mirror fills it. The partition itself refuses producers only once the copy has begun.
     pub(super) is_copy: bool,
-    /// The cluster's feature level.
-    pub(super) level: Level,
 }
 
 impl Target {
@@ -112,7 +109,6 @@ impl Service {
             partition: entry.clone(),
             is_compacted: catalog.cleanup(found.id).compacts,
             is_copy: catalog.mirror_stage(found.id) == Some(MirrorStage::Copying),
-            level: catalog.level(),
         })
     }
 }

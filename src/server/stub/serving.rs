@@ -199,7 +199,7 @@ impl ServingNode {
 }
 
 fn nowhere(level: Level) -> PeerAddress {
-    PeerAddress { incarnation: None, address: String::new(), level, known: level }
+    PeerAddress { incarnation: None, address: String::new(), level }
 }
 
 /// Asks until a linked node has answered in time. On a busy machine it may miss the moment that it is given.

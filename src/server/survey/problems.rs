@@ -41,12 +41,9 @@ impl From<Problem> for wire::Problem {
     }
 }
 
-/// The problems in a peer's status, whichever release it runs.
+/// The problems in a peer's status.
 pub(super) fn of_peer(status: &wire::StatusResponse) -> Vec<Problem> {
-    match &status.problem_details[..] {
-        [] => status.problems.iter().filter_map(|sentence| Problem::from_legacy(sentence)).collect(),
-        details => details.iter().cloned().filter_map(from_wire).collect(),
-    }
+    status.problem_details.iter().cloned().filter_map(from_wire).collect()
 }
 
 /// A kind of a later release keeps its text, if it is a problem that only its sender can detect.

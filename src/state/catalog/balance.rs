@@ -262,10 +262,9 @@ impl<'a> Balance<'a> {
     /// A node that awaits its replacement is no reason to shrink. Two remaining nodes both keep their replicas: that
     /// tolerates no outage, but the loss of one disk leaves a copy to recover from.
     fn internal_replication(&self, partition: &CatalogPartition) -> usize {
-        let (kind, level) = (partition.kind(), self.catalog.level());
         let lost = self.catalog.nodes().filter(|node| node.mark == NodeMark::Lost).map(|node| node.id);
         let remaining: Vec<NodeId> = open_nodes(self.catalog).chain(lost).collect();
-        let usual = |nodes: &[NodeId]| kind.replication(level, nodes.iter().copied()) as usize;
+        let usual = |nodes: &[NodeId]| TopicKind::internal_replication(nodes.iter().copied()) as usize;
         let for_zones = |nodes: &[NodeId]| self.catalog.zones().voter_count(nodes, usual(nodes));
         let present = partition.nodes();
         let most = match remaining.len() {

@@ -4,7 +4,6 @@
 //! first use. It is hidden from topic lists, but is placed, moved and repaired like any other topic.
 
 use balsa_common::ids::NodeId;
-use balsa_common::level::Level;
 
 /// See the module's text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -21,10 +20,6 @@ pub enum TopicKind {
 
 /// The most replicas of an internal topic. Five tolerate two failures.
 const REPLICATION: usize = 5;
-/// The same below the kind's feature level, where an older balancer would remove the other two again.
-const EARLIER_REPLICATION: usize = 3;
-const LEVEL_OF_FIVE_FOR_KEYS: Level = Level(3);
-const LEVEL_OF_FIVE_FOR_ALL: Level = Level(5);
 
 impl TopicKind {
     /// All but the users' own.
@@ -59,13 +54,11 @@ impl TopicKind {
         }
     }
 
-    /// How many replicas the topic of this kind is to have on so many nodes: an odd number, since one more than that
+    /// How many replicas an internal topic is to have on so many nodes: an odd number, since one more than that
     /// would outlive no further loss.
     #[must_use]
-    pub fn replication(self, level: Level, nodes: impl IntoIterator<Item = NodeId>) -> u32 {
-        let level_of_five = if self == TopicKind::Keys { LEVEL_OF_FIVE_FOR_KEYS } else { LEVEL_OF_FIVE_FOR_ALL };
-        let most = if level >= level_of_five { REPLICATION } else { EARLIER_REPLICATION };
-        (nodes.into_iter().count().clamp(1, most) as u32 - 1) / 2 * 2 + 1
+    pub fn internal_replication(nodes: impl IntoIterator<Item = NodeId>) -> u32 {
+        (nodes.into_iter().count().clamp(1, REPLICATION) as u32 - 1) / 2 * 2 + 1
     }
 }
 
@@ -76,11 +69,8 @@ mod tests {
 
     #[test]
     fn internal_topics_have_the_largest_odd_number_of_replicas_up_to_five() {
-        for (kind, level) in [(TopicKind::Keys, 3), (TopicKind::Consumers, 5), (TopicKind::Schemas, 5)] {
-            let on = |level, nodes| kind.replication(Level(level), (0..nodes).map(NodeId));
-            assert_eq!([0, 1, 2, 3, 4, 5, 7].map(|nodes| on(level, nodes)), [1, 1, 1, 3, 3, 5, 5]);
-            assert_eq!([2, 3, 5].map(|nodes| on(level - 1, nodes)), [1, 3, 3], "as older programs place them");
-        }
+        let on = |nodes| TopicKind::internal_replication((0..nodes).map(NodeId));
+        assert_eq!([0, 1, 2, 3, 4, 5, 7].map(on), [1, 1, 1, 3, 3, 5, 5]);
     }
 
     #[test]

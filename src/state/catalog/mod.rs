@@ -105,8 +105,8 @@ pub use mirror_notes::{
 };
 pub use mirrored::{MirrorStage, MIRROR_SETTING};
 pub use names::{validate_topic_name, TopicNameError};
-pub use origins::{inherited_retention_ms, INHERITED_RETENTION, LEVEL_OF_ORIGINS};
-pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
+pub use origins::{inherited_retention_ms, INHERITED_RETENTION};
+pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_REVISIONS};
 pub use quotas::{Quota, QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas, BOUND_OF_QUOTAS};
 pub use recovery::{Account, RecoveryCommand, Succession, LEVEL_OF_RECOVERY};
 pub use recreated_keys::LEVEL_OF_COUNTED;

@@ -6,10 +6,8 @@
 
 use super::kept::{ConfigureTopic, KeptSettings};
 use super::topic_settings::{TopicSettingType, TOPIC_SETTINGS};
-use balsa_common::level::Level;
 use balsa_common::limits::BATCH_BYTES_DEFAULT;
 
-pub const LEVEL_OF_ORIGINS: Level = Level(6);
 pub const INHERITED_RETENTION: &str = "log.retention.ms";
 
 #[must_use]
@@ -30,7 +28,7 @@ impl ConfigureTopic {
     }
 
     /// Completes a change from [`ConfigureTopic::set`] for a topic with this default retention.
-    pub fn resolve_origins(&mut self, inherited_ms: Option<u64>, are_stored: bool) {
+    pub fn resolve_origins(&mut self, inherited_ms: Option<u64>) {
         for (name, kind) in TOPIC_SETTINGS {
             let Some(value) = self.kept.get_mut(name) else { continue };
             let is_default = match kind {
@@ -46,9 +44,6 @@ impl ConfigureTopic {
                 TopicSettingType::TimestampType => self.change.has_log_time == Some(false),
             };
             value.take_if(|_| !is_default);
-            if !are_stored {
-                self.kept.remove(name);
-            }
         }
     }
 }
@@ -78,17 +73,11 @@ mod tests {
             ("max.message.bytes", "1048576", "5000"),
             ("message.timestamp.type", "CreateTime", "LogAppendTime"),
         ] {
-            for (value, are_stored, is_set) in [
-                (Some(default), true, true),
-                (Some(default), false, false),
-                (Some(other), true, true),
-                (Some(other), false, true),
-                (None, true, false),
-            ] {
+            for (value, is_set) in [(Some(default), true), (Some(other), true), (None, false)] {
                 let (mut change, mut kept) =
                     (ConfigureTopic::default(), KeptSettings::from([(INHERITED_RETENTION.into(), "7000".into())]));
                 change.set(name, value).unwrap();
-                change.resolve_origins(inherited_retention_ms(&kept), are_stored);
+                change.resolve_origins(inherited_retention_ms(&kept));
                 kept.extend(change.kept.into_iter().filter_map(|(name, value)| Some((name, value?))));
                 let (settings, bytes) =
                     (TopicSettings::default().with(change.change), change.batch_bytes_max.unwrap_or(0));

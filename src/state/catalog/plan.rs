@@ -11,8 +11,6 @@ use balsa_common::ids::{NodeId, ReplicaId, Revision};
 use balsa_common::level::Level;
 use balsa_common::limits::REPLICAS_MAX;
 
-/// From this feature level, a group's replicas may differ from its initial ones.
-pub const LEVEL_OF_PLANS: Level = Level(2);
 /// From this level on plans, and reports of members, name the revision that they were made from.
 pub const LEVEL_OF_REVISIONS: Level = Level(3);
 

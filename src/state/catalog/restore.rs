@@ -86,7 +86,7 @@ impl Catalog {
         for partition in self.partitions() {
             let replication = match partition.kind() {
                 TopicKind::Records => self.topic_by_id(partition.topic).map_or(1, |topic| topic.replication),
-                kind => kind.replication(new.level(), loads.keys().copied()),
+                _ => TopicKind::internal_replication(loads.keys().copied()),
             };
             let nodes = placement::place(&loads, &machines, new.zones(), replication as usize);
             placement::add(&mut loads, nodes.first().copied(), &nodes);

@@ -1,9 +1,8 @@
 //! Typed results of a partition's session commands.
 
-use super::command::{opened, PartitionCommand, LEVEL_OF_SESSION_RESERVE};
+use super::command::{opened, PartitionCommand};
 use crate::proposal::Proposal;
 use balsa_common::ids::{Offset, ProducerId};
-use balsa_common::level::Level;
 use std::sync::Arc;
 
 /// A session that was opened.
@@ -15,15 +14,14 @@ pub struct SessionOpened {
 }
 
 impl PartitionCommand {
-    /// The command depends on the cluster's feature `level`.
     #[must_use]
-    pub fn open_session(name: Option<Arc<str>>, level: Level) -> Proposal<SessionOpened> {
+    pub fn open_session(name: Option<Arc<str>>) -> Proposal<SessionOpened> {
         let read = |id, extra, _| {
             let (epoch, next_sequence) = opened(extra);
             Some(SessionOpened { producer: ProducerId(id), epoch, next_sequence })
         };
         let command = match name {
-            None if level >= LEVEL_OF_SESSION_RESERVE => PartitionCommand::OpenUnnamedSession,
+            None => PartitionCommand::OpenUnnamedSession,
             name => PartitionCommand::OpenSession { name },
         };
         Proposal { command: command.encode(), read }

@@ -8,7 +8,7 @@
 //! scans only the rest.
 //!
 //! Both also record the highest producer timestamp in each range, for lookups by time. Files from older versions lack
-//! it, and older versions ignore it.
+//! it.
 
 use super::frame::FrameView;
 use balsa_common::ids::{LogIndex, Offset, Term, TimestampMs};

@@ -101,7 +101,12 @@ async fn four_questions_for_pieces_are_answered_at_a_time_and_a_piece_may_be_lar
 
 #[tokio::test]
 async fn a_node_introduces_itself_with_its_last_word_and_whoever_has_none_says_why() {
-    let said = |node, cluster_id| Introduction { node: NodeId(node), cluster_id, founders: BTreeMap::new() };
+    let said = |node, cluster_id| Introduction {
+        node: NodeId(node),
+        cluster_id,
+        founders: BTreeMap::new(),
+        level: Level::NEWEST,
+    };
     let ask =
         async |at: SocketAddr, limit| within(introduce(&at.to_string(), None, NodeId(2), &said(1, None), limit)).await;
     let (two, (_socket, nowhere)) = (peer_server(0).await, deaf());

@@ -69,8 +69,8 @@ struct FarEnd {
 
 impl FarEnd {
     /// Its program says that it knows this level.
-    async fn start(level: u32) -> FarEnd {
-        let greetings = Arc::new(Mutex::new([(); 2].map(|()| wire::Hello { level, ..greeting() })));
+    async fn start() -> FarEnd {
+        let greetings = Arc::new(Mutex::new([(); 2].map(|()| greeting())));
         let ((to_links, links), (to_lanes, lanes)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let greeter = Greeter { greetings: greetings.clone(), links: to_links, lanes: to_lanes };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -109,21 +109,21 @@ impl<F, R> Ends<F, R> {
 }
 
 #[tokio::test]
-async fn a_peer_is_found_where_the_catalog_or_the_configuration_has_it_and_its_level_is_noted() {
+async fn a_peer_is_found_where_the_catalog_or_the_configuration_has_it() {
     let (_socket, nowhere) = deaf();
-    for (is_configured_right, said, level) in [(true, 0, 1), (false, 2, 2)] {
-        let two = FarEnd::start(said).await;
+    for is_configured_right in [true, false] {
+        let two = FarEnd::start().await;
         let [configured, told] = if is_configured_right { [two.address, nowhere] } else { [nowhere, two.address] };
         let mut one = start(1, 1, peer_server(0).await, &[(2, configured)], 64);
         one.peers.set_peers(addresses(&[(2, told)]), Revision(1));
         one.up(2).await;
-        assert_eq!(one.peers.reached_at(NodeId(2)), Some((two.address.to_string().into(), Level(level))));
+        assert_eq!(one.peers.reached_at(NodeId(2)), Some(two.address.to_string().into()));
     }
 }
 
 #[tokio::test]
 async fn a_link_begins_with_who_calls_from_where_and_a_beat_is_an_empty_batch() {
-    let mut two = FarEnd::start(3).await;
+    let mut two = FarEnd::start().await;
     let one = two.caller().await;
     let mut link = two.links.recv().await.unwrap();
     let (incarnation, address, level) = (vec![1; 16].into(), one.address.to_string(), Level::NEWEST.0);
@@ -144,7 +144,7 @@ async fn a_link_begins_with_who_calls_from_where_and_a_beat_is_an_empty_batch() 
 /// Its replicas have forgotten what they were sent, however soon it is back.
 #[tokio::test]
 async fn a_peer_that_has_started_again_is_reported_up_again() {
-    let mut two = FarEnd::start(3).await;
+    let mut two = FarEnd::start().await;
     let mut one = two.caller().await;
     two.greetings.lock().unwrap()[0].boot = 2;
     drop(two.links.recv().await);
@@ -154,9 +154,9 @@ async fn a_peer_that_has_started_again_is_reported_up_again() {
 #[tokio::test]
 async fn a_link_to_a_peer_ends_and_stays_down_once_the_catalog_wants_another_level_or_life() {
     let changes: [fn(&mut PeerAddress); 2] =
-        [|peer| peer.level = Level(3), |peer| peer.incarnation = Some(Incarnation([5; 16]))];
+        [|peer| peer.level = Level::NEWEST, |peer| peer.incarnation = Some(Incarnation([5; 16]))];
     for change in changes {
-        let two = FarEnd::start(2).await;
+        let two = FarEnd::start().await;
         let mut one = two.caller().await;
         let mut peers = addresses(&[(2, two.address)]);
         peers.values_mut().for_each(change);
@@ -168,7 +168,7 @@ async fn a_link_to_a_peer_ends_and_stays_down_once_the_catalog_wants_another_lev
 
 #[tokio::test]
 async fn another_life_at_a_peers_address_gets_no_command_and_its_pieces_are_not_taken() {
-    let two = FarEnd::start(3).await;
+    let two = FarEnd::start().await;
     let one = two.caller().await;
     let piece = async || within(one.peers.fetch(NodeId(2), GroupId(1), Piece::Size)).await;
     assert_eq!(piece().await, Some("piece".into()));
@@ -182,7 +182,7 @@ async fn another_life_at_a_peers_address_gets_no_command_and_its_pieces_are_not_
 
 #[tokio::test]
 async fn a_command_that_was_given_up_is_not_sent_and_one_that_was_sent_is_in_doubt_when_the_link_ends() {
-    let mut two = FarEnd::start(3).await;
+    let mut two = FarEnd::start().await;
     let one = two.caller().await;
     drop(one.peers.forward(NodeId(2), GroupId(1), "given up".into()));
     let wanted = one.peers.forward(NodeId(2), GroupId(1), "wanted".into());
@@ -202,7 +202,7 @@ async fn a_command_that_was_given_up_is_not_sent_and_one_that_was_sent_is_in_dou
 
 #[tokio::test]
 async fn links_and_port_are_cut_with_their_guard_whoever_holds_a_handle() {
-    let mut two = FarEnd::start(3).await;
+    let mut two = FarEnd::start().await;
     let one = two.caller().await;
     let mut link = two.links.recv().await.unwrap();
     drop(one.peers.close_on_drop());

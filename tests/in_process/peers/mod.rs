@@ -36,8 +36,7 @@ fn identity(node: u32, boot: u64) -> PeerIdentity {
 fn addresses(nodes: &[(u32, SocketAddr)]) -> BTreeMap<NodeId, PeerAddress> {
     let address = |(node, address): &(u32, SocketAddr)| {
         let incarnation = Some(Incarnation([*node as u8; 16]));
-        let (level, known) = (Level::FIRST, Level::FIRST);
-        (NodeId(*node), PeerAddress { incarnation, address: address.to_string(), level, known })
+        (NodeId(*node), PeerAddress { incarnation, address: address.to_string(), level: Level::FIRST })
     };
     nodes.iter().map(address).collect()
 }
@@ -340,7 +339,7 @@ fn hello(change: impl FnOnce(&mut wire::Hello)) -> wire::LinkFrame {
         to_node_id: 1,
         address: String::new(),
         joined: 0,
-        level: 0,
+        level: Level::FLOOR.0,
         runs: Vec::new(),
     };
     change(&mut hello);
@@ -536,19 +535,19 @@ async fn a_link_ends_once_the_catalog_knows_its_node_in_another_life() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_that_is_older_than_the_cluster_is_shut_out_also_where_it_was_let_in_before() {
     let mut one = lone_node().await;
-    let silent = || vec![hello(|hello| hello.level = 0), batch(vec![message(2, 1, 1, 0)])];
-    let (_frames, answer) = raw_link(one.address, silent()).await;
+    let previous = || vec![hello(|_| ()), batch(vec![message(2, 1, 1, 0)])];
+    let (_frames, answer) = raw_link(one.address, previous()).await;
     assert_eq!(one.sequences_through(1).await, [1]);
     let mut peers = addresses(&[(1, one.address), (2, one.address)]);
     for peer in peers.values_mut() {
-        (peer.level, peer.known) = (Level(3), Level(2));
+        peer.level = Level::NEWEST;
     }
     one.peers.set_peers(peers, Revision(1));
     end_of(answer.unwrap()).await;
-    let (_frames, answer) = raw_link(one.address, silent()).await;
+    let (_frames, answer) = raw_link(one.address, previous()).await;
     let refused = answer.expect_err("refused").message().to_owned();
-    assert!(refused.contains("supports feature level 2, but the cluster is at level 3"), "{refused}");
-    let newer = vec![hello(|hello| hello.level = 3), batch(vec![message(2, 1, 2, 0)])];
+    assert!(refused.contains(&format!("feature level {}", Level::NEWEST)), "{refused}");
+    let newer = vec![hello(|hello| hello.level = Level::NEWEST.0), batch(vec![message(2, 1, 2, 0)])];
     let (_frames, _answer) = raw_link(one.address, newer).await;
     assert_eq!(one.sequences_through(2).await, [2]);
 }

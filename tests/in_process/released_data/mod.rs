@@ -3,13 +3,15 @@
 //! Each archive in `tests/released_data` was written by its release's program, and is never made again. It holds two states
 //! of one cluster of three nodes: `clean`, after an ordered stop, and `data`, later, all three ended by `kill -9`. The
 //! `.jsonl` beside it has what that program read in `data`: for each partition the number of records, the first offset, and
-//! the SHA-256 of what `balsa read -o json` printed. See [`format_4`] and [`format_5`] for what later ones add.
+//! the SHA-256 of what `balsa read -o json` printed. See [`format_4`] and the following for what later ones add.
 //! All data was made up by a script.
 
 mod bucket;
 mod format_4;
 mod format_5;
+mod format_6;
 mod later_releases;
+mod lost_node;
 mod nodes;
 
 use crate::support::{admit, archive, balsa_with, expect, printed, wait_until, Admission, Scratch};
@@ -17,6 +19,7 @@ use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, Client, ClientError, ClientOptions, Reason};
 use balsa::common::clock::Clock;
 use balsa::ids::{Digest, Offset};
+use balsa::node::config::NodeSection;
 use nodes::{sections, start, Running};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -71,6 +74,8 @@ fn unpacked(archive: &[u8]) -> Scratch {
 /// The three nodes of a state, and a client.
 struct Reopened {
     nodes: Vec<Running>,
+    sections: Vec<NodeSection>,
+    clock: Clock,
     client: Client,
     servers: String,
     written_ms: i64,
@@ -80,14 +85,19 @@ struct Reopened {
 impl Reopened {
     /// Named sessions live on for a week of the log's time, so the nodes' clocks are set to when the data was written.
     fn new(dir: &Path, written_ms: i64) -> Reopened {
+        Reopened::of_first(3, dir, written_ms)
+    }
+
+    /// The same with only the first `count` nodes running.
+    fn of_first(count: usize, dir: &Path, written_ms: i64) -> Reopened {
         let _admission = admit(3);
         let clock = Clock::default();
         clock.set_skew_ms(written_ms - clock.now().0 as i64);
         let nodes = sections();
-        let servers: Vec<String> = nodes.iter().map(|node| node.client.clone()).collect();
+        let servers: Vec<String> = nodes[..count].iter().map(|node| node.client.clone()).collect();
         let client = Client::connect(servers.clone(), ClientOptions::default()).expect("addresses");
-        let started = nodes.iter().map(|node| start(clock.clone(), dir, node, &nodes)).collect();
-        Reopened { nodes: started, client, servers: servers.join(","), written_ms, _admission }
+        let started = nodes[..count].iter().map(|node| start(clock.clone(), dir, node, &nodes)).collect();
+        Reopened { nodes: started, sections: nodes, clock, client, servers: servers.join(","), written_ms, _admission }
     }
 
     async fn stop(self) {

@@ -186,12 +186,8 @@ async fn over_http_etcds_probes_old_paths_and_newer_fields_are_known() {
 
 /// As large as etcd takes them, once no node's program ends at such an entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_may_have_one_and_a_half_mebibytes_from_level_3_on() {
+async fn a_value_may_have_one_and_a_half_mebibytes() {
     let (large, too_large) = ("x".repeat(1_500_000), "x".repeat(1_600_000));
-    let held_back = Cluster::start_with("etcd-small", 1, "level_max = 2").await;
-    let refused = Server::of(&held_back, 0).await.put("k", &large).await.expect_err("an older program would end");
-    assert_eq!((refused.code(), refused.message()), (Code::InvalidArgument, "etcdserver: request is too large"));
-
     let mut cluster = Cluster::start("etcd-large", 3).await;
     let server = Server::of(&cluster, 0).await;
     server.put("k", &large).await.expect("it is taken");

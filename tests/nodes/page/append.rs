@@ -168,14 +168,6 @@ async fn records_without_a_key_avoid_partitions_that_have_lost_their_majority() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idempotency_key_is_refused_and_not_ignored_below_level_5() {
-    let cluster = Cluster::start_with("http-level", 1, "level_max = 4").await;
-    run(&cluster, "topic create t", "");
-    assert_eq!(post(cluster.nodes[0].client, "", "idempotency-key: a\r\n", "1").0, 400);
-    assert_eq!(post(cluster.nodes[0].client, "", "", "1").1["records"][0]["offset"], 0);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_and_the_command_line_find_the_same_decoded_records() {
     let cluster = Cluster::start("http-search", 1).await;
     let node = cluster.nodes[0].client;

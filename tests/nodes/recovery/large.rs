@@ -57,7 +57,7 @@ async fn backups_share_a_snapshot_restore_all_keys_and_name_a_damaged_or_missing
     };
     assert!((0..5).any(adds_little));
 
-    // This is the request of 0.3.0, which would take the base for the keys.
+    // A client without `accepts_large` would take the base for the keys.
     let group = live.parent().and_then(|dir| dir.file_name()?.to_str()?.parse().ok()).expect("a Raft group");
     let mut raw = ClusterClient::connect(format!("http://{}", old.nodes[0].client)).await.expect("it serves");
     let refusal = raw.copy_log(CopyLogRequest { group, ..Default::default() }).await.expect_err("it is refused");

@@ -230,8 +230,8 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_recovered_together() {
-    // At this feature level, two nodes are a majority of the committed offsets.
-    let mut cluster = Cluster::start_with("lost-internal", 5, "level_max = 4").await;
+    // With six nodes, the committed offsets can lose their majority while the cluster metadata keeps its own.
+    let mut cluster = Cluster::start("lost-internal", 6).await;
     let topics = ["a", "b", "c", "d", "e", "f", "g", "h"];
     done(&cluster, "kv put colour green");
     for topic in topics {
@@ -239,19 +239,23 @@ async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_rec
         append(&cluster, topic, 0..10);
         done(&cluster, &format!("read {topic} --as billing"));
     }
-    // Two nodes that are all of a topic, and a majority of the committed offsets.
+    // Three nodes that are all of a topic, and a majority of the committed offsets.
     let (topic, dead) = wait_for("the cluster to rest", || {
         let status = json_lines(&run(&cluster, "status -o json")).pop().filter(|it| it["problems"] == json!([]))?;
         let nodes_of = |topic: &str| {
             let partition = status["partitions"].as_array()?.iter().find(|it| it["topic"] == topic)?;
             partition["replicas"].as_array()?.iter().map(Value::as_u64).collect::<Option<Vec<u64>>>()
         };
-        let consumers = nodes_of(":consumers")?;
-        let mut hosts = topics.into_iter().filter_map(|topic| Some((topic, nodes_of(topic)?[0])));
-        let (topic, host) = hosts.find(|(_, host)| consumers.contains(host))?;
-        // Their leader survives if it can.
+        let nodes = json_lines(&run(&cluster, "node list -o json"));
+        let votes = |id: u64| nodes.iter().any(|node| node["id"] == id && node["votes"] == true);
         let leader = status["partitions"].as_array()?.iter().find(|it| it["topic"] == ":consumers")?["leader"].as_u64();
-        Some((topic, [host, consumers.into_iter().find(|node| *node != host && Some(*node) != leader)?]))
+        let mut consumers = nodes_of(":consumers")?;
+        // Their leader survives if it can.
+        consumers.sort_by_key(|node| (votes(*node), Some(*node) == leader));
+        let dead = [consumers[0], consumers[1], consumers[2]];
+        assert!(!votes(dead[0]), "the committed offsets are on the node that had no other replica");
+        let topic = topics.into_iter().find(|topic| nodes_of(topic).is_some_and(|nodes| dead.contains(&nodes[0])))?;
+        Some((topic, dead))
     });
     dead.iter().for_each(|node| cluster.nodes[*node as usize - 1].kill());
     for node in dead {

@@ -93,8 +93,7 @@ async fn a_partly_restored_topic_is_never_called_complete() {
     expect(&cluster.balsa_fed(&["append", "orders"], lines.as_bytes()), 0, &[]);
     back_up(&cluster);
     // The quota holds the restore after its first batch, beyond its timeout.
-    let set = "quota set --client-id slow --produce 1KiB";
-    wait_for("feature level 4", || run(&cluster, set).status.success().then_some(()));
+    done(&cluster, "quota set --client-id slow --produce 1KiB");
     let log = cluster.scratch.0.join("restore.log");
     let mut command = Command::new(BALSA);
     command.args(["restore", &folder(&cluster), "--topic", "orders", "--as", "copy", "--timeout", "5s"]);

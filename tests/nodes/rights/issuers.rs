@@ -140,7 +140,7 @@ async fn an_external_user_has_its_own_name_in_permissions_quotas_and_the_audit_l
     secure.administer("issuer alter corp --absent-groups none");
     expect(&with_token(&secure, &groupless, "read new"), 0, &[]);
     secure.administer("issuer alter corp --lock-out corp:bob");
-    // As a client of 0.5.0 would, which does not know the options.
+    // As a client would that leaves the options out.
     let administrator = Caller::administrator(&secure).await;
     let mut issuer =
         administrator.call("/balsa.v1.Access/DescribeAccess", &json!({})).await.unwrap()["issuers"][0].take();
@@ -267,12 +267,6 @@ async fn a_node_sends_its_own_token_only_where_its_configuration_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn issuers_need_level_5() {
-    let (cluster, provider) = (Cluster::start_with("issuers-level", 1, "level_max = 4").await, Provider::start().await);
-    expect(&cluster.balsa(&["issuer", "add", "corp", "--url", &provider.url, "--audience", "a"]), 2, &["level 5"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_rereads_its_token_file_and_resumes_without_a_word() {
     let (secure, provider) = start("issuers-file", 1).await;
     let file = secure.certificates.file("token");
@@ -321,18 +315,4 @@ async fn client_credentials_wait_for_the_provider_and_replace_a_refused_token_on
         provider.endpoint().tokens = tokens.map(|it| Some(provider.token(1, json!({"aud": it?})))).into();
         expect(&secure.balsa_as("", &format!("read orders --credentials {file}")), code, &[]);
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_level_6_absent_groups_are_none_and_a_deny_rule_warns_of_older_nodes() {
-    let (secure, provider) = (Secure::start("issuers-level-5", 1, "level_max = 5"), Provider::start().await);
-    secure.administer("topic create orders");
-    secure.administer("role add apps");
-    secure.administer(&format!("issuer add corp --url {} --audience balsa --role devs=apps", provider.url));
-    secure.administer("grant * read topic orders");
-    secure.administer("grant --deny role:apps read topic orders");
-    let groupless = provider.token(1, json!({"groups": null}));
-    expect(&with_token(&secure, &groupless, "read orders"), 0, &[]);
-    expect(&secure.balsa_as(ADMINISTRATOR, "grant --deny corp:* read topic orders"), 0, &["0.5.0"]);
-    expect(&with_token(&secure, &groupless, "read orders"), super::changes::REFUSED, &[]);
 }

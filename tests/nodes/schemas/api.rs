@@ -14,7 +14,7 @@ fn fixed(size: usize) -> String {
     json!({"type": "fixed", "name": "F", "size": size + 1}).to_string()
 }
 
-/// Waits until the cluster has the feature level for writes.
+/// Waits until the registry accepts writes.
 async fn start(name: &str, nodes: u32) -> Cluster {
     let (cluster, config) = (Cluster::start(name, nodes).await, json!({"compatibility": "BACKWARD"}));
     wait_for("the registry", || (call(cluster.nodes[0].client, "PUT", "/config", &config).0 == 200).then_some(()));

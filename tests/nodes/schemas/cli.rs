@@ -1,6 +1,6 @@
 //! `balsa schema`, `append --schema` and `--decode` against a real registry.
 
-use crate::support::{expect, printed, wait_for, Cluster, Scratch};
+use crate::support::{expect, printed, Cluster, Scratch};
 use serde_json::{json, Value};
 
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"amount","type":"int"}]}"#;
@@ -12,10 +12,6 @@ impl Shell {
     async fn start(name: &str) -> Shell {
         let shell = Shell(Cluster::start(name, 1).await);
         shell.run("topic create t --partitions 1", "");
-        wait_for("the latest feature level", || {
-            let status = shell.json("status").remove(0);
-            (status["level"] == status["nodes"][0]["level_known"]).then_some(())
-        });
         shell.run("schema register orders --format avro", ORDER);
         shell
     }

@@ -69,14 +69,3 @@ async fn the_log_is_no_users_topic_and_deletion_frees_no_id() {
     assert!(register(node, "c", "AVRO", INT) > 2);
     assert_eq!(get(node, "/subjects"), (200, json!(["c"])));
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_at_feature_level_3_refuses_registration_and_says_why() {
-    let cluster = Cluster::start_with("schemas-level", 1, "level_max = 3").await;
-    let node = cluster.nodes[0].client;
-    let (status, body) = call(node, "POST", "/subjects/a/versions", &json!({"schema": INT}));
-    assert_eq!(status, 422, "{body}");
-    assert!(body["message"].as_str().expect("a message").contains("needs feature level 4"), "{body}");
-    assert_eq!(get(node, "/subjects"), (200, json!([])));
-    assert!(!has_log(&cluster).await);
-}

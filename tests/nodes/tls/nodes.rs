@@ -14,7 +14,12 @@ const ENFORCED: &str = "peer connections are now accepted over TLS only";
 
 /// Whether the nodes' port answers as it does to a node; else why not.
 async fn ask_as_node(node: &Node, tls: Option<&Connector>) -> Result<(), String> {
-    let me = Introduction { node: NodeId(9), cluster_id: None, founders: Default::default() };
+    let me = Introduction {
+        node: NodeId(9),
+        cluster_id: None,
+        founders: Default::default(),
+        level: balsa::common::level::Level::NEWEST,
+    };
     let said = introduce(&node.peer.to_string(), tls, NodeId(node.id), &me, TIMEOUT).await;
     said.map(drop).map_err(|error| balsa::common::telemetry::chain(&error))
 }

@@ -6,7 +6,6 @@ use super::{connect, evicted, retry, tiers_when, trim, Model, SimStore, LOCATION
 use crate::rule::{self, Rule};
 use crate::whole::machine::{client_address, peer_address, DATA_DIR};
 use crate::whole::recovery::carry;
-use balsa::common::clock::Clock;
 use balsa::ids::{GroupId, NodeId, Offset, TimestampMs};
 use balsa::node::backup::{remnant_of, take, Choice};
 use balsa::node::config::NodeAddresses;
@@ -45,7 +44,7 @@ async fn has_copied_part_of(disk: &SimDisk, backups: &Path, group: GroupId) -> b
 /// A backup that is reading the archive must still find the objects of a later trim.
 pub async fn trim_during_backup(cluster: &Cluster, model: &Model) -> Judged {
     let start = model.trimmed.get();
-    let (disk, backups, clock) = (SimDisk::new(), Path::new("/backups"), Clock::default());
+    let (disk, backups) = (SimDisk::new(), Path::new("/backups"));
     let copier = copier(cluster, &disk);
     let describe = async || said(cluster.client.describe_topic(TOPIC).await);
     let group = cluster.until(rule::LIVENESS, "the topic is described", describe).await?.partitions[0].group;
@@ -55,7 +54,7 @@ pub async fn trim_during_backup(cluster: &Cluster, model: &Model) -> Judged {
         cluster.until(rule::LIVENESS, "a backup reads the archive", is_reading).await?;
         trim(cluster, model, model.end() - 60).await
     };
-    let (taken, trimmed) = futures::future::join(take(&cluster.client, &copier, backups, &clock), trimming).await;
+    let (taken, trimmed) = futures::future::join(take(&cluster.client, &copier, backups), trimming).await;
     let (_, list) = trimmed.and(taken.map_err(refused))?;
     let begins = list.logs.iter().find(|log| log.name == format!("{TOPIC}/0")).map(|log| log.begins.offset);
     if list.gaps.is_empty() && begins.is_some_and(|offset| offset <= start) {
@@ -69,7 +68,7 @@ pub async fn play(cluster: &mut Cluster, store: &SimStore, model: &Model) -> Jud
     let mut copier = copier(cluster, &disk);
     store.state().fault_rate = 0.03;
     let back_up = async |client: &_| {
-        let (_, list) = take(client, &copier, backups, &Clock::default()).await.map_err(|error| error.to_string())?;
+        let (_, list) = take(client, &copier, backups).await.map_err(|error| error.to_string())?;
         list.gaps.first().map_or(Ok(()), |gap| Err(gap.to_string()))
     };
     retry(cluster, back_up).await?;

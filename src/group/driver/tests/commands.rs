@@ -8,7 +8,6 @@ use crate::entry::CommandsBuilder;
 use crate::membership::MemberChange;
 use balsa_common::clock::Clock;
 use balsa_common::ids::{NodeId, Offset, ReplicaId, Term};
-use balsa_common::level::Level;
 use balsa_common::results::{CommandResult, Rejection};
 use balsa_storage::disk::sim::OperationKind;
 use balsa_storage::journal::{Journal, JournalOptions};
@@ -60,7 +59,7 @@ async fn each_batch_of_a_request_gets_one_outcome_in_order() {
 
 #[tokio::test]
 async fn what_a_leader_decided_counts_in_its_term_alone() {
-    let [leader, follower, _third] = three(Level::FIRST).await;
+    let [leader, follower, _third] = three().await;
     let (driver, view) = (&leader.driver, leader.view(GROUP));
     let learner = ReplicaId::founding(NodeId(4));
     let change = || vec![MemberChange::AddLearner(learner)];
@@ -87,7 +86,7 @@ async fn what_a_leader_decided_counts_in_its_term_alone() {
 
 #[tokio::test]
 async fn a_leadership_is_told_once_and_by_the_leader_alone() {
-    let [mut first, mut second, mut third] = three(Level::FIRST).await;
+    let [mut first, mut second, mut third] = three().await;
     let term = first.fill(3).await.term;
     assert_eq!(first.led.try_recv(), Ok(Leadership { group: GROUP, term }));
     first.driver.transfer(GROUP, None, second.id).await.unwrap();
@@ -98,7 +97,7 @@ async fn a_leadership_is_told_once_and_by_the_leader_alone() {
 
 #[tokio::test]
 async fn a_followers_tail_has_all_that_was_acknowledged() {
-    let [leader, follower, _third] = three(Level::FIRST).await;
+    let [leader, follower, _third] = three().await;
     for count in 1..=5 {
         let last = leader.fill(count).await;
         let point = TailPoint { start: Offset(0), tail: Offset(count), chain: last.chain, applied: last.index };
@@ -109,7 +108,7 @@ async fn a_followers_tail_has_all_that_was_acknowledged() {
 #[tokio::test]
 async fn a_leader_whose_clock_is_ahead_of_both_others_stamps_their_time() {
     const HOUR_MS: u64 = 3_600_000;
-    let [leader, _second, _third] = three(Level::FIRST).await;
+    let [leader, _second, _third] = three().await;
     let began = Clock::default().now();
     until("word of both others", async || leader.status().await.free.len() == 2).await;
     leader.driver.tail(GROUP).await.unwrap(); // the group's own loop has heard them too
@@ -140,22 +139,19 @@ async fn when_a_loop_ends_only_what_was_handed_to_it_may_have_happened() {
 
 /// A program of an earlier level would stop at such an entry.
 #[tokio::test]
-async fn a_state_is_told_of_a_jump_of_the_clock_only_once_all_nodes_know_jumps() {
+async fn a_state_is_told_of_a_jump_of_the_clock_once_the_node_serves() {
     const HOUR_MS: u64 = 3_600_000;
-    for (level, jumps) in [(Level(2), 0), (Level(3), 1)] {
-        let node = alone(|_| ()).await;
-        node.peers.set_cluster_level(level);
-        let began = node.fill(1).await.timestamp;
-        node.clock.set_skew_ms(HOUR_MS as i64);
-        let stamp = async || node.driver.propose(GROUP, None, append(0)).await.unwrap().timestamp;
-        until("the log's time follows", async || stamp().await.0 >= began.0 + HOUR_MS).await;
-        assert_eq!(node.view(GROUP).machine.min(1), jumps, "{level}");
-    }
+    let node = alone(|_| ()).await;
+    let began = node.fill(1).await.timestamp;
+    node.clock.set_skew_ms(HOUR_MS as i64);
+    let stamp = async || node.driver.propose(GROUP, None, append(0)).await.unwrap().timestamp;
+    until("the log's time follows", async || stamp().await.0 >= began.0 + HOUR_MS).await;
+    assert_ne!(node.view(GROUP).machine, 0);
 }
 
 #[tokio::test]
 async fn what_no_majority_has_is_neither_applied_nor_durable_and_a_backup_is_told_both() {
-    let [leader, second, third] = three(Level::FIRST).await;
+    let [leader, second, third] = three().await;
     let agreed = leader.fill(2).await.index;
     for node in [&second, &third] {
         node.disk.set_delay(OperationKind::Sync, Duration::from_secs(3_600));
@@ -185,7 +181,7 @@ async fn a_restart_applies_at_least_what_the_view_called_durable() {
 
 #[tokio::test]
 async fn a_leaders_status_names_who_lags_and_who_is_being_fed() {
-    let [leader, _second, _third] = three(Level::FIRST).await;
+    let [leader, _second, _third] = three().await;
     let (leadership, learner) = (Leadership { group: GROUP, term: leader.view(GROUP).term }, NodeId(4));
     let change = vec![MemberChange::AddLearner(ReplicaId::founding(learner))];
     leader.driver.change_members(leadership, change).await.unwrap();

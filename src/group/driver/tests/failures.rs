@@ -6,7 +6,6 @@ use crate::driver::{CommandError, DriverError};
 use crate::host::HostError;
 use crate::quarantine::DivergenceKind;
 use balsa_common::ids::{GroupId, Offset, ReplicaId};
-use balsa_common::level::Level;
 use balsa_storage::disk::sim::{OperationKind, SimDisk};
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::JournalError;
@@ -19,7 +18,7 @@ fn fill_disk(node: &Node) {
 
 #[tokio::test]
 async fn appends_stop_while_a_majority_of_the_disks_is_full_and_trims_go_on() {
-    let [leader, second, third] = three(Level::FIRST).await;
+    let [leader, second, third] = three().await;
     fill_disk(&third);
     for node in [&leader, &third] {
         until("it knows who is full", async || node.status().await.full == [third.id]).await;
@@ -95,8 +94,8 @@ async fn an_oldest_segment_that_is_gone_is_a_trim_only_if_one_was_agreed() {
     let (disk, oldest) = (node.disk.fork(), node.files(".seg").remove(0));
     assert!(disk.lose_file(&oldest));
     disk.lose_file(&oldest.with_extension("idx"));
-    let refused = Node::start(1, disk, ON_DISK).await.err().unwrap();
-    assert!(refused.is_corruption() && refused.to_string().contains("restore them"), "{refused}");
+    let damaged = Node::start(1, disk, ON_DISK).await.unwrap().damaged;
+    assert!(damaged[&GROUP].contains("restore them"), "{damaged:?}");
 
     node.trim(second.0).await;
     node.fill(60).await;

@@ -5,7 +5,6 @@ use super::records::{append, trim};
 use crate::driver::{CommandError, Leadership};
 use crate::quarantine::DivergenceKind;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, TimestampMs};
-use balsa_common::level::Level;
 use balsa_storage::journal::base::Base;
 use raft::eraftpb::ConfState;
 use std::path::Path;
@@ -82,7 +81,7 @@ async fn a_restart_brings_up_the_groups_of_each_loop_with_all_that_was_acknowled
 
 #[tokio::test]
 async fn a_replica_that_the_catalog_omits_has_no_view_unless_it_leads_or_is_the_catalogs() {
-    let [leader, follower, third] = three(Level::FIRST).await;
+    let [leader, follower, third] = three().await;
     found(&[&leader, &follower, &third], GroupId::CATALOG).await;
     let has_view = async |node: &Node, group, is_omitted| {
         node.driver.set_omitted(group, is_omitted).await.unwrap();
@@ -127,18 +126,17 @@ async fn a_verdict_fences_its_replica_at_the_start_and_a_condemned_one_is_not_ev
 
 /// A program of an earlier level takes a digest for a broken frame, and ends the link.
 #[tokio::test]
-async fn states_are_compared_only_once_all_nodes_know_digests() {
-    let (older, newer) = (three(Level(2)).await, three(Level(3)).await);
+async fn states_are_compared_again_after_each_change() {
+    let nodes = three().await;
     for agreed in 1..=2 {
-        until("a comparison", async || newer[1].status().await.agreed >= agreed).await;
-        newer[0].fill(agreed).await;
+        until("a comparison", async || nodes[1].status().await.agreed >= agreed).await;
+        nodes[0].fill(agreed).await;
     }
-    assert_eq!(older[1].status().await.agreed, 0);
 }
 
 #[tokio::test]
 async fn a_node_that_stops_hands_over_what_each_loop_leads_or_gives_up_after_a_while() {
-    let [leader, second, third] = three(Level::FIRST).await;
+    let [leader, second, third] = three().await;
     found(&[&leader, &second, &third], EVEN).await;
     until("it leads both", async || {
         for other in [&second, &third] {

@@ -17,7 +17,7 @@ async fn linked() -> [Node; 2] {
     let ports = [(); 2].map(|()| TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap().with_nodelay(Some(true)));
     let known = |(node, port): (u8, &TcpIncoming)| {
         let (incarnation, address) = (Some(Incarnation([node; 16])), port.local_addr().unwrap().to_string());
-        (NodeId(node.into()), PeerAddress { incarnation, address, level: Level::FIRST, known: Level::FIRST })
+        (NodeId(node.into()), PeerAddress { incarnation, address, level: Level::FIRST })
     };
     let peers: BTreeMap<_, _> = (1..).zip(&ports).map(known).collect();
     let start = async |number, port: TcpIncoming| {

@@ -21,6 +21,7 @@ use balsa_storage::journal::{self, Journal, JournalIdentity, JournalOptions, Rec
 use balsa_storage::segments::{Located, Segments, SegmentsOptions};
 use raft::eraftpb::ConfState;
 use slog::Logger;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -52,6 +53,8 @@ pub struct Node {
     pub peers: Peers,
     pub lines: Lines,
     pub metrics: Arc<Metrics>,
+    /// Why each replica that could not start is damaged.
+    pub damaged: BTreeMap<GroupId, String>,
     /// What an onlooker saw come up: whether it is new, and whether it is damaged.
     pub opened: Arc<Mutex<Vec<(GroupId, bool, bool)>>>,
 }
@@ -61,7 +64,7 @@ pub type Parts = (HostOptions, Connections, Recovered, driver::Opened, Logger);
 
 pub async fn run_loops(parts: Parts) -> Result<(DriverHandle<Records>, Ended), DriverError> {
     let (options, connections, recovered, segments, log) = parts;
-    connections.peers.set_cluster_level(Level::FIRST);
+    connections.peers.set_cluster_level(Level::NEWEST);
     driver::start(options, connections, recovered, segments, log).await
 }
 
@@ -90,11 +93,10 @@ pub async fn alone(tune: Tune) -> Node {
 }
 
 /// Three linked nodes that host `GROUP`. The first of them leads it, and the others ascend.
-pub async fn three(level: Level) -> [Node; 3] {
+pub async fn three() -> [Node; 3] {
     let start = async |node| Node::start(node, SimDisk::new(), |_| ()).await.unwrap();
     let mut nodes = [start(1).await, start(2).await, start(3).await];
     for node in &nodes {
-        node.peers.set_cluster_level(level);
         nodes.iter().filter(|other| other.id != node.id).for_each(|other| node.peers.link_in_memory(&other.peers));
     }
     found(&nodes.each_ref(), GROUP).await;
@@ -138,7 +140,8 @@ impl Node {
         };
         let mut options = options(id, &journal, disk.operations());
         tune(&mut options);
-        let segments = driver::open::<Records>(&shared, &options, &recovered, false, &log).await?;
+        let segments = driver::open::<Records>(&shared, &options, &recovered, &log).await?;
+        let damaged = segments.damaged.clone();
 
         let connect = |(journal, reports)| {
             let (events, peer_events) = mpsc::channel(64);
@@ -164,7 +167,7 @@ impl Node {
             observer: Some(Arc::new(observer)),
         };
         let (driver, ended) = run((options, connections, recovered, segments, log)).await?;
-        Ok(Node { id, driver, ended, led, disk, clock, peers, lines, metrics, opened })
+        Ok(Node { id, driver, ended, led, disk, clock, peers, lines, metrics, damaged, opened })
     }
 
     pub async fn restart(self, tune: Tune) -> Result<Node, DriverError> {

@@ -79,12 +79,11 @@ async fn a_start_removes_the_files_of_a_group_that_has_only_its_founding_base() 
 }
 
 #[tokio::test]
-async fn a_start_without_a_groups_segments_names_the_group_and_ends_as_corruption() {
+async fn a_start_without_a_groups_segments_leaves_its_replica_out_as_damaged() {
     let (disk, _) = stopped().await;
     disk.remove_dir_all(Path::new("/data/groups/7")).await.unwrap();
-    let refused = Node::start(1, disk, ON_DISK).await.err().unwrap();
-    assert!(matches!(refused, DriverError::Host(HostError::Segments { group: GROUP, .. })), "{refused:?}");
-    assert!(refused.is_corruption());
+    let node = Node::start(1, disk, ON_DISK).await.unwrap();
+    assert!(node.damaged.contains_key(&GROUP) && !node.driver.hosted().contains(&GROUP));
 }
 
 /// The catalog is founded with a revision.

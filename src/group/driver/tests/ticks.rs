@@ -73,13 +73,12 @@ async fn a_handover_waits_thirty_ticks_from_the_first_request_and_says_what_is_s
 }
 
 #[tokio::test]
-async fn the_logs_time_jumps_once_the_clusters_level_is_known_and_states_are_told_from_level_3_on() {
+async fn the_logs_time_jumps_and_states_are_told_once_the_cluster_has_reached_the_floor() {
     for (level, ticks, expected) in [
-        (3, 0, (false, false)),
+        (Level::FLOOR.0, 0, (false, false)),
         (0, 1, (false, false)),
-        (2, 1, (true, false)),
-        (3, 1, (true, true)),
-        (4, 1, (true, true)),
+        (Level::FLOOR.0 - 1, 1, (false, false)),
+        (Level::FLOOR.0, 1, (true, true)),
     ] {
         let (mut loops, [node]) = Loops::empty(|_| ()).await;
         node.peers.set_cluster_level(Level(level));
@@ -204,7 +203,6 @@ async fn a_status_names_the_node_whose_state_differs_while_nobody_decides() {
     loops.settle().await;
     loops.tick();
     loops.until(async |_| !first.led.is_empty()).await;
-    first.peers.set_cluster_level(Level(3));
     let driver = loops.of(1, GROUP);
     (0..100).for_each(|_| driver.on_tick());
     let ([from, to], digest) = ([second.id, first.id].map(ReplicaId::founding), Digest([2; 32]));

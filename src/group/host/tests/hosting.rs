@@ -219,7 +219,7 @@ fn an_idle_group_rests_and_costs_nothing_until_it_is_used() {
 #[test]
 fn a_follower_that_rested_and_then_leads_knows_how_late_it_is() {
     let mut cluster = Cluster::of(3);
-    (1..=3).for_each(|node| cluster[node].host.set_jumps(JumpNotices::Yes(crate::log_time::LEVEL_OF_JUMPS)));
+    (1..=3).for_each(|node| cluster[node].host.set_jumps(JumpNotices::Yes(balsa_common::level::Level::NEWEST)));
     cluster.append(1);
     cluster.ticks(QUIET_TICKS + 300);
     cluster.cut(1);
@@ -239,7 +239,7 @@ fn a_replica_rests_only_if_a_broken_link_would_wake_it() {
 #[test]
 fn a_jump_of_the_clock_is_told_to_groups_that_are_there_and_to_those_that_come() {
     let (mut cluster, other) = (Cluster::of(1), GroupId(8));
-    cluster[1].host.set_jumps(JumpNotices::Yes(crate::log_time::LEVEL_OF_JUMPS));
+    cluster[1].host.set_jumps(JumpNotices::Yes(balsa_common::level::Level::NEWEST));
     cluster.found(other, &[1]);
     for group in [GROUP, other] {
         cluster.propose_to(1, group, &record()).unwrap();

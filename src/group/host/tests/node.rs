@@ -165,7 +165,7 @@ impl Node {
         tune(&mut options);
         let (lines, mut wanted) = (Lines::default(), Wanted::default());
         let log = lines.logger();
-        let mut segments = now(driver::open::<Notes>(&shared, &options, &recovered, false, &log)).unwrap().intact;
+        let mut segments = now(driver::open::<Notes>(&shared, &options, &recovered, &log)).unwrap().intact;
         let verdicts = now(Quarantine::beside(&shared, &options.groups_dir).verdicts());
         let mut host = Host::new(options, shared, recovered.removed, log);
         host.recall(verdicts);

@@ -8,7 +8,7 @@ use balsa_common::level::Level;
 use balsa_common::metrics::Failure;
 use balsa_common::usage::Usage;
 use balsa_group::driver::{DiskSpace, DriverRequest};
-use balsa_server::service::ConsumerLag;
+use balsa_server::service::{ConsumerLag, ProblemKind};
 use balsa_server::stub::callers::grant;
 use balsa_server::stub::serving::ServingNode;
 use balsa_server::stub::{at_once, StubNode};
@@ -108,17 +108,6 @@ async fn a_group_is_behind_by_what_can_still_be_read_and_a_partition_names_the_f
     assert_eq!(json!(positions), json!([[25, 3, null], [5, 20, 20], [null, "app", "app"]]));
     let partition = |number| json!({"partition": number, "term": 4, "replicas": [1, 2, 3], "start": 10, "tail": 30, "behind": [[3, 5]]});
     assert_eq!(json["partitions"], json!([0, 1, 2].map(partition)));
-}
-
-#[tokio::test]
-async fn a_replica_that_is_being_fed_is_a_problem_only_if_a_follower_that_is_up_lacks_more_than_a_few_entries() {
-    let stub = cluster().await;
-    let mut look = Look::take(&stub.service, &focus()).await.unwrap();
-    look.survey.problems = vec![Problem::sample(ProblemKind::CatchingUp)];
-    for (state, entries, problems) in [(NodeState::Up, 8, 0), (NodeState::Up, 9, 1), (NodeState::Down, 9, 0)] {
-        (look.survey.status.nodes[1].state, look.survey.status.partitions[0].lag) = (state, vec![(NodeId(2), entries)]);
-        assert_eq!(look.to_json(&stub.service, &focus(), None)["problems"].as_array().unwrap().len(), problems);
-    }
 }
 
 #[tokio::test]

@@ -105,7 +105,7 @@ impl Story {
     async fn take(&self) -> Result<List, RecoveryError> {
         let (copier, folder) = (self.copier.clone(), Path::new(FOLDER));
         let before = backups_in(&self.disk, folder).await.unwrap_or_default();
-        let taken = take(&self.cluster.client(), &copier, folder, &Clock::default()).await;
+        let taken = take(&self.cluster.client(), &copier, folder).await;
         let mut checked = check(&copier, folder).await.unwrap();
         checked.retain(|one| !before.contains(&one.backup));
         let new = Vec::from_iter(checked.into_iter().map(|one| (one.backup, one.damage)));
@@ -302,7 +302,7 @@ async fn a_backup_is_later_than_the_last_one_whatever_the_clock_says_and_writes_
     assert_eq!(first.time_ms, 7_200_000, "the first one has the cluster's time");
     story.cluster.node.driver().status.time.0 = 3_600_000;
     story.disk.record_log();
-    let (_, second) = take(&story.cluster.client(), &story.copier, Path::new(FOLDER), &Clock::default()).await.unwrap();
+    let (_, second) = take(&story.cluster.client(), &story.copier, Path::new(FOLDER)).await.unwrap();
     assert_eq!(second, List { time_ms: first.time_ms + 1, ..first });
     let written = Vec::from_iter(story.disk.take_log().into_iter().filter(|it| it.path.iter().count() > 4));
     assert_eq!(written, []);

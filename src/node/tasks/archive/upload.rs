@@ -8,7 +8,7 @@ use super::Failure;
 use balsa_common::background;
 use balsa_common::ids::{LogIndex, Offset};
 use balsa_server::archive::{Bucket, Wanted};
-use balsa_state::catalog::{Tiering, LEVEL_OF_ARCHIVE_SCANS};
+use balsa_state::catalog::Tiering;
 use balsa_state::partition::{ArchiveCommand, Mark, PartitionView, Row, Upload};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -106,7 +106,7 @@ impl ArchiveLeader<'_> {
         };
         let ((row, parts), source) = background::result_of(building).await.ok_or("the node is stopping")??;
         self.uploads.source = Some(source);
-        Ok((if self.router.catalog().supports(LEVEL_OF_ARCHIVE_SCANS) { row.with_full_size() } else { row }, parts))
+        Ok((row.with_full_size(), parts))
     }
 
     pub async fn evict(&mut self) -> Result<bool, Failure> {

@@ -9,7 +9,7 @@ use balsa_common::ids::{GroupId, LogIndex, Offset, TimestampMs, TopicId};
 use balsa_common::limits::COMPACTION_SMALL_BYTES;
 use balsa_server::router::Router;
 use balsa_state::catalog::{Catalog, Cleanup};
-use balsa_state::partition::{Begin, Compaction, CompactionCommand, PartitionView, Pass, LEVEL_OF_PAUSED_PASSES};
+use balsa_state::partition::{Begin, Compaction, CompactionCommand, PartitionView, Pass};
 use balsa_storage::segments::Erasure;
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ impl<'a> Planner<'a> {
         }
         match self.is_requested() {
             true if self.is_small(outlook) => self.plan_new(outlook).await,
-            true => self.defer().map(Some),
+            true => Ok(self.defer()).map(Some),
             false => self.note_time().await,
         }
     }
@@ -93,7 +93,7 @@ impl<'a> Planner<'a> {
             let erasure = match self.frees_pieces(allowed) {
                 true => Erasure { below, ..self.erasure(allowed) },
                 false if self.is_small(outlook) => Erasure { below, through: LogIndex::ZERO },
-                false => return self.defer().map(Some),
+                false => return Ok(self.defer()).map(Some),
             };
             return Ok(Some(self.begin(allowed, erasure)));
         }
@@ -125,12 +125,8 @@ impl<'a> Planner<'a> {
         Plan::Begin(Begin { as_of, planned_at: self.planned_at, through, delete_retention_ms, erasure })
     }
 
-    fn defer(&self) -> Result<Plan, Stop> {
-        let (planned_at, below) = (self.planned_at, self.view.tail);
-        match self.catalog.supports(LEVEL_OF_PAUSED_PASSES) {
-            true => Ok(Plan::Defer(CompactionCommand::Defer { planned_at, below })),
-            false => Err(Stop::Stuck("the request waits for the minimum lag, or for an open transaction".into())),
-        }
+    fn defer(&self) -> Plan {
+        Plan::Defer(CompactionCommand::Defer { planned_at: self.planned_at, below: self.view.tail })
     }
 
     /// Everything that a pass to this offset replaces.

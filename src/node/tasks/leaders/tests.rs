@@ -102,18 +102,18 @@ async fn a_node_that_lags_is_passed_over_until_it_has_caught_up() {
 }
 
 #[tokio::test]
-async fn nothing_is_handed_over_that_moves_is_led_elsewhere_or_belongs_to_a_cluster_without_plans() {
-    let (mut newest, mut first) = (Story::at(Level::NEWEST).await, Story::at(Level::FIRST).await);
-    newest.node.place(GroupId(2), &[2, 1]);
-    newest.node.driver().group(GroupId(3)).elect(Some(replica(2, 1)));
+async fn nothing_is_handed_over_that_moves_or_is_led_elsewhere() {
+    let mut story = Story::at(Level::NEWEST).await;
+    story.node.place(GroupId(2), &[2, 1]);
+    story.node.driver().group(GroupId(3)).elect(Some(replica(2, 1)));
     for second in [0, 10] {
-        assert_eq!((newest.handed(second, ALL).await, first.handed(second, ALL).await), (vec![], vec![]));
+        assert_eq!(story.handed(second, ALL).await, []);
     }
 }
 
 #[tokio::test]
-async fn groups_are_handed_over_from_level_2_on_and_one_whose_handover_fails_is_tried_again() {
-    let mut story = Story::at(Level(2)).await;
+async fn a_group_whose_handover_fails_is_tried_again() {
+    let mut story = Story::at(Level::NEWEST).await;
     story.handed(0, ALL).await;
     let script = story.node.driver().script.take();
     (2..=3).for_each(|group| story.node.set_majority(GroupId(group), false));

@@ -234,9 +234,10 @@ async fn members_that_were_reported_at_an_earlier_level_are_reported_again_when_
     story.node.place(T, &[1, 2]);
     story.reported(&both);
     story.set_members(T, &[&both]);
-    assert_eq!(story.take_steps(&[1, 2]).await, (false, false));
 
-    [1, 2].into_iter().for_each(|node| story.node.change(CatalogCommand::RegisterNode(registration(node, Level(3)))));
+    [1, 2]
+        .into_iter()
+        .for_each(|node| story.node.change(CatalogCommand::RegisterNode(registration(node, Level::NEWEST))));
     let moving = story.create_topic("moving", 2);
     story.node.place(moving, &[1]);
     assert_eq!(story.take_steps(&[1, 2]).await, (true, false));
@@ -250,18 +251,16 @@ async fn nobody_gets_a_vote_before_the_catalog_has_heard_of_it_under_the_present
     let (alone, learning) = (members(&[(1, 1)], &[]), members(&[(1, 1)], &[(2, 2)]));
     let behind = Membership { level: vec![replica(1, 1)], ..learning.clone() };
     let promotes = Action::Change(vec![MemberChange::Promote(replica(2, 2))]);
-    for level in [Level(2), Level(3)] {
-        let story = Story::among(3, 1, level).await;
-        story.node.place(T, &[1, 2]);
-        assert_eq!(story.action(&alone), Action::Change(vec![MemberChange::AddLearner(replica(2, 2))]));
-        story.reported(&alone);
-        assert_eq!([story.action(&behind), story.action(&learning)], [Action::Report, Action::Report]);
-        story.reported(&learning);
-        assert_eq!((story.action(&behind), &story.action(&learning)), (Action::Wait, &promotes));
+    let story = Story::among(3, 1, Level::NEWEST).await;
+    story.node.place(T, &[1, 2]);
+    assert_eq!(story.action(&alone), Action::Change(vec![MemberChange::AddLearner(replica(2, 2))]));
+    story.reported(&alone);
+    assert_eq!([story.action(&behind), story.action(&learning)], [Action::Report, Action::Report]);
+    story.reported(&learning);
+    assert_eq!((story.action(&behind), &story.action(&learning)), (Action::Wait, &promotes));
 
-        story.node.place(T, &[2]);
-        assert_eq!(&story.action(&learning), if level == Level(2) { &promotes } else { &Action::Report });
-    }
+    story.node.place(T, &[2]);
+    assert_eq!(story.action(&learning), Action::Report);
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ impl Story {
     async fn start(level: Level, configured: TlsMode, was_only: bool) -> Story {
         let (node, disk, incarnation) = (StubNode::among(3, level).await, SimDisk::new(), Incarnation([1; 16]));
         let mut dir = DataDir::open(Arc::new(disk.clone()), "/1".as_ref(), ME, incarnation, level).await.unwrap();
-        dir.record_genesis(genesis(3)).await.unwrap();
+        dir.record_genesis(genesis(3), Level::NEWEST).await.unwrap();
         dir.record_tls_only(was_only).await.unwrap();
         let (tls, old) = (CertificateFile::new(LASTING).tls(Off, configured, &node.log), &node.router);
         enforce_from_start(&tls, &mut dir).await.unwrap();
@@ -86,11 +86,8 @@ async fn a_node_waits_until_every_other_one_speaks_tls_and_says_once_for_whom() 
 }
 
 #[tokio::test]
-async fn a_node_that_took_tls_alone_waits_for_nobody_and_an_older_cluster_is_told_nothing() {
+async fn a_node_that_took_tls_alone_waits_for_nobody() {
     assert_eq!(Story::start(Level::NEWEST, Only, true).await.round().await, (true, true, Only, Only));
-    let old = Story::start(Level(2), Only, false).await;
-    assert_eq!(old.duty.wanted(&old.node.catalog()).1.unwrap(), "it needs feature level 3, the cluster is at 2");
-    assert_eq!(old.round().await, (true, false, Also, Off));
 }
 
 #[tokio::test]

@@ -139,16 +139,11 @@ async fn the_catalogs_leader_founds_the_cluster_and_brings_it_to_the_newest_leve
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
     assert_eq!(story.registered(), format!("1.0.0 level {0}/{0}", Level::NEWEST));
-    assert!(story.node.logged("older versions").is_empty(), "no other version has used this directory");
 }
 
 #[tokio::test]
 async fn an_upgrade_logs_that_there_is_no_way_back() {
     let mut story = Story::on(StubNode::unfounded().await).await;
-    let (disk, incarnation) = (Arc::new(story.disk.clone()), story.reconciler.me.incarnation);
-    let open = |level| DataDir::open(disk.clone(), Path::new("/upgraded"), ME, incarnation, level);
-    drop(open(Level::FIRST).await.unwrap());
-    story.reconciler.dir = Arc::new(Mutex::new(open(Level::NEWEST).await.unwrap()));
     story.come_to_rest().await;
     assert_eq!(story.node.logged("older versions of balsa can no longer open this data directory").len(), 1);
 }
@@ -156,23 +151,41 @@ async fn an_upgrade_logs_that_there_is_no_way_back() {
 #[tokio::test]
 async fn a_node_stays_at_the_level_that_its_operator_allows_unless_it_is_beyond_it_already() {
     let mut story = Story::on(StubNode::unfounded().await).await;
-    story.reconciler.level_max = Level(2);
+    story.reconciler.level_max = Level::FLOOR;
     story.come_to_rest().await;
-    assert_eq!(story.registered(), "1.0.0 level 2/2");
-    story.reconciler.level_max = Level::FIRST;
-    story.come_to_rest().await;
-    assert_eq!(story.registered(), "1.0.0 level 2/2");
+    assert_eq!(story.node.catalog().level(), Level::FLOOR);
+    for level_max in [Level::NEWEST, Level::FLOOR] {
+        story.reconciler.level_max = level_max;
+        story.come_to_rest().await;
+        assert_eq!(story.registered(), format!("1.0.0 level {0}/{0}", Level::NEWEST));
+    }
+}
+
+#[tokio::test]
+async fn below_the_floor_a_node_only_registers_and_leaves_its_identity_as_it_is() {
+    let mut story = Story::on(StubNode::among(2, Level::FIRST).await).await;
+    story.node.create_topic("t", 2);
+    story.reconciler.zone = Some("a".into());
+    let operations = story.disk.operations();
+    story.round().await;
+    assert_eq!(story.node.proposed(CATALOG).len(), 1);
+    story.round().await;
+    assert!(story.node.proposed(CATALOG).is_empty());
+    assert_eq!(story.node.catalog().node(ME).unwrap().program().known, Level::NEWEST);
+    assert_eq!((story.disk.operations(), story.node.orders().await), (operations, vec![]));
 }
 
 #[tokio::test]
 async fn a_level_is_registered_only_once_it_is_on_the_disk() {
     let mut story = Story::on(StubNode::unfounded().await).await;
-    story.reconciler.level = Level(2);
     let _founds_and_registers = (story.round().await, story.round().await);
     let effect = FaultEffect::Fail(std::io::ErrorKind::StorageFull);
     story.disk.inject(Fault { kind: OperationKind::Write, path_contains: String::new(), skip: 0, effect });
-    assert_eq!((story.round().await.is_some(), &*story.registered()), (true, "1.0.0 level 1/2"));
-    assert_eq!((story.round().await, &*story.registered()), (None, "1.0.0 level 2/2"));
+    assert_eq!(
+        (story.round().await.is_some(), &*story.registered()),
+        (true, &*format!("1.0.0 level 1/{}", Level::NEWEST))
+    );
+    assert_eq!((story.round().await, &*story.registered()), (None, &*format!("1.0.0 level {0}/{0}", Level::NEWEST)));
 }
 
 #[tokio::test]
@@ -478,21 +491,19 @@ async fn what_the_catalog_refuses_is_warned_of_and_not_proposed_again_at_once() 
 async fn peers_are_dialled_at_their_ports_for_nodes_and_held_to_the_clusters_level() {
     let node = StubNode::among(2, Level::FIRST).await;
     node.change(CatalogCommand::RegisterNode(registration(2, Level(2))));
-    let peer = |node: u8, known| {
+    let peer = |node: u8| {
         let (incarnation, address) = (Some(Incarnation([node; 16])), format!("127.0.0.{node}:2"));
-        (NodeId(node.into()), PeerAddress { incarnation, address, level: Level::FIRST, known: Level(known) })
+        (NodeId(node.into()), PeerAddress { incarnation, address, level: Level::FIRST })
     };
-    assert_eq!(peers_in(&node.catalog()), [peer(1, 1), peer(2, 2)].into());
+    assert_eq!(peers_in(&node.catalog()), [peer(1), peer(2)].into());
 }
 
 #[tokio::test]
-async fn the_catalog_follows_the_nodes_zone_once_the_level_allows() {
-    let mut story = Story::on(StubNode::among(1, Level(3)).await).await;
-    for (level, zone, expected) in
-        [(3, Some("a"), None), (4, Some("a"), Some("a")), (4, Some("b"), Some("b")), (4, None, None)]
-    {
-        (story.reconciler.level_max, story.reconciler.zone) = (Level(level), zone.map(Into::into));
+async fn the_catalog_follows_the_nodes_zone() {
+    let mut story = Story::on(StubNode::among(1, Level::NEWEST).await).await;
+    for zone in [Some("a"), Some("b"), None] {
+        story.reconciler.zone = zone.map(Into::into);
         story.come_to_rest().await;
-        assert_eq!(story.node.catalog().zones().of(ME).map(|zone| &**zone), expected);
+        assert_eq!(story.node.catalog().zones().of(ME).map(|zone| &**zone), zone);
     }
 }

@@ -137,14 +137,6 @@ async fn nothing_goes_unless_the_newest_catalog_has_the_same_settings() {
 }
 
 #[tokio::test]
-async fn a_cluster_of_level_2_trims_with_the_command_that_it_knows() {
-    let mut story = Story::at(Level(2)).await;
-    let group = story.topic("t", &[90]);
-    story.tick().await;
-    assert_eq!(story.proposed(group), [QUESTION, PartitionCommand::TrimTo { offset: Offset(1) }]);
-}
-
-#[tokio::test]
 async fn of_size_and_age_the_one_counts_that_keeps_less() {
     for (hours, bytes, start) in
         [(None, 30_000, 2), (None, 70_000, 0), (Some(80), 30_000, 2), (Some(50), 30_000, 3), (Some(80), 70_000, 1)]

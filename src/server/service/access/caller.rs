@@ -123,7 +123,7 @@ impl Caller {
     }
 
     /// For another node: `REVISION TLS HOST KIND NUMBER NAME GROUPS`. The revision is that of the rights which this node knows.
-    /// `@LISTENER` comes first if there is one, which is only from feature level 6 on.
+    /// `@LISTENER` comes first if there is one.
     pub(super) fn to_header(&self, known: Revision) -> String {
         let (kind, number, name) = match &self.identity {
             Identity::Node => ("node", 0, ""),

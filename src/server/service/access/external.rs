@@ -10,7 +10,7 @@ use crate::service::{Cause, Service, ServiceError};
 use balsa_common::access::{Issuer, UNKNOWN_GROUPS};
 use balsa_common::ids::TimestampMs;
 use balsa_oidc::{Jwt, TokenError, Verified};
-use balsa_state::access::{Access, LEVEL_OF_ISSUER_OPTIONS};
+use balsa_state::access::Access;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -28,7 +28,7 @@ pub(super) struct Login {
     user: Arc<str>,
     /// Those that have roles, or [`UNKNOWN_GROUPS`].
     groups: Arc<[String]>,
-    /// The [`epoch`] that last confirmed all this.
+    /// The revision of the issuer that last confirmed all this.
     confirmed: AtomicU64,
 }
 
@@ -38,41 +38,28 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Changes whenever a token may get another meaning.
-fn epoch(issuer: &Issuer, has_options: bool) -> u64 {
-    2 * issuer.revision + u64::from(has_options)
-}
-
-/// Absent groups are unknown only once an issuer can declare otherwise. An upgrade would else lock users out without a remedy.
-fn at_level(mut verified: Verified, has_options: bool) -> Verified {
-    verified.groups.retain(|group| has_options || group != UNKNOWN_GROUPS);
-    verified
-}
-
 impl Login {
-    fn new(token: &str, verified: Verified, issuer: &Issuer, has_options: bool) -> Login {
-        let Verified { user, groups, expires } = at_level(verified, has_options);
+    fn new(token: &str, verified: Verified, issuer: &Issuer) -> Login {
+        let Verified { user, groups, expires } = verified;
         let groups = groups
             .into_iter()
             .filter(|group| group == UNKNOWN_GROUPS || issuer.roles_of(group).next().is_some())
             .collect();
-        Login { token: token.into(), expires, user, groups, confirmed: epoch(issuer, has_options).into() }
+        Login { token: token.into(), expires, user, groups, confirmed: issuer.revision.into() }
     }
 
     fn identity(&self) -> Identity {
         Identity::User(self.user.clone(), Credential::External(self.groups.clone()))
     }
 
-    fn is_current(&self, access: &Access, now: TimestampMs, has_options: bool) -> bool {
+    fn is_current(&self, access: &Access, now: TimestampMs) -> bool {
         let Some(issuer) = access.issuer_of(&self.user).filter(|_| now < self.expires) else { return false };
-        if self.confirmed.load(Relaxed) != epoch(issuer, has_options) {
+        if self.confirmed.load(Relaxed) != issuer.revision {
             let verified = Jwt::parse(&self.token).and_then(|jwt| jwt.verify(issuer, now));
-            if !verified.is_ok_and(|verified| {
-                Login::new(&self.token, verified, issuer, has_options).identity() == self.identity()
-            }) {
+            if !verified.is_ok_and(|verified| Login::new(&self.token, verified, issuer).identity() == self.identity()) {
                 return false;
             }
-            self.confirmed.store(epoch(issuer, has_options), Relaxed);
+            self.confirmed.store(issuer.revision, Relaxed);
         }
         true
     }
@@ -144,7 +131,7 @@ impl AccessControl<'_> {
             None => self
                 .verify_jwt(token)
                 .await?
-                .map(|(verified, issuer)| Arc::new(Login::new(token, verified, &issuer, self.has_issuer_options())))
+                .map(|(verified, issuer)| Arc::new(Login::new(token, verified, &issuer)))
                 .inspect(|login| self.guard.logins.insert(login.clone()))
                 .inspect_err(|why| self.audit_refusal(&"log in with a token", why)),
         };
@@ -175,18 +162,13 @@ impl AccessControl<'_> {
     pub async fn explain_jwt(self, token: &str) -> Result<Result<(Verified, Access), TokenError>, ServiceError> {
         self.require_tls()?;
         Ok(self.verify_jwt(token).await?.map(|(verified, _)| {
-            let verified = at_level(verified, self.has_issuer_options());
             let own = self.applied_access().of_user(&verified.user, &Vec::from_iter(verified.groups.clone()));
             (verified, own)
         }))
     }
 
     fn is_current(self, login: &Login) -> bool {
-        login.is_current(&self.applied_access(), self.service.clock().now(), self.has_issuer_options())
-    }
-
-    fn has_issuer_options(self) -> bool {
-        self.service.supports(LEVEL_OF_ISSUER_OPTIONS)
+        login.is_current(&self.applied_access(), self.service.clock().now())
     }
 
     /// How long the caller's login lasts at most. `None` unless this node has verified a provider's token for it.

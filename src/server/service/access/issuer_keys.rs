@@ -8,7 +8,7 @@ use crate::service::{Cause, ServiceError};
 use balsa_common::access::{AccessChange, Issuer, Published};
 use balsa_common::ids::Revision;
 use balsa_oidc::TokenFiles;
-use balsa_state::access::{AccessFault, LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
+use balsa_state::access::AccessFault;
 use futures::future::join_all;
 use slog::{info, warn};
 use std::collections::BTreeMap;
@@ -71,29 +71,24 @@ impl AccessControl<'_> {
     pub(super) async fn supply_keys(self, change: &mut AccessChange) -> Result<(), ServiceError> {
         let is_new = matches!(change, AccessChange::AddIssuer(_));
         let (AccessChange::AddIssuer(issuer) | AccessChange::ReplaceIssuer(issuer)) = change else { return Ok(()) };
-        let refusal = "issuers need feature level 5: Balsa 0.5.0 on every node, and no lower level_max";
-        let catalog = self.service.catalog_supporting(LEVEL_OF_ISSUERS, refusal).await?;
+        let catalog = self.service.newest_catalog().await?;
         let stored = catalog.access().issuer(&issuer.name);
-        // A client of 0.5.0 drops the options that it has read, and would lift every restriction.
+        // A change without options keeps the stored ones, so that it lifts no restriction.
         let renames_locked =
             |old: &Issuer| old.user_claim != issuer.user_claim && !old.options().locked_users.is_empty();
         if issuer.options.is_none() && stored.is_some_and(renames_locked) {
-            let why = "a new user claim would lift the issuer's lock-outs; change it with the command line of 0.6.0";
+            let why = "a new user claim would lift the issuer's lock-outs; send the issuer's options with it, as `balsa issuer alter` does";
             return Err(Cause::Invalid(why.into()).into());
         }
         let mut options = issuer.options.as_ref().or(stored.map(Issuer::options)).cloned().unwrap_or_default();
         let keeps_own_grants = match stored.filter(|_| !is_new) {
             Some(stored) => stored.options().absent_groups_keep_own_grants,
-            None => catalog.supports(LEVEL_OF_ISSUER_OPTIONS).then_some(false),
+            None => Some(false),
         };
         options.absent_groups_keep_own_grants = options.absent_groups_keep_own_grants.or(keeps_own_grants);
         *issuer = issuer.clone().with_options(options);
         if is_new {
             *issuer = issuer.clone().with_revision(Revision::ZERO);
-        }
-        if issuer.options.is_some() {
-            let refusal = "these options of an issuer need feature level 6: Balsa 0.6.0 on every node";
-            self.service.catalog_supporting(LEVEL_OF_ISSUER_OPTIONS, refusal).await?;
         }
         let stored = stored.filter(|stored| stored.source() == issuer.source());
         let failed = |why| Cause::Invalid(format!("cannot get the keys of issuer {}: {why}", issuer.name));

@@ -12,7 +12,7 @@ use balsa_common::limits::{NAME_BYTES_MAX, REQUEST_BATCHES_MAX};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::Committed;
 use balsa_group::entry::{Commands, CommandsBuilder};
-use balsa_state::partition::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PURGES};
+use balsa_state::partition::{AppendCommand, Fence, PartitionCommand};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -149,15 +149,13 @@ impl Appends<'_> {
         self.router.peers().record_unacknowledged(target.group());
     }
 
-    /// Trims, and then closes the named sessions that have no record left. Below feature level 6 it only trims.
+    /// Trims, and then closes the named sessions that have no record left.
     ///
     /// # Errors
     /// As for an append.
     pub async fn purge(self, target: &Target, offset: Offset) -> Result<Offset, ServiceError> {
         let start = self.trim(target, offset).await?;
-        if self.service.supports(LEVEL_OF_PURGES) {
-            self.acknowledged(target, PartitionCommand::CloseTrimmedSessions.encode()).await?;
-        }
+        self.acknowledged(target, PartitionCommand::CloseTrimmedSessions.encode()).await?;
         Ok(start)
     }
 

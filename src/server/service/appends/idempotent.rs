@@ -2,15 +2,12 @@
 
 use super::records::batch_of;
 use super::{Appends, PlainRecord};
-use crate::service::{Acknowledgement, Cause, ServiceError, Target};
+use crate::service::{Acknowledgement, ServiceError, Target};
 use balsa_common::access::Operation;
-use balsa_state::partition::{
-    AppendCommand, Claim, IdempotencyKey, IdempotentCommand, PartitionCommand, LEVEL_OF_IDEMPOTENCY,
-};
+use balsa_state::partition::{AppendCommand, Claim, IdempotencyKey, IdempotentCommand, PartitionCommand};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-const TOO_OLD: &str = "idempotency keys are not available until all nodes run 0.5.0 or later (feature level 5)";
 /// A batch of more records is built on a background thread.
 const INLINE_RECORDS_MAX: usize = 1_000;
 
@@ -24,10 +21,9 @@ impl Appends<'_> {
     /// Records the first use of a key in a topic, and returns that use. It appends nothing.
     ///
     /// # Errors
-    /// As for an append to partition 0; `Invalid` below feature level 5.
+    /// As for an append to partition 0.
     pub async fn claim_key(self, topic: &str, key: IdempotencyKey, fingerprint: u64) -> Result<Claim, ServiceError> {
         let first = self.service.target_for(Operation::Write, topic, 0).await?;
-        self.require_idempotency().await?;
         let claim = Claim { fingerprint, partitions: first.topic_partitions() }.propose(key);
         Ok(self.service.replicate(&first.to_string(), first.group(), claim).await?.reply)
     }
@@ -52,7 +48,7 @@ impl Appends<'_> {
     /// Appends a batch, unless its partition remembers `key`. The receipt is then that of the first batch.
     ///
     /// # Errors
-    /// As for an append; `Invalid` for a key below feature level 5.
+    /// As for an append.
     pub async fn append_prepared(
         self,
         PreparedBatch { target, batch }: PreparedBatch,
@@ -63,10 +59,7 @@ impl Appends<'_> {
         let appending = async {
             let _held = self.service.memory().room_to_append(batch.len()).await?;
             let command = match key {
-                Some(key) => {
-                    self.require_idempotency().await?;
-                    PartitionCommand::Idempotent(IdempotentCommand::Append(key, batch))
-                }
+                Some(key) => PartitionCommand::Idempotent(IdempotentCommand::Append(key, batch)),
                 None => PartitionCommand::Append(AppendCommand { expected_offset: None, fence: None, batch }),
             };
             self.acknowledged(&target, command.encode()).await
@@ -74,12 +67,5 @@ impl Appends<'_> {
         let outcome = appending.await;
         self.count_outcome(&outcome, 1);
         outcome.inspect(|_| self.service.metrics().appends.durations.add(began.elapsed(), 1))
-    }
-
-    async fn require_idempotency(self) -> Result<(), Cause> {
-        if !self.service.supports(LEVEL_OF_IDEMPOTENCY) {
-            self.service.catalog_supporting(LEVEL_OF_IDEMPOTENCY, TOO_OLD).await?;
-        }
-        Ok(())
     }
 }

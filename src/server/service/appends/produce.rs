@@ -17,7 +17,7 @@ use balsa_common::limits::SMALL_BYTES_MAX;
 use balsa_group::driver::{Append, CommandError, Waiter};
 use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
 use balsa_state::catalog::{CatalogCommand, DECOMPRESSED_BYTES_MAX};
-use balsa_state::partition::{PartitionCommand, TransactionCommand, LEVEL_OF_PRODUCE_ON};
+use balsa_state::partition::{PartitionCommand, TransactionCommand};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -121,16 +121,11 @@ impl Appends<'_> {
         } else {
             None
         };
-        let command = match self.service.supports(LEVEL_OF_PRODUCE_ON) {
-            _ if batch::is_transactional(&batch) => {
-                PartitionCommand::Transaction(TransactionCommand::Produce { batch })
-            }
-            true => PartitionCommand::ProduceOn { batch },
-            false => PartitionCommand::Produce { batch },
+        let command = match batch::is_transactional(&batch) {
+            true => PartitionCommand::Transaction(TransactionCommand::Produce { batch }),
+            false => PartitionCommand::ProduceOn { batch },
         };
         let command = command.encode();
-        let failed = |error| self.service.route_failed(target.to_string(), target.group(), error);
-        self.router.require_level(&command).await.map_err(failed)?;
         let room = match turn {
             Some(turn) => turn,
             None => self.state.produced.of(target.group()).take(self.service.account(), command.len()).await?,

@@ -39,7 +39,7 @@ impl Appends<'_> {
             check_name("a session's name", name)?;
         }
         let (what, group) = (target.to_string(), target.group());
-        let open = PartitionCommand::open_session(name.map(Into::into), self.service.router().catalog().level());
+        let open = PartitionCommand::open_session(name.map(Into::into));
         let opened = self.service.replicate(&what, group, open).await?.reply;
         // Asked through the log as well: the replica that answers may lag behind the one that applied the opening.
         let queried = self.service.replicate(&what, group, PartitionCommand::query_session(opened.producer)).await?;

@@ -28,8 +28,7 @@ pub struct Archives<'a> {
 /// What a caller may see of the cluster's archive.
 pub struct VisibleArchive {
     pub location: Option<Arc<str>>,
-    /// `None` below feature level 6, where an older leader may not wait.
-    pub delay_ms: Option<u64>,
+    pub delay_ms: u64,
     pub topics: Vec<(Arc<Topic>, Tiering)>,
 }
 
@@ -129,7 +128,7 @@ impl Archives<'_> {
             catalog.topics().filter(is_visible).map(|topic| (topic.clone(), catalog.tiering(topic.id))).collect();
         Ok(Some(VisibleArchive {
             location: access.may_describe_cluster().then(|| archive.location.clone()),
-            delay_ms: self.service.supports(balsa_state::catalog::LEVEL_OF_ARCHIVE_SCANS).then(|| archive.delay_ms()),
+            delay_ms: archive.delay_ms(),
             topics,
         }))
     }

@@ -7,17 +7,13 @@ use crate::service::{Cause, ServiceError};
 use balsa_common::access::Operation;
 use balsa_common::ids::{ClusterId, NodeId};
 use balsa_common::results::Rejection;
-use balsa_state::catalog::{
-    ChangeArchive, ConfigureTopic, KeptSettings, NodeMark, Tiering, LEVEL_OF_ARCHIVE_SCANS, LOCATION_BYTES_MAX,
-};
-use balsa_state::partition::LEVEL_OF_ARCHIVES;
+use balsa_state::catalog::{ChangeArchive, ConfigureTopic, KeptSettings, NodeMark, Tiering, LOCATION_BYTES_MAX};
 use balsa_storage::segments::SegmentsError;
 use futures::future::join_all;
 use std::future::Future;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const TOO_OLD: &str = "the archive is not available until all nodes run 0.5.0 or later (feature level 5)";
 const NOT_ENABLED: &str = "the cluster has no archive; run `balsa archive enable s3://BUCKET/PATH` first";
 /// Shorter than clients' timeouts, so that they learn the cause.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -56,7 +52,7 @@ impl Archives<'_> {
     {
         self.permit()?;
         at_most("the length of the location", location.len(), LOCATION_BYTES_MAX)?;
-        let catalog = self.service.catalog_supporting(LEVEL_OF_ARCHIVES, TOO_OLD).await?;
+        let catalog = self.service.newest_catalog().await?;
         if catalog.archive().is_some_and(|archive| *archive.location != *location && !archive.topics.is_empty()) {
             return Err(self.in_use().into());
         }
@@ -115,11 +111,6 @@ impl Archives<'_> {
     /// `Denied`; `Invalid` if topics use the archive, or there is none; `Unknown` if it may have happened.
     pub async fn change(self, action: String, change: ChangeArchive) -> Result<(), ServiceError> {
         self.permit()?;
-        self.service.catalog_supporting(LEVEL_OF_ARCHIVES, TOO_OLD).await?;
-        if matches!(change, ChangeArchive::ReleaseTopic(_) | ChangeArchive::SetDelay { .. }) {
-            let refusal = "that is not available until all nodes run 0.6.0 or later (feature level 6)";
-            self.service.catalog_supporting(LEVEL_OF_ARCHIVE_SCANS, refusal).await?;
-        }
         let changed = async {
             self.service.change_catalog("the archive", change.change()).await.map_err(|cause| match cause {
                 Cause::Rejected { rejection: Rejection::Exists, .. } => self.in_use(),
@@ -183,9 +174,7 @@ impl Archives<'_> {
         if compacts && (was_archived || enables.unwrap_or(Tiering::of(present).is_enabled)) {
             return Err(Cause::Invalid("a topic cannot be both compacted and archived".into()));
         }
-        if enables == Some(true)
-            && self.service.catalog_supporting(LEVEL_OF_ARCHIVES, TOO_OLD).await?.archive().is_none()
-        {
+        if enables == Some(true) && self.service.newest_catalog().await?.archive().is_none() {
             return Err(Cause::Invalid(NOT_ENABLED.into()));
         }
         Ok(())

@@ -90,7 +90,7 @@ impl Backups<'_> {
                         base.state =
                             without_secret(&base.state).ok_or_else(|| Cause::Invalid(format!("{what} is invalid")))?;
                     }
-                    // An older client could list the base as if it contained the state.
+                    // A client without `accepts_large` could list the base as if it contained the state.
                     match base.has_state() || piece == LogPiece::State {
                         true => Ok(encoded(&base)),
                         false => Err(Cause::Invalid(format!(

@@ -6,10 +6,7 @@ use crate::service::{Cause, ServiceError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_common::telemetry::listed;
-use balsa_state::catalog::{
-    validate_topic_name, ConfigureGroup, GroupSettings, SettingType, GROUP_SETTINGS, LEVEL_OF_SECTIONS,
-};
-use balsa_state::partition::LEVEL_OF_TALLIES;
+use balsa_state::catalog::{validate_topic_name, ConfigureGroup, GroupSettings, SettingType, GROUP_SETTINGS};
 use std::sync::Arc;
 
 impl ConsumerGroups<'_> {
@@ -58,7 +55,7 @@ impl ConsumerGroups<'_> {
     /// author, whose permissions are checked for each letter.
     ///
     /// # Errors
-    /// As for [`ConsumerGroups::group_settings`]; `Invalid` for a bad setting or below feature level 4; `Rejected` at the size
+    /// As for [`ConsumerGroups::group_settings`]; `Invalid` for a bad setting; `Rejected` at the size
     /// limit; `Unknown` if it may have happened.
     pub async fn configure_group(
         self,
@@ -68,13 +65,10 @@ impl ConsumerGroups<'_> {
     ) -> Result<(), ServiceError> {
         self.permit_group_settings(Operation::AlterConfigs, group)?;
         let mut configure = parse(group, values).map_err(Cause::Invalid)?;
-        let refusal = "group settings cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
-        let catalog = self.service.catalog_supporting(LEVEL_OF_SECTIONS, refusal).await?;
+        let catalog = self.service.newest_catalog().await?;
         let what = format!("the settings of group {group:?}");
         let action = audit_text(&configure);
-        if catalog.supports(LEVEL_OF_TALLIES) {
-            sign(&mut configure, self.service.access().author());
-        }
+        sign(&mut configure, self.service.access().author());
         let after = catalog.group_settings_after(&configure);
         let after = after.map_err(|rejection| Cause::Rejected { what: what.clone(), rejection })?;
         after.check().map_err(Cause::Invalid)?;

@@ -86,8 +86,6 @@ pub enum GroupError {
     BadRequest(&'static str),
     #[error("the group reads topics that this user may not describe")]
     HiddenTopics,
-    #[error("this group protocol needs feature level 4; finish upgrading all nodes to 0.4.0 or later")]
-    NotUpgraded,
     #[error("the group has members")]
     NotEmpty,
     #[error("there is no such group")]
@@ -521,7 +519,7 @@ impl ConsumerGroups<'_> {
     pub fn replication(self) -> u32 {
         let (catalog, kind) = (self.router.catalog(), TopicKind::Consumers);
         let partition = catalog.internal_topic(kind).and_then(|topic| catalog.partitions_of(topic).next());
-        let planned = || kind.replication(catalog.level(), catalog.nodes().map(|node| node.id));
+        let planned = || TopicKind::internal_replication(catalog.nodes().map(|node| node.id));
         partition.map_or_else(planned, |partition| partition.members.voters.len() as u32)
     }
 

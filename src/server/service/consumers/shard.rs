@@ -20,8 +20,7 @@ use balsa_common::limits::COMMAND_BYTES_MAX;
 use balsa_common::results::Rejection;
 use balsa_group::driver::{CommandError, Leadership};
 use balsa_state::catalog::{Catalog, TopicKind};
-use balsa_state::consumers::LEVEL_OF_SUPERSEDING;
-use balsa_state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
+use balsa_state::consumers::{Consumers, ConsumersCommand, Generation};
 use balsa_state::stepped::SteppedSnapshot;
 use balsa_state::MachineView;
 use futures::future::BoxFuture;
@@ -256,7 +255,7 @@ impl ConsumerGroups<'_> {
         if here.state.transactions.active().next().is_some() {
             self.service.transactions().tick().await;
         }
-        if here.state.needs_higher_limit() && catalog.supports(LEVEL_OF_RAISED_LIMIT) {
+        if here.state.needs_higher_limit() {
             // The next tick retries.
             let _ = self.agree_on(here.leadership, ConsumersCommand::RaiseLimit).await;
         }
@@ -269,9 +268,6 @@ impl ConsumerGroups<'_> {
 
     /// Forgets groups that hold nothing: each program that reads once under a name of its own leaves one.
     async fn forget_unused_groups(self, here: &Here) {
-        if !self.service.supports(LEVEL_OF_BROUGHT) {
-            return;
-        }
         let now = self.service.clock().now();
         for group in walk(here.state.clone(), move |consumers| consumers.unused(now)).await {
             let _ = self.agree_on(here.leadership, ConsumersCommand::DeleteUnused { group }).await;
@@ -390,7 +386,7 @@ impl ConsumerGroups<'_> {
         }
         let topics_below = generation.topics_below;
         let mut command = ConsumersCommand::SetGeneration { group, generation };
-        if !self.service.supports(LEVEL_OF_BROUGHT) || command.encode().len() > COMMAND_BYTES_MAX {
+        if command.encode().len() > COMMAND_BYTES_MAX {
             command.leave_out_brought();
         }
         self.agree_on(leadership, command).await.map(|()| topics_below)
@@ -441,7 +437,7 @@ impl ConsumerGroups<'_> {
     /// Makes a command win over the offsets that open transactions already have.
     pub(in crate::service) fn superseding(self, command: ConsumersCommand) -> ConsumersCommand {
         let is_needed = self.applied_consumers().is_some_and(|state| state.may_supersede(&command));
-        match is_needed && self.service.supports(LEVEL_OF_SUPERSEDING) {
+        match is_needed {
             true => ConsumersCommand::Superseding(Box::new(command)),
             false => command,
         }

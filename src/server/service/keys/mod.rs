@@ -20,7 +20,6 @@ use crate::router::{CommitMark, RouteError, Router, View};
 use balsa_common::access::Operation;
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
-use balsa_common::limits::COMMAND_BYTES_MAX;
 use balsa_common::metrics::KeyOperation;
 use balsa_common::results::{KeysRejection, Rejection};
 use balsa_common::watch;
@@ -418,13 +417,9 @@ impl LocalKeys {
     }
 
     async fn replicate<R>(&self, proposal: Proposal<R>) -> Result<Agreed<R>, ServiceError> {
-        let (actual, limit) = (proposal.command.len() as u64, COMMAND_BYTES_MAX as u64);
         let _held = self.service.memory().room_now(Traffic::Coordination, proposal.command.len())?;
-        if actual > limit && self.service.router().require_level(&proposal.command).await.is_err() {
-            return Err(Cause::TooLarge { what: "the transaction size in bytes", actual, limit }.into());
-        }
         if KeysCommand::adds_data(&proposal.command) {
-            self.await_quota_for(actual).await;
+            self.await_quota_for(proposal.command.len() as u64).await;
         }
         Ok(self.service.replicate(KEYS, self.group, proposal).await?)
     }

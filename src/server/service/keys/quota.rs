@@ -14,7 +14,7 @@ use balsa_common::ids::{GroupId, NodeId};
 use balsa_common::limits::{KEYS_BYTES_MAX, KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
 use balsa_common::memory_limit;
 use balsa_state::catalog::TopicKind;
-use balsa_state::keys::{KeysCommand, LEVEL_OF_QUOTA};
+use balsa_state::keys::KeysCommand;
 use futures::future::join_all;
 use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,7 +55,7 @@ impl KeyStore<'_> {
     }
 
     fn lacks_keys_quota(self) -> bool {
-        self.service.supports(LEVEL_OF_QUOTA) && self.applied_keys().is_some_and(|keys| keys.quota().is_none())
+        self.applied_keys().is_some_and(|keys| keys.quota().is_none())
     }
 
     async fn propose_default_quota(self, group: GroupId) -> Result<CommitMark, Cause> {
@@ -183,16 +183,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_leader_proposes_the_default_once_from_level_4_on_though_nodes_are_down() {
-        for (level, proposals) in [(Level(3), 0), (Level(4), 1)] {
-            let stub = ServingNode::at(3, level).await;
-            stub.create_keys(3);
-            stub.host(GROUP, TopicKind::Keys);
-            for _ in 0..2 {
-                DefaultQuota(stub.service.clone()).tick(&Tick::now(&stub.router)).await;
-            }
-            assert_eq!(stub.proposed(GROUP).len(), proposals);
-            assert_eq!(stub.keys().await.local().quota().is_some(), proposals == 1);
+    async fn the_leader_proposes_the_default_once_though_nodes_are_down() {
+        let stub = ServingNode::at(3, Level::NEWEST).await;
+        stub.create_keys(3);
+        stub.host(GROUP, TopicKind::Keys);
+        for _ in 0..2 {
+            DefaultQuota(stub.service.clone()).tick(&Tick::now(&stub.router)).await;
         }
+        assert_eq!(stub.proposed(GROUP).len(), 1);
+        assert!(stub.keys().await.local().quota().is_some());
     }
 }

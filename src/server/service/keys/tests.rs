@@ -146,10 +146,8 @@ async fn a_change_that_is_agreed_on_may_have_happened_if_the_replica_goes_before
 
 #[tokio::test]
 async fn the_keys_are_made_once_on_an_odd_number_of_nodes() {
-    for (nodes, level, replicas) in
-        [(2, Level::NEWEST, 1), (4, Level::NEWEST, 3), (6, Level::NEWEST, 5), (6, Level(2), 3)]
-    {
-        let stub = ServingNode::of(StubNode::among(nodes, level).await);
+    for (nodes, replicas) in [(2, 1), (4, 3), (6, 5)] {
+        let stub = ServingNode::of(StubNode::among(nodes, Level::NEWEST).await);
         for proposed in [1, 0] {
             let partition = at_once(stub.service.ensure_internal(TopicKind::Keys, KEYS)).await.unwrap();
             assert_eq!(
@@ -202,42 +200,6 @@ async fn a_node_without_the_keys_passes_on_once_to_one_that_has_them() {
         at_once(stub.service.keys().locate_keys(true)).await,
         Err(ServiceError { cause: Cause::NoLeader { .. }, .. })
     ));
-}
-
-#[tokio::test]
-async fn a_transaction_that_older_programs_cannot_take_is_too_large_until_all_are_upgraded() {
-    let of = |bytes: usize| {
-        let mut request = put("");
-        let Some(TxnOperation::RequestPut(put)) = &mut request.success[0].request else { panic!("it is a put") };
-        put.value = vec![0; bytes].into();
-        request
-    };
-    let most = COMMAND_BYTES_MAX - (KeysCommand::transact(of(1 << 20)).command.len() - (1 << 20));
-    let too_large = "the transaction size in bytes is 1114113; at most 1114112 is allowed";
-    for (level, bytes, refusal) in [(2, most, None), (2, most + 1, Some(too_large)), (3, most + 1, None)] {
-        let stub = ServingNode::at(1, Level(level)).await;
-        stub.create_keys(1);
-        stub.host(GROUP, TopicKind::Keys);
-        let keys = stub.keys().await;
-        stub.driver().drop_replica(GroupId::CATALOG); // nobody waits for its level to rise
-        let refused = keys.transact(of(bytes)).await.err();
-        assert_eq!(refused.map(|error| error.to_string()).as_deref(), refusal);
-    }
-}
-
-#[tokio::test]
-async fn keys_that_are_asked_for_while_the_cluster_is_founded_get_replicas_on_all_founders() {
-    for (level, is_counted) in [(Level(2), false), (Level(3), true)] {
-        let stub = ServingNode::of(StubNode::unfounded().await);
-        let founded = async {
-            settle().await;
-            stub.change(CatalogCommand::Bootstrap(genesis(3, level)));
-        };
-        let (made, ()) = tokio::join!(stub.service.ensure_internal(TopicKind::Keys, KEYS), founded);
-        let (topic, kind) = (made.unwrap().topic, TopicKind::Keys);
-        let expected = CatalogCommand::CreateInternalTopic { topic, kind, replication: 3, is_counted };
-        assert_eq!(stub.proposed(GroupId::CATALOG), [expected.encode()]);
-    }
 }
 
 #[tokio::test]

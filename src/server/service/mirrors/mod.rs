@@ -24,11 +24,8 @@ use balsa_state::catalog::{
     Catalog, ConfigureTopic, MirrorStage, Topic, TopicKind, TopicSettings, MIRROR_SETTING, REPLICATION_DEFAULT,
 };
 use balsa_state::consumers::{ConsumersCommand, OffsetCommit};
-use balsa_state::partition::LEVEL_OF_MIRRORS;
 use balsa_state::proposal::Proposal;
 use std::sync::Arc;
-
-const TOO_OLD: &str = "mirrors are not available until all nodes run 0.5.0 or later (feature level 5)";
 
 #[derive(Clone, Copy)]
 pub struct Mirrors<'a> {
@@ -68,9 +65,9 @@ impl Mirrors<'_> {
     /// The topics that the caller may describe.
     ///
     /// # Errors
-    /// Without a majority, or below feature level 5.
+    /// Without a majority.
     pub async fn topics(self) -> Result<Vec<(Arc<Topic>, Option<MirrorStage>)>, ServiceError> {
-        let (catalog, access) = (self.catalog().await?, self.service.access());
+        let (catalog, access) = (self.service.newest_catalog().await?, self.service.access());
         let visible = catalog.topics().filter(|topic| access.may(Operation::Describe, Kind::Topic, &topic.name));
         Ok(visible.map(|topic| (topic.clone(), catalog.mirror_stage(topic.id))).collect())
     }
@@ -105,7 +102,7 @@ impl Mirrors<'_> {
     pub async fn set_topic(self, wanted: WantedTopic) -> Result<Arc<Topic>, ServiceError> {
         let WantedTopic { name, id, partitions, replication, stage, settings } = wanted;
         self.permit(&name)?;
-        let (catalog, topics) = (self.catalog().await?, self.service.topics().for_mirror());
+        let (catalog, topics) = (self.service.newest_catalog().await?, self.service.topics().for_mirror());
         let mut configure = ConfigureTopic { name: name.as_str().into(), ..ConfigureTopic::default() };
         let present = id.map(|id| topic_with(&catalog, &name, id)).transpose()?;
         let replicas = present.map(|topic| topic.replication).or(replication).unwrap_or(REPLICATION_DEFAULT);
@@ -145,8 +142,10 @@ impl Mirrors<'_> {
         check_name(group)?;
         let (what, mut offsets) = (format!("consumer group {group:?}"), Vec::new());
         let raft_group = self.service.ensure_internal(TopicKind::Consumers, "the consumer offsets log").await?.group;
-        let (catalog, stage) =
-            (self.catalog().await?, if is_final { MirrorStage::Promoting } else { MirrorStage::Copying });
+        let (catalog, stage) = (
+            self.service.newest_catalog().await?,
+            if is_final { MirrorStage::Promoting } else { MirrorStage::Copying },
+        );
         for offset in all {
             let Some(topic) = catalog.topic_by_id(offset.topic) else { continue };
             self.permit(&topic.name)?;
@@ -173,8 +172,10 @@ impl Mirrors<'_> {
     pub async fn copy_queues(self, group: &str, is_final: bool, all: Vec<OffsetCommit>) -> Result<u64, ServiceError> {
         let (group, mut changes) = (&Arc::<str>::from(group), Vec::new());
         self.service.consumer_groups().register_share_group(group).await?;
-        let (catalog, stage) =
-            (self.catalog().await?, if is_final { MirrorStage::Promoting } else { MirrorStage::Copying });
+        let (catalog, stage) = (
+            self.service.newest_catalog().await?,
+            if is_final { MirrorStage::Promoting } else { MirrorStage::Copying },
+        );
         for OffsetCommit { topic, partition, offset, .. } in all {
             let Some(topic) = catalog.topic_by_id(topic).filter(|it| catalog.mirror_stage(it.id) == Some(stage)) else {
                 continue;
@@ -193,10 +194,6 @@ impl Mirrors<'_> {
     pub fn permit(self, topic: &str) -> Result<(), ServiceError> {
         let needed = [Operation::Write, Operation::Delete, Operation::Alter];
         needed.into_iter().try_for_each(|operation| self.service.access().permit(operation, Kind::Topic, topic))
-    }
-
-    async fn catalog(self) -> Result<Arc<Catalog>, Cause> {
-        self.service.catalog_supporting(LEVEL_OF_MIRRORS, TOO_OLD).await
     }
 }
 

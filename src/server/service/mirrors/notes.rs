@@ -7,15 +7,15 @@ use crate::service::error::at_most;
 use crate::service::ServiceError;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::COMMAND_BYTES_MAX;
-use balsa_state::catalog::{MirrorNotes, NoteKind, LEVEL_OF_MIRROR_NOTES, NOTE_NAME_BYTES_MAX};
+use balsa_state::catalog::{MirrorNotes, NoteKind, NOTE_NAME_BYTES_MAX};
 
 impl Mirrors<'_> {
-    /// The notes that the caller may see. `None` below feature level 6.
+    /// The notes that the caller may see.
     ///
     /// # Errors
     /// Without a majority.
-    pub async fn notes(self, kind: NoteKind) -> Result<Option<MirrorNotes>, ServiceError> {
-        let (catalog, access) = (self.catalog().await?, self.service.access());
+    pub async fn notes(self, kind: NoteKind) -> Result<MirrorNotes, ServiceError> {
+        let (catalog, access) = (self.service.newest_catalog().await?, self.service.access());
         let is_visible = |name: &str| match kind {
             // A report names other topics and groups too.
             NoteKind::Report | NoteKind::Unchecked => {
@@ -31,11 +31,11 @@ impl Mirrors<'_> {
             .mirror_notes(kind)
             .filter(|(key, _)| is_visible(&key.name))
             .map(|(key, value)| (key.clone(), value.clone()));
-        Ok(catalog.supports(LEVEL_OF_MIRROR_NOTES).then(|| MirrorNotes(notes.collect())))
+        Ok(MirrorNotes(notes.collect()))
     }
 
     /// # Errors
-    /// Below feature level 6, at the limit, or as for other changes of the cluster metadata.
+    /// At the limit, or as for other changes of the cluster metadata.
     pub async fn set_notes(self, changes: MirrorNotes) -> Result<(), ServiceError> {
         let access = self.service.access();
         for note in changes.0.keys() {
@@ -51,7 +51,6 @@ impl Mirrors<'_> {
         }
         let change = changes.change();
         at_most("the size of the notes in bytes", change.command.len(), COMMAND_BYTES_MAX)?;
-        self.service.catalog_supporting(LEVEL_OF_MIRROR_NOTES, "a mirror's notes need feature level 6").await?;
         if !changes.0.is_empty() {
             self.service.change_catalog("the mirrors' notes", change).await?;
         }

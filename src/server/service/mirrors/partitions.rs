@@ -42,7 +42,7 @@ impl Mirrors<'_> {
     pub async fn target(self, topic: &str, id: TopicId, partition: u32) -> Result<Target, ServiceError> {
         self.service.access().permit(Operation::Describe, Kind::Topic, topic)?;
         if topic_with(&self.router.catalog(), topic, id).is_err() {
-            topic_with(&*self.catalog().await?, topic, id)?;
+            topic_with(&*self.service.newest_catalog().await?, topic, id)?;
         }
         let target = self.service.target_for(Operation::Describe, topic, partition).await?;
         (target.topic_id() == id).then_some(target).ok_or_else(|| Cause::UnknownTopic(topic.into()).into())
@@ -70,7 +70,7 @@ impl Mirrors<'_> {
     ) -> Result<CopiedPartition, ServiceError> {
         self.permit(&target.topic.name)?;
         at_most("the source's cluster id in bytes", source.cluster.len(), MIRROR_TEXT_BYTES_MAX)?;
-        match self.catalog().await?.mirror_stage(target.topic_id()) {
+        match self.service.newest_catalog().await?.mirror_stage(target.topic_id()) {
             // An unfinished promotion may still need a partition that was added. Those that it has promoted refuse.
             Some(MirrorStage::Copying | MirrorStage::Promoting) => {
                 self.commit(target, vec![MirrorCommand::Begin { source, start }]).await
@@ -120,7 +120,7 @@ impl Mirrors<'_> {
     /// If the topic's promotion has not begun, or as for an append.
     pub async fn promote(self, target: &Target) -> Result<CopiedPartition, ServiceError> {
         self.permit(&target.topic.name)?;
-        let catalog = self.catalog().await?;
+        let catalog = self.service.newest_catalog().await?;
         let topic = topic_with(&catalog, &target.topic.name, target.topic_id())?;
         if catalog.mirror_stage(topic.id) < Some(MirrorStage::Promoting) {
             return Err(refused(&target.to_string(), MirrorRejection::NotACopy));
@@ -133,9 +133,6 @@ impl Mirrors<'_> {
     /// Proposes the commands in order, and waits until the local replica shows them all.
     async fn commit(self, target: &Target, commands: Vec<MirrorCommand>) -> Result<CopiedPartition, ServiceError> {
         let group = target.group();
-        if target.level < super::LEVEL_OF_MIRRORS {
-            self.catalog().await?;
-        }
         let leadership = self.router.leadership(group).ok_or_else(|| self.no_leader(target))?;
         let to_append = |command: MirrorCommand| {
             let ((reply, outcome), term) = (oneshot::channel(), Some(leadership.term));

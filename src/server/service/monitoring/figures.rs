@@ -320,12 +320,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_as_far_behind_as_its_worst_replica_and_consumers_take_room_where_they_are_kept() {
-        let stub = ServingNode::at(4, Level(2)).await;
+        let stub = ServingNode::at(4, Level::FLOOR).await;
         let lags = |second, third| vec![(NodeId(1), 0), (NodeId(2), second), (NodeId(3), third)];
         stub.driver().status.lags = [(GroupId(1), lags(9, 1)), (GroupId(2), lags(4, 7))].into();
         let figures = stub.service.monitoring().figures().await;
         assert_eq!(figures.behind, [(NodeId(2), 9), (NodeId(3), 7), (NodeId(4), 0)].into());
-        assert_eq!((figures.cluster, figures.level, figures.consumers_bytes), (Some(ClusterId([7; 16])), Level(2), 0));
+        assert_eq!(
+            (figures.cluster, figures.level, figures.consumers_bytes),
+            (Some(ClusterId([7; 16])), Level::FLOOR, 0)
+        );
 
         stub.topic("t", 1, 1);
         stub.coordinate();

@@ -9,7 +9,6 @@ use crate::hop::Pong;
 use crate::service::ServiceError;
 use balsa_common::access::Operation;
 use balsa_common::ids::NodeId;
-use balsa_common::level::Level;
 use balsa_common::memory_limit;
 use futures::future::join_all;
 use std::time::Duration;
@@ -17,8 +16,6 @@ use tokio::time::{timeout, Instant};
 
 /// The first ping may have to open a connection.
 const PINGS: usize = 3;
-/// Older versions do not implement the request.
-const LEVEL_OF_PINGS: Level = Level(4);
 
 pub struct PeerTiming {
     pub node: NodeId,
@@ -44,13 +41,8 @@ impl Monitoring<'_> {
     }
 
     pub async fn ping_peers(self) -> Vec<PeerTiming> {
-        let responds =
-            |node: &NodeId| self.router.peers().reached_at(*node).is_some_and(|(_, level)| level >= LEVEL_OF_PINGS);
-        join_all(self.service.up().into_iter().filter(responds).map(|node| self.ping(node)))
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
+        let peers = self.service.up().into_iter().filter(|node| *node != self.service.node());
+        join_all(peers.map(|node| self.ping(node))).await.into_iter().flatten().collect()
     }
 
     async fn ping(self, node: NodeId) -> Option<PeerTiming> {

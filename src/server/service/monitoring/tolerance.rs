@@ -4,7 +4,6 @@
 
 use super::Monitoring;
 use balsa_common::ids::{NodeId, ReplicaId};
-use balsa_common::level::Level;
 use balsa_common::limits::CATALOG_VOTERS_MAX;
 use balsa_common::telemetry::listed_up_to;
 use balsa_state::catalog::balance::open_nodes;
@@ -24,7 +23,6 @@ enum Limit {
     NodesDown,
     NodeCount,
     Replication,
-    FeatureLevel,
     Zones,
     Moving,
     Maximum,
@@ -97,14 +95,13 @@ impl Nodes<'_> {
         }
         // The voters that it takes to tolerate one more failure.
         let needed = 2 * (self.spare_voters(members, plan) as usize + 1) + 1;
-        let replication = |level| kind.replication(level, self.open.iter().copied()) as usize;
+        let replication = TopicKind::internal_replication(self.open.iter().copied()) as usize;
         match kind {
             _ if self.open.len() < needed => Limit::NodeCount,
             TopicKind::Records if plan.wanted.as_ref().is_some_and(|it| it.voters.len() >= needed) => Limit::Moving,
             TopicKind::Records => Limit::Replication,
             _ if needed > CATALOG_VOTERS_MAX => Limit::Maximum,
-            _ if self.catalog.zones().voter_count(&self.open, replication(Level::NEWEST)) < needed => Limit::Zones,
-            _ if replication(self.catalog.level()) < needed => Limit::FeatureLevel,
+            _ if self.catalog.zones().voter_count(&self.open, replication) < needed => Limit::Zones,
             _ => Limit::Moving,
         }
     }
@@ -119,9 +116,6 @@ impl Tolerance {
                 Limit::NodesDown => ("nodes_down", "replicas that are down or lost".to_owned()),
                 Limit::NodeCount => ("node_count", "the number of nodes".to_owned()),
                 Limit::Replication => ("replication", format!("the replication factor of {names}")),
-                Limit::FeatureLevel => {
-                    ("feature_level", format!("the feature level, which keeps {names} at three replicas"))
-                }
                 Limit::Zones => ("zones", "zones of uneven size".to_owned()),
                 Limit::Moving => ("moving", "replicas that are still being added".to_owned()),
                 Limit::Maximum => ("maximum", "the five voters of the cluster metadata".to_owned()),
@@ -137,8 +131,9 @@ impl Tolerance {
 mod tests {
     use super::*;
     use crate::stub::serving::ServingNode;
-    use crate::stub::{registration, replica, StubNode};
+    use crate::stub::{replica, StubNode};
     use balsa_common::ids::{GroupId, TopicId};
+    use balsa_common::level::Level;
     use balsa_state::catalog::{CatalogCommand, SetZone};
 
     async fn cluster(nodes: u32, level: Level) -> ServingNode {
@@ -189,10 +184,8 @@ mod tests {
 
     #[tokio::test]
     async fn three_replicas_of_an_internal_topic_on_five_nodes_are_explained() {
-        let node = cluster(5, Level(4)).await;
+        let node = cluster(5, Level::NEWEST).await;
         create_consumers(&node, 3);
-        assert_eq!(summary(&node, &[]).await, "1 feature_level :consumers");
-        (1..=5).for_each(|id| node.change(CatalogCommand::RegisterNode(registration(id, Level::NEWEST))));
         assert_eq!(summary(&node, &[]).await, "1 moving :consumers");
         for (id, zone) in (1..).map(NodeId).zip(["a", "a", "a", "b", "c"]) {
             let incarnation = node.catalog().node(id).unwrap().incarnation;

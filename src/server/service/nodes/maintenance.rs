@@ -39,7 +39,7 @@ impl Nodes<'_> {
     }
 
     /// # Errors
-    /// Without the permission to alter the cluster, below feature level 6, or if the node is unknown or the last to lead.
+    /// Without the permission to alter the cluster, or if the node is unknown or the last to lead.
     pub async fn set_demoted(self, node: NodeId, is_demoted: bool) -> Result<(), ServiceError> {
         self.service.access().permit_cluster(Operation::Alter)?;
         let catalog = self.service.newest_catalog().await?;
@@ -121,7 +121,7 @@ impl Nodes<'_> {
                 DiskFull => Some("has a full disk"),
                 NodeSlow => Some("is slow"),
                 DiskHangs => Some("has a disk that hangs"),
-                // Newer leaders report the lag of each replica.
+                // A leader's health report has the lag of each replica, unless that report is missing.
                 CatchingUp if problem.peer.is_none_or(|it| !health.reports.contains_key(&it)) => Some("is catching up"),
                 ReplicaDamaged | ReplicaNeedsRecovery | ReplicaDiverged | NodeRolledBack => {
                     Some("has a damaged replica")

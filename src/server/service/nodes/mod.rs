@@ -6,6 +6,7 @@
 //! [`Nodes`] owns no state, and proposes only to the catalog. It calls these capabilities: `access`, `topics`.
 
 mod elections;
+mod floor;
 mod maintenance;
 mod reassignments;
 mod space;
@@ -20,7 +21,7 @@ use crate::router::{RouteError, Router};
 use balsa_client::{self as client, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
-use balsa_common::level::{Program, LEFT_BEHIND};
+use balsa_common::level::Program;
 use balsa_common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
 use balsa_common::results::Rejection;
 use balsa_common::telemetry::{listed, listed_up_to};
@@ -28,17 +29,13 @@ use balsa_common::tls::TlsMode;
 use balsa_peers::is_address;
 use balsa_state::catalog::{
     balance, check_in_sync_min, Catalog, CatalogCommand, CatalogPartition, Node, NodeMark, NodeRegistration,
-    RecoveryCommand, IN_SYNC_MIN, LEVEL_OF_PLANS, LEVEL_OF_SECTIONS,
+    RecoveryCommand, IN_SYNC_MIN,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
 
 /// Moves that one answer names.
 const MOVES_TOLD_MAX: usize = 1_000;
-/// How long the nodes that are there may take to come to a level that all of them know.
-const RISES_WITHIN: Duration = Duration::from_secs(10);
 /// How often a move is tried that crosses another one of the same partition.
 const MOVE_TRIES: usize = 5;
 /// Partitions that an error names.
@@ -63,7 +60,7 @@ impl Nodes<'_> {
     /// Takes a node in, and tells it its place. A node that asks again is told the same.
     ///
     /// # Errors
-    /// If its number belongs to another directory, or to none any more; or the cluster can't take nodes in yet.
+    /// If its number belongs to another directory, or to none any more.
     pub async fn join(self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
         self.service.access().permit_node()?;
         let action = format!("admit a node at {:.300}", asked.peer_address);
@@ -83,13 +80,6 @@ impl Nodes<'_> {
         let catalog = self.service.newest_catalog().await?;
         hold_tls(&catalog, tls_nodes)?;
         let level = catalog.level();
-        if !catalog.supports(LEVEL_OF_PLANS) {
-            let what = format!(
-                "joining needs feature level {LEVEL_OF_PLANS}, but the cluster is at feature level {level}: upgrade \
-                 all its nodes first"
-            );
-            return Err(Cause::Overloaded(what).into());
-        }
         let mine = catalog.node(self.service.node()).map(|node| node.peer_address.to_string()).unwrap_or_default();
         if Program::registered(&version).written < level {
             let (replica, revision) = (ReplicaId::default(), Revision::ZERO);
@@ -116,7 +106,7 @@ impl Nodes<'_> {
         }
         // It had a place before, and can't tell any more what it promised there.
         let former = former.unwrap_or_default();
-        let begins_anew = catalog.as_of().is_some() && catalog.node(node).is_some();
+        let begins_anew = catalog.node(node).is_some();
         let command = match begins_anew {
             true => CatalogCommand::BeginAnew { node: registration, former },
             false => CatalogCommand::Join { node: registration, former },
@@ -221,8 +211,7 @@ impl Nodes<'_> {
         let mark = to_catalog_mark(mark);
         let catalog = self.service.newest_catalog().await?;
         let known = catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
-        let is_over = |of: Incarnation| known.incarnation != of && known.incarnation != shut_as(of);
-        if mark == NodeMark::Lost && of.is_some_and(is_over) {
+        if mark == NodeMark::Lost && of.is_some_and(|of| of != known.incarnation) {
             return Ok(PlannedMoves::default());
         }
         let is_given_up = catalog.is_lost(node) && catalog.given_up().any(|id| id == known.incarnation.0);
@@ -273,23 +262,15 @@ impl Nodes<'_> {
         let mut planned = self.planned(&marked);
         planned.incarnation = Some(known.incarnation);
         planned.warnings.extend(zones::last_node_warning(&catalog, &marked));
+        if !dry_run && !catalog.supports(self.router.floor()) {
+            self.reach_floor_without(known, mark).await?;
+        }
         if !dry_run && known.mark != mark {
-            if mark == NodeMark::Lost {
-                if !catalog.supports(LEVEL_OF_PLANS) {
-                    self.rise_without(known).await?;
-                }
-                self.shut_out(node).await?;
-            }
-            let incarnation = match self.router.catalog().node(node) {
-                Some(shut) if shut.incarnation == shut_as(known.incarnation) => shut.incarnation,
-                _ => known.incarnation,
-            };
+            let incarnation = known.incarnation;
             let what = format!("node {node}");
             let change = async {
                 let command = match mark {
-                    NodeMark::Draining | NodeMark::Leaving
-                        if catalog.is_lost(node) && catalog.supports(LEVEL_OF_SECTIONS) =>
-                    {
+                    NodeMark::Draining | NodeMark::Leaving if catalog.is_lost(node) => {
                         let agreed = self.service.replicate(
                             &what,
                             GroupId::CATALOG,
@@ -298,7 +279,7 @@ impl Nodes<'_> {
                         self.router.await_applied(agreed.await?.mark).await;
                         return Ok(());
                     }
-                    NodeMark::Lost if self.router.catalog().as_of().is_some() => {
+                    NodeMark::Lost => {
                         CatalogCommand::GiveUpNode { node, incarnation, forced: force || catalog.is_lost(node) }
                     }
                     mark => CatalogCommand::MarkNode { node, incarnation, mark },
@@ -310,41 +291,6 @@ impl Nodes<'_> {
             self.service.access().audited(action, change).await?;
         }
         Ok(planned)
-    }
-
-    /// A node that was lost under an older version holds the cluster back at that version's level, at which none can be
-    /// replaced. So it is registered as if it knew this one.
-    async fn rise_without(self, lost: &Node) -> Result<(), ServiceError> {
-        let too_low = |what: String| {
-            Err(Cause::Invalid(format!("replacing a node needs feature level {LEVEL_OF_PLANS}, but {what}")).into())
-        };
-        let catalog = self.router.catalog();
-        let old = catalog.nodes().filter(|node| node.id != lost.id && node.program().known < LEVEL_OF_PLANS);
-        let old: Vec<NodeId> = old.map(|node| node.id).collect();
-        if !old.is_empty() {
-            return too_low(format!("these nodes run an older version: {}; upgrade them first", listed(old)));
-        }
-        let program = Program { version: LEFT_BEHIND, written: LEVEL_OF_PLANS, known: LEVEL_OF_PLANS };
-        let registration = NodeRegistration { version: program.to_string().into(), ..NodeRegistration::from(lost) };
-        self.change(&format!("node {}", lost.id), CatalogCommand::RegisterNode(registration)).await?;
-        let mut catalog = self.router.catalog_view();
-        let risen = async { while !self.service.supports(LEVEL_OF_PLANS) && catalog.changed().await.is_ok() {} };
-        match timeout(RISES_WITHIN, risen).await {
-            Ok(()) => Ok(()),
-            Err(_) => too_low("the other nodes have not reached it; is level_max set in their configurations?".into()),
-        }
-    }
-
-    /// If a node that missed the upgrade returned with its old binary, it would skip unknown commands and diverge. It
-    /// is therefore registered with an incarnation that matches no directory, so that all peers reject it.
-    async fn shut_out(self, node: NodeId) -> Result<(), ServiceError> {
-        let catalog = self.service.newest_catalog().await?;
-        let Some(left) = catalog.node(node).filter(|node| node.program().version == LEFT_BEHIND) else { return Ok(()) };
-        let incarnation = shut_as(left.incarnation);
-        let version = Program { version: "none", ..left.program() }.to_string().into();
-        let registration = NodeRegistration { incarnation, version, ..NodeRegistration::from(&**left) };
-        let command = CatalogCommand::Join { node: registration, former: left.incarnation };
-        self.change(&format!("node {node}"), command).await
     }
 
     /// Puts the replicas of a partition on these nodes.
@@ -517,7 +463,7 @@ impl Nodes<'_> {
         let group = target.group();
         let partition = catalog.partition(group).unwrap_or(&target.partition);
         let mut voters = partition.nodes();
-        if catalog.supports(LEVEL_OF_PLANS) && partition.preferred() != Some(to) && voters.contains(&to) {
+        if partition.preferred() != Some(to) && voters.contains(&to) {
             voters.sort_by_key(|node| *node != to);
             let as_of = catalog.as_of();
             let command = CatalogCommand::PlaceReplicas { group, voters, learners: Vec::new(), as_of };
@@ -574,11 +520,6 @@ fn to_client_mark(mark: NodeMark) -> client::NodeMark {
         NodeMark::Leaving => client::NodeMark::Leaving,
         NodeMark::Lost => client::NodeMark::Lost,
     }
-}
-
-/// What no directory has: the incarnation of a node that is shut out, see [`Nodes::shut_out`].
-fn shut_as(incarnation: Incarnation) -> Incarnation {
-    Incarnation(incarnation.0.map(|byte| !byte))
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]

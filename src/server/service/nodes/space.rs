@@ -28,8 +28,7 @@ impl Router {
         free.map(|(node, free)| (node, free.saturating_sub(status.disk.reserve_bytes))).collect()
     }
 
-    /// Bytes that these groups' logs take on the disks of their leaders. Whose leader does not say it (an older program can't)
-    /// takes none.
+    /// Bytes that these groups' logs take on the disks of their leaders. Whose leader does not say it takes none.
     pub async fn sizes(&self, groups: Vec<GroupId>) -> BTreeMap<GroupId, u64> {
         let asked = groups.into_iter().map(|group| async move { (group, self.size(group).await.unwrap_or_default()) });
         join_all(asked).await.into_iter().collect()

@@ -37,9 +37,7 @@ use balsa_common::ids::{GroupId, Offset};
 use balsa_common::limits::QUEUE_REASON_BYTES_MAX;
 use balsa_common::results::Rejection;
 use balsa_group::driver::{Append, CommandError, Leadership, Waiter};
-use balsa_state::partition::{
-    Ack, AckType, Delivery, Holder, QueueChange, QueueCommand, Span, LEVEL_OF_TALLIES, RANGES_MAX,
-};
+use balsa_state::partition::{Ack, AckType, Delivery, Holder, QueueChange, QueueCommand, Span, RANGES_MAX};
 use balsa_state::proposal::Proposal;
 use futures::future::{BoxFuture, FutureExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,7 +129,7 @@ impl WorkQueues<'_> {
     ) -> Result<(), ServiceError> {
         let may_fail = |ack: &&Ack| matches!(ack.kind, AckType::Release | AckType::Reject);
         let offsets = Vec::from_iter(acks.iter().filter(may_fail).map(|ack| ack.offsets.clone()));
-        let is_wanted = || self.service.supports(LEVEL_OF_TALLIES) && self.queue_settings(group).dead_letters.is_some();
+        let is_wanted = || self.queue_settings(group).dead_letters.is_some();
         if reason.is_empty() || offsets.is_empty() || !is_wanted() {
             return Ok(());
         }

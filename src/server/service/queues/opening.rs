@@ -6,7 +6,7 @@ use super::{AcquireRequest, Acquired, QueueStart, QueueStatus, WorkQueues};
 use crate::service::{ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_group::driver::Leadership;
-use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
+use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand};
 use futures::future::join_all;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -55,15 +55,10 @@ impl WorkQueues<'_> {
 
     /// The change that creates a queue unless it exists.
     pub(super) fn opening(self, target: &Target, start: Offset) -> QueueChange {
-        match self.service.supports(LEVEL_OF_TALLIES) {
-            true => QueueChange::Tally { topic_partitions: target.topic_partitions(), opens_at: Some(start) },
-            false => QueueChange::Open { start },
-        }
+        QueueChange::Tally { topic_partitions: target.topic_partitions(), opens_at: Some(start) }
     }
 
     async fn open_queue(self, request: &AcquireRequest, target: &Target, shared: &Shared) -> Result<(), ServiceError> {
-        let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
-        allowed.map_err(|error| self.service.route_failed(target.to_string(), target.group(), error))?;
         let (leadership, tail) =
             (self.led_partition(request, target)?.0, self.service.reads().tail(target, false).await?.tail);
         let group = &request.group;
@@ -110,7 +105,7 @@ impl WorkQueues<'_> {
     /// of its records.
     async fn was_added(self, group: &str, target: &Target, shared: &Shared) -> Result<bool, ServiceError> {
         let (number, catalog) = (target.partition.number, self.router.catalog());
-        if number == 0 || !catalog.supports(LEVEL_OF_TALLIES) {
+        if number == 0 {
             return Ok(false);
         }
         let collect = || async {

@@ -2,10 +2,9 @@
 
 use super::WorkQueues;
 use crate::service::consumers::check_name;
-use crate::service::{Cause, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
+use crate::service::{ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::NodeId;
-use balsa_state::partition::LEVEL_OF_QUEUES;
 use futures::future::try_join_all;
 
 /// The partitions that one node is asked for.
@@ -20,16 +19,10 @@ impl WorkQueues<'_> {
     /// Authorizes a worker, before its request is forwarded to a node that might be too old to know it.
     ///
     /// # Errors
-    /// `Denied`; `Invalid` for a bad name, or below feature level 4.
+    /// `Denied`; `Invalid` for a bad name.
     pub async fn admit_worker(self, group: &str) -> Result<(), ServiceError> {
         self.service.access().permit(Operation::Read, Kind::Group, group)?;
-        check_name(group)?;
-        if !self.service.supports(LEVEL_OF_QUEUES) {
-            // A node that is only catching up must not refuse the worker for good.
-            Box::pin(self.service.newest_catalog()).await?;
-        }
-        let allowed = self.router.await_level(LEVEL_OF_QUEUES).await;
-        Ok(allowed.map_err(|error| Cause::Invalid(format!("queues need Balsa 0.4.0 or later: {error}")))?)
+        Ok(check_name(group)?)
     }
 
     /// Groups partitions, or all if none is named, by leader. The order starts at a random partition, so that none starves.

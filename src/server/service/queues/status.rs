@@ -12,7 +12,6 @@ use balsa_common::access::{Kind, Operation};
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{GroupId, NodeId, TopicId};
 use balsa_state::catalog::{Catalog, CatalogPartition, TopicKind};
-use balsa_state::partition::LEVEL_OF_QUEUES;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,9 +111,7 @@ impl WorkQueues<'_> {
     /// Whether a reachable replica has a queue of this group. It needs no majority, and does not authorize.
     pub(crate) async fn has_queues(self, group: &str) -> bool {
         let (mut reports, catalog) = (QueueReports::default(), self.router.catalog());
-        if catalog.supports(LEVEL_OF_QUEUES) {
-            self.collect_queue_reports(Some(group), &mut reports).await;
-        }
+        self.collect_queue_reports(Some(group), &mut reports).await;
         reports.statuses(&catalog).contains_key(group)
     }
 
@@ -127,9 +124,6 @@ impl WorkQueues<'_> {
     /// Also returns the topics that could not be asked.
     pub(crate) async fn queue_statuses_by_group(self) -> (Statuses, BTreeSet<Arc<str>>) {
         let (mut reports, catalog) = (QueueReports::default(), self.router.catalog());
-        if !catalog.supports(LEVEL_OF_QUEUES) {
-            return Default::default();
-        }
         self.collect_queue_reports(None, &mut reports).await;
         (self.visible_queues(&reports, &catalog), self.unreachable_topics(&reports, &catalog))
     }
@@ -200,9 +194,6 @@ impl WorkQueues<'_> {
         let mut backoff = Backoff::BACKGROUND;
         loop {
             let catalog = self.service.newest_catalog().await?;
-            if !catalog.supports(LEVEL_OF_QUEUES) {
-                return Ok(GroupQueues::default());
-            }
             self.collect_queue_reports(Some(group), &mut reports).await;
             let queues = self.visible_queues(&reports, &catalog).remove(group).unwrap_or_default();
             let missing =

@@ -9,7 +9,7 @@ use crate::coordinator::TICK;
 use crate::service::Service;
 use balsa_common::ids::{GroupId, Term};
 use balsa_group::driver::Leadership;
-use balsa_state::partition::{Queue, Span, LEVEL_OF_TALLIES};
+use balsa_state::partition::{Queue, Span};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -102,10 +102,10 @@ impl QueueUpkeep {
         }
     }
 
-    /// Starts the tally of a queue that is older than the feature level. Partition 0 also follows added partitions.
+    /// Starts the tally of a queue that was stored without one. Partition 0 also follows added partitions.
     fn update_tally(&self, tick: &Tick, raft_group: GroupId, name: &Arc<str>, queue: &Queue) {
         let topic = tick.catalog.partition(raft_group).and_then(|it| tick.catalog.topic_by_id(it.topic));
-        let leadership = tick.leadership(raft_group).filter(|_| tick.catalog.supports(LEVEL_OF_TALLIES));
+        let leadership = tick.leadership(raft_group);
         let (Some(topic), Some(leadership)) = (topic, leadership) else { return };
         let known = match queue.tally().map(|tally| tally.topic_partitions) {
             // A mirror moves it past records that were not skipped.

@@ -12,7 +12,7 @@ use crate::router::Router;
 use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::QUOTA_NAME_BYTES_MAX;
 use balsa_common::telemetry::listed;
-use balsa_state::catalog::{QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas, LEVEL_OF_SECTIONS};
+use balsa_state::catalog::{QuotaEntity, QuotaKind, QuotaName, QuotaRates, SetQuotas};
 
 /// Kafka's tools read rates as signed numbers.
 const RATE_MAX: u64 = i64::MAX as u64;
@@ -63,7 +63,7 @@ impl Quotas<'_> {
     /// Makes all the changes or none. Rates are in bytes per second, and `None` removes a quota. The user need not exist.
     ///
     /// # Errors
-    /// `Denied` without AlterConfigs on the cluster; `Invalid` for a bad name or rate, or below feature level 4; `Rejected`
+    /// `Denied` without AlterConfigs on the cluster; `Invalid` for a bad name or rate; `Rejected`
     /// at the size limit; `Unknown` if it may have happened.
     pub async fn set_quotas(
         self,
@@ -73,8 +73,7 @@ impl Quotas<'_> {
     ) -> Result<(), ServiceError> {
         self.service.access().permit_cluster(Operation::AlterConfigs)?;
         let set = validated(entity, changes).map_err(Cause::Invalid)?;
-        let refusal = "client quotas cannot be changed until all nodes run 0.4.0 or later (feature level 4)";
-        let catalog = self.service.catalog_supporting(LEVEL_OF_SECTIONS, refusal).await?;
+        let catalog = self.service.newest_catalog().await?;
         let what = format!("the quotas of {}", set.entity);
         catalog.quotas_after(&set).map_err(|rejection| Cause::Rejected { what: what.clone(), rejection })?;
         if validate_only || changes.is_empty() {

@@ -56,7 +56,7 @@ pub struct ReadRequest {
     pub accepts_gaps: bool,
     /// It also expects gaps inside a batch. Ignored with `count_max`.
     pub accepts_sparse_batches: bool,
-    /// The reader takes any batch. Otherwise it gets an error at the first that releases before 0.4.0 cannot read.
+    /// The reader takes any batch. Otherwise it gets an error at the first that exceeds gRPC's default receive limit.
     pub accepts_large_batches: bool,
 }
 
@@ -489,7 +489,7 @@ impl Cursor {
     fn gap_refused(&self) -> Cause {
         Cause::Invalid(format!(
             "{} is compacted or has transactions, so it has a gap at offset {}, which this client cannot read past; \
-             use Balsa 0.4.0 or later, or set accepts_gaps in the request",
+             set accepts_gaps in the request",
             self.target, self.next
         ))
     }
@@ -517,8 +517,8 @@ impl Cursor {
         match refused {
             Some((0, why)) => {
                 return Err(Cause::Invalid(format!(
-                    "{} has a batch at offset {} that is too large for this client ({why}); use Balsa 0.4.0 or later, \
-                     or set accepts_large_batches in the request",
+                    "{} has a batch at offset {} that is too large for this client ({why}); \
+                     set accepts_large_batches in the request",
                     self.target, batches[0].base_offset
                 )))
             }

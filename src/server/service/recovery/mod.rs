@@ -20,7 +20,7 @@ use balsa_group::machine::StateMachine;
 use balsa_group::rebuild::LogEnd;
 use balsa_peers::Piece;
 use balsa_state::catalog::balance::open_nodes;
-use balsa_state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind, LEVEL_OF_ARCHIVE_SCANS};
+use balsa_state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind};
 use balsa_state::consumers::SetBack;
 use balsa_state::loss::{account, with_torn_transactions, Ending};
 use balsa_state::Machine;
@@ -173,10 +173,6 @@ impl Recovery<'_> {
     ) -> Result<(Option<Ending>, Term, String), SegmentsError> {
         if !catalog.is_archived(partition.topic) {
             return Ok(Default::default());
-        }
-        if !catalog.supports(LEVEL_OF_ARCHIVE_SCANS) {
-            let why = ", although the archive may have more, which a recovery uses only from feature level 6";
-            return Ok((None, Term::ZERO, why.into()));
         }
         let (bucket, folder, clusters) = (self.router.bucket()?, Folder::of(partition), catalog.archive_clusters());
         let (end, agreed) = best.map(|it| (it.end.base.clone(), it.end.agreed)).unwrap_or_default();

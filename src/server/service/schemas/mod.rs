@@ -94,7 +94,7 @@ impl<'a> Schemas<'a> {
     /// Appends all of `changes`, if the registry is still as `seen`.
     ///
     /// # Errors
-    /// `TooLarge` if the registry is full; `Invalid` below feature level 4; otherwise as for an append. After `Unknown` the
+    /// `TooLarge` if the registry is full; otherwise as for an append. After `Unknown` the
     /// caller must not decide again: it could, for example, delete a second "latest" version.
     pub async fn commit_schemas(self, seen: &RegistrySnapshot, changes: Vec<Change>) -> Result<Commit, ServiceError> {
         if changes.is_empty() {

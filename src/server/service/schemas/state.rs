@@ -22,7 +22,7 @@ pub enum Change {
         version: u32,
         id: u32,
         definition: Definition,
-        /// The GUID that another registry gave the schema. From feature level 5.
+        /// The GUID that another registry gave the schema.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         guid: Option<Uuid>,
     },

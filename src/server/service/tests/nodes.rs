@@ -35,13 +35,13 @@ async fn the_sixty_fifth_node_is_told_the_limit() {
 
 #[tokio::test]
 async fn a_learner_whose_directory_is_gone_comes_once() {
-    let stub = ServingNode::at(4, Level(2)).await;
+    let stub = ServingNode::among(4).await;
     let group = stub.topic("t", 1, 3)[0];
     stub.place(group, &[1, 2, 4]);
     let partition = stub.catalog().partition(group).unwrap().clone();
     let members =
         Members { index: LogIndex(5), learners: partition.newcomers().collect(), ..(*partition.members).clone() };
-    stub.change(CatalogCommand::ReportMembers { group, members, as_of: None });
+    stub.change(CatalogCommand::ReportMembers { group, members, as_of: stub.catalog().as_of() });
     stub.service
         .nodes()
         .join(JoinRequest { node: NodeId(4), former: Some(Incarnation([4; 16])), ..newcomer(4) })
@@ -88,17 +88,6 @@ async fn a_move_and_a_handover_go_by_the_plan_as_it_is_and_not_as_it_was_when_th
 }
 
 #[tokio::test]
-async fn a_node_of_the_first_release_is_not_left_behind_for_a_drain() {
-    let stub = ServingNode::at(2, Level::FIRST).await;
-    let mut drain = Box::pin(stub.service.nodes().mark_node(NodeId(2), None, NodeMark::Draining, false, false));
-    assert!(waits(&mut drain).await && stub.proposed(GroupId::CATALOG).is_empty());
-    (1..=2).for_each(|node| stub.change(CatalogCommand::RegisterNode(registration(node, Level(2)))));
-    at_once(drain).await.unwrap();
-    let drained = stub.catalog().node(NodeId(2)).unwrap().clone();
-    assert_eq!((drained.mark, drained.incarnation), (catalog::NodeMark::Draining, Incarnation([2; 16])));
-}
-
-#[tokio::test]
 async fn a_directory_that_takes_the_place_of_a_node_while_that_is_given_up_stays() {
     let stub = ServingNode::among(3).await;
     let mut give_up = Box::pin(stub.service.nodes().mark_node(NodeId(3), None, NodeMark::Lost, false, true));
@@ -122,16 +111,34 @@ async fn the_room_of_a_disk_ends_at_the_reserve_and_files_that_are_only_kept_asi
 }
 
 #[tokio::test]
-async fn a_node_that_is_left_behind_is_shut_out_only_once_the_others_have_risen() {
-    let stub = ServingNode::at(3, Level::FIRST).await;
-    stub.reach(&[2]);
-    for node in [1, 2] {
-        let version = Program { version: "1.0.0", written: Level::FIRST, known: Level(2) }.to_string().into();
-        stub.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(node, Level::FIRST) }));
+async fn older_data_of_every_level_reaches_the_floor_without_the_nodes_that_are_declared_lost() {
+    for old in (Level::FIRST.0..Level::FLOOR.0).map(Level) {
+        let stub = ServingNode::at(5, old).await;
+        stub.reach(&[2, 3]);
+        let register = |written| {
+            for node in 1..=3 {
+                let version = Program { version: "1.0.0", written, known: Level::NEWEST }.to_string().into();
+                stub.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(node, old) }));
+            }
+        };
+        let mark = |node, mark| stub.service.nodes().mark_node(NodeId(node), None, mark, false, false);
+        let mark_of = |node| stub.catalog().node(NodeId(node)).unwrap().mark;
+        register(old);
+        assert!(mark(4, NodeMark::Leaving).await.is_err() && stub.proposed(GroupId::CATALOG).is_empty());
+        assert!(mark(2, NodeMark::Lost).await.is_err() && stub.proposed(GroupId::CATALOG).is_empty(), "it runs");
+        assert!(refusal(mark(4, NodeMark::Lost)).await.contains("these nodes: 5;"));
+
+        let mut last = Box::pin(mark(5, NodeMark::Lost));
+        assert!(waits(&mut last).await);
+        assert_eq!(
+            mark_of(5),
+            catalog::NodeMark::None,
+            "no newer command is proposed before all have written the level"
+        );
+        register(Level::NEWEST);
+        last.await.unwrap();
+        mark(4, NodeMark::Lost).await.unwrap();
+        assert_eq!([4, 5].map(mark_of), [catalog::NodeMark::Lost; 2]);
+        assert_eq!(stub.catalog().level(), Level::NEWEST);
     }
-    let mut give_up = Box::pin(stub.service.nodes().mark_node(NodeId(3), None, NodeMark::Lost, false, false));
-    assert!(waits(&mut give_up).await);
-    assert_eq!(stub.proposed(GroupId::CATALOG).len(), 1);
-    stub.driver().drop_replica(GroupId::CATALOG);
-    assert_eq!(refusal(give_up).await, "the cluster metadata has no leader; cannot reach node 3");
 }

@@ -104,14 +104,3 @@ async fn a_producer_is_sent_to_the_leader_and_its_batch_is_not_handed_to_a_follo
     assert_eq!(leader, Some((NodeId(2), Term(2), "127.0.0.2:1".into())));
     assert!(matches!(cause, Cause::NoLeader { .. }), "{cause}");
 }
-
-/// The replica of an older program would stop at it.
-#[tokio::test]
-async fn a_produced_batch_waits_until_all_nodes_know_its_command() {
-    let stub = ServingNode::at(1, Level::FIRST).await;
-    let (group, target) = (stub.topic("t", 1, 1)[0], target_of(&stub).await);
-    let mut produced = Box::pin(stub.service.appends().produce(&target, small(1)));
-    assert!(waits(&mut produced).await && stub.proposed(group).is_empty());
-    stub.change(CatalogCommand::RegisterNode(registration(1, Level(2))));
-    assert_eq!(produced.await.unwrap().await.unwrap().receipt.count, 1);
-}

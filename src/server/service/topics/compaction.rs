@@ -6,7 +6,7 @@ use balsa_batch::OpenBatch;
 use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, LogIndex, Offset};
 use balsa_state::catalog::{Cleanup, ConfigureTopic, KeptSettings};
-use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand, LEVEL_OF_COMPACTION};
+use balsa_state::partition::{Compaction, CompactionCommand, PartitionCommand};
 use balsa_state::proposal::Proposal;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ impl Topics<'_> {
     /// Checks the cleanup settings that a change of `present` would result in.
     ///
     /// # Errors
-    /// `Invalid` if a value is out of range, or an older node would ignore the policy.
+    /// `Invalid` if a value is out of range.
     pub async fn check_cleanup(self, present: &KeptSettings, change: &ConfigureTopic) -> Result<(), ServiceError> {
         let mut unchanged = present.clone();
         unchanged.retain(|name, _| !change.kept.contains_key(name));
@@ -71,10 +71,6 @@ impl Topics<'_> {
         }
         if cleanup.compacts && cleanup.lag_ms_max.is_some_and(|lag| lag < cleanup.lag_ms_min) {
             return Err(Cause::Invalid("max.compaction.lag.ms cannot be below min.compaction.lag.ms".into()).into());
-        }
-        if (cleanup.compacts || !cleanup.deletes) && self.router.await_level(LEVEL_OF_COMPACTION).await.is_err() {
-            let what = "cleanup.policy can only be delete until all nodes run 0.4.0 or later (feature level 4)";
-            return Err(Cause::Invalid(what.into()).into());
         }
         Ok(Box::pin(self.service.archives().check_settings(present, change, cleanup.compacts)).await?)
     }

@@ -9,7 +9,7 @@ use balsa_common::limits::TOPIC_PARTITIONS_MAX;
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
     validate_zone, CatalogCommand, ConfigureTopic, SetCopyLimit, SetDefaultRetention, SetLeaderZones, TopicDefaults,
-    INHERITED_RETENTION, LEVEL_OF_COPY_LIMIT, LEVEL_OF_DEFAULT_RETENTION, LEVEL_OF_ORIGINS, LEVEL_OF_SECTIONS,
+    INHERITED_RETENTION,
 };
 
 /// With less, a move would seem to hang.
@@ -60,14 +60,13 @@ impl Topics<'_> {
     /// Prepares a change of the default retention time. Zero turns it off.
     ///
     /// # Errors
-    /// `Denied`; `Invalid` if Kafka cannot represent it, or below feature level 5; or if the catalog has no majority.
+    /// `Denied`; `Invalid` if Kafka cannot represent it; or if the catalog has no majority.
     pub async fn check_default_retention(self, ms: u64) -> Result<SetDefaultRetention, ServiceError> {
         self.service.access().permit_cluster(Operation::AlterConfigs)?;
         if i64::try_from(ms).is_err() {
             return Err(Cause::Invalid(format!("the retention is {ms} ms; at most {} are allowed", i64::MAX)).into());
         }
-        let refusal = "a default retention cannot be set until all nodes run 0.5.0 or later (feature level 5)";
-        self.service.catalog_supporting(LEVEL_OF_DEFAULT_RETENTION, refusal).await?;
+        self.service.newest_catalog().await?;
         Ok(SetDefaultRetention(ms))
     }
 
@@ -93,15 +92,14 @@ impl Topics<'_> {
     /// Prepares a change of that limit. Zero removes it.
     ///
     /// # Errors
-    /// `Denied`; `Invalid` if it is too low, or below feature level 6; or if the catalog has no majority.
+    /// `Denied`; `Invalid` if it is too low; or if the catalog has no majority.
     pub async fn check_copy_limit(self, limit: u64) -> Result<SetCopyLimit, ServiceError> {
         self.service.access().permit_cluster(Operation::AlterConfigs)?;
         if (1..COPY_LIMIT_MIN).contains(&limit) {
             let refusal = format!("the limit is {limit} bytes a second; the lowest is {COPY_LIMIT_MIN}");
             return Err(Cause::Invalid(refusal).into());
         }
-        let refusal = "copying cannot be throttled until all nodes run 0.6.0 or later (feature level 6)";
-        self.service.catalog_supporting(LEVEL_OF_COPY_LIMIT, refusal).await?;
+        self.service.newest_catalog().await?;
         Ok(SetCopyLimit(limit))
     }
 
@@ -124,7 +122,7 @@ impl Topics<'_> {
         if configure.takes_default_retention() {
             let catalog = self.service.newest_catalog().await?;
             configure.change.retention_ms.get_or_insert(catalog.default_retention_ms());
-            if let Some(ms) = catalog.default_retention_ms().filter(|_| catalog.supports(LEVEL_OF_ORIGINS)) {
+            if let Some(ms) = catalog.default_retention_ms() {
                 configure.kept.insert(INHERITED_RETENTION.into(), Some(ms.to_string().into()));
             }
         }
@@ -140,12 +138,11 @@ impl Topics<'_> {
     /// Prepares a change of the leader zones. No names remove the preference.
     ///
     /// # Errors
-    /// `Denied`; `Invalid` for a zone without nodes, or below feature level 4; or if the catalog has no majority.
+    /// `Denied`; `Invalid` for a zone without nodes; or if the catalog has no majority.
     pub async fn check_leader_zones(self, names: &[String]) -> Result<SetLeaderZones, ServiceError> {
         self.service.access().permit_cluster(Operation::AlterConfigs)?;
         names.iter().try_for_each(|name| validate_zone(name)).map_err(Cause::Invalid)?;
-        let refusal = "leader zones cannot be set until all nodes run 0.4.0 or later (feature level 4)";
-        let catalog = self.service.catalog_supporting(LEVEL_OF_SECTIONS, refusal).await?;
+        let catalog = self.service.newest_catalog().await?;
         let change = SetLeaderZones(names.iter().map(|name| name.as_str().into()).collect());
         let known = catalog.zones().names();
         if let Some(zone) = change.0.iter().find(|zone| !known.contains(zone)) {

@@ -14,22 +14,21 @@ pub use compaction::CompactionMarks;
 pub use defaults::{command_for, defaults_text};
 
 use super::error::at_most;
-use super::large::LEVEL_OF_LARGE_BATCHES;
 use super::{Cause, Service, ServiceError};
 use crate::router::Router;
 use balsa_client::{NewTopic, Partition, Topic};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Revision, TopicId};
-use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
+use balsa_common::limits::BATCH_BYTES_MAX;
 use balsa_common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
 use balsa_common::telemetry::listed;
 use balsa_state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, Cleanup, ConfigureTopic, KeptSettings,
-    SettingsChange, Tiering, TopicKind, TopicNameError, TopicSettings, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT,
+    SettingsChange, Tiering, TopicKind, TopicNameError, TopicSettings,
 };
-use balsa_state::partition::{CompactionCommand, LEVEL_OF_PAUSED_PASSES};
-use balsa_state::partition::{PartitionCommand, LEVEL_OF_COMPACTION, LEVEL_OF_TIMESTAMP_TYPES};
+use balsa_state::partition::CompactionCommand;
+use balsa_state::partition::PartitionCommand;
 use balsa_state::proposal::Proposal;
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -117,9 +116,7 @@ impl Topics<'_> {
         at_most("the number of partitions", partitions as usize, TOPIC_PARTITIONS_MAX)?;
         at_most("the number of replicas", replication as usize, REPLICAS_MAX)?;
         self.check_batch_limit(new.batch_bytes_max).await?;
-        let given = ConfigureTopic { kept, ..ConfigureTopic::default() };
-        self.await_level_for(&given).await?;
-        let (settings, configure) = self.for_new_topic(new, settings, given.kept);
+        let (settings, configure) = self.for_new_topic(new, settings, kept);
         let topic = TopicId(self.service.new_uuid());
         let command = CatalogCommand::CreateTopic {
             topic,
@@ -131,20 +128,13 @@ impl Topics<'_> {
         };
         let configure = ConfigureTopic { name: name.into(), ..configure };
         self.check_cleanup(&KeptSettings::new(), &configure).await?;
-        let (creation, afterwards) = match configure.kept.is_empty() {
-            true => (command.change(), None),
-            false if self.service.supports(LEVEL_OF_CONFIGURED_CREATION) => (configure.with_creation(&command), None),
-            false => (command.change(), Some(configure)),
-        };
+        let creation = if configure.kept.is_empty() { command.change() } else { configure.with_creation(&command) };
         self.change_topic(format!("create topic {name}"), name, self.router.placed(creation)).await.map_err(
             |cause| match conflict(&cause) {
                 Some((wanted, nodes)) => Cause::TooFewNodes { topic: name.to_owned(), wanted, nodes },
                 None => cause,
             },
         )?;
-        if let Some(configure) = afterwards {
-            self.configure_new_topic(configure).await?;
-        }
         self.wait_for_leaders(name).await;
         Ok(self.known_topic(name)?)
     }
@@ -302,7 +292,7 @@ impl Topics<'_> {
         let action = alteration(name, values);
         // The partitions learn the old type first, so that no reader applies the new one to stored records.
         let was_log_time = before.is_some_and(|before| before.has_log_time);
-        let switches = change.has_log_time == Some(!was_log_time) && newest.supports(LEVEL_OF_TIMESTAMP_TYPES);
+        let switches = change.has_log_time == Some(!was_log_time);
         let set_type = |as_of, has_log_time| PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time };
         if switches {
             if let Some(first) =
@@ -316,8 +306,7 @@ impl Topics<'_> {
         let has_retention = change.retention_ms.is_some() || change.retention_bytes.is_some();
         let keeps_less = before.zip(settings(&catalog)).is_some_and(|(before, now)| now.keeps_less_than(&before));
         // Also if the value is unchanged: the caller may be repeating a change that some partitions missed.
-        let protects =
-            PROTECTING.iter().any(|setting| kept.contains_key(*setting)) && self.service.supports(LEVEL_OF_COMPACTION);
+        let protects = PROTECTING.iter().any(|setting| kept.contains_key(*setting));
         if (has_retention && !keeps_less) || protects {
             self.hold_settings(&catalog, name).await?;
         }
@@ -332,16 +321,12 @@ impl Topics<'_> {
     /// Tells a topic's partitions that older settings don't count any more. A leader may be about to let go what was to go
     /// by those.
     async fn hold_settings(self, catalog: &Catalog, name: &str) -> Result<(), Cause> {
-        let Some(as_of) = catalog.as_of() else { return Ok(()) };
         let consequence = |untold| {
             format!(
                 "may still delete records under the old retention: {untold}; repeat the change once they have a leader"
             )
         };
-        let command = match catalog.supports(LEVEL_OF_PAUSED_PASSES) {
-            true => PartitionCommand::Compaction(CompactionCommand::Pause { as_of }),
-            false => PartitionCommand::HoldSettings { as_of },
-        };
+        let command = PartitionCommand::Compaction(CompactionCommand::Pause { as_of: catalog.revision() });
         self.tell_changed(catalog, name, command, consequence).await
     }
 
@@ -381,8 +366,7 @@ impl Topics<'_> {
         untold
     }
 
-    /// Changes settings of a topic, all of them or none. As long as a node runs an older program the largest batch is changed
-    /// by itself, and what would only be kept is not.
+    /// Changes settings of a topic, all of them or none.
     ///
     /// # Errors
     /// As for [`Topics::set_topic`].
@@ -392,44 +376,10 @@ impl Topics<'_> {
         check_length(&name)?;
         self.check_batch_limit(configure.batch_bytes_max).await?;
         self.check_cleanup(&self.kept_settings(&name), &configure).await?;
-        self.await_level_for(&configure).await?;
         let newest = self.service.newest_catalog().await?;
         let inherited_ms = configure.lengthen_default(&self.kept_settings(&name), newest.default_retention_ms());
-        configure.resolve_origins(inherited_ms, newest.supports(catalog::LEVEL_OF_ORIGINS));
-        if self.service.supports(LEVEL_OF_KEPT) {
-            return self.change_settings(&name, configure.change, &configure.kept, configure.change()).await;
-        }
-        if configure.change != SettingsChange::default() {
-            self.set_topic(&name, configure.change).await?;
-        }
-        match configure.batch_bytes_max {
-            Some(limit) => self.alter_topic(&name, None, Some(limit)).await.map(drop),
-            None => self.find_topic(&name).await.map(drop),
-        }
-    }
-
-    /// Kafka's settings are dropped at a low feature level, so a stale or preliminary level must not decide.
-    async fn await_level_for(self, configure: &ConfigureTopic) -> Result<(), Cause> {
-        if !configure.kept.is_empty() && !self.service.supports(LEVEL_OF_CONFIGURED_CREATION) {
-            Box::pin(self.service.catalog_with_level()).await?;
-        }
-        Ok(())
-    }
-
-    /// Stores the Kafka settings of a topic that the caller has just created. Below feature level 4 that is a second step.
-    ///
-    /// # Errors
-    /// `Unknown` if they can't be stored, never *did not happen*: the topic exists.
-    pub(crate) async fn configure_new_topic(self, configure: ConfigureTopic) -> Result<(), ServiceError> {
-        self.service.access().permit_creation(&configure.name)?;
-        let what = format!("topic {:?}", configure.name);
-        self.service.of_node().topics().configure_topic(configure).await.map_err(|error| {
-            let reason = format!(
-                "the topic was created, but the Kafka settings that Balsa stores and ignores may not have been \
-                 saved: {error}"
-            );
-            Cause::Unknown { what, reason, missing: Vec::new() }.into()
-        })
+        configure.resolve_origins(inherited_ms);
+        self.change_settings(&name, configure.change, &configure.kept, configure.change()).await
     }
 
     /// A topic's settings under Kafka's names, as this node knows them.
@@ -550,17 +500,10 @@ impl Topics<'_> {
     /// Checks a topic's new limit on the size of batches.
     ///
     /// # Errors
-    /// If it is too high, or too high for the cluster's feature level.
+    /// If it is too high.
     pub async fn check_batch_limit(self, bytes: Option<u32>) -> Result<(), ServiceError> {
         let bytes = bytes.unwrap_or(0) as usize;
         at_most("the maximum batch size in bytes", bytes, BATCH_BYTES_MAX)?;
-        if bytes > BATCH_BYTES_DEFAULT && self.router.await_level(LEVEL_OF_LARGE_BATCHES).await.is_err() {
-            let what = format!(
-                "the maximum batch size cannot exceed {BATCH_BYTES_DEFAULT} bytes until all nodes run 0.4.0 or later \
-                 (feature level 4)"
-            );
-            return Err(Cause::Invalid(what).into());
-        }
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use balsa_client::NewTopic;
 use balsa_common::access::{Kind, Operation};
 use balsa_state::catalog::{
     check_in_sync_min, ConfigureTopic, SettingsChange, TopicSettingType, TopicSettings, INHERITED_RETENTION,
-    IN_SYNC_MIN, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_ORIGINS, TOPIC_SETTINGS,
+    IN_SYNC_MIN, TOPIC_SETTINGS,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Topics<'_> {
             (ConfigureTopic::default(), catalog.kept_settings(topic.id).cloned().unwrap_or_default());
         self.add_settings(&mut change, &[setting], topic.replication).await?;
         let inherited_ms = change.lengthen_default(&kept, catalog.default_retention_ms());
-        change.resolve_origins(inherited_ms, catalog.supports(LEVEL_OF_ORIGINS));
+        change.resolve_origins(inherited_ms);
         Ok([ConfigureTopic::default(), change].map(|change| {
             let mut kept = BTreeMap::clone(&kept);
             kept.retain(|name, _| !change.kept.contains_key(name));
@@ -76,7 +76,7 @@ impl Topics<'_> {
         let inherited_ms = kept.get(INHERITED_RETENTION).and_then(|ms| ms.as_ref()?.parse().ok());
         let mut all =
             ConfigureTopic { change, batch_bytes_max: new.batch_bytes_max, kept, ..ConfigureTopic::default() };
-        all.resolve_origins(inherited_ms, self.service.supports(LEVEL_OF_ORIGINS));
+        all.resolve_origins(inherited_ms);
         all.kept.retain(|_, value| value.is_some());
         (settings.with(all.change), ConfigureTopic { kept: all.kept, ..ConfigureTopic::default() })
     }
@@ -98,9 +98,6 @@ impl Topics<'_> {
         if let Some(Some(value)) = configure.kept.get(IN_SYNC_MIN) {
             check_in_sync_min(value, replication).map_err(Cause::Invalid)?;
         }
-        // Lower levels drop some settings, or store them in a second step.
-        let refusal = "settings cannot be given by name until all nodes run 0.4.0 or later (feature level 4)";
-        Box::pin(self.service.catalog_supporting(LEVEL_OF_CONFIGURED_CREATION, refusal)).await?;
         Ok(())
     }
 }

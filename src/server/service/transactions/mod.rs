@@ -23,13 +23,13 @@ use crate::router::Router;
 use balsa_batch as batch;
 use balsa_client::{Leader, Receipt};
 use balsa_common::access::{Kind, Operation};
-use balsa_common::ids::{GroupId, ProducerId};
+use balsa_common::ids::ProducerId;
 use balsa_common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use balsa_common::results::{CommandResult, Rejection, TransactionRejection};
 use balsa_group::driver::Leadership;
 use balsa_state::consumers::ConsumersCommand;
 use balsa_state::consumers::{Accepted, CoordinatorCommand, Holder};
-use balsa_state::partition::{TransactionCommand, LEVEL_OF_TRANSACTIONS};
+use balsa_state::partition::TransactionCommand;
 use bytes::Bytes;
 use finish::Unfinished;
 use futures::future::try_join_all;
@@ -137,11 +137,9 @@ impl Transactions<'_> {
     /// The node that coordinates an id.
     ///
     /// # Errors
-    /// `Invalid` below feature level 4; otherwise as [`ConsumerGroups::coordinator`].
+    /// As [`ConsumerGroups::coordinator`].
     pub async fn coordinator(self, id: &str) -> Result<Leader, ServiceError> {
         self.service.access().permit(Operation::Describe, Kind::TransactionalId, id)?;
-        let allowed = self.router.await_level(LEVEL_OF_TRANSACTIONS).await;
-        allowed.map_err(|error| self.service.route_failed(COORDINATOR.into(), GroupId::CATALOG, error))?;
         self.service.consumer_groups().coordinator().await
     }
 

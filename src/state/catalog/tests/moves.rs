@@ -259,20 +259,12 @@ fn the_keys_follow_the_number_of_nodes_that_take_replicas() {
 }
 
 #[test]
-fn groups_and_schemas_get_five_replicas_once_the_last_node_has_level_5() {
+fn groups_and_schemas_that_were_stored_with_three_replicas_get_five() {
     for kind in [TopicKind::Consumers, TopicKind::Schemas] {
         let (mut story, topic) = (Story::of(5), topic_id(9));
         story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 3, is_counted: false });
-        let mut register = |id, levels: &str| {
-            let version = format!("0.5.0 level {levels}").into();
-            story.done(CatalogCommand::RegisterNode(NodeRegistration { version, ..node(id) }));
-            let changes = needed_changes(story.machine.catalog(), &set(&[1, 2, 3, 4, 5]));
-            Vec::from_iter(changes.iter().map(|(_, voters)| voters.len()))
-        };
-        for (id, levels) in [(1, "5/5"), (2, "5/5"), (3, "5/5"), (4, "5/5"), (5, "4/4"), (5, "4/5")] {
-            assert_eq!(register(id, levels), [0; 0], "{kind:?} with node {id} at {levels}");
-        }
-        assert_eq!(register(5, "5/5"), [5], "{kind:?}");
+        let changes = needed_changes(story.machine.catalog(), &set(&[1, 2, 3, 4, 5]));
+        assert_eq!(Vec::from_iter(changes.iter().map(|(_, voters)| voters.len())), [5], "{kind:?}");
     }
 }
 

@@ -125,15 +125,13 @@ async fn an_idle_partition_records_the_time_while_its_records_wait_for_the_minim
 
 #[tokio::test]
 async fn a_request_that_would_free_nothing_copies_only_a_small_table() {
-    for (level, large_plan) in [(Level::NEWEST, "defer"), (Level(4), "stuck")] {
-        let story = Story::at(level, &[(Cleanup::LAG_MIN, HOUR)]).await;
-        story.node.append_at(story.group, 3 * HOUR, large(1, 1));
-        story.pass(10);
-        story.compact(CompactionCommand::Request);
-        assert_eq!(story.plan(3 * HOUR, LARGE).await, large_plan);
-        assert_eq!(story.plan(3 * HOUR, SMALL).await, "erase to 10");
-        assert_eq!(story.plan(4 * HOUR + 1, LARGE).await, "erase to 11");
-    }
+    let story = Story::at(Level::NEWEST, &[(Cleanup::LAG_MIN, HOUR)]).await;
+    story.node.append_at(story.group, 3 * HOUR, large(1, 1));
+    story.pass(10);
+    story.compact(CompactionCommand::Request);
+    assert_eq!(story.plan(3 * HOUR, LARGE).await, "defer");
+    assert_eq!(story.plan(3 * HOUR, SMALL).await, "erase to 10");
+    assert_eq!(story.plan(4 * HOUR + 1, LARGE).await, "erase to 11");
 }
 
 #[tokio::test]

@@ -91,7 +91,6 @@ async fn partitions_take_the_right_to_alter_a_topic_and_settings_that_to_alter_i
     let (configs, change) = ("alter-configs topic 't'", SettingsChange::default());
     let configure = || ConfigureTopic { name: "t".into(), ..ConfigureTopic::default() };
     needs("create topic 'u'", ann.topics().create_topic("u", &NewTopic::default(), Default::default()));
-    needs("create topic 't'", ann.topics().configure_new_topic(configure()));
     needs("create topic 't'", ann.topics().topic_for(Operation::Create, "t"));
     needs("describe-configs topic 't'", ann.topics().topic_for(Operation::DescribeConfigs, "t"));
     needs("alter topic 't'", ann.topics().alter_topic("t", Some(2), None));
@@ -117,10 +116,8 @@ async fn who_may_create_in_the_cluster_keeps_the_settings_of_a_new_topic_and_cha
     let (_stub, _, ann) = ann_with([grant("ann", Operation::Create, Kind::Cluster, "*")]).await;
     let kept = [("cleanup.policy".into(), Some("delete".into()))].into();
     let configure = ConfigureTopic { name: "t".into(), kept, ..ConfigureTopic::default() };
-    needs("alter-configs topic 't'", ann.topics().configure_topic(configure.clone()));
+    needs("alter-configs topic 't'", ann.topics().configure_topic(configure));
     assert_eq!(outcome(ann.topics().topic_for(Operation::Create, "t").await), "ok");
-    assert_eq!(outcome(ann.topics().configure_new_topic(configure).await), "ok");
-    assert_ne!(ann.topics().kept_settings("t"), Default::default());
 }
 
 #[tokio::test]

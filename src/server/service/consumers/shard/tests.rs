@@ -185,9 +185,9 @@ async fn a_member_that_comes_back_does_not_make_old_offsets_count_for_a_new_topi
 }
 
 #[tokio::test]
-async fn what_members_brought_is_agreed_on_where_all_nodes_know_of_that_and_it_fits() {
-    for (level, bytes, kept) in [(Level(3), 9, 9), (Level(2), 9, 0), (Level(3), COMMAND_BYTES_MAX, 0)] {
-        let story = Story::at(level).await;
+async fn what_members_brought_is_agreed_on_if_it_fits() {
+    for (bytes, kept) in [(9, 9), (COMMAND_BYTES_MAX, 0)] {
+        let story = Story::at(Level::NEWEST).await;
         let protocols = vec![("range".into(), vec![1; bytes].into())];
         let joined = story.join(JoinRequest { protocols, ..request() }).await.unwrap();
         story.sync(&joined, READS_T).await.unwrap();
@@ -221,15 +221,13 @@ async fn offsets_in_deleted_topics_are_forgotten_and_not_those_in_topics_that_ar
 
 /// By the stub's log everything happened in 1970.
 #[tokio::test]
-async fn a_group_that_has_long_held_nothing_is_forgotten_where_all_nodes_know_of_that() {
-    for (level, state) in [(Level(3), None), (Level(2), Some("Empty"))] {
-        let story = Story::at(level).await;
-        story.leave(&story.member().await).await;
-        story.ticks(CLEAR_TICKS - 1).await;
-        assert_eq!(story.state().await, Some("Empty"), "it looks once a minute");
-        story.ticks(1).await;
-        assert_eq!(story.state().await, state);
-    }
+async fn a_group_that_has_long_held_nothing_is_forgotten() {
+    let story = Story::at(Level::NEWEST).await;
+    story.leave(&story.member().await).await;
+    story.ticks(CLEAR_TICKS - 1).await;
+    assert_eq!(story.state().await, Some("Empty"), "it looks once a minute");
+    story.ticks(1).await;
+    assert_eq!(story.state().await, None);
 }
 
 #[tokio::test]

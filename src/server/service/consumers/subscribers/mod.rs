@@ -24,7 +24,7 @@ use super::{check_name, Claim, ConsumerGroups, GroupError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use balsa_state::consumers::{ConsumerGroup, Consumers, ConsumersCommand, Subscriber};
-use balsa_state::consumers::{SubscriberChange, TopicPartition, LEVEL_OF_SUBSCRIBERS};
+use balsa_state::consumers::{SubscriberChange, TopicPartition};
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,13 +47,6 @@ pub struct MemberAssignment {
 }
 
 impl ConsumerGroups<'_> {
-    /// Whether clients should be offered this protocol. librdkafka asks once, so a cluster that is about to reach its
-    /// feature level counts.
-    #[must_use]
-    pub fn offers_subscribers(self) -> bool {
-        self.service.is_new_cluster() || self.router.catalog().level_known() >= LEVEL_OF_SUBSCRIBERS
-    }
-
     /// Handles a heartbeat. Returns `None` if the member has left.
     ///
     /// # Errors
@@ -74,7 +67,6 @@ impl ConsumerGroups<'_> {
         }
         validate(name, &mut request)?;
         let here = self.load_consumer_groups().await?;
-        self.router.await_level(LEVEL_OF_SUBSCRIBERS).await.map_err(|_| GroupError::NotUpgraded)?;
         match self.record_heartbeat(&here, name, &request).await {
             // A deposed coordinator must not fence a member, and a client that leaves does not retry.
             Err(GroupError::FencedEpoch | GroupError::UnknownMember | GroupError::Concurrent) => {

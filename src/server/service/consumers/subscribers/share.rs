@@ -10,8 +10,8 @@ use crate::service::consumers::GroupError;
 use crate::service::ServiceError;
 use balsa_common::access::{Kind, Operation};
 use balsa_state::catalog::Catalog;
+use balsa_state::consumers::TopicPartition;
 use balsa_state::consumers::{ConsumersCommand, Subscriber, SubscriberChange, Subscribers};
-use balsa_state::consumers::{TopicPartition, LEVEL_OF_SUBSCRIBERS};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -49,7 +49,6 @@ impl ConsumerGroups<'_> {
             .try_for_each(|topic| self.service.access().permit(Operation::Describe, Kind::Topic, topic))?;
         let request = validated(name, request)?;
         let here = self.load_consumer_groups().await?;
-        self.router.await_level(LEVEL_OF_SUBSCRIBERS).await.map_err(|_| GroupError::NotUpgraded)?;
         match self.try_share_heartbeat(&here, name, &request).await {
             // A deposed coordinator must not refuse a member, and a client that leaves does not retry.
             Err(

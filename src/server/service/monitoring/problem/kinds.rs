@@ -19,7 +19,7 @@ pub struct Definition {
     pub is_public: bool,
     /// Other nodes cannot detect the problem, so they take it from this node's status.
     pub is_local: bool,
-    /// A template for [`super::Problem::render`].
+    /// A template, in which `{field}` stands for a field of the problem.
     pub text: &'static str,
     /// Empty if the text already says what to do.
     pub advice: &'static str,
@@ -136,12 +136,9 @@ kinds! {
     CertificateExpiring = "certificate_expiring", NOTE.local() => {
         text: "the certificate of node {node} expires in {age}; see docs/tls.md#changing-certificates",
     }
-    ListenersClosed = "listeners_closed", NOTE.local() => {
-        text: "named listeners stay closed until the cluster has feature level 6",
-    }
-    NotBootstrapped = "not_bootstrapped", CRITICAL.public() => {
-        text: "the cluster is not bootstrapped yet: a majority of its nodes is unreachable",
-        advice: "Start the other initial members.",
+    UpgradeIncomplete = "upgrade_incomplete", CRITICAL.public() => {
+        text: "the cluster's data is from an older release, and is served once these nodes have started with this one: {nodes}",
+        advice: "Start them with this release. If a node is gone for good, run `balsa node replace N`. See docs/upgrade.md.",
     }
     MetadataLeaderless = "metadata_leaderless", CRITICAL.public() => {
         text: "the cluster metadata has no leader: topics cannot be created or changed",

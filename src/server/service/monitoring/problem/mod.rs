@@ -1,9 +1,8 @@
 //! A problem in a cluster's status: a kind, and the fields that this kind uses.
 //!
-//! Text, advice, severity and visibility follow from the kind. Only `legacy` reads a problem's text.
+//! Text, advice, severity and visibility follow from the kind.
 
 mod kinds;
-mod legacy;
 #[cfg(any(test, feature = "test-util"))]
 impl Problem {
     /// A problem that has every field.
@@ -118,19 +117,11 @@ impl Problem {
         (count > 0).then(|| Problem { count: Some(count as u64), total: Some(total as u64), ..Problem::new(kind) })
     }
 
-    /// Replaces each `{field}` in `template`. Braces in a field's value stay as they are.
-    fn render(&self, template: &str, names: &LogNames) -> String {
-        let (head, fields) = split_template(template);
-        fields.fold(head.to_owned(), |text, (field, following)| {
-            text + self.field(field, names).as_deref().unwrap_or("?") + following
-        })
-    }
-
-    fn field(&self, name: &str, names: &LogNames) -> Option<String> {
+    fn field(&self, name: &str) -> Option<String> {
         Some(match (name, &self.log) {
             ("log", Some(AffectedLog::Partition { topic, partition })) => format!("{topic}/{partition}"),
-            ("log", Some(AffectedLog::Metadata)) => names.metadata.to_owned(),
-            ("log", None) => names.deleted.to_owned(),
+            ("log", Some(AffectedLog::Metadata)) => "the cluster metadata".to_owned(),
+            ("log", None) => "a deleted partition".to_owned(),
             ("topic", Some(AffectedLog::Partition { topic, .. })) => topic.clone(),
             ("node", _) => self.node?.to_string(),
             ("peer", _) => self.peer?.to_string(),
@@ -152,17 +143,14 @@ impl Problem {
     }
 }
 
+/// Replaces each `{field}` in the text of the problem's kind. Braces in a field's value stay as they are.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = LogNames { metadata: "the cluster metadata", deleted: "a deleted partition" };
-        f.write_str(&self.render(self.kind.definition().text, &names))
+        let (head, mut fields) = split_template(self.kind.definition().text);
+        f.write_str(head)?;
+        fields
+            .try_for_each(|(field, following)| write!(f, "{}{following}", self.field(field).as_deref().unwrap_or("?")))
     }
-}
-
-/// How a text refers to the logs that have no topic.
-struct LogNames {
-    metadata: &'static str,
-    deleted: &'static str,
 }
 
 /// The text before the first field, and each field's name with the text that follows it.

@@ -5,14 +5,13 @@ use crate::service::monitoring::Monitoring;
 use crate::service::{Problem, ProblemKind as Kind};
 use crate::tls::{DAY_MS, WARN_DAYS};
 use balsa_common::ids::NodeId;
-use balsa_state::catalog::{Catalog, LEVEL_OF_LISTENERS};
+use balsa_state::catalog::Catalog;
 use std::collections::BTreeSet;
 
 /// What a status needs from this node's configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientPorts {
     pub are_beyond_loopback: bool,
-    pub are_any_named: bool,
     pub is_one_address: bool,
 }
 
@@ -29,9 +28,6 @@ impl Monitoring<'_> {
         let Some(ports) = self.state.client_ports.get() else { return problems };
         if ports.are_beyond_loopback && !self.service.access().all_rights_are_on() {
             problems.push(Problem::new(Kind::PermissionsOff));
-        }
-        if ports.are_any_named && !catalog.supports(LEVEL_OF_LISTENERS) {
-            problems.push(Problem::new(Kind::ListenersClosed));
         }
         let (node, end_ms) = (self.service.node(), self.service.metrics().certificate_end_ms.get());
         let shared = shared_listeners(catalog, node).filter(|_| !ports.is_one_address);

@@ -57,8 +57,9 @@ impl Monitoring<'_> {
             let detail = balsa_common::telemetry::listed_up_to(NAMED_MAX, unchecked.iter());
             problems.push(Problem { detail, ..Problem::new(Kind::DeadLettersWithoutAuthor) });
         }
-        if catalog.cluster().is_none() {
-            problems.push(Problem::new(Kind::NotBootstrapped));
+        if !catalog.supports(self.router.floor()) {
+            let nodes = self.service.nodes().holding_back(catalog);
+            problems.insert(0, Problem { nodes, ..Problem::new(Kind::UpgradeIncomplete) });
         }
         problems
     }

@@ -8,7 +8,7 @@ use crate::stub::serving::{small, ServingNode};
 use crate::stub::{at_once, registration, replica, StubNode};
 use balsa_common::ids::ReplicaId;
 use balsa_common::ids::{ClusterId, Incarnation, LogIndex, Offset, Term};
-use balsa_common::level::Level;
+use balsa_common::level::{Level, Program};
 use balsa_group::driver::DriverStatus;
 use balsa_group::host::{Differing, LostRange};
 use balsa_group::quarantine::{DivergenceKind, DivergenceMarker};
@@ -17,14 +17,11 @@ use balsa_state::catalog::{CatalogCommand, Members, NodeRegistration};
 use balsa_state::consumers::{ConsumersCommand, Generation, Member};
 use std::future::ready;
 
-const GROUPS_FULL_IN_0_3: &str = "groups of consumers take nearly all the room that there is for them, and new ones \
-                                  will be refused; `balsa consumers delete` makes some";
-
 /// The report of a node whose peers answer with `others`. Each peer also has a problem that is not local.
 async fn report(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> StatusReport {
-    let answer = |status: &ClusterStatus| {
-        let local = status.problems.iter().filter_map(|sentence| Problem::from_legacy(sentence));
-        StatusReport { problems: local.chain([Problem::sample(NodeUnreachable)]).collect(), status: status.clone() }
+    let answer = |status: &ClusterStatus| StatusReport {
+        problems: vec![Problem::sample(NodeUnreachable)],
+        status: status.clone(),
     };
     let ask = |hop: Hop| ready(others.iter().find(|other| other.answered_by == hop.node()).map(answer));
     at_once(node.service.monitoring().status(scope, false, ask)).await
@@ -68,16 +65,14 @@ fn partitions(status: &ClusterStatus) -> Vec<String> {
 }
 
 /// What a node says of one partition of `t`.
-fn word_of(node: u32, partition: u32, leader: (u32, u64), tail: Option<u64>, problems: &[&str]) -> ClusterStatus {
+fn word_of(node: u32, partition: u32, leader: (u32, u64), tail: Option<u64>) -> ClusterStatus {
     let lag = Vec::from_iter((leader.0 == node).then_some((NodeId(1), 4)));
     let leader = Some(Leader { node: NodeId(leader.0), term: Term(leader.1), address: String::new() });
     let mut partition = PartitionStatus::new("t".into(), partition, leader, Vec::new());
     partition.start = Offset(node.into());
     partition.tail = tail.map(Offset);
     partition.lag = lag;
-    let mut status = ClusterStatus::new(String::new(), Vec::new(), vec![partition], Default::default(), NodeId(node));
-    status.problems = problems.iter().map(|problem| (*problem).into()).collect();
-    status
+    ClusterStatus::new(String::new(), Vec::new(), vec![partition], Default::default(), NodeId(node))
 }
 
 fn set_mark(node: &ServingNode, of: u32, mark: NodeMark) {
@@ -126,10 +121,10 @@ async fn the_longest_log_and_the_latest_leader_of_a_node_with_a_replica_count() 
     node.reach(&[2, 3]);
     node.give_away(group, 2);
     for (second, third, expected) in [
-        (word_of(2, 1, (2, 7), Some(5), &[]), word_of(3, 0, (2, 7), None, &[]), "t/0 None 0..None []"),
-        (word_of(2, 0, (2, 7), Some(5), &[]), word_of(3, 0, (2, 7), Some(4), &[]), "t/0 Some(2) 2..Some(5) [(1, 4)]"),
-        (word_of(2, 0, (1, 7), Some(5), &[]), word_of(3, 0, (3, 8), Some(6), &[]), "t/0 Some(3) 3..Some(6) [(1, 4)]"),
-        (word_of(2, 0, (2, 8), Some(5), &[]), word_of(3, 0, (1, 7), Some(6), &[]), "t/0 Some(2) 3..Some(6) [(1, 4)]"),
+        (word_of(2, 1, (2, 7), Some(5)), word_of(3, 0, (2, 7), None), "t/0 None 0..None []"),
+        (word_of(2, 0, (2, 7), Some(5)), word_of(3, 0, (2, 7), Some(4)), "t/0 Some(2) 2..Some(5) [(1, 4)]"),
+        (word_of(2, 0, (1, 7), Some(5)), word_of(3, 0, (3, 8), Some(6)), "t/0 Some(3) 3..Some(6) [(1, 4)]"),
+        (word_of(2, 0, (2, 8), Some(5)), word_of(3, 0, (1, 7), Some(6)), "t/0 Some(2) 3..Some(6) [(1, 4)]"),
     ] {
         let others = [second, third];
         let merged = status(&node, Scope::Now, &others).await;
@@ -226,23 +221,29 @@ async fn what_one_node_alone_knows_reaches_every_status_once_also_in_the_sentenc
         fed: [(NodeId(2), 6), (NodeId(4), 1)].into(),
         ..DriverStatus::default()
     };
-    let expected = [
-        "node 1 has lost records of t/0 between offsets 3 and 5: rot",
-        "node 1 has lost entries of the catalog's log: rot",
-        "node 1 has fenced its replica of t/0: its state differs from that of a majority at entry 8",
-        "t/0 serves nobody, says node 1: no majority has one state at entry 8 (digests)",
-        "node 1 keeps the evidence of a replica of t/0 whose state differed at entry 8: please report it, then empty the folder \
-         `evidence` in its data directory",
-        "the catalog has another state on node 1 than on node 2, and no third replica decides",
-        "node 2 is being fed what it lacks of 6 logs that node 1 leads",
-    ];
     let own = problems(&node).await;
-    assert_eq!(Vec::from_iter(own.iter().map(Problem::to_legacy)), expected);
+    let of_t = Some(AffectedLog::Partition { topic: "t".into(), partition: 0 });
+    let expected = [
+        (RecordsLost, of_t.clone()),
+        (MetadataEntriesLost, None),
+        (ReplicaDiverged, of_t.clone()),
+        (NoAgreedState, of_t.clone()),
+        (FilesQuarantined, of_t),
+        (StateMismatch, Some(AffectedLog::Metadata)),
+        (CatchingUp, None),
+    ];
+    assert_eq!(Vec::from_iter(own.iter().map(|problem| (problem.kind, problem.log.clone()))), expected);
+    assert_eq!((own[0].start, own[0].end, own[2].index), (Some(Offset(3)), Some(Offset(5)), Some(LogIndex(8))));
+    assert_eq!((own[6].node, own[6].peer, own[6].count), (Some(NodeId(2)), Some(NodeId(1)), Some(6)));
 
     node.driver().status = DriverStatus::default();
-    let theirs = [&expected[..], &[GROUPS_FULL_IN_0_3, "node 3 can't be reached from node 2"]].concat();
-    let merged = report(&node, Scope::Now, &[2, 3].map(|other| word_of(other, 0, (1, 1), None, &theirs))).await;
-    assert_eq!(merged.problems, [own, vec![Problem::new(ConsumerGroupsNearlyFull)]].concat());
+    let local = [own, vec![Problem::new(ConsumerGroupsNearlyFull)]].concat();
+    let theirs = [local.clone(), vec![Problem::sample(NodeUnreachable)]].concat();
+    let ask = |hop: Hop| {
+        let status = word_of(hop.node().0, 0, (1, 1), None);
+        ready(Some(StatusReport { problems: theirs.clone(), status }))
+    };
+    assert_eq!(at_once(node.service.monitoring().status(Scope::Now, false, ask)).await.problems, local);
 }
 
 #[tokio::test]
@@ -264,7 +265,7 @@ async fn each_node_tells_its_own_usage() {
     for (cpu_us, node) in (1..).zip(&mut nodes) {
         node.usage = Some(Usage { cpu_us, resident_bytes: 0, written_bytes: 0 });
     }
-    let mut word = word_of(3, 0, (1, 1), None, &[]);
+    let mut word = word_of(3, 0, (1, 1), None);
     word.nodes = nodes;
     let merged = status(&node, Scope::Now, &[word]).await;
     assert_eq!([1, 2].map(|at| merged.nodes[at].usage.map(|usage| usage.cpu_us)), [None, Some(3)]);
@@ -285,11 +286,26 @@ async fn a_move_waits_also_for_a_node_that_stays_and_without_which_there_is_no_m
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_not_founded_says_so() {
-    let node = ServingNode::of(StubNode::unfounded().await);
-    let status = status(&node, Scope::Now, &[]).await;
-    assert_eq!(status.problems, ["not_bootstrapped"]);
-    assert_eq!((&*status.cluster_id, status.nodes.len()), ("", 0));
+async fn older_data_names_the_nodes_that_have_yet_to_start_with_this_release() {
+    let node = ServingNode::at(3, Level(4)).await;
+    let register = |id, written| {
+        let version = Program { version: "1.0.0", written, known: Level::NEWEST }.to_string().into();
+        node.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(id, written) }));
+    };
+    let awaited = async || {
+        let incomplete = problems(&node).await.into_iter().filter(|problem| problem.kind == UpgradeIncomplete);
+        Vec::from_iter(incomplete.flat_map(|problem| problem.nodes).map(|node| node.0))
+    };
+    for (id, written, expected) in [
+        (1, Level(4), vec![2, 3]),
+        (2, Level(4), vec![3]),
+        (3, Level::NEWEST, vec![1, 2]),
+        (1, Level::NEWEST, vec![2]),
+        (2, Level::NEWEST, vec![]),
+    ] {
+        register(id, written);
+        assert_eq!(awaited().await, expected);
+    }
 }
 
 #[tokio::test]
@@ -307,8 +323,7 @@ async fn a_status_of_the_nodes_alone_names_no_state_that_differs_and_nothing_tha
         free: [(NodeId(2), 0)].into(),
         ..DriverStatus::default()
     };
-    let gone = "a partition that is gone has another state on node 1 than on node 2, and no third replica decides";
-    assert!(problems(&node).await.iter().any(|problem| problem.to_legacy() == gone));
+    assert!(problems(&node).await.iter().any(|problem| problem.kind == StateMismatch && problem.log.is_none()));
     assert_eq!(node.service.monitoring().status(Scope::Now, true, |_| ready(None)).await.problems, []);
 }
 
@@ -373,7 +388,7 @@ async fn appends_have_a_turn_behind_each_128_partitions_of_a_status() {
 #[tokio::test]
 async fn a_node_tells_the_clusters_id_all_versions_and_its_own_usage_and_asks_only_who_is_up() {
     let node = ServingNode::among(2).await;
-    let told = status(&node, Scope::Now, &[word_of(2, 0, (2, 1), None, &[GROUPS_FULL_IN_0_3])]).await;
+    let told = status(&node, Scope::Now, &[word_of(2, 0, (2, 1), None)]).await;
     assert_eq!(told.cluster_id, ClusterId([7; 16]).to_string());
     assert_eq!(told.problems, ["node_unreachable"]);
     let (version, has_usage) = (registration(1, Level::NEWEST).version, Usage::of_this_process().is_some());
@@ -403,11 +418,11 @@ async fn the_catalog_moves_also_without_topics_and_a_partition_waits_for_a_newco
 /// Their number follows from that of the nodes, and `balsa topic alter` does not change it.
 #[tokio::test]
 async fn the_keys_are_not_said_to_need_another_replica() {
-    let node = ServingNode::at(3, Level(2)).await;
+    let node = ServingNode::among(3).await;
     node.create_keys(3);
     node.place(KEYS, &[1]);
     let members = Members { index: LogIndex(5), voters: vec![ReplicaId::founding(NodeId(1))], ..Members::default() };
-    node.change(CatalogCommand::ReportMembers { group: KEYS, members, as_of: None });
+    node.change(CatalogCommand::ReportMembers { group: KEYS, members, as_of: node.catalog().as_of() });
     assert_eq!(node.catalog().moving().count(), 0);
     assert_eq!(node.service.nodes().unplaceable(&node.catalog()).await, []);
 }

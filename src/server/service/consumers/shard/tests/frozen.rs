@@ -15,7 +15,7 @@ impl Story {
     async fn with_members() -> (Story, Joined) {
         let story = Story::among(2, Level::NEWEST).await;
         let level = Level::NEWEST;
-        let address = PeerAddress { incarnation: None, address: String::new(), level, known: level };
+        let address = PeerAddress { incarnation: None, address: String::new(), level };
         story.node.router.peers().set_peers([(OTHER, address)].into(), story.node.catalog().revision());
         settle().await;
         story.set_other_up(true);
