@@ -1,9 +1,8 @@
-//! Clusters of released programs are upgraded node by node while they serve, and taken back.
-//!
-//! The merge gate builds only the latest release, so a test that needs an earlier one belongs in `older_releases`.
+//! Clusters of the previous release are upgraded with its real program: node by node while they serve, or after a full
+//! stop if they are pinned below the floor. `tests/in_process/released_data` opens the data of all releases.
 
-mod latest_release;
-mod older_releases;
+mod full_stop;
+mod rolling;
 mod step;
 
 use crate::support::numbers::Numbers;
@@ -11,64 +10,44 @@ use crate::support::{expect, json_lines, printed, run, tools, wait_for, Cluster,
 use balsa::common::level::Level;
 use std::fs;
 
+/// Release 0.6.0.
+const PREVIOUS_RELEASE: &str = "2c3774e8";
 const TOPIC: &str = "events";
 const PARTITIONS: u32 = 2;
 
-#[derive(Clone, Copy)]
-struct Release {
-    commit: &'static str,
-    level: u32,
-}
-
-/// A cluster of three nodes with a topic, and its program.
-async fn cluster_of(release: Release) -> (Cluster, String) {
-    wrapped_cluster_of(release, &[]).await
-}
-
-/// The same with these words before each node's command.
-async fn wrapped_cluster_of(release: Release, wrapper: &[String]) -> (Cluster, String) {
-    let released = tools::release(release.commit);
-    let mut cluster = Cluster::laid_out("upgrade", 3);
+/// Starts a cluster with the previous release, and creates a topic. Returns the program.
+async fn start_previous_release(cluster: &mut Cluster, level: Level) -> String {
+    let released = tools::release(PREVIOUS_RELEASE);
     for node in &mut cluster.nodes {
         node.program = released.clone();
-        node.wrapped_in = wrapper.to_vec();
         node.start();
     }
     cluster.wait_until_up().await;
-    wait_for_level(&cluster, release.level);
-    run(&cluster, &format!("topic create {TOPIC} --partitions {PARTITIONS}"), "");
-    (cluster, released)
+    wait_for_level(cluster, level);
+    run(cluster, &format!("topic create {TOPIC} --partitions {PARTITIONS}"), "");
+    released
 }
 
-fn wait_for_level(cluster: &Cluster, wanted: u32) {
+fn wait_for_level(cluster: &Cluster, wanted: Level) {
     let level = || json_lines(&cluster.balsa(&["status", "-o", "json"])).first()?["level"].as_u64();
-    wait_for(&format!("level {wanted}"), || level().filter(|level| *level == u64::from(wanted)));
+    wait_for(&format!("level {wanted}"), || level().filter(|level| *level == u64::from(wanted.0)));
 }
 
-/// Upgrades under load, goes back while `level_max` allows it, and then removes `level_max`. If that raises the feature
-/// level, the release must refuse the data; otherwise the whole cluster is downgraded.
+/// Upgrades under load, goes back while `level_max` allows it, and then removes `level_max`. The release must then
+/// refuse the data.
 ///
 /// `work` runs before the first restart, as step 0, and after each restart.
-async fn upgrade_and_go_back(
-    cluster: &mut Cluster,
-    released: &str,
-    level: u32,
-    mut work: impl AsyncFnMut(&Cluster, usize),
-) {
+async fn upgrade_and_go_back(cluster: &mut Cluster, released: &str, mut work: impl AsyncFnMut(&Cluster, usize)) {
     let numbers = Numbers::start(cluster.servers(), TOPIC, PARTITIONS);
     let configs: Vec<String> =
         cluster.nodes.iter().map(|node| fs::read_to_string(&node.config).expect("written")).collect();
-    let level_rises = Level::NEWEST.0 > level;
     let held = [(0, BALSA), (1, BALSA), (1, released), (1, BALSA), (2, BALSA), (0, released), (0, BALSA)];
     let mut restarts = Vec::from(held.map(|(node, program)| (node, program, program == BALSA)));
     restarts.extend([0, 1, 2].map(|node| (node, BALSA, false)));
-    if !level_rises {
-        restarts.extend([0, 1, 2].map(|node| (node, released, false)));
-    }
     work(cluster, 0).await;
     for (step, (node, program, is_held)) in (1..).zip(restarts) {
         assert!(cluster.nodes[node].stop().success(), "it stops in order");
-        let limit = if is_held { format!("level_max = {level}\n") } else { String::new() };
+        let limit = if is_held { format!("level_max = {}\n", Level::FLOOR) } else { String::new() };
         fs::write(&cluster.nodes[node].config, limit + &configs[node]).expect("written");
         cluster.nodes[node].program = program.to_owned();
         cluster.nodes[node].start();
@@ -76,20 +55,18 @@ async fn upgrade_and_go_back(
         numbers.go_on().await;
         work(cluster, step).await;
     }
-    wait_for_level(cluster, Level::NEWEST.0);
+    wait_for_level(cluster, Level::NEWEST);
     numbers.go_on().await;
     numbers.end(&cluster.servers().join(",")).await;
 
-    if level_rises {
-        assert!(cluster.nodes[0].stop().success(), "it stops in order");
-        cluster.nodes[0].program = released.to_owned();
-        let (_, said) = cluster.nodes[0].refuses_to_start();
-        assert!(said.contains(&format!("format version {}", Level::NEWEST)), "{said}");
-    }
+    assert!(cluster.nodes[0].stop().success(), "it stops in order");
+    cluster.nodes[0].program = released.to_owned();
+    let (_, said) = cluster.nodes[0].refuses_to_start();
+    assert!(said.contains(&format!("format version {}", Level::NEWEST)), "{said}");
     cluster.nobody_panicked();
 }
 
-/// A step of [`upgrade_and_go_back`] with the features of 0.3.0: keys, a consumer group and a backup.
+/// A step of [`upgrade_and_go_back`] with keys, a consumer group and a backup.
 fn use_keys_and_groups(cluster: &Cluster, step: usize) {
     match step {
         0 => run(cluster, "topic create steps", ""),

@@ -1,4 +1,4 @@
-//! The work between two restarts of an upgrade, with the features up to level 4.
+//! The work between two restarts of an upgrade.
 
 use super::use_keys_and_groups;
 use crate::support::{expect, printed, wait_for, Cluster, BALSA};
@@ -33,7 +33,7 @@ impl<'a> Step<'a> {
         Step { cluster, program: [released, BALSA][number % 2], number }
     }
 
-    pub async fn use_level_4(&self, transfers: &mut Transfers) {
+    pub async fn use_records_keys_and_schemas(&self, transfers: &mut Transfers) {
         if self.number == 0 {
             self.create_topics();
         }

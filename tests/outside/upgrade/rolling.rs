@@ -1,12 +1,11 @@
-//! The upgrade from the latest release and back, with that release's features in use at every step.
+//! The upgrade from the previous release and back, with that release's features in use at every step.
 
 use super::step::{Step, Transfers};
-use super::{upgrade_and_go_back, wrapped_cluster_of, Release};
+use super::{start_previous_release, upgrade_and_go_back};
 use crate::s3::server::Server;
 use crate::support::{http, run, wait_for, Cluster};
+use balsa::common::level::Level;
 use serde_json::Value;
-
-const LATEST: Release = Release { commit: "57513947", level: 5 };
 
 impl Step<'_> {
     fn json(&self, line: &str) -> Value {
@@ -45,6 +44,14 @@ impl Step<'_> {
         self.expect_one_record_per_step("hooks");
     }
 
+    fn use_copy_limit(&self) {
+        if self.number > 0 {
+            let limit = &self.json("partition throttle")["bytes_per_second"];
+            assert_eq!(*limit, (100 + self.number) << 20, "the previous step's limit applies");
+        }
+        self.run(&format!("partition throttle {}MiB", 101 + self.number));
+    }
+
     fn use_default_retention(&self) {
         if self.number > 0 {
             self.run("topic create plain");
@@ -57,14 +64,16 @@ impl Step<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs rclone, and the history to build 0.5.0; run: cargo test --test outside -- --ignored upgrade::"]
-async fn a_cluster_of_the_latest_release_is_upgraded_node_by_node_and_taken_back_while_it_serves() {
+#[ignore = "needs rclone, and the history to build 0.6.0; run: cargo test --test outside -- --ignored upgrade::"]
+async fn a_cluster_of_the_previous_release_is_upgraded_node_by_node_and_taken_back_while_it_serves() {
     let store = Server::new(&[]);
-    let (mut cluster, released) = wrapped_cluster_of(LATEST, &store.environment()).await;
+    let mut cluster = Cluster::laid_out("upgrade", 3);
+    cluster.nodes.iter_mut().for_each(|node| node.wrapped_in = store.environment().to_vec());
+    let released = start_previous_release(&mut cluster, Level::FLOOR).await;
     let source = Cluster::start("upgrade-source", 1).await;
     run(&source, "topic create standby", "");
     let mut transfers = Transfers::default();
-    upgrade_and_go_back(&mut cluster, &released, LATEST.level, async |cluster, number| {
+    upgrade_and_go_back(&mut cluster, &released, async |cluster, number| {
         let step = Step::new(cluster, &released, number);
         if number == 0 {
             step.run("archive enable s3://bucket/balsa");
@@ -72,10 +81,11 @@ async fn a_cluster_of_the_latest_release_is_upgraded_node_by_node_and_taken_back
             step.run("topic create hooks");
         }
         step.run(&format!("append history {number}"));
-        step.use_level_4(&mut transfers).await;
+        step.use_records_keys_and_schemas(&mut transfers).await;
         step.use_mirror(&source);
         step.use_idempotency_keys();
         step.use_default_retention();
+        step.use_copy_limit();
         step.use_archive();
     })
     .await;
