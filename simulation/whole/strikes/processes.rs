@@ -2,7 +2,7 @@
 //!
 //! Stopped nodes restart after a while. A node may refuse to start only because of an injected fault.
 
-use super::super::upgrades::{names_others, written, PRESENT};
+use super::super::upgrades::names_others;
 use super::{Action, End, FaultClass, Machine, Process, Strikes, Struck};
 use crate::rule;
 use balsa::node::bootstrap::BootstrapError;

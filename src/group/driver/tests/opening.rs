@@ -2,8 +2,6 @@
 
 use super::loops::Loops;
 use super::nodes::{founding_base, Node, EVEN, GROUP, ON_DISK};
-use crate::driver::DriverError;
-use crate::host::HostError;
 use balsa_common::ids::Offset;
 use balsa_storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 use balsa_storage::disk::{replace_file, Disk};
