@@ -2,8 +2,9 @@
 
 use super::{start_previous_release, wait_for_level, PARTITIONS, TOPIC};
 use crate::support::numbers::Numbers;
-use crate::support::{Cluster, Node, BALSA};
+use crate::support::{json_lines, wait_for, Cluster, Node, BALSA};
 use balsa::common::level::Level;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,6 +30,16 @@ fn unpin(node: &Node) {
     fs::write(&node.config, lines.join("\n")).expect("written");
 }
 
+/// Kills all nodes, and starts the first `count` with the new program.
+fn stop_all_and_upgrade(cluster: &mut Cluster, count: usize) {
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    for node in &mut cluster.nodes[..count] {
+        unpin(node);
+        node.program = BALSA.to_owned();
+        node.start();
+    }
+}
+
 fn expect_refusal(node: &mut Node, cause: &str) {
     let (code, said) = node.refuses_to_start();
     assert!(code != 0 && said.contains(cause) && said.contains("docs/upgrade.md"), "{code}: {said}");
@@ -51,7 +62,7 @@ async fn a_node_does_not_join_a_cluster_below_the_floor_and_all_serve_after_a_fu
     unpin(first);
     expect_refusal(first, "still runs an older release");
     assert_eq!(contents(&first.dir), before, "a refused directory is unchanged");
-    first.program = released;
+    first.program = released.clone();
     first.start();
     cluster.wait_until_up().await;
     numbers.go_on().await;
@@ -61,12 +72,22 @@ async fn a_node_does_not_join_a_cluster_below_the_floor_and_all_serve_after_a_fu
     expect_refusal(joining, "upgrade the cluster first");
     cluster.nodes.pop();
 
-    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    // The way back is open until the last node has started with the new program. That one is still pinned.
+    stop_all_and_upgrade(&mut cluster, 2);
+    wait_for("the upgrade to wait for the last node", || {
+        let first = json_lines(&cluster.balsa(&["status", "-o", "json"])).pop()?["problem_details"][0].clone();
+        (first["kind"] == "upgrade_incomplete" && first["nodes"] == json!([3])).then_some(())
+    });
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
     for node in &mut cluster.nodes {
-        unpin(node);
-        node.program = BALSA.to_owned();
+        node.program = released.clone();
         node.start();
     }
+    cluster.wait_until_up().await;
+    wait_for_level(&cluster, old_level);
+    numbers.go_on().await;
+
+    stop_all_and_upgrade(&mut cluster, 3);
     wait_for_level(&cluster, Level::NEWEST);
     cluster.wait_until_up().await;
     numbers.go_on().await;

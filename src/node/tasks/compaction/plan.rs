@@ -79,7 +79,7 @@ impl<'a> Planner<'a> {
         }
         match self.is_requested() {
             true if self.is_small(outlook) => self.plan_new(outlook).await,
-            true => Ok(self.defer()).map(Some),
+            true => Ok(Some(self.defer())),
             false => self.note_time().await,
         }
     }
@@ -93,7 +93,7 @@ impl<'a> Planner<'a> {
             let erasure = match self.frees_pieces(allowed) {
                 true => Erasure { below, ..self.erasure(allowed) },
                 false if self.is_small(outlook) => Erasure { below, through: LogIndex::ZERO },
-                false => return Ok(self.defer()).map(Some),
+                false => return Ok(Some(self.defer())),
             };
             return Ok(Some(self.begin(allowed, erasure)));
         }

@@ -9,7 +9,7 @@ use crate::service::{Cause, ServiceError};
 use balsa_common::ids::NodeId;
 use balsa_common::level::Program;
 use balsa_common::telemetry::listed;
-use balsa_state::catalog::{Catalog, CatalogCommand, Node, NodeMark, NodeRegistration};
+use balsa_state::catalog::{Catalog, CatalogCommand, Node, NodeRegistration};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -27,16 +27,12 @@ impl Nodes<'_> {
         catalog.nodes().filter(|node| holds_back(node.program())).map(|node| node.id).collect()
     }
 
-    /// Lets the cluster reach the floor without a node that is to get `mark`, and waits until it has.
+    /// Lets the cluster reach the floor without a node that is declared lost, and waits until it has.
     ///
     /// # Errors
-    /// Unless the node is declared lost, or if other nodes hold the cluster back too.
-    pub(super) async fn reach_floor_without(self, lost: &Node, mark: NodeMark) -> Result<(), ServiceError> {
+    /// If other nodes hold the cluster back too.
+    pub(super) async fn reach_floor_without(self, lost: &Node) -> Result<(), ServiceError> {
         let id = lost.id;
-        if mark != NodeMark::Lost {
-            let refusal = "until its upgrade is complete, the cluster can only declare a node lost; see `balsa status`";
-            return Err(Cause::Invalid(refusal.into()).into());
-        }
         let level = self.router.peers().own_level();
         let version = Program { version: LEFT_BEHIND, written: level, known: level }.to_string().into();
         let command = CatalogCommand::RegisterNode(NodeRegistration { version, ..NodeRegistration::from(lost) });

@@ -214,6 +214,11 @@ impl Nodes<'_> {
         if mark == NodeMark::Lost && of.is_some_and(|of| of != known.incarnation) {
             return Ok(PlannedMoves::default());
         }
+        let is_upgrading = !dry_run && !catalog.supports(self.router.floor());
+        if is_upgrading && mark != NodeMark::Lost {
+            let refusal = "until its upgrade is complete, the cluster can only declare a node lost; see `balsa status`";
+            return Err(Cause::Invalid(refusal.into()).into());
+        }
         let is_given_up = catalog.is_lost(node) && catalog.given_up().any(|id| id == known.incarnation.0);
         match mark {
             NodeMark::None if is_given_up => {
@@ -262,8 +267,8 @@ impl Nodes<'_> {
         let mut planned = self.planned(&marked);
         planned.incarnation = Some(known.incarnation);
         planned.warnings.extend(zones::last_node_warning(&catalog, &marked));
-        if !dry_run && !catalog.supports(self.router.floor()) {
-            self.reach_floor_without(known, mark).await?;
+        if is_upgrading {
+            self.reach_floor_without(known).await?;
         }
         if !dry_run && known.mark != mark {
             let incarnation = known.incarnation;
