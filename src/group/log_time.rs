@@ -43,8 +43,8 @@ pub enum JumpNotices {
     Yes(Level),
 }
 
-/// The log's time has jumped if it is further ahead of the ticks than this and an eighth of them: clocks that are 5 s apart
-/// agree, and ticks come late.
+/// The log's time has jumped if it is further ahead of the ticks than this, or than an eighth of them if that is
+/// more: clocks that are 5 s apart agree, and ticks come late.
 const JUMP_MS_MIN: u64 = 10_000;
 
 /// Stamps entries.
@@ -141,7 +141,7 @@ impl LogTime {
         let ticked = self.ticked_ms(self.last_tick);
         let ran = self.last.0.saturating_add(ticked);
         let is_first = self.last == TimestampMs::ZERO;
-        let most = if is_first { u64::MAX } else { ran.saturating_add(ticked / 8 + JUMP_MS_MIN) };
+        let most = if is_first { u64::MAX } else { ran.saturating_add(JUMP_MS_MIN.max(ticked / 8)) };
         let stamp = match self.jumps {
             JumpNotices::Unclear => wanted.min(bound).min(TimestampMs(most)),
             JumpNotices::No | JumpNotices::Yes(_) => wanted.min(bound),
@@ -220,10 +220,10 @@ mod tests {
         let mut time = log_time();
         time.set_jumps(JumpNotices::Unclear);
         time.tick(1, TimestampMs(90_000), Trusted);
-        assert_eq!(time.stamp(), TimestampMs(1_000 + 50 + 6 + JUMP_MS_MIN), "nobody could be told yet");
+        assert_eq!(time.stamp(), TimestampMs(1_000 + 50 + JUMP_MS_MIN), "nobody could be told yet");
         time.set_jumps(JumpNotices::Yes(Level::NEWEST));
         time.tick(2, TimestampMs(90_000), Steady);
-        let last = 1_000 + 50 + 6 + JUMP_MS_MIN;
+        let last = 1_000 + 50 + JUMP_MS_MIN;
         assert_eq!((time.jumped_from(), time.stamp()), (None, TimestampMs(90_000)));
         assert_eq!(time.jumped_from(), Some(TimestampMs(last + 100)));
         time.tick(1, TimestampMs(90_050), Steady);
@@ -244,11 +244,17 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_is_more_than_ten_seconds_and_an_eighth_beyond_the_ticks() {
-        for (now, jumped_from) in [(15_500, None), (15_501, Some(TimestampMs(5_000)))] {
+    fn a_jump_is_more_than_ten_seconds_beyond_the_ticks_and_more_than_an_eighth_of_them() {
+        let cases = [
+            (80, 15_000, None),
+            (80, 15_001, Some(TimestampMs(5_000))),
+            (3_200, 181_000, None),
+            (3_200, 181_001, Some(TimestampMs(161_000))),
+        ];
+        for (ticks, now, jumped_from) in cases {
             let mut time = log_time();
             time.set_jumps(JumpNotices::Yes(Level::NEWEST));
-            time.tick(80, TimestampMs(now), Steady);
+            time.tick(ticks, TimestampMs(now), Steady);
             assert_eq!((time.stamp(), time.jumped_from()), (TimestampMs(now), jumped_from));
         }
     }
