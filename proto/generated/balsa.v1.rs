@@ -2814,6 +2814,7 @@ pub enum Reason {
     Overloaded = 17,
     DiskFull = 18,
     TimedOut = 19,
+    /// or this node cannot serve for another reason, as while it starts
     ShuttingDown = 20,
     RevisionCompacted = 21,
     LimitReached = 22,
@@ -2830,6 +2831,22 @@ pub enum Reason {
     LeaseNotFound = 29,
     LeaseExists = 30,
     FutureRevision = 31,
+    UserExists = 32,
+    UnknownUser = 33,
+    RoleExists = 34,
+    UnknownRole = 35,
+    IssuerExists = 36,
+    UnknownIssuer = 37,
+    /// the permission, role or password to remove is not there
+    NotGranted = 38,
+    /// no local user would have the role root
+    LastAdministrator = 39,
+    /// with the current state, which may have just changed
+    Conflict = 40,
+    /// this and the next two refuse a mirror
+    Promoted = 41,
+    Diverged = 42,
+    NotACopy = 43,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2870,6 +2887,18 @@ impl Reason {
             Self::LeaseNotFound => "LEASE_NOT_FOUND",
             Self::LeaseExists => "LEASE_EXISTS",
             Self::FutureRevision => "FUTURE_REVISION",
+            Self::UserExists => "USER_EXISTS",
+            Self::UnknownUser => "UNKNOWN_USER",
+            Self::RoleExists => "ROLE_EXISTS",
+            Self::UnknownRole => "UNKNOWN_ROLE",
+            Self::IssuerExists => "ISSUER_EXISTS",
+            Self::UnknownIssuer => "UNKNOWN_ISSUER",
+            Self::NotGranted => "NOT_GRANTED",
+            Self::LastAdministrator => "LAST_ADMINISTRATOR",
+            Self::Conflict => "CONFLICT",
+            Self::Promoted => "PROMOTED",
+            Self::Diverged => "DIVERGED",
+            Self::NotACopy => "NOT_A_COPY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2907,6 +2936,18 @@ impl Reason {
             "LEASE_NOT_FOUND" => Some(Self::LeaseNotFound),
             "LEASE_EXISTS" => Some(Self::LeaseExists),
             "FUTURE_REVISION" => Some(Self::FutureRevision),
+            "USER_EXISTS" => Some(Self::UserExists),
+            "UNKNOWN_USER" => Some(Self::UnknownUser),
+            "ROLE_EXISTS" => Some(Self::RoleExists),
+            "UNKNOWN_ROLE" => Some(Self::UnknownRole),
+            "ISSUER_EXISTS" => Some(Self::IssuerExists),
+            "UNKNOWN_ISSUER" => Some(Self::UnknownIssuer),
+            "NOT_GRANTED" => Some(Self::NotGranted),
+            "LAST_ADMINISTRATOR" => Some(Self::LastAdministrator),
+            "CONFLICT" => Some(Self::Conflict),
+            "PROMOTED" => Some(Self::Promoted),
+            "DIVERGED" => Some(Self::Diverged),
+            "NOT_A_COPY" => Some(Self::NotACopy),
             _ => None,
         }
     }

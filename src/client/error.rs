@@ -65,7 +65,7 @@ pub enum Reason {
     DiskFull,
     /// The server gave up waiting.
     TimedOut,
-    /// The server is stopping.
+    /// This server is stopping, starting or at its limit of connections. Another one may serve the request.
     ShuttingDown,
     /// The revision is too old to resume from.
     RevisionCompacted,
@@ -89,6 +89,30 @@ pub enum Reason {
     LeaseExists,
     /// The keys have not reached that revision.
     FutureRevision,
+    /// There is a user of that name.
+    UserExists,
+    /// There is no such user.
+    UnknownUser,
+    /// There is a role of that name.
+    RoleExists,
+    /// There is no such role.
+    UnknownRole,
+    /// There is an issuer with that name or URL.
+    IssuerExists,
+    /// There is no such issuer.
+    UnknownIssuer,
+    /// The user or role does not have the permission, role or password that was to be removed.
+    NotGranted,
+    /// The change would leave no local user with the role root.
+    LastAdministrator,
+    /// The request contradicts the current state, which may have just changed.
+    Conflict,
+    /// The topic has been promoted, so a mirror can no longer change it.
+    Promoted,
+    /// The mirror's copy has diverged from its source.
+    Diverged,
+    /// The topic is in use, and is not a copy of the mirror's source.
+    NotACopy,
     /// The server does not know the call: it runs an older release, or this is a node's peer port.
     Unimplemented,
 }
@@ -471,6 +495,18 @@ fn reason_of(reason: wire::Reason) -> Reason {
         wire::Reason::LeaseNotFound => Reason::LeaseNotFound,
         wire::Reason::LeaseExists => Reason::LeaseExists,
         wire::Reason::FutureRevision => Reason::FutureRevision,
+        wire::Reason::UserExists => Reason::UserExists,
+        wire::Reason::UnknownUser => Reason::UnknownUser,
+        wire::Reason::RoleExists => Reason::RoleExists,
+        wire::Reason::UnknownRole => Reason::UnknownRole,
+        wire::Reason::IssuerExists => Reason::IssuerExists,
+        wire::Reason::UnknownIssuer => Reason::UnknownIssuer,
+        wire::Reason::NotGranted => Reason::NotGranted,
+        wire::Reason::LastAdministrator => Reason::LastAdministrator,
+        wire::Reason::Conflict => Reason::Conflict,
+        wire::Reason::Promoted => Reason::Promoted,
+        wire::Reason::Diverged => Reason::Diverged,
+        wire::Reason::NotACopy => Reason::NotACopy,
     }
 }
 

@@ -244,7 +244,19 @@ fn code_of_reason(reason: Reason) -> u8 {
         | Reason::KeyNotFound
         | Reason::LeaseNotFound
         | Reason::LeaseExists
-        | Reason::FutureRevision => USAGE,
+        | Reason::FutureRevision
+        | Reason::UserExists
+        | Reason::UnknownUser
+        | Reason::RoleExists
+        | Reason::UnknownRole
+        | Reason::IssuerExists
+        | Reason::UnknownIssuer
+        | Reason::NotGranted
+        | Reason::LastAdministrator
+        | Reason::Conflict
+        | Reason::Promoted
+        | Reason::Diverged
+        | Reason::NotACopy => USAGE,
         Reason::UnknownTopic | Reason::UnknownPartition | Reason::OffsetTrimmed | Reason::OffsetPastTail => NOT_FOUND,
         Reason::TopicExists
         | Reason::WrongExpectedOffset

@@ -140,7 +140,7 @@ async fn fences_and_the_start_of_the_log_only_move_forward() {
 
     let trim = |offset| calls.trim(Request::new(wire::TrimRequest { topic: "t".into(), partition: 1, offset }));
     assert_eq!([answer(trim(3)).await.start, answer(trim(2)).await.start], [3, 3]);
-    assert_eq!(refusal(trim(6)).await, (Reason::InvalidArgument, 6, 5));
+    assert_eq!(refusal(trim(6)).await, (Reason::Conflict, 6, 5));
     assert_eq!(node.offsets(group), (3, 5));
 }
 

@@ -84,8 +84,7 @@ impl From<CallError> for Status {
         let row @ (code, ..) = match error {
             CallError::RequestTooLarge { actual, limit } => (Code::InvalidArgument, Reason::TooLarge, actual, limit),
             CallError::Lost(Lost { may_have_happened: false, .. }) => (Code::Unavailable, Reason::NoLeader, 0, 0),
-            // Programs know no reason of its own for a node that starts; what they do about one that stops is right
-            // here, too.
+            // One reason for all: a client fails on a reason that it does not know, and here it must try another node.
             CallError::NotServing | CallError::Upgrading | CallError::TooManyConnections | CallError::OtherCluster => {
                 (Code::Unavailable, Reason::ShuttingDown, 0, 0)
             }
@@ -158,8 +157,7 @@ fn to_wire(error: &ServiceError) -> (Code, wire::ErrorDetail) {
         Cause::KeyMissing { .. } => (Code::InvalidArgument, Reason::KeyMissing, 0, 0),
         Cause::Unauthenticated(_) => (Code::Unauthenticated, Reason::Unauthenticated, 0, 0),
         Cause::Denied { .. } => (Code::PermissionDenied, Reason::PermissionDenied, 0, 0),
-        Cause::Access { fault: AccessFault::Full, .. } => (Code::ResourceExhausted, Reason::LimitReached, 0, 0),
-        Cause::Access { .. } => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
+        Cause::Access { fault, .. } => of_access(*fault),
         Cause::UnknownTopic(_) => (Code::NotFound, Reason::UnknownTopic, 0, 0),
         Cause::UnknownPartition { partition, partitions, .. } => {
             (Code::NotFound, Reason::UnknownPartition, u64::from(*partition), u64::from(*partitions))
@@ -211,6 +209,32 @@ fn of_failure(failure: Failure) -> Row {
     (code, reason, 0, 0)
 }
 
+fn of_access(fault: AccessFault) -> Row {
+    let reason = match fault {
+        AccessFault::Full => return (Code::ResourceExhausted, Reason::LimitReached, 0, 0),
+        AccessFault::UserExists => Reason::UserExists,
+        AccessFault::NoSuchUser => Reason::UnknownUser,
+        AccessFault::RoleExists => Reason::RoleExists,
+        AccessFault::NoSuchRole => Reason::UnknownRole,
+        AccessFault::IssuerExists | AccessFault::UrlInUse => Reason::IssuerExists,
+        AccessFault::NoSuchIssuer => Reason::UnknownIssuer,
+        AccessFault::NotAssigned | AccessFault::NoSuchRight | AccessFault::NoSuchVerifier => Reason::NotGranted,
+        AccessFault::NoAdministrator => Reason::LastAdministrator,
+        AccessFault::IssuerChanged | AccessFault::PrefixInUse => Reason::Conflict,
+        AccessFault::TooManyIssuers => Reason::InvalidArgument,
+    };
+    (Code::FailedPrecondition, reason, 0, 0)
+}
+
+fn of_mirror(rejection: MirrorRejection) -> Reason {
+    match rejection {
+        MirrorRejection::ReadOnly => Reason::ReadOnly,
+        MirrorRejection::Promoted => Reason::Promoted,
+        MirrorRejection::Diverged => Reason::Diverged,
+        MirrorRejection::NotACopy => Reason::NotACopy,
+    }
+}
+
 fn of_keys(rejection: KeysRejection) -> Reason {
     match rejection {
         KeysRejection::NoSpace => Reason::LimitReached,
@@ -242,9 +266,8 @@ fn of_rejection(rejection: &Rejection) -> Row {
         Rejection::LimitReached { which, limit } => (Code::ResourceExhausted, Reason::LimitReached, which, limit),
         Rejection::Exists => (Code::AlreadyExists, Reason::TopicExists, 0, 0),
         Rejection::NotFound => (Code::NotFound, Reason::UnknownTopic, 0, 0),
-        Rejection::Conflict { wanted, actual } => (Code::FailedPrecondition, Reason::InvalidArgument, wanted, actual),
-        Rejection::Mirror(MirrorRejection::ReadOnly) => (Code::FailedPrecondition, Reason::ReadOnly, 0, 0),
-        Rejection::Mirror(_) => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
+        Rejection::Conflict { wanted, actual } => (Code::FailedPrecondition, Reason::Conflict, wanted, actual),
+        Rejection::Mirror(rejection) => (Code::FailedPrecondition, of_mirror(rejection), 0, 0),
         Rejection::Keys(rejection) => (Code::FailedPrecondition, of_keys(rejection), 0, 0),
         Rejection::Transaction(rejection) => match rejection {
             TransactionRejection::Fenced
@@ -312,7 +335,9 @@ mod tests {
             (LimitReached { which: 3, limit: 5 }, (Code::ResourceExhausted, Reason::LimitReached, 3, 5), false),
             (Exists, (Code::AlreadyExists, Reason::TopicExists, 0, 0), false),
             (NotFound, (Code::NotFound, Reason::UnknownTopic, 0, 0), false),
-            (Conflict { wanted: 3, actual: 5 }, failed(Reason::InvalidArgument, 5), false),
+            (Conflict { wanted: 3, actual: 5 }, failed(Reason::Conflict, 5), false),
+            (Mirror(MirrorRejection::Promoted), (Code::FailedPrecondition, Reason::Promoted, 0, 0), false),
+            (Mirror(MirrorRejection::Diverged), (Code::FailedPrecondition, Reason::Diverged, 0, 0), false),
             (Keys(KeysRejection::NoSpace), (Code::FailedPrecondition, Reason::LimitReached, 0, 0), false),
             (Keys(KeysRejection::Compacted), (Code::FailedPrecondition, Reason::RevisionCompacted, 0, 0), false),
             (Keys(KeysRejection::LeaseNotFound), (Code::FailedPrecondition, Reason::LeaseNotFound, 0, 0), false),
@@ -367,7 +392,9 @@ mod tests {
             (Cause::Packed(PackedError::CodecUnknown(5)), Code::InvalidArgument, Reason::InvalidArgument, (0, 0)),
             (Cause::Unauthenticated(Unproven::Anonymous), Code::Unauthenticated, Reason::Unauthenticated, (0, 0)),
             (access(AccessFault::Full), Code::ResourceExhausted, Reason::LimitReached, (0, 0)),
-            (access(AccessFault::UserExists), Code::FailedPrecondition, Reason::InvalidArgument, (0, 0)),
+            (access(AccessFault::UserExists), Code::FailedPrecondition, Reason::UserExists, (0, 0)),
+            (access(AccessFault::NoSuchRole), Code::FailedPrecondition, Reason::UnknownRole, (0, 0)),
+            (access(AccessFault::NoAdministrator), Code::FailedPrecondition, Reason::LastAdministrator, (0, 0)),
         ] {
             let error = ServiceError::from(cause);
             assert_eq!(error.failure(), Failure::Refused, "{error}");
