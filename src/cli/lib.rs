@@ -157,8 +157,8 @@ pub fn main() -> ExitCode {
     if let Some(line) = std::env::var_os(completions::LINE_ENV) {
         return completions::print_topics(&line.to_string_lossy());
     }
-    if std::env::args_os().nth(1).is_some_and(|first| first == work::supervisor::ARGUMENT) {
-        return work::supervisor::main(&Vec::from_iter(std::env::args_os().skip(2)));
+    if std::env::args_os().nth(1).is_some_and(|first| first == child::supervisor::ARGUMENT) {
+        return child::supervisor::main(&Vec::from_iter(std::env::args_os().skip(2)));
     }
     if std::env::args_os().nth(1).is_some_and(|first| first == local::temporary::CLEANER_ARGUMENT) {
         return local::temporary::clean_up(std::env::args_os().nth(2).unwrap_or_default().as_ref());

@@ -1,25 +1,28 @@
 //! `balsa lock` and `balsa elect`: run a command on one machine at a time.
 //!
-//! The command receives a fencing token in its environment. If the lock is lost, the command and its descendants get
-//! SIGTERM and then SIGKILL. The token guards against any writes that they make in between.
+//! The command receives a fencing token in its environment. If the lease is not renewed, the command and its descendants get
+//! SIGTERM when a fifth of it is left, and SIGKILL when a tenth is left, so they have exited before the next holder starts.
+//! The token guards against what no supervisor can stop, such as a write that a paused machine has already begun.
 
-use super::child::{self, Tree};
+use super::child::{self, Exit, Group, Supervised};
 use super::exit::Failure;
-use super::fence::{OUTER_TOKEN_ENV, TOKEN_ENV};
+use super::fence::{NAME_ENV, TOKEN_ENV};
 use super::{locks, signals, values, Common};
 use balsa_client::{Campaign, ClientError, KeyEntry, Keys, LockOptions, Outcome};
+use balsa_common::clock::Moment;
 use clap::Args;
 use futures::FutureExt;
 use std::convert::Infallible;
-use std::io::IsTerminal;
+use std::future::Future;
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
 use std::pin::pin;
-use std::process::{Command, ExitStatus};
+use std::process::Command;
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
-/// Where the command finds the lock's name.
-const NAME_ENV: &str = "BALSA_LOCK_NAME";
-/// How long a command may take to end once it is asked to and the lock is lost.
-const GRACE: Duration = Duration::from_secs(5);
+/// The longest time until the supervisor learns of a renewal.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
 
 /// Run a command while holding a distributed lock
@@ -27,8 +30,8 @@ const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Waiters acquire the lock in order of arrival. The command receives an increasing
 fencing token in BALSA_LOCK_TOKEN. With `append --fence`, a topic rejects a
-writer that has lost the lock without noticing. If the lock is lost, the command
-is terminated.
+writer that has lost the lock without noticing. The command is terminated before
+its lease can expire, and its background processes are killed when it exits.
 
 Exits with the command's exit code, or with 4 if the lock was lost or not
 acquired within --wait. `balsa locks` lists the locks that are held.
@@ -104,7 +107,11 @@ pub(super) async fn elect(common: &Common, args: ElectArgs) -> Result<(), Failur
 }
 
 fn lost(name: &str) -> Failure {
-    Failure::precondition(format!("{name} was lost: its lease was not renewed in time"))
+    Failure::precondition(format!("{name} was lost: its lease was not renewed in time, or its key was deleted"))
+}
+
+fn interrupted(name: &str) -> Failure {
+    Failure::unavailable(format!("interrupted while waiting for {name}"))
 }
 
 async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> Result<Campaign, Failure> {
@@ -120,8 +127,7 @@ async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> R
             never = announce_wait(&keys, name, value) => match never {},
         }
     };
-    let interrupted = || Failure::unavailable(format!("interrupted while waiting for {name}"));
-    match signals::unless_stopped(entered).await.ok_or_else(interrupted)? {
+    match signals::unless_stopped(entered).await.ok_or_else(|| interrupted(name))? {
         Ok(place) => Ok(place),
         Err(ClientError::TimedOut { outcome: Outcome::DidNotHappen, .. }) if holding.wait.is_some() => {
             let holder = holder(&keys, name).await.map(|key| format!(": {}", holder_text(&key))).unwrap_or_default();
@@ -137,7 +143,7 @@ async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> R
 
 /// Tells a person at a terminal why nothing happens.
 async fn announce_wait(keys: &Keys, name: &str, own_value: &str) -> Infallible {
-    if std::io::stderr().is_terminal() {
+    if io::stderr().is_terminal() {
         tokio::time::sleep(ANNOUNCE_AFTER).await;
         if let Some(key) = holder(keys, name).await.filter(|key| key.value != own_value) {
             eprintln!("waiting for {name}, which is held by {}", holder_text(&key));
@@ -165,57 +171,107 @@ fn this_process() -> String {
     format!("process {} on {}", std::process::id(), String::from_utf8_lossy(&host).trim())
 }
 
-/// Runs the command as long as the place is held, and gives it up behind it.
+/// Runs the command as long as the place is held, and then gives that up.
 async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Failure> {
-    let mut starts = Command::new(&command[0]);
-    starts.args(&command[1..]).env(TOKEN_ENV, place.token().to_string()).env(NAME_ENV, name);
-    if let Some(outer) = std::env::var_os(TOKEN_ENV) {
-        starts.env(OUTER_TOKEN_ENV, outer);
-    }
     // The first poll starts to listen, so that no signal is lost while the command starts.
     let mut stop = pin!(signals::stop_asked());
-    if stop.as_mut().now_or_never().is_some() {
-        return Err(Failure::unavailable(format!("interrupted while waiting for {name}")));
+    tokio::select! {
+        biased;
+        () = &mut stop => return Err(interrupted(name)),
+        () = place.lost() => return Err(lost(name)),
+        () = renewed(&place) => {}
     }
-    // Only in our process group can the command read from a terminal, and receive its Ctrl-C.
-    let mut running = match Tree::start(&mut starts, !std::io::stdin().is_terminal()) {
-        Ok((running, _)) => running,
+    let mut supervisor = Supervised::command(command);
+    supervisor.env(TOKEN_ENV, place.token().to_string()).env(NAME_ENV, name);
+    child::adopt_orphans();
+    let ending = tokio::select! {
+        biased;
+        ending = run(supervisor, &place, stop) => ending,
+        () = child::reap_children() => unreachable!("it never returns"),
+    };
+    let exit = match ending {
+        Ok(Ending::Exited(exit)) => exit,
+        Ok(Ending::Lost) => return Err(lost(name)),
+        // The lease is left to expire, in case a process could not be found.
+        Ok(Ending::SupervisorDied) => {
+            return Err(Failure::failed(format!("killed {:?}: its supervisor died", command[0])))
+        }
         Err(error) => {
-            let _ = place.resign().await; // else it ends by itself
+            let _ = place.resign().await; // else it expires
             return Err(Failure::failed(format!("cannot run {:?}: {error}", command[0])));
         }
     };
-    let status = tokio::select! {
-        biased;
-        () = place.lost() => {
-            eprintln!("balsa: {name} was lost; terminating {:?}", command[0]);
-            end(&mut running, &place).await
-        }
-        () = stop => end(&mut running, &place).await,
-        status = running.exited() => status,
-    };
-    // Also where it ended by itself: it may not have been alone.
-    if place.is_lost() {
-        return Err(lost(name));
+    let _ = place.resign().await; // else it expires
+    if exit.left_processes {
+        eprintln!("balsa: killed the processes that {:?} left running, because {name} is released", command[0]);
     }
-    let _ = place.resign().await; // else it ends by itself
-    match status.success() {
+    match exit.status.success() {
         true => Ok(()),
-        false => Err(Failure::of_command(child::code_of(status))),
+        false => Err(Failure::of_command(child::code_of(exit.status))),
     }
 }
 
-/// Terminates the command and its descendants. They may take their time until the lock is lost.
-async fn end(running: &mut Tree, place: &Campaign) -> ExitStatus {
-    running.terminate();
-    let enough = async {
-        place.lost().await;
-        tokio::time::sleep(GRACE).await;
-    };
-    tokio::select! {
-        biased;
-        status = running.all_exited() => return status,
-        () = enough => running.kill_all().await,
+/// Waits until half of the lease is left. An outage may have used up more of it just before the lock was won.
+async fn renewed(place: &Campaign) {
+    let lease = place.lease();
+    while lease.expiry().saturating_sub(Moment::now().up) < lease.ttl() / 2 {
+        tokio::time::sleep(CHECK_INTERVAL_MAX.min(lease.ttl() / 20)).await;
     }
-    running.exited().await
+}
+
+enum Ending {
+    Exited(Exit),
+    /// The command was stopped for that reason, or may not have run alone.
+    Lost,
+    SupervisorDied,
+}
+
+/// Returns once the command and its descendants have exited. After `stop`, they may take their time while the lock is held.
+/// It prints nothing, because a blocked standard error would stop the renewals.
+async fn run(supervisor: Command, place: &Campaign, stop: impl Future<Output = ()>) -> io::Result<Ending> {
+    let lease = place.lease();
+    let tenth = lease.ttl() / 10;
+    let mut deadline = lease.expiry().saturating_sub(tenth);
+    let stdin = io::stdin();
+    let group = if stdin.is_terminal() { Group::OfParent } else { Group::Own };
+    let interrupted = CancellationToken::new();
+    let (mut running, _) = Supervised::start(supervisor, stdin.as_fd(), group, Some(deadline), interrupted.clone())?;
+    let stop = pin!(stop);
+    let mut stop = pin!(interrupted.run_until_cancelled(stop));
+    let mut lost = pin!(place.lost().fuse());
+    let (mut is_terminated, mut is_lost) = (false, false);
+    let exit = loop {
+        let until_terminate = deadline.saturating_sub(Moment::now().up + tenth);
+        let mut must_end = false;
+        tokio::select! {
+            biased;
+            // The next holder may be starting, so there is no time for SIGTERM.
+            () = &mut lost => {
+                is_lost = true;
+                running.kill();
+            }
+            _ = &mut stop, if !is_terminated => must_end = true,
+            exit = running.exited() => break exit,
+            () = tokio::time::sleep(until_terminate.min(tenth / 2).min(CHECK_INTERVAL_MAX)), if !is_lost => {
+                let renewed = lease.expiry().saturating_sub(tenth);
+                // Once the deadline has passed, the supervisor may have acted on it.
+                if renewed > deadline && Moment::now().up < deadline {
+                    deadline = renewed;
+                    running.kill_at(deadline);
+                }
+                is_lost = deadline <= Moment::now().up + tenth;
+                must_end = is_lost;
+            }
+        }
+        if must_end && !std::mem::replace(&mut is_terminated, true) {
+            running.terminate();
+        }
+    };
+    if matches!(exit, Ok(None)) {
+        child::kill_descendants().await;
+    }
+    if is_lost || place.is_lost() || deadline <= Moment::now().up {
+        return Ok(Ending::Lost);
+    }
+    Ok(exit?.map_or(Ending::SupervisorDied, Ending::Exited))
 }

@@ -63,13 +63,13 @@ async fn keys_are_put_read_compared_and_watched_from_the_command_line() {
 /// What a holder of the lock does: it shuts out those before it, says that it begins, waits, and appends.
 fn worker(dir: &str, name: &str) -> String {
     format!(
-        "'{BALSA}' topic fence jobs import && echo $$ > {dir}/{name}.pid && touch {dir}/{name}.began && \
+        "'{BALSA}' topic fence jobs nightly && echo $PPID $$ > {dir}/{name}.pid && touch {dir}/{name}.began && \
          while [ ! -e {dir}/{name}.goes ]; do sleep 0.02; done; \
-         '{BALSA}' append jobs {name} --fence import 2> {dir}/{name}.said; echo $? > {dir}/{name}.ended"
+         '{BALSA}' append jobs {name} --fence nightly 2> {dir}/{name}.said; echo $? > {dir}/{name}.ended"
     )
 }
 
-/// The documented example: the holder of a lock stands still, another one takes over, the first wakes up, and the log
+/// The documented example: the machine of a lock's holder stalls, another one takes over, the first wakes up, and the log
 /// refuses what it appends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_lost_a_lock_without_noticing_is_refused_by_the_log() {
@@ -82,10 +82,12 @@ async fn whoever_lost_a_lock_without_noticing_is_refused_by_the_log() {
     };
     let mut first = hold("first", "5s");
     wait_for("the first to begin", || there("first.began"));
-    let worker = fs::read_to_string(format!("{dir}/first.pid")).expect("its process id");
-    let worker: u32 = worker.trim().parse().expect("one process");
-    send_signal(first.id(), Signal::Stop);
-    send_signal(worker, Signal::Stop);
+    let ids = fs::read_to_string(format!("{dir}/first.pid")).expect("its process ids");
+    let ids = Vec::from_iter(ids.split_whitespace().map(|id| id.parse::<u32>().expect("a process id")));
+    let (supervisor, worker) = (ids[0], ids[1]);
+    for process in [supervisor, first.id(), worker] {
+        send_signal(process, Signal::Stop);
+    }
 
     let mut second = hold("second", "10m");
     wait_for("the second to begin", || there("second.began"));
@@ -97,6 +99,7 @@ async fn whoever_lost_a_lock_without_noticing_is_refused_by_the_log() {
     wait_for("the first to be refused", || there("first.ended"));
     let refused = fs::read_to_string(format!("{dir}/first.said")).expect("what it was told");
     assert!(refused.contains("a later lock holder has token"), "{refused}");
+    send_signal(supervisor, Signal::Continue);
     send_signal(first.id(), Signal::Continue);
     assert_eq!(first.wait().expect("it ends").code(), Some(4), "it is told that it lost the lock");
     assert_eq!(printed(&cluster.balsa(&["read", "jobs"])), "second\n");
@@ -158,7 +161,9 @@ async fn a_command_runs_once_at_a_time_and_its_code_is_passed_on() {
 async fn no_process_of_a_terminated_command_outlives_its_lock() {
     let cluster = Cluster::start("lock-children", 1).await;
     let done = cluster.scratch.0.join("done").display().to_string();
-    let job = format!("(trap 'echo terminated' TERM; echo begun; until [ -e {done} ]; do sleep 0.02; done); :");
+    let job = format!(
+        "setsid sh -c \"trap 'echo terminated' TERM; echo begun; until [ -e {done} ]; do sleep 0.02; done\"; :"
+    );
     for name in ["killed", "finished"] {
         let mut held = Command::new(BALSA);
         let held = held.args(["lock", name, "--", "sh", "-c", &job]).env("BALSA_SERVERS", cluster.servers().join(","));

@@ -1,10 +1,15 @@
-//! Runs the user's command, and terminates it together with its descendants.
+//! Runs the user's command under a `supervisor`, which terminates it together with its descendants.
 //!
 //! A process group is not enough: `timeout` and `setsid` leave it, and a command that reads from a terminal cannot have
-//! its own. On Linux this process therefore becomes a subreaper, so that orphans stay its descendants.
+//! its own. On Linux the supervisor therefore becomes a subreaper, so that orphans stay its descendants.
 
 mod descendants;
+mod supervised;
+pub(crate) mod supervisor;
 mod watchdog;
+
+pub(crate) use supervised::{Exit, Supervised};
+pub(crate) use supervisor::Group;
 
 use descendants::{descendants, Descendant};
 use rustix::process::{
@@ -12,15 +17,16 @@ use rustix::process::{
 };
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{ChildStdin, Command, ExitStatus};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
+use tokio::signal::unix::{signal, SignalKind};
 use watchdog::Watchdog;
 
 /// The longest pause between checks for an exit.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(20);
 
 /// A command and its descendants. This process must have no other children. Dropping it kills a command that still runs.
-pub(crate) struct Tree {
+struct Tree {
     command: Pid,
     is_group: bool,
     status: Option<ExitStatus>,
@@ -28,20 +34,18 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// With `is_group`, the command leads its own process group. Also returns its input, if that is a pipe.
-    pub fn start(command: &mut Command, is_group: bool) -> io::Result<(Tree, Option<ChildStdin>)> {
-        // Where this is refused, only orphans outside the command's process group escape.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+    /// With `is_group`, the command leads its own process group.
+    pub fn start(command: &mut Command, is_group: bool) -> io::Result<Tree> {
+        adopt_orphans();
         let mut watchdog = Watchdog::start()?;
         if is_group {
             command.process_group(0);
         }
-        let mut child = command.spawn()?;
+        let child = command.spawn()?;
         if let Some(watchdog) = &mut watchdog {
             watchdog.watch(&child, is_group);
         }
-        Ok((Tree { command: Pid::from_child(&child), is_group, status: None, watchdog }, child.stdin.take()))
+        Ok(Tree { command: Pid::from_child(&child), is_group, status: None, watchdog })
     }
 
     /// Reaps all children that have exited, and returns the command's status if it has.
@@ -64,18 +68,26 @@ impl Tree {
 
     /// Waits for the command's descendants too.
     pub async fn all_exited(&mut self) -> ExitStatus {
-        let has_group = |tree: &Tree| tree.is_group && test_kill_process_group(tree.command).is_ok();
-        poll(|| self.reap().filter(|_| !has_group(self) && self.descendants().is_empty())).await
+        poll(|| self.reap().filter(|_| !self.has_processes())).await
+    }
+
+    /// Whether processes of a command that has exited still run. Without the watchdog, that needs no search.
+    pub fn left_processes(&mut self) -> bool {
+        if self.is_group && test_kill_process_group(self.command).is_ok() {
+            return true;
+        }
+        self.watchdog = None;
+        self.has_children()
+    }
+
+    fn has_processes(&self) -> bool {
+        (self.is_group && test_kill_process_group(self.command).is_ok()) || !self.descendants().is_empty()
     }
 
     /// Sends SIGTERM once to each process. One that is stopped, as by reading from a terminal, needs SIGCONT to act on it.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
         self.signal(Signal::CONT);
-    }
-
-    pub fn kill(&self) {
-        self.signal(Signal::KILL);
     }
 
     /// Returns once no descendant is left, except those of other users, which cannot be killed.
@@ -111,9 +123,36 @@ impl Tree {
 impl Drop for Tree {
     fn drop(&mut self) {
         if self.status.is_none() {
-            self.kill();
+            self.signal(Signal::KILL);
         }
     }
+}
+
+/// Makes orphans the children of this process. Where that is refused, those outside the command's process group escape.
+pub(crate) fn adopt_orphans() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+}
+
+/// Kills all descendants of this process, except those of other users.
+pub(crate) async fn kill_descendants() {
+    let is_done = || {
+        reap(|_, _| ());
+        let reached = descendants().into_iter().filter(|it| kill_process(it.pid, Signal::KILL).is_ok());
+        (reached.filter(|it| it.is_child).count() == 0).then_some(())
+    };
+    poll(is_done).await;
+}
+
+/// Reaps the supervisors, and the orphans that this process inherits, as process 1 of a container does. Never returns.
+pub(crate) async fn reap_children() {
+    if let Ok(mut exits) = signal(SignalKind::child()) {
+        loop {
+            reap(|_, _| ());
+            exits.recv().await;
+        }
+    }
+    std::future::pending().await
 }
 
 async fn poll<T>(mut check: impl FnMut() -> Option<T>) -> T {
@@ -128,7 +167,7 @@ async fn poll<T>(mut check: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Reaps all children that have exited, and returns whether others are left.
-pub(crate) fn reap(mut exited: impl FnMut(Pid, ExitStatus)) -> bool {
+fn reap(mut exited: impl FnMut(Pid, ExitStatus)) -> bool {
     loop {
         match wait(WaitOptions::NOHANG) {
             Ok(Some((pid, exit))) => exited(pid, ExitStatus::from_raw(exit.as_raw())),

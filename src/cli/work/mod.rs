@@ -5,7 +5,6 @@
 mod input;
 mod job;
 mod process;
-pub(super) mod supervisor;
 
 use super::exit::Failure;
 use super::{signals, values, Common};
@@ -157,7 +156,7 @@ pub(super) async fn run(common: &Common, args: WorkArgs) -> Result<(), Failure> 
     tokio::select! {
         biased;
         () = control.follow_signals() => {}
-        () = process::reap_children() => {}
+        () = crate::child::reap_children() => {}
         () = work(&client, &worker, &args, &control) => {}
     }
     worker.close().await;

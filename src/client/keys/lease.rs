@@ -103,6 +103,20 @@ impl Lease {
         self.standing.borrow().is_none_or(|known| known.left(now).is_zero() || known.is_doubtful(now))
     }
 
+    /// The time until which it lasts at least, as [`Moment::up`]; zero once it is lost.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expiry(&self) -> Duration {
+        self.standing.borrow().map_or(Duration::ZERO, |known| known.asked.up + known.time)
+    }
+
+    /// The time that was granted; zero once it is lost.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ttl(&self) -> Duration {
+        self.standing.borrow().map_or(Duration::ZERO, |known| known.time)
+    }
+
     /// Ends it now, and with it its keys.
     ///
     /// # Errors

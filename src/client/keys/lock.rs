@@ -4,7 +4,7 @@
 //! is higher than all earlier ones. Pass it to the resource that the lock protects. Once the new holder has raised the
 //! fence (`Client::raise_fence`), a log refuses appends with a lower token (`AppendConditions::fence`).
 
-use super::{KeyEntry, KeyRange, Keys, Lease};
+use super::{KeyEntry, KeyEvent, KeyRange, Keys, Lease};
 use crate::retry::sleep_until;
 use crate::{Client, ClientError, Outcome, Repeat};
 use balsa_common::backoff::Backoff;
@@ -12,6 +12,7 @@ use balsa_common::wire::etcd::v3electionpb::{
     election_client::ElectionClient, CampaignRequest, LeaderKey, ProclaimRequest,
 };
 use bytes::Bytes;
+use futures::future::{BoxFuture, Shared};
 use futures::FutureExt;
 use std::time::Duration;
 
@@ -37,12 +38,14 @@ pub struct Lock {
     place: Campaign,
 }
 
-/// Leadership won in an election. It lasts until the holder resigns, drops it, or loses its lease.
+/// Leadership won in an election. It lasts until the holder resigns, drops it, or loses its lease or its key.
 #[derive(Debug)]
 pub struct Campaign {
     client: Client,
     lease: Lease,
     leader: LeaderKey,
+    /// Watches the key, from the first call of [`Campaign::lost`] on.
+    deleted: Shared<BoxFuture<'static, ()>>,
 }
 
 impl Keys {
@@ -84,7 +87,29 @@ impl Keys {
                     });
                 }
             };
-            return Ok(Campaign { client: self.client.clone(), lease, leader });
+            let deleted = self.clone().deleted(leader.key.clone(), leader.rev).boxed().shared();
+            return Ok(Campaign { client: self.client.clone(), lease, leader, deleted });
+        }
+    }
+
+    /// Completes once the key that was created at this revision is gone. That frees the lock although its lease lives on.
+    async fn deleted(self, key: Bytes, created: i64) {
+        let range = KeyRange::one(key);
+        let mut backoff = Backoff::default();
+        loop {
+            // It reads first, because the history since `created` may be compacted.
+            if let Ok(read) = self.read(&range, None, None).await {
+                if read.keys.first().is_none_or(|key| key.created != created) {
+                    return;
+                }
+                let mut watch = self.watch(range.clone(), Some(read.revision + 1));
+                while let Ok(events) = watch.next().await {
+                    if events.iter().any(|event| matches!(event, KeyEvent::Deleted { .. })) {
+                        return;
+                    }
+                }
+            }
+            tokio::time::sleep(backoff.next(self.client.shared.jitter.next())).await;
         }
     }
 
@@ -140,12 +165,12 @@ impl Lock {
         self.place.token()
     }
 
-    /// Completes once somebody else may hold it.
+    /// Completes once somebody else may hold it: its lease may have expired, or its key was deleted.
     pub async fn lost(&self) {
         self.place.lost().await;
     }
 
-    /// Whether somebody else may hold it by now.
+    /// Whether somebody else may hold it by now. Only [`Lock::lost`] finds out that its key was deleted.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.place.is_lost()
@@ -167,15 +192,25 @@ impl Campaign {
         self.leader.rev as u64
     }
 
-    /// Completes once somebody else may lead.
+    /// Completes once somebody else may lead: its lease may have expired, or its key was deleted.
     pub async fn lost(&self) {
-        self.lease.lost().await;
+        tokio::select! {
+            biased;
+            () = self.lease.lost() => {}
+            () = self.deleted.clone() => {}
+        }
     }
 
-    /// Whether somebody else may lead by now.
+    /// Whether somebody else may lead by now. Only [`Campaign::lost`] finds out that its key was deleted.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.lease.is_lost()
+        self.lease.is_lost() || self.deleted.peek().is_some()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lease(&self) -> &Lease {
+        &self.lease
     }
 
     /// Tells all others something else.
