@@ -63,14 +63,13 @@ part_etcd() {
     count_up "$etcd" &
     counter=$!
 
-    follow "1. Raise Balsa's revisions"
     local began=$SECONDS
-    follow "2. Copy the keys"
+    follow "1. Copy the keys"
     echo "$KEYS keys were copied in $((SECONDS - began)) s"
     at "$etcd" del /many/0 --prefix
     touch stop
     wait $counter
-    follow "3. Stop the programs, and copy the last changes"
+    follow "2. Stop the programs, and copy the last changes"
     diff <(all_about_keys "$etcd" | jq -c '.[] | [.key, .value, .lease]') <(all_about_keys "$to" | jq -c '.[] | [.key, .value, .lease]')
     # The lock that was left behind goes with its lease, which has kept its id.
     at "$to" lease revoke "$(at "$etcd" lease list | tail -n 1)"

@@ -16,7 +16,6 @@ async fn an_import_continues_after_a_full_quota_and_replaces_keys_only_when_aske
     let lease = source.lease(Duration::from_secs(600)).await.unwrap();
     source.put("a/leased", "", lease.id()).await.unwrap();
     source.put("only-there", "", 0).await.unwrap();
-    target.put("only-here", "", 0).await.unwrap();
     let endpoint = from.servers().join(",");
     let import = |more: &[&str]| {
         to.balsa(&[&["kv", "import", "--from", &endpoint, "--prefix", "a/", "-o", "json"], more].concat())
@@ -25,6 +24,7 @@ async fn an_import_continues_after_a_full_quota_and_replaces_keys_only_when_aske
     expect(&to.balsa(&["kv", "quota", "1MiB"]), 0, &[]);
     expect(&import(&[]), 1, &["raise the quota"]);
     expect(&to.balsa(&["kv", "quota", "2MiB"]), 0, &[]);
+    target.put("only-here", "", 0).await.unwrap();
     expect(&import(&[]), 0, &[]);
     assert_eq!(target.get("a/leased").await.unwrap().unwrap().lease, lease.id());
     expect(&to.balsa(&["kv", "quota", "1MiB"]), 2, &["delete keys first"]);
@@ -38,4 +38,29 @@ async fn an_import_continues_after_a_full_quota_and_replaces_keys_only_when_aske
     assert_eq!(["written", "deleted", "unchanged"].map(|name| summary[name].as_u64().unwrap()), [1, 2, 1_200]);
     let [there, here] = [&from, &to].map(|cluster| printed(&cluster.balsa(&["kv", "get", "", "--prefix"])));
     assert!(here == there.replace("only-there", "only-here") && here.lines().count() == 1_202);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_never_lowers_fencing_tokens_unasked() {
+    let (from, unused, used) = tokio::join!(
+        Cluster::start("tokens-from", 1),
+        Cluster::start("tokens-new", 1),
+        Cluster::start("tokens-old", 1)
+    );
+    for _ in 0..20 {
+        from.client().keys().put("a", "", 0).await.unwrap();
+    }
+    let token = async |cluster: &Cluster| cluster.client().keys().lock("l", &Default::default()).await.unwrap().token();
+    let endpoint = from.servers().join(",");
+    let import = ["kv", "import", "--from", &endpoint, "--prefix", "a"];
+    let before = token(&from).await;
+    expect(&unused.balsa(&import), 0, &[]);
+    assert!(token(&unused).await > before);
+
+    let keys = used.client().keys();
+    keys.put("own", "", 0).await.unwrap();
+    expect(&used.balsa(&import), 4, &["--allow-lower-revisions"]);
+    assert_eq!(printed(&used.balsa(&["kv", "list"])), "own\n");
+    expect(&used.balsa(&[&import[..], &["--allow-lower-revisions"]].concat()), 0, &[]);
+    assert_eq!(printed(&used.balsa(&["kv", "list"])), "a\nown\n");
 }

@@ -3,12 +3,13 @@
 //! Each page from etcd is compared with the same range in Balsa, and only the difference is written, so a repeated import
 //! continues where it stopped. Keys with leases are written last, because nobody renews their leases during the import.
 
+use super::revisions;
 use super::source::{Source, SourceArgs};
 use crate::bar::Bar;
 use crate::exit::Failure;
 use crate::output::{bytes_text, counted, grouped};
 use crate::Common;
-use balsa_client::{ClientError, KeyRange, Keys, Reason};
+use balsa_client::{Client, ClientError, KeyRange, Keys, Reason};
 use balsa_common::access::behind;
 use balsa_common::limits::KEYS_OPERATIONS_MAX;
 use balsa_common::wire::etcd::etcdserverpb::{
@@ -34,7 +35,9 @@ const LEASES_IN_FLIGHT: usize = 64;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The import is safe to repeat. Without --replace it only adds keys, and exits
-with code 4 if an existing key differs from etcd's.
+with code 4 if an existing key differs from etcd's. Revisions are fencing
+tokens, so Balsa's must not be below etcd's. They are raised if Balsa has never
+had a key.
 
 Example:
   balsa kv import --from etcd1:2379,etcd2:2379")]
@@ -47,6 +50,9 @@ pub(super) struct ImportArgs {
     /// Overwrite keys, and delete those that etcd lacks
     #[arg(long)]
     replace: bool,
+    /// Import even if Balsa's revisions are below etcd's
+    #[arg(long)]
+    allow_lower_revisions: bool,
 }
 
 /// The JSON output. `revision`, `keys` and `bytes` describe the source.
@@ -73,17 +79,22 @@ enum Present {
 
 struct Import<'a> {
     source: &'a Source,
+    client: &'a Client,
     target: &'a Keys,
     replaces: bool,
+    allows_lower_revisions: bool,
     leased: BTreeMap<i64, Vec<(PutRequest, Present)>>,
     first_differing: Option<String>,
     summary: Summary,
 }
 
-pub(super) async fn run(common: &Common, target: &Keys, args: ImportArgs) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, client: &Client, args: ImportArgs) -> Result<(), Failure> {
     let source = &Source::new(&args.source, common.timeout)?;
     let (leased, first_differing, summary) = Default::default();
-    let mut import = Import { source, target, replaces: args.replace, leased, first_differing, summary };
+    let target = &client.keys();
+    let ImportArgs { replace: replaces, allow_lower_revisions: allows_lower_revisions, .. } = args;
+    let mut import =
+        Import { source, client, target, replaces, allows_lower_revisions, leased, first_differing, summary };
     let prefix = Bytes::from(args.prefix.unwrap_or_default());
     import.copy_pages(prefix.clone()).await?;
     let permanent = import.summary.keys - import.leased.values().map(|keys| keys.len() as u64).sum::<u64>();
@@ -96,12 +107,6 @@ pub(super) async fn run(common: &Common, target: &Keys, args: ImportArgs) -> Res
         return Err(Failure::precondition(what).advised("repeat the import"));
     }
     common.print(json!(summary), &summary.text())?;
-    let revision = found.revision;
-    if revision < summary.revision {
-        eprintln!(
-            "note: Balsa's revision, {revision}, is below etcd's; for fencing tokens see docs/moving.md#from-etcd"
-        );
-    }
     let Some(key) = import.first_differing else { return Ok(()) };
     let what =
         format!("kept {} with another value or lease than in etcd, such as {key:?}", counted(summary.differing, "key"));
@@ -133,6 +138,9 @@ impl Import<'_> {
         }
         request.revision = page.header.map_or(0, |header| header.revision);
         self.summary.revision = request.revision;
+        if !self.allows_lower_revisions {
+            revisions::raise_to(self.client, &request.key, request.revision).await?;
+        }
         let (mut bar, total) = (Bar::counting("keys"), page.count as u64);
         loop {
             bar.update(self.summary.keys, Some(total));

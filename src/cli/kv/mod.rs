@@ -3,6 +3,7 @@
 mod import;
 mod lease;
 mod quota;
+mod revisions;
 mod script;
 mod source;
 
@@ -184,7 +185,7 @@ async fn execute(common: &Common, args: KvArgs) -> Result<(), Failure> {
             }
         }
         Verb::Quota(args) => quota::run(common, &keys, args).await?,
-        Verb::Import(args) => import::run(common, &keys, args).await?,
+        Verb::Import(args) => import::run(common, &client, args).await?,
         Verb::Txn => transact(&keys, &mut out).await?,
         Verb::Watch { key, prefix, revision } => {
             let range = range(&key, prefix)?;

@@ -40,6 +40,8 @@ pub struct KeyWatch {
     range: KeyRange,
     /// The first revision that was not given out; 0: what comes from now on.
     next: i64,
+    /// The cluster whose revisions these are; 0 until one has responded.
+    cluster: u64,
     answers: Option<Streaming<WatchResponse>>,
     /// Those of one revision each.
     due: VecDeque<Vec<KeyEvent>>,
@@ -51,7 +53,7 @@ impl Keys {
     #[must_use]
     pub fn watch(&self, range: KeyRange, from: Option<i64>) -> KeyWatch {
         let (client, next) = (self.client.clone(), from.unwrap_or(0));
-        KeyWatch { client, range, next, answers: None, due: VecDeque::new(), backoff: Backoff::default() }
+        KeyWatch { client, range, next, cluster: 0, answers: None, due: VecDeque::new(), backoff: Backoff::default() }
     }
 }
 
@@ -60,8 +62,8 @@ impl KeyWatch {
     /// the following revision. Reconnects indefinitely, to another server if necessary.
     ///
     /// # Errors
-    /// If undelivered changes have been compacted; the caller must then read the keys again. If the caller is not
-    /// authenticated, or may not read these keys.
+    /// `RevisionCompacted` if undelivered changes have been compacted, or another cluster has taken over the servers'
+    /// addresses; the caller must then read the keys again. If the caller is not authenticated, or may not read these keys.
     pub async fn next(&mut self) -> Result<Vec<KeyEvent>, ClientError> {
         loop {
             if let Some(events) = self.due.pop_front() {
@@ -102,6 +104,15 @@ impl KeyWatch {
             );
             let (wanted, limit) = (self.next as u64, answer.compact_revision as u64);
             return Err(ClientError::refusal(Reason::RevisionCompacted, message, wanted, limit));
+        }
+        match (self.cluster, answer.header.as_ref().map_or(0, |header| header.cluster_id)) {
+            (0, cluster) => self.cluster = cluster,
+            (known, cluster) if cluster == known || cluster == 0 => {}
+            _ => {
+                self.answers = None;
+                let message = "the server now belongs to another cluster, with other revisions: read the keys again";
+                return Err(ClientError::refusal(Reason::RevisionCompacted, message.to_owned(), self.next as u64, 0));
+            }
         }
         if answer.created && self.next == 0 {
             self.next = revision + 1;
@@ -177,5 +188,17 @@ mod tests {
             watch.take(WatchResponse { created, header, ..Default::default() }).unwrap();
             assert_eq!((watch.next, watch.backoff.tries()), (next, 0));
         }
+    }
+
+    #[test]
+    fn a_watch_does_not_continue_in_another_cluster() {
+        let client = Client::connect(vec!["a:1".into()], Default::default()).unwrap();
+        let mut watch = client.keys().watch(KeyRange::one("a"), None);
+        let mut refusal_of = |cluster_id| {
+            let header = Some(ResponseHeader { cluster_id, revision: 5, ..Default::default() });
+            watch.take(WatchResponse { created: true, header, ..Default::default() }).err()?.reason()
+        };
+        let refused = Some(Reason::RevisionCompacted);
+        assert_eq!([7, 7, 8, 8].map(&mut refusal_of), [None, None, refused, refused]);
     }
 }
