@@ -1,11 +1,14 @@
 //! Output formatting: JSON lines and aligned tables.
 
-use rustix::event::{poll, PollFd, PollFlags};
+use rustix::event::{poll, PollFd, PollFlags, Timespec};
+use rustix::fs::{fstat, FileType};
 use rustix::io::Errno;
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::time::{Duration, Instant};
+
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -16,13 +19,30 @@ pub enum Format {
 
 /// Buffered standard output. What is buffered when it is dropped is lost: call `flush`.
 pub struct Out {
-    writer: BufWriter<io::Stdout>,
+    writer: BufWriter<Counted>,
     format: Format,
+}
+
+/// Standard output without the standard library's buffer, so that the count is exact after a failed write too.
+struct Counted {
+    bytes: u64,
+}
+
+impl Write for Counted {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = rustix::io::write(io::stdout(), bytes)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl Out {
     pub(super) fn new(format: Format) -> Out {
-        Out { writer: BufWriter::with_capacity(64 << 10, io::stdout()), format }
+        Out { writer: BufWriter::with_capacity(64 << 10, Counted { bytes: 0 }), format }
     }
 
     pub fn is_json(&self) -> bool {
@@ -59,6 +79,39 @@ impl Out {
 
     pub fn flush(&mut self) -> io::Result<()> {
         self.writer.flush()
+    }
+
+    /// The number of bytes printed, including those in the buffer.
+    pub(super) fn position(&self) -> u64 {
+        self.writer.get_ref().bytes + self.writer.buffer().len() as u64
+    }
+
+    /// The position up to which the output has left the buffer, and also the pipe if it is one.
+    pub(super) fn delivered(&self) -> u64 {
+        self.writer.get_ref().bytes.saturating_sub(bytes_in_pipe())
+    }
+}
+
+/// What the reader of standard output has not taken yet, or never took. Zero unless it is a pipe.
+fn bytes_in_pipe() -> u64 {
+    let stdout = io::stdout();
+    match fstat(&stdout) {
+        // Linux reports it to the first call, and macOS as the size.
+        Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Fifo => {
+            rustix::io::ioctl_fionread(&stdout).unwrap_or(0).max(stat.st_size as u64)
+        }
+        _ => 0,
+    }
+}
+
+/// Waits until the pipe of standard output is empty, or has lost its reader. No event reports the former.
+pub(super) async fn pipe_drained() {
+    let is_closed = || {
+        let stdout = io::stdout();
+        poll(&mut [PollFd::new(&stdout, PollFlags::empty())], Some(&Timespec::default())).is_ok_and(|events| events > 0)
+    };
+    while bytes_in_pipe() > 0 && !is_closed() {
+        tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
     }
 }
 

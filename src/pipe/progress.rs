@@ -1,11 +1,12 @@
-//! Commits offsets for `balsa read --as`, periodically and on exit. Only printed records are committed, so delivery is
-//! at least once: after a crash the next run may repeat records, but never skips one.
+//! Commits offsets for `balsa read --as`, periodically and on exit. A record is committed only once it has left this
+//! process, and the pipe if it is printed to one. So after a crash the next run may repeat records, but never skips one.
 
 use super::exit::Failure;
+use super::output::Out;
 use super::place::offset_at;
-use balsa_client::{Chunk, Client, ClientError, GroupPosition, ReadFrom};
+use balsa_client::{Client, ClientError, GroupPosition, ReadFrom};
 use balsa_common::ids::Offset;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::time::{Duration, Instant};
 
@@ -17,22 +18,33 @@ pub(super) struct Progress {
     group: String,
     topic: String,
     topic_id: String,
-    /// Behind the last record written, which may wait to be printed.
-    written: BTreeMap<u32, Offset>,
-    printed: BTreeMap<u32, Offset>,
+    /// In the order of the output. The size of the buffer and the pipe bounds it.
+    undelivered: VecDeque<Printed>,
+    delivered: BTreeMap<u32, Offset>,
     /// By this command: at first it commits where it begins, so that its full lag is visible.
     committed: BTreeMap<u32, Offset>,
     last_commit: Instant,
 }
 
+/// The output up to `position` has a partition's records up to `next`.
+struct Printed {
+    position: u64,
+    partition: u32,
+    next: Offset,
+}
+
 impl Progress {
     /// Where the group resumes in each partition: where it stopped, or at `from` if it never was there.
+    ///
+    /// # Errors
+    /// If records were trimmed before the group read them, unless `skips_trimmed`.
     pub(super) async fn of(
         client: &Client,
         group: &str,
         topic: &str,
         partitions: &[u32],
         from: ReadFrom,
+        skips_trimmed: bool,
     ) -> Result<Progress, Failure> {
         let known = client.consumer_group(group).await?;
         if known.as_ref().is_some_and(|known| known.is_share_group) {
@@ -53,7 +65,12 @@ impl Progress {
             let offset = match position {
                 Some(position) if position.offset < start => {
                     let (first, last) = (position.offset, start.0 - 1);
-                    eprintln!("{topic}/{partition}: offsets {first} to {last} were trimmed before {group} read them");
+                    let loss =
+                        format!("{topic}/{partition}: offsets {first} to {last} were trimmed before {group} read them");
+                    if !skips_trimmed {
+                        return Err(Failure::not_found(loss).advised("add --skip-trimmed to continue without them"));
+                    }
+                    eprintln!("{loss}");
                     start
                 }
                 Some(position) => position.offset,
@@ -63,46 +80,55 @@ impl Progress {
         }
         let (group, topic, last_commit) = (group.to_string(), topic.to_string(), Instant::now());
         let committed = BTreeMap::new();
-        Ok(Progress { group, topic, topic_id, written: begins.clone(), printed: begins, committed, last_commit })
+        Ok(Progress { group, topic, topic_id, undelivered: VecDeque::new(), delivered: begins, committed, last_commit })
     }
 
     /// Where to read on, by partition.
     pub(super) fn positions(&self) -> impl Iterator<Item = (u32, Offset)> + '_ {
-        self.printed.iter().map(|(partition, offset)| (*partition, *offset))
+        self.delivered.iter().map(|(partition, offset)| (*partition, *offset))
     }
 
-    pub(super) fn wrote(&mut self, chunk: &Chunk) {
-        self.written.insert(chunk.partition, chunk.first.plus(chunk.count));
+    /// The partition's records before `next` have been printed to `out`, or filtered out.
+    pub(super) fn printed(&mut self, out: &Out, partition: u32, next: Offset) {
+        let position = out.position();
+        let mut at_position = self.undelivered.iter_mut().rev().take_while(|it| it.position == position);
+        match at_position.find(|it| it.partition == partition) {
+            Some(same) => same.next = next,
+            None => self.undelivered.push_back(Printed { position, partition, next }),
+        }
     }
 
-    /// All that was written is printed.
-    pub(super) fn flushed(&mut self) {
-        self.printed.clone_from(&self.written);
+    /// Finds out which records have been delivered.
+    pub(super) fn advance(&mut self, out: &Out) {
+        let delivered = out.delivered();
+        let count = self.undelivered.partition_point(|it| it.position <= delivered);
+        self.delivered.extend(self.undelivered.drain(..count).map(|it| (it.partition, it.next)));
     }
 
     pub(super) fn is_due(&self) -> bool {
         self.last_commit.elapsed() >= COMMIT_INTERVAL
     }
 
-    /// Waits for `next`, and commits what was printed when that is due: no further record may ever come.
+    /// Waits for `next`, and meanwhile commits what is delivered: no further record may ever come.
     pub(super) async fn keep_until<T>(
         &mut self,
         client: &Client,
+        out: &Out,
         next: impl Future<Output = T>,
     ) -> Result<T, ClientError> {
         let mut next = std::pin::pin!(next);
-        if let Some(left) = COMMIT_INTERVAL.checked_sub(self.last_commit.elapsed()) {
-            if let Ok(next) = tokio::time::timeout(left, &mut next).await {
-                return Ok(next);
+        loop {
+            match tokio::time::timeout(COMMIT_INTERVAL.saturating_sub(self.last_commit.elapsed()), &mut next).await {
+                Ok(next) => return Ok(next),
+                Err(_) => self.commit(client, out).await?,
             }
         }
-        self.commit(client).await?;
-        Ok(next.await)
     }
 
-    pub(super) async fn commit(&mut self, client: &Client) -> Result<(), ClientError> {
+    pub(super) async fn commit(&mut self, client: &Client, out: &Out) -> Result<(), ClientError> {
         self.last_commit = Instant::now();
-        let moved = self.printed.iter().filter(|(partition, offset)| self.committed.get(partition) != Some(offset));
+        self.advance(out);
+        let moved = self.delivered.iter().filter(|(partition, offset)| self.committed.get(partition) != Some(offset));
         let topic = &self.topic;
         let position = |(partition, offset): (&u32, &Offset)| GroupPosition {
             topic: topic.clone(),
@@ -116,7 +142,7 @@ impl Progress {
                 client.check_topic_is(topic, &self.topic_id).await?;
             }
             client.set_positions_of_type(&self.group, Some(false), &positions).await?;
-            self.committed.clone_from(&self.printed);
+            self.committed.clone_from(&self.delivered);
         }
         Ok(())
     }

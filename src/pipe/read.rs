@@ -3,7 +3,7 @@
 use super::exit::Failure;
 use super::json_record::JsonRecord;
 use super::newest::{ends, newest};
-use super::output::Out;
+use super::output::{pipe_drained, Out};
 use super::place::OffsetArgument;
 use super::progress::Progress;
 use super::schema::Decoder;
@@ -21,6 +21,8 @@ use std::time::Duration;
 const WARNS_AFTER: Duration = Duration::from_millis(500);
 /// With --follow, added partitions are noticed within this time.
 const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// After a signal or a failure, the reader of a pipe has this long to take what is in it. The rest is not committed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Print a topic's records, one per line
 #[derive(Debug, Args)]
@@ -82,6 +84,9 @@ pub struct ReadArgs {
     /// Resume from and commit to this consumer group
     #[arg(long = "as", short = 'g', visible_alias = "group", value_name = "NAME", conflicts_with = "last")]
     group: Option<String>,
+    /// With --as, continue although unread records were trimmed
+    #[arg(long, requires = "group", hide_short_help = true)]
+    skip_trimmed: bool,
     /// Wait for new records until Ctrl-C
     #[arg(long, short)]
     follow: bool,
@@ -174,7 +179,7 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
     }
     let until = until.map(|until| until.at);
     let mut progress = match &args.group {
-        Some(group) => Some(Progress::of(&client, group, &args.topic, &partitions, from.at).await?),
+        Some(group) => Some(Progress::of(&client, group, &args.topic, &partitions, from.at, args.skip_trimmed).await?),
         None => None,
     };
     let mut selector = (args.decode || args.filter.is_some()).then(|| Selector {
@@ -182,7 +187,8 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
         filter: args.filter.clone(),
         warned: BTreeSet::new(),
     });
-    let reading = read(common, &client, &args, (&from, until, partitions), &mut progress, &mut selector);
+    let mut out = common.out();
+    let reading = read(&mut out, &client, &args, (&from, until, partitions), &mut progress, &mut selector);
     let ended = match args.follow {
         true => signals::while_wanted(reading).await,
         false => signals::to_the_end(reading).await,
@@ -190,7 +196,11 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
     // The corrected filter must see the same records.
     progress.take_if(|_| selector.as_ref().is_some_and(Selector::is_refused));
     if let Some(progress) = &mut progress {
-        let committed = progress.commit(&client).await;
+        // What the pipe's reader takes after this process has exited would be repeated.
+        if out.flush().is_ok() {
+            signals::unless_stopped(tokio::time::timeout(DRAIN_TIMEOUT, pipe_drained())).await;
+        }
+        let committed = progress.commit(&client, &out).await;
         // A denial that ended the read is the cause to report, whatever became of this commit.
         if !ended.as_ref().is_err_and(Failure::is_denied) {
             committed?;
@@ -200,7 +210,7 @@ async fn execute(common: &Common, args: ReadArgs) -> Result<(), Failure> {
 }
 
 async fn read(
-    common: &Common,
+    out: &mut Out,
     client: &Client,
     args: &ReadArgs,
     (from, until, partitions): (&OffsetArgument, Option<ReadFrom>, Vec<u32>),
@@ -223,7 +233,6 @@ async fn read(
         let options = subscription_options(args, Vec::new(), ReadFrom::Earliest, args.count_max());
         records = stream::select(records, added_partitions(client, &args.topic, partition_count, options)).boxed();
     }
-    let mut out = common.out();
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
         let next = match records.next().now_or_never() {
@@ -242,10 +251,7 @@ async fn read(
                     records.next().await
                 };
                 match progress.as_mut().filter(|_| !is_refused) {
-                    Some(progress) => {
-                        progress.flushed();
-                        progress.keep_until(client, next).await?
-                    }
+                    Some(progress) => progress.keep_until(client, out, next).await?,
                     None => next.await,
                 }
             }
@@ -253,20 +259,23 @@ async fn read(
         match next {
             Some(Ok(mut chunk)) => {
                 match selector {
-                    Some(selector) => left -= print_matches(&mut out, args, &mut chunk, selector, left).await?,
+                    Some(selector) => left -= print_matches(out, args, &mut chunk, selector, progress, left).await?,
                     None => {
                         chunk.count = chunk.count.min(left);
                         left -= chunk.count;
-                        chunk.records().try_for_each(|record| print(&mut out, args, &chunk, &record))?;
+                        for record in chunk.records() {
+                            print(out, args, &chunk, &record)?;
+                            progress.iter_mut().for_each(|it| it.printed(out, chunk.partition, record.offset.plus(1)));
+                        }
                     }
                 }
                 if let Some(progress) = progress {
-                    progress.wrote(&chunk);
+                    progress.printed(out, chunk.partition, chunk.first.plus(chunk.count));
+                    progress.advance(out);
                     // During a backlog the next chunk is always ready.
                     if progress.is_due() && !selector.as_ref().is_some_and(Selector::is_refused) {
                         out.flush()?;
-                        progress.flushed();
-                        progress.commit(client).await?;
+                        progress.commit(client, out).await?;
                     }
                 }
             }
@@ -281,8 +290,8 @@ async fn read(
         }
     }
     out.flush()?;
-    if let Some(progress) = progress {
-        progress.flushed();
+    if let Some(progress) = progress.as_mut().filter(|_| !selector.as_ref().is_some_and(Selector::is_refused)) {
+        progress.keep_until(client, out, pipe_drained()).await?;
     }
     Ok(())
 }
@@ -384,6 +393,7 @@ async fn print_matches(
     args: &ReadArgs,
     chunk: &mut Chunk,
     Selector { decoder, filter, .. }: &mut Selector,
+    progress: &mut Option<Progress>,
     count_max: u64,
 ) -> Result<u64, Failure> {
     let mut printed = 0;
@@ -397,6 +407,7 @@ async fn print_matches(
             true => print_decoded(out, args, chunk, &record, decoder).await?,
             false => print(out, args, chunk, &record)?,
         }
+        progress.iter_mut().for_each(|it| it.printed(out, chunk.partition, record.offset.plus(1)));
         printed += 1;
         if printed == count_max {
             // It counts offsets, and a compacted batch lacks some.

@@ -60,7 +60,8 @@ async fn groups_are_described_deleted_and_missed_in_words() {
     expect(&cluster.balsa(&["topic", "trim", "access", "--before", "4"]), 0, &[]);
     let standing = json_lines(&cluster.balsa(&["consumers", "list", "-o", "json"])).remove(0);
     assert_eq!(standing["behind"], 1, "{standing}");
-    let read = cluster.balsa(&["read", "access", "--as", "billing"]);
+    expect(&cluster.balsa(&["read", "access", "--as", "billing"]), 3, &["--skip-trimmed"]);
+    let read = cluster.balsa(&["read", "access", "--as", "billing", "--skip-trimmed"]);
     expect(&read, 0, &["access/0: offsets 2 to 3 were trimmed before billing read them"]);
     assert_eq!(printed(&read), "c\n");
     // Positions belong to the topic, not to its name.
@@ -135,4 +136,21 @@ async fn records_past_their_retention_go_from_all_replicas_alike() {
     let described = printed(&cluster.balsa(&["topic", "describe", "large"]));
     assert!(described.contains("5000000 bytes of each partition kept"), "{described}");
     expect(&cluster.balsa(&["topic", "alter", "large", "--retention-bytes", "a lot"]), 2, &["10GB"]);
+}
+
+#[tokio::test]
+async fn records_that_are_still_in_the_pipe_when_its_reader_exits_are_not_committed() {
+    let cluster = Cluster::start("consumers-pipe", 1).await;
+    expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
+    // The second input is more than a pipe holds.
+    for (group, count) in [("small", 10), ("large", 50_000)] {
+        let lines = String::from_iter((0..count).map(|number| format!("{number}\n")));
+        expect(&cluster.balsa_fed(&["append", "t"], lines.as_bytes()), 0, &[]);
+        // The shell reads no more than its lines.
+        let script = format!(r#""$0" read t --as {group} | {{ read -r first; read -r second; }}"#);
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &script, crate::support::BALSA]).env("BALSA_SERVERS", cluster.servers().join(","));
+        expect(&shell.output().unwrap(), 0, &[]);
+        assert_eq!(printed(&cluster.balsa(&["read", "t", "--as", group, "--count", "1"])), "2\n", "{group}");
+    }
 }
