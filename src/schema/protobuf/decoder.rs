@@ -2,8 +2,10 @@
 //!
 //! `prost-reflect` visits every declared field of every message, drops a negative zero, and recurses without limit through
 //! `google.protobuf.Any`.
+//!
+//! No field is dropped: those that the schema lacks appear under [`UNKNOWN_KEY`], or fail where JSON has no place for them.
 
-use super::field::{content_type, is_null, Field, Mapping};
+use super::field::{content_type, is_null, Field, Mapping, UNKNOWN_KEY};
 use super::{check_limit, join, Violation, DECODED_BYTES_MAX, NESTING_MAX};
 use base64::prelude::{Engine, BASE64_STANDARD};
 use prost::encoding::{decode_key, decode_varint, WireType};
@@ -71,24 +73,41 @@ struct Decoder {
 }
 
 impl Decoder {
-    /// A message can be split into several parts, which are merged.
-    fn scan<'a>(
+    /// For a message whose JSON is no object of fields.
+    fn scan_declared<'a>(
         &mut self,
         message: &MessageDescriptor,
         parts: &[Raw<'a>],
         depth: usize,
     ) -> Result<Present<'a>, Violation> {
+        let (present, unknown) = self.scan(message, parts, depth)?;
+        match decode_key(&mut &unknown[..]) {
+            Ok((number, _)) => Err(Violation::new("", format!("{} has no field {number}", message.full_name()))),
+            Err(_) => Ok(present),
+        }
+    }
+
+    /// A message can be split into several parts, which are merged. Also returns the bytes of the undeclared fields.
+    fn scan<'a>(
+        &mut self,
+        message: &MessageDescriptor,
+        parts: &[Raw<'a>],
+        depth: usize,
+    ) -> Result<(Present<'a>, Vec<u8>), Violation> {
         self.messages += parts.len();
         check_limit("the number of messages in the record", self.messages, MESSAGES_MAX)?;
         check_limit("the nesting depth", depth, NESTING_MAX)?;
         let (mut present, mut oneofs) = (Present::new(), BTreeMap::new());
+        let mut unknown = Vec::new();
         for mut bytes in parts.iter().map(|part| part.bytes()) {
             while !bytes.is_empty() {
+                let from_key = bytes;
                 let (number, wire_type) = decode_key(&mut bytes).map_err(malformed)?;
                 let known = present.remove(&number).or_else(|| Some((self.find(message, number)?, Vec::new())));
                 let Some((field, mut values)) = known else {
                     self.has_unknown_fields = true;
                     self.take(wire_type, &mut bytes, depth).map_err(|error| within(&number.to_string(), error))?;
+                    unknown.extend(&from_key[..from_key.len() - bytes.len()]);
                     continue;
                 };
                 self.take_field(&field, wire_type, &mut bytes, &mut values, depth)
@@ -99,7 +118,7 @@ impl Decoder {
                 present.insert(number, (field, values));
             }
         }
-        Ok(present)
+        Ok((present, unknown))
     }
 
     fn find(&mut self, message: &MessageDescriptor, number: u32) -> Option<Field> {
@@ -168,15 +187,31 @@ impl Decoder {
     }
 
     fn message(&mut self, message: &MessageDescriptor, parts: &[Raw<'_>], depth: usize) -> Result<(), Violation> {
-        let (present, start) = (self.scan(message, parts, depth)?, self.json.len());
         match if self.is_counting { Mapping::Fields } else { Mapping::of(message) } {
-            Mapping::Fields | Mapping::Empty => self.object(|this| this.fields(&present, depth)),
+            Mapping::Fields | Mapping::Empty => self.object(|this| this.members(message, parts, depth)),
+            Mapping::Container => {
+                let present = self.scan_declared(message, parts, depth)?;
+                let field = Field::Own(message.get_field(1).expect("a container has it"));
+                self.field(&field, values_of(&present, 1), depth)
+            }
+            Mapping::Value => match self.scan_declared(message, parts, depth)?.pop_last() {
+                Some((2, (_, values))) if !f64::from_bits(Raw::last(&values).number()).is_finite() => {
+                    Err(Violation::new("", "the number in a Value is not finite"))
+                }
+                Some((_, (field, values))) => self.value(&field.kind(), &values, depth),
+                None => self.print(()),
+            },
             Mapping::Wrapper => {
+                let present = self.scan_declared(message, parts, depth)?;
                 let kind = message.get_field(1).expect("a wrapper has it").kind();
                 self.value(&kind, values_of(&present, 1), depth)
             }
-            Mapping::Any => self.object(|this| this.any(message, &present, depth)),
+            Mapping::Any => {
+                let present = self.scan_declared(message, parts, depth)?;
+                self.object(|this| this.any(message, &present, depth))
+            }
             Mapping::Library => {
+                let (present, start) = (self.scan_declared(message, parts, depth)?, self.json.len());
                 self.is_counting = true;
                 self.fields(&present, depth)?;
                 self.is_counting = false;
@@ -200,8 +235,17 @@ impl Decoder {
             self.key("value")?;
             return self.message(&message, &[content], depth + 1);
         }
-        let present = self.scan(&message, &[content], depth + 1)?;
-        self.fields(&present, depth + 1)
+        self.members(&message, &[content], depth + 1)
+    }
+
+    fn members(&mut self, message: &MessageDescriptor, parts: &[Raw<'_>], depth: usize) -> Result<(), Violation> {
+        let (present, unknown) = self.scan(message, parts, depth)?;
+        self.fields(&present, depth)?;
+        if !unknown.is_empty() {
+            self.key(UNKNOWN_KEY)?;
+            self.print(BASE64_STANDARD.encode(unknown))?;
+        }
+        Ok(())
     }
 
     fn fields(&mut self, present: &Present<'_>, depth: usize) -> Result<(), Violation> {
@@ -239,7 +283,7 @@ impl Decoder {
         let [key_kind, value_kind] = [entry.map_entry_key_field().kind(), entry.map_entry_value_field().kind()];
         let mut by_key = BTreeMap::new();
         for one in entries {
-            let (present, start) = (self.scan(entry, &[*one], depth)?, self.json.len());
+            let (present, start) = (self.scan_declared(entry, &[*one], depth)?, self.json.len());
             self.value(&key_kind, values_of(&present, 1), depth)?;
             by_key.insert(self.json.split_off(start), present);
         }

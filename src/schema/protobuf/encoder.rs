@@ -1,8 +1,9 @@
 //! Converts the proto3 JSON mapping to a message. `prost-reflect` would read numbers as `f64`, and drop a negative zero.
 //!
-//! Fields are written in the order of their numbers, so equal keys have equal bytes.
+//! Fields are written in the order of their numbers, and the entries of a map or `Struct` in the order of their keys, so equal
+//! record keys have equal bytes.
 
-use super::field::{content_type, is_null, Field, Mapping};
+use super::field::{content_type, is_null, Field, Mapping, UNKNOWN_KEY};
 use super::names::declared;
 use super::{within, Violation};
 use crate::number::integer;
@@ -55,6 +56,20 @@ impl Encoder {
             (Mapping::Wrapper, _) => {
                 self.single(&Field::Own(message.get_field(1).expect("a wrapper has it")), json, &mut bytes)?
             }
+            (Mapping::Container, _) => {
+                self.field(&Field::Own(message.get_field(1).expect("a container has it")), json, &mut bytes)?
+            }
+            (Mapping::Value, _) => {
+                let number = match json {
+                    Json::Null => 1,
+                    Json::Number(_) => 2,
+                    Json::String(_) => 3,
+                    Json::Bool(_) => 4,
+                    Json::Object(_) => 5,
+                    Json::Array(_) => 6,
+                };
+                self.single(&Field::Own(message.get_field(number).expect("a Value has it")), json, &mut bytes)?
+            }
             (Mapping::Any, Json::Object(members)) => self.any(message, members, &mut bytes)?,
             (_, Json::Object(members)) => self.fields(message, members, None, &mut bytes)?,
             _ => return Err(mismatch("an object", json)),
@@ -90,9 +105,17 @@ impl Encoder {
         bytes: &mut Vec<u8>,
     ) -> Result<(), Violation> {
         let (mut given, mut oneofs) = (BTreeMap::new(), BTreeSet::new());
+        let mut unknown = Vec::new();
         for (key, value) in members.iter().filter(|(key, _)| Some(&***key) != except) {
             let refuse = |rule| Err(within(key, Violation::new("", rule)));
-            let Some(field) = find(message, key) else { return refuse("the schema has no such field") };
+            let field = match find(message, key) {
+                Some(field) => field,
+                None if key == UNKNOWN_KEY => {
+                    unknown = self.value(&Kind::Bytes, value).map_err(|violation| within(key, violation))?;
+                    continue;
+                }
+                None => return refuse("the schema has no such field"),
+            };
             let kind = field.kind();
             let takes_null =
                 is_null(&kind) || kind.as_message().is_some_and(|it| it.full_name() == "google.protobuf.Value");
@@ -110,16 +133,22 @@ impl Encoder {
         if let Some(missing) = required.iter().find(|field| given.get(&field.number()).is_none_or(Option::is_none)) {
             return Err(Violation::new(declared(missing.name()), "the required field is missing"));
         }
-        let mut set = given.into_values().flatten();
-        set.try_for_each(|(key, field, value)| {
-            self.field(&field, value, bytes).map_err(|violation| within(key, violation))
-        })
+        for (key, field, value) in given.into_values().flatten() {
+            self.field(&field, value, bytes).map_err(|violation| within(key, violation))?;
+        }
+        bytes.extend(unknown);
+        Ok(())
     }
 
     fn field(&mut self, field: &Field, json: &Json<'_>, bytes: &mut Vec<u8>) -> Result<(), Violation> {
         match (field.kind(), json) {
             (Kind::Message(entry), Json::Object(members)) if field.is_map() => {
                 let mut keys = BTreeSet::new();
+                let mut members = Vec::from_iter(members);
+                if entry.map_entry_key_field().kind() != Kind::String {
+                    // An integer has several spellings.
+                    members.sort_by_cached_key(|(key, _)| integer(key).map(|number| number.to_string()));
+                }
                 for (key, value) in members {
                     let entry =
                         self.entry(&entry, key, value, &mut keys).map_err(|violation| within(key, violation))?;

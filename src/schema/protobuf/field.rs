@@ -4,6 +4,9 @@ use super::names::declared;
 use prost::encoding::WireType;
 use prost_reflect::{ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
+/// The key under which a message's JSON has the fields that its schema does not declare: their bytes, in base64.
+pub(super) const UNKNOWN_KEY: &str = "@unknown";
+
 pub(super) enum Field {
     Own(FieldDescriptor),
     Extension(ExtensionDescriptor),
@@ -53,6 +56,10 @@ pub(super) enum Mapping {
     /// The value of its only field.
     Wrapper,
     Any,
+    /// `Struct` or `ListValue`: the object or array in its only field.
+    Container,
+    /// `Value`: whichever of its fields is set.
+    Value,
     /// Another well-known type, which `prost-reflect` converts.
     Library,
 }
@@ -63,13 +70,28 @@ impl Mapping {
         match (name, name.strip_suffix("Value")) {
             ("Any", _) => Mapping::Any,
             ("Empty", _) => Mapping::Empty,
-            ("Timestamp" | "Duration" | "FieldMask" | "Struct" | "Value" | "ListValue", _) => Mapping::Library,
+            ("Timestamp" | "Duration" | "FieldMask", _) => Mapping::Library,
+            // A schema can declare other messages with these names.
+            ("Struct" | "ListValue", _) if message.get_field(1).is_some_and(|it| it.is_map() || it.is_list()) => {
+                Mapping::Container
+            }
+            ("Value", _) if (1..=6).all(|number| message.get_field(number).is_some_and(is_kind_of_value)) => {
+                Mapping::Value
+            }
             (_, Some("Double" | "Float" | "Int64" | "UInt64" | "Int32" | "UInt32" | "Bool" | "String" | "Bytes")) => {
                 message.get_field(1).map_or(Mapping::Fields, |_| Mapping::Wrapper)
             }
             _ => Mapping::Fields,
         }
     }
+}
+
+/// Whether the field can be one of a `Value`. One that led back to a `Value` without a container would recurse forever.
+fn is_kind_of_value(field: FieldDescriptor) -> bool {
+    let is_container = |message: &MessageDescriptor| {
+        matches!(message.name(), "Struct" | "ListValue") && Mapping::of(message) == Mapping::Container
+    };
+    !field.is_list() && field.kind().as_message().is_none_or(is_container)
 }
 
 pub(super) fn is_null(kind: &Kind) -> bool {

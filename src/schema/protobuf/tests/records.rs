@@ -129,3 +129,33 @@ fn a_time_is_never_rounded() {
         assert_eq!(schema.encode(&json!({field: time}).to_string(), None).is_ok(), is_exact, "{time}");
     }
 }
+
+#[test]
+fn equal_structs_and_maps_have_equal_bytes_and_equal_json() {
+    let schema = proto3(
+        "import 'google/protobuf/struct.proto'; message M { google.protobuf.Struct s = 1; map<int32, bool> m = 2; }",
+    );
+    let members = Vec::from_iter(('a'..='p').map(|key| format!(r#""{key}":[{{"x":null,"y":1.5,"z":"{key}"}}]"#)));
+    let sorted = format!(r#"{{"s":{{{}}},"m":{{"10":true,"11":true}}}}"#, members.join(","));
+    let reversed = Vec::from_iter(members.into_iter().rev()).join(",");
+    let bytes = schema.encode(&format!(r#"{{"m":{{"11":true,"1e1":true}},"s":{{{reversed}}}}}"#), None).unwrap();
+    assert_eq!(schema.encode(&sorted, None).unwrap(), bytes);
+    assert_eq!(schema.json(&bytes).unwrap(), sorted);
+}
+
+#[test]
+fn undeclared_fields_are_shown_and_appended_unchanged() {
+    let schema = proto3(
+        "import 'google/protobuf/wrappers.proto';
+        message M { M inner = 1; map<int32, int32> map = 2; google.protobuf.Int32Value wrapped = 3; }",
+    );
+    // Field 9 in the inner message, then field 8 and an empty group 7 in the outer one.
+    let record = [0, 10, 2, 72, 1, 66, 1, b'x', 59, 60];
+    let json = schema.json(&record).unwrap();
+    assert_eq!(json, r#"{"inner":{"@unknown":"SAE="},"@unknown":"QgF4Ozw="}"#);
+    assert_eq!(schema.encode(&json, None).unwrap(), record);
+    assert_refused(schema.encode(r#"{"@unknown":"QgU="}"#, None), "truncated");
+    for without_a_place in [18, 26] {
+        assert_refused(schema.json(&[0, without_a_place, 2, 72, 1]), "has no field 9");
+    }
+}
