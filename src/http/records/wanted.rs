@@ -34,7 +34,7 @@ pub(crate) struct Wanted {
     pub(super) filter: Option<Filter>,
     /// Adds the JSON form of keys and values that have a schema.
     pub(super) decodes: bool,
-    /// Lines have warnings only on request, because programs take each line for a record.
+    /// Lines say if the filter's answer may be incomplete, unless the client wants only records.
     pub(super) warns: bool,
     /// Records that come faster than a person can look at them are left out.
     pub(super) skips: bool,
@@ -92,7 +92,7 @@ impl Wanted {
             key: query.bytes("key"),
             contains: query.bytes("contains").map(|bytes| Finder::new(&bytes).into_owned()),
             filter: filter.map_err(|error| Status::invalid_argument(format!("invalid filter: {error}")))?,
-            warns: query.flag("warnings")?.unwrap_or(false),
+            warns: query.flag("warnings")?.unwrap_or(true),
             decodes: query.flag("decode")?.unwrap_or(false),
             skips: query.flag("skip")?.unwrap_or(false),
             stale: query.flag("stale")?.unwrap_or(false),

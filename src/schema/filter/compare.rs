@@ -38,6 +38,14 @@ fn has_year_last(text: &str) -> bool {
     matches!(Vec::from_iter(digits)[..], [1 | 2, 1 | 2, 4])
 }
 
+/// As people write a number. With an exponent, a plus sign or a leading zero, text is more likely a code or a hash.
+fn is_plain_number(text: &str) -> bool {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    is_digits(whole) && is_digits(fraction) && (whole == "0" || !whole.starts_with('0'))
+}
+
 /// ISO 8601, also with spaces or slashes. Without a zone, it is in UTC.
 fn instant(text: &str) -> Option<i128> {
     if !begins_with_year(text) || text.len() > 80 {
@@ -178,16 +186,14 @@ impl Comparison {
         {
             return self.order_instant(field);
         }
-        // Such as a postal code, whose leading zero counts.
-        let is_code =
-            self.text.len() > 1 && self.text.starts_with('0') && self.text.bytes().all(|it| it.is_ascii_digit());
-        let is_number = || Decimal::parse(field).is_some() || matches!(field, "NaN" | "Infinity" | "-Infinity");
+        let is_number = || match is_equality {
+            true => is_plain_number(field) && is_plain_number(&self.text),
+            false => Decimal::parse(field).is_some() || matches!(field, "NaN" | "Infinity" | "-Infinity"),
+        };
         match self.time_of_day.and_then(|literal| Some(time_of_day(field)?.cmp(&literal))) {
-            _ if is_equality && (self.is_quoted || self.text.contains('_') || is_code) => {
-                Ok(Some(field.cmp(&self.text)))
-            }
+            _ if is_equality && self.is_quoted => Ok(Some(field.cmp(&self.text))),
             Some(order) => Ok(Some(order)),
-            _ if !self.is_quoted && (self.number.is_some() || !is_equality) && is_number() => self.order_number(field),
+            _ if !self.is_quoted && is_number() => self.order_number(field),
             _ if is_equality => Ok(Some(field.cmp(&self.text))),
             _ if self.instant.is_some() && (!self.is_quoted || self.text.len() >= 10) => self.order_day(field),
             _ if !self.is_quoted && has_year_last(&self.text) => {

@@ -51,6 +51,21 @@ fn each_kind_of_term_selects_one_record_and_not_its_neighbour() {
 }
 
 #[test]
+fn text_equals_a_number_only_if_both_are_written_plainly() {
+    let equals = |text: &str, literal: &str| {
+        let record = format!(r#"{{"s": "{text}"}}"#);
+        let is_equal = selects(&format!("s = {literal}"), &record);
+        assert_ne!(selects(&format!("s != {literal}"), &record), is_equal, "{text} and {literal}");
+        is_equal
+    };
+    for (text, literal) in [("12e2", "1200"), ("0e4621", "0"), ("007", "7"), ("+47", "47"), ("5.", "5")] {
+        assert!(!equals(text, literal) && !equals(literal, text), "{text} and {literal}");
+    }
+    assert!(equals("12e2", "12e2") && equals("-0.50", "-0.5") && equals("1200.0", "1200"));
+    assert!(selects("n = 1200 s < 0.1", r#"{"n": 12e2, "s": "1e-05"}"#));
+}
+
+#[test]
 fn what_could_be_misunderstood_is_refused() {
     let (deep, long) = ("(".repeat(1_000), "a".repeat(FILTER_BYTES_MAX + 1));
     for text in [

@@ -188,13 +188,13 @@ async fn the_node_and_the_command_line_find_the_same_decoded_records() {
         [("211.90", vec![211]), ("country = NO AND total > 1096", vec![1_097, 1_099]), ("DK", vec![])]
     {
         let encoded = String::from_iter(filter.bytes().map(|byte| format!("%{byte:02x}")));
-        let (_, body) = http::get(node, &format!("/topics/t/records?where={encoded}"));
+        let (_, body) = http::get(node, &format!("/topics/t/records?where={encoded}&warnings=false"));
         let lines = body.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap());
         assert_eq!(offsets(lines.collect()), expected, "{filter}");
         assert_eq!(offsets(json_lines(&cluster.balsa(&["read", "t", "-o", "json", "--where", filter]))), expected);
     }
     // An empty result says why, if the filter cannot have been meant.
-    assert!(http::get(node, "/topics/t/records?where=totl=1&warnings").1.contains(r#"{"warnings":["#));
+    assert!(http::get(node, "/topics/t/records?where=totl=1").1.contains(r#"{"warnings":["#));
     assert!(http::get(node, "/topics/t/records?where=total%3Emany").1.contains(r#""error":"#));
     expect(&cluster.balsa(&["read", "t", "--where", "totl = 1"]), 0, &["totl"]);
     expect(&cluster.balsa(&["read", "t", "--where", "total > many"]), 2, &["total"]);
