@@ -34,7 +34,7 @@ impl FieldType {
 }
 
 /// How a field stores a time: as a number in Avro, and as text in Protobuf's JSON.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TimeType {
     Rfc3339,
     Date,

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 const PAIRS: usize = 10_000;
+const OTHER_MEANING: &str = "LOGICAL_TYPE_MISMATCH";
 
 /// Generates variants of the schema that a seed describes. Each nested type has its own seed, so a change stays local.
 struct Generator<'a> {
@@ -106,10 +107,14 @@ fn valid_default(schema: &Value) -> Option<Value> {
 /// The two columns that `Compare.java` prints.
 fn check(pair: &[String; 2]) -> (&'static str, String) {
     match pair.each_ref().map(|text| Schema::parse(Format::Avro, text, &[])) {
-        [Ok(reader), Ok(writer)] if reader.incompatibilities(&writer, &Default::default()).is_empty() => {
-            ("COMPATIBLE", reader.canonical(Default::default()))
+        [Ok(reader), Ok(writer)] => {
+            let verdict = match &reader.incompatibilities(&writer, &Default::default())[..] {
+                [] => "COMPATIBLE",
+                all if all.iter().any(|it| it.rule.contains(OTHER_MEANING)) => OTHER_MEANING,
+                _ => "INCOMPATIBLE",
+            };
+            (verdict, reader.canonical(Default::default()))
         }
-        [Ok(reader), Ok(_)] => ("INCOMPATIBLE", reader.canonical(Default::default())),
         _ => ("INVALID", String::new()),
     }
 }
@@ -135,6 +140,10 @@ fn avro_compatibility_agrees_with_the_java_library() {
     let mut differences = Vec::new();
     for (pair, java) in pairs.iter().zip(answers.lines()) {
         let (result, canonical) = check(pair);
+        // Java ignores logical types, so it has no verdict on these.
+        if result == OTHER_MEANING {
+            continue;
+        }
         // Java drops the dot of an alias in the null namespace, which changes its meaning.
         let ours = format!("{result}\t{}", canonical.replace("\".B", "\"B"));
         if ours != java {

@@ -1,10 +1,13 @@
-//! The specification's schema resolution, as Java's `SchemaCompatibility` applies it: logical types do not count.
+//! The specification's schema resolution, as Java's `SchemaCompatibility` applies it. Unlike there, a logical type may not
+//! change so that a stored number means another amount or time.
 //!
 //! The check compares each reachable pair of a reader's and a writer's type once, then propagates failures towards the root.
 //! A cycle without a failure is compatible. Nothing recurses, since names can chain types deeper than the stack allows.
 
+use super::logical::Logical;
 use super::model::{Field, Members, Type, TypeId, Types};
 use super::{refuse, within, AvroSchema, Budget, Interrupt, Violation, NESTING_MAX, VIOLATIONS_MAX};
+use crate::TimeType;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -99,16 +102,28 @@ impl<'a> Graph<'a> {
                 let rule = format!("the reader's size is {size} and the writer's is {written} (FIXED_SIZE_MISMATCH)");
                 self.fail(pair, refuse(rule))
             }
-            _ => Ok(()),
+            _ => match Unit::of(self.reader, reader_id).zip(Unit::of(self.writer, writer_id)) {
+                Some((read, written)) if read != written => {
+                    let rule = format!("the reader would take {written} for {read} (LOGICAL_TYPE_MISMATCH)");
+                    self.fail(pair, refuse(rule))
+                }
+                _ => Ok(()),
+            },
         }
     }
 
     fn compare_branches(&mut self, pair: usize, branches: &Members<TypeId>, writer: TypeId) -> Result<(), Violation> {
         self.budget.spend(branches.list().len())?;
-        for (_, branch) in branches.list() {
-            if types_match(&self.reader[*branch], &self.writer[writer]) {
-                self.link(pair, None, (*branch, writer))?;
-            }
+        let written = &self.writer[writer];
+        let all = branches.list().iter().map(|(_, branch)| *branch);
+        let mut matching = Vec::from_iter(all.filter(|branch| types_match(&self.reader[*branch], written)));
+        if written.name().is_none() {
+            // A reader takes the same type, or else the first promotion, whatever their logical types.
+            matching.sort_by_key(|branch| self.reader[*branch].keyword() != written.keyword());
+            matching.truncate(1);
+        }
+        for branch in matching {
+            self.link(pair, None, (branch, writer))?;
         }
         self.pairs[pair].tolerance = self.pairs[pair].children.len();
         if self.pairs[pair].children.is_empty() {
@@ -208,6 +223,45 @@ impl<'a> Graph<'a> {
             queue.extend(pair.children.iter().map(|(step, child)| (*child, Some((*step, index)))));
         }
         violations
+    }
+}
+
+/// What a stored value means. A type without one, such as a plain `long`, leaves that to the application.
+#[derive(PartialEq)]
+enum Unit {
+    Text,
+    Decimal { scale: usize },
+    Time(TimeType),
+}
+
+impl Unit {
+    fn of(types: &Types, id: TypeId) -> Option<Unit> {
+        match &types[id] {
+            Type::String => Some(Unit::Text),
+            Type::Bytes(Logical::Decimal { scale, .. })
+            | Type::Fixed { logical: Logical::Decimal { scale, .. }, .. } => Some(Unit::Decimal { scale: *scale }),
+            Type::Int | Type::Long => types.times.get(&id).copied().map(Unit::Time),
+            _ => None,
+        }
+    }
+}
+
+impl std::fmt::Display for Unit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (kind, unit_ns) = match *self {
+            Unit::Text | Unit::Time(TimeType::Rfc3339) => return f.write_str("a string"),
+            Unit::Decimal { scale } => return write!(f, "a decimal of scale {scale}"),
+            Unit::Time(TimeType::Date) => return f.write_str("a date"),
+            Unit::Time(TimeType::TimeOfDay { unit_ns }) => ("time", unit_ns),
+            Unit::Time(TimeType::Timestamp { unit_ns }) => ("timestamp", unit_ns),
+            Unit::Time(TimeType::LocalTimestamp { unit_ns }) => ("local-timestamp", unit_ns),
+        };
+        let unit = match unit_ns {
+            1 => "nanos",
+            1_000 => "micros",
+            _ => "millis",
+        };
+        write!(f, "{kind}-{unit}")
     }
 }
 

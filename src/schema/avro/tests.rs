@@ -123,7 +123,11 @@ fn canonical_text_keeps_meaning_and_drops_spelling() {
 #[test]
 fn changes_are_compatible_by_the_rules_of_schema_resolution() {
     const YES: Option<(&str, &str)> = None;
-    const TYPE: &str = "TYPE_MISMATCH";
+    const TYPE: &str = "(TYPE_MISMATCH";
+    const MEANING: Option<(&str, &str)> = Some(("", "LOGICAL_TYPE_MISMATCH"));
+    let fixed_decimal = |scale: u8| with(FIXED, &format!("'logicalType':'decimal','precision':4,'scale':{scale}"));
+    let time = |number: &str, logical: &str| format!("{{'type':'{number}','logicalType':'{logical}'}}");
+    let number_or = |logical: &str| format!("['double',{}]", time("long", logical));
     let (int, no_default) = (&field("'int'"), Some(("a", "READER_FIELD_MISSING_DEFAULT_VALUE")));
     let list = |item| record("L", &[("next", "['null','L']"), ("item", item)]);
     let nested = |item| field(&format!("['null',{{'type':'array','items':{}}}]", list(item)));
@@ -135,7 +139,16 @@ fn changes_are_compatible_by_the_rules_of_schema_resolution() {
         ("'float'", "'double'", YES, Some(("", TYPE))),
         ("'string'", "'bytes'", YES, YES),
         ("'int'", "{'type':'int','logicalType':'date'}", YES, YES),
-        (DECIMAL, &DECIMAL.replace('2', "3"), YES, YES),
+        (DECIMAL, &DECIMAL.replace("20", "30"), YES, YES),
+        (DECIMAL, &DECIMAL.replace(":2}", ":3}"), MEANING, MEANING),
+        (DECIMAL, "'bytes'", YES, YES),
+        (DECIMAL, "'string'", MEANING, MEANING),
+        (&fixed_decimal(2), &fixed_decimal(3), MEANING, MEANING),
+        (&time("long", "timestamp-millis"), &time("long", "timestamp-micros"), MEANING, MEANING),
+        (&time("long", "timestamp-millis"), &time("long", "local-timestamp-millis"), MEANING, MEANING),
+        (&time("int", "time-millis"), &time("long", "time-micros"), MEANING, Some(("", TYPE))),
+        (&number_or("timestamp-millis"), &number_or("timestamp-micros"), MEANING, MEANING),
+        (&format!("['string',{DECIMAL}]"), &format!("[{DECIMAL},'string']"), YES, YES),
         (ARRAY, MAP, Some(("", TYPE)), Some(("", TYPE))),
         (MAP, &MAP.replace("int", "long"), YES, Some(("[]", TYPE))),
         (&record("R", &[]), int, no_default, YES),
