@@ -20,6 +20,21 @@ pub struct RegistryResponse {
     pub body: ::prost::bytes::Bytes,
 }
 #[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// As in RequeueRequest.
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardResponse {
+    #[prost(uint64, tag = "1")]
+    pub discarded: u64,
+}
+#[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RequeueRequest {
     #[prost(string, tag = "1")]
@@ -33,6 +48,12 @@ pub struct RequeueRequest {
     /// From a dry run, for the first request: letters that have arrived since are not sent.
     #[prost(message, repeated, tag = "4")]
     pub previewed: ::prost::alloc::vec::Vec<LetterRange>,
+    /// A random number, the same in all calls of one command. Without it, a repeated call counts as another command.
+    #[prost(fixed64, tag = "5")]
+    pub run: u64,
+    /// Append a job that cannot be offered to this group alone, although other readers see it too.
+    #[prost(bool, tag = "6")]
+    pub may_append: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -53,13 +74,13 @@ pub struct RequeueResponse {
     pub dead_letter_topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub requeued: u32,
-    /// Letters that have no copy of their job, and whose original is gone.
+    /// Jobs whose original is gone, and that have no copy in a letter.
     #[prost(uint32, tag = "3")]
     pub gone: u32,
     /// Empty when all is done.
     #[prost(message, repeated, tag = "4")]
     pub remaining: ::prost::alloc::vec::Vec<LetterRange>,
-    /// Letters that an earlier call had sent.
+    /// Letters that an earlier command had sent.
     #[prost(uint32, tag = "5")]
     pub repeated: u32,
     /// Offsets of the dead-letter topic that were trimmed before a call read them.
@@ -68,6 +89,9 @@ pub struct RequeueResponse {
     /// In the first response: one for each partition.
     #[prost(message, repeated, tag = "7")]
     pub all: ::prost::alloc::vec::Vec<LetterRange>,
+    /// The part of `requeued` that was appended to its topic again.
+    #[prost(uint32, tag = "8")]
+    pub appended: u32,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1163,7 +1187,8 @@ pub mod dead_letters_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Appends the jobs of a share group's next dead letters to their topics again. A call that is repeated duplicates nothing.
+        /// Offers a share group its failed jobs again. The first call takes those in its queues, and the others take its next dead
+        /// letters. A call that is repeated duplicates nothing, and returns the same counts.
         pub async fn requeue(
             &mut self,
             request: impl tonic::IntoRequest<super::RequeueRequest>,
@@ -1187,6 +1212,30 @@ pub mod dead_letters_client {
                 .insert(GrpcMethod::new("balsa.internal.DeadLetters", "Requeue"));
             crate::shared::call(&mut self.inner, req, path).await
         }
+        /// Drops the failed jobs in a share group's queues.
+        pub async fn discard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.DeadLetters/Discard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("balsa.internal.DeadLetters", "Discard"));
+            crate::shared::call(&mut self.inner, req, path).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1202,11 +1251,17 @@ pub mod dead_letters_server {
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DeadLettersServer.
     pub trait DeadLetters: std::marker::Send + std::marker::Sync + 'static {
-        /// Appends the jobs of a share group's next dead letters to their topics again. A call that is repeated duplicates nothing.
+        /// Offers a share group its failed jobs again. The first call takes those in its queues, and the others take its next dead
+        /// letters. A call that is repeated duplicates nothing, and returns the same counts.
         fn requeue(
             &self,
             request: tonic::Request<super::RequeueRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::RequeueResponse>, tonic::Status>> + std::marker::Send;
+        /// Drops the failed jobs in a share group's queues.
+        fn discard(
+            &self,
+            request: tonic::Request<super::DiscardRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::DiscardResponse>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct DeadLettersServer<T> {
@@ -1314,6 +1369,51 @@ pub mod dead_letters_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RequeueSvc(inner);
+                        let (method, codec) = crate::shared::serve(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/balsa.internal.DeadLetters/Discard" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardSvc<T: DeadLetters>(pub Arc<T>);
+                    impl<
+                        T: DeadLetters,
+                    > tonic::server::UnaryService<super::DiscardRequest>
+                    for DiscardSvc<T> {
+                        type Response = super::DiscardResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as DeadLetters>::discard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardSvc(inner);
                         let (method, codec) = crate::shared::serve(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -352,7 +352,7 @@ pub struct QueueStatus {
     /// records that workers hold
     #[prost(uint64, tag = "5")]
     pub locked: u64,
-    /// records that wait for their dead letters to be written
+    /// records that wait to be requeued, or for their dead letters to be written
     #[prost(uint64, tag = "6")]
     pub failed: u64,
     /// Records that have left the queue without being accepted. The last three count offsets.
@@ -604,7 +604,7 @@ pub struct AcquireRequest {
     /// lock nothing, and set `is_ready`; such a call is safe to cancel
     #[prost(bool, tag = "6")]
     pub wait_only: bool,
-    /// set `is_empty`, which costs a round trip to a majority
+    /// set `is_empty` and `is_stopped`, which costs a round trip to a majority
     #[prost(bool, tag = "7")]
     pub check_empty: bool,
 }
@@ -619,15 +619,24 @@ pub struct AcquireResponse {
     /// the group's setting, if there are records
     #[prost(uint32, tag = "3")]
     pub delivery_limit: u32,
-    /// the same; empty: failed records are dropped
+    /// the same; empty if there is none
     #[prost(string, tag = "4")]
     pub dead_letter_topic: ::prost::alloc::string::String,
     /// records may be available
     #[prost(bool, tag = "5")]
     pub is_ready: bool,
-    /// no record is waiting, locked or failed
+    /// no record is waiting, locked or due for a dead letter
     #[prost(bool, tag = "6")]
     pub is_empty: bool,
+    /// the same, except that records wait in a queue that is full of failed ones
+    #[prost(bool, tag = "7")]
+    pub is_stopped: bool,
+    /// with either: the failed records that the queues keep
+    #[prost(uint64, tag = "8")]
+    pub failed: u64,
+    /// if there are records: failed ones get no dead letter, and are not kept
+    #[prost(bool, tag = "9")]
+    pub drops_failed: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1846,6 +1855,8 @@ pub mod measure_replicas_response {
         /// of the next record to be read; 0 where nothing was committed
         #[prost(uint64, tag = "2")]
         pub offset: u64,
+        #[prost(bool, tag = "3")]
+        pub is_committed: bool,
     }
     #[allow(clippy::all)]
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1866,6 +1877,9 @@ pub mod measure_replicas_response {
         /// when the queue was created; 0 if that is unknown
         #[prost(uint32, tag = "6")]
         pub topic_partitions: u32,
+        /// false in a share group from before feature level 7
+        #[prost(bool, tag = "7")]
+        pub has_safe_defaults: bool,
     }
 }
 #[allow(clippy::all)]

@@ -3,10 +3,12 @@
 use super::exit::Failure;
 use super::output::{cell, counted, Format, Table};
 use super::place::{self, offset_at};
+use super::requeue::{self, RequeueArgs};
 use super::{settings, Common};
 use balsa_client::{Client, ConsumerGroup, GroupPosition, QueueStatus, Tail};
 use balsa_common::ids::Offset;
-use clap::{Args, Subcommand};
+use balsa_state::catalog::GroupSettings;
+use clap::{ArgGroup, Args, Subcommand};
 use futures::future::join_all;
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
@@ -50,35 +52,42 @@ Examples:
   balsa consumers reset billing access --to earliest
   balsa consumers reset billing access --partition 2 --to 1000")]
     Reset(ResetArgs),
-    /// Set a share group's dead-letter topic, with your permissions
+    /// Set what becomes of a share group's failed jobs
     #[command(after_help = "\
-Failed records are copied as long as you may read their topic and write
-the dead-letter topic.
+Without a dead-letter topic, failed jobs stay in their queue. With one, they are
+copied as long as you may read their topic and write the dead-letter topic.
 
 Example:
   balsa consumers alter crawlers --dead-letters failed")]
+    #[command(group = ArgGroup::new("change").required(true).multiple(true))]
     Alter {
         /// The group
         group: String,
         /// The topic for failed records, or '' for none
-        #[arg(long, value_name = "TOPIC")]
-        dead_letters: String,
+        #[arg(long, value_name = "TOPIC", group = "change")]
+        dead_letters: Option<String>,
+        /// Without that topic, drop failed records instead of keeping them
+        #[arg(long, value_name = "BOOL", group = "change")]
+        drop_failed: Option<bool>,
     },
-    /// Send a share group's dead letters back to their queues
+    /// Run a share group's failed jobs again
     #[command(after_help = "\
-Each job is appended to its topic again, where every other reader sees it too.
+Only this group gets them: those in its queues, and those with a dead letter.
+If a letter's original is gone, its copy is appended to the topic. That needs
+--append if other groups read the topic.
+
 The letters remain. The consumer group GROUP.requeue records which were sent,
 so repeating the command sends only new ones.
 
 Examples:
   balsa consumers requeue crawlers --dry-run
   balsa consumers requeue crawlers")]
-    Requeue {
+    Requeue(RequeueArgs),
+    /// Drop the failed jobs in a share group's queues
+    #[command(after_help = "Example:\n  balsa consumers discard crawlers")]
+    Discard {
         /// The group
         group: String,
-        /// Only count the letters
-        #[arg(long)]
-        dry_run: bool,
     },
     /// Delete a group without active members, and its committed offsets
     #[command(after_help = "Example:\n  balsa consumers delete billing")]
@@ -114,8 +123,11 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
         Verb::List => list(common, &client).await?,
         Verb::Describe { group } => describe(common, &client, &group).await?,
         Verb::Reset(args) => reset(common, &client, &args).await?,
-        Verb::Alter { group, dead_letters } => set_dead_letters(&client, &group, &dead_letters).await?,
-        Verb::Requeue { group, dry_run } => super::requeue::run(common, &client, group, dry_run).await?,
+        Verb::Alter { group, dead_letters, drop_failed } => {
+            alter(&client, &group, dead_letters.as_deref(), drop_failed).await?;
+        }
+        Verb::Requeue(args) => requeue::run(common, &client, args).await?,
+        Verb::Discard { group } => requeue::discard(common, &client, group).await?,
         Verb::Delete { group } => {
             existing(&client, &group).await?;
             client.delete_consumer_group(&group).await?;
@@ -178,8 +190,13 @@ fn preview_reset(
     Ok(())
 }
 
-async fn set_dead_letters(client: &Client, group: &str, topic: &str) -> Result<(), Failure> {
-    let topic = Some(topic).filter(|topic| !topic.is_empty());
+async fn alter(
+    client: &Client,
+    group: &str,
+    dead_letters: Option<&str>,
+    drop_failed: Option<bool>,
+) -> Result<(), Failure> {
+    let topic = dead_letters.filter(|topic| !topic.is_empty());
     if let Some(topic) = topic {
         client.describe_topic(topic).await?;
     }
@@ -187,7 +204,7 @@ async fn set_dead_letters(client: &Client, group: &str, topic: &str) -> Result<(
         None => eprintln!("there is no group {group} yet; the setting applies once a worker creates it"),
         Some(known) if !known.is_share_group => {
             return Err(Failure::usage(format!(
-                "{group} is a consumer group, and only share groups have dead letters"
+                "{group} is a consumer group, and only share groups have dead letters or failed jobs"
             )));
         }
         Some(known) if known.queues.iter().any(|queue| Some(&*queue.topic) == topic) => {
@@ -197,11 +214,17 @@ async fn set_dead_letters(client: &Client, group: &str, topic: &str) -> Result<(
         }
         Some(_) => {}
     }
-    let copies = ("errors.deadletterqueue.copy.record.enable", topic.map(|_| "true"));
-    client.configure_group(group, &[("errors.deadletterqueue.topic.name", topic), copies]).await?;
-    match topic {
-        Some(topic) => eprintln!("the failed records of {group} are copied to {topic}"),
-        None => eprintln!("the failed records of {group} get no dead letters"),
+    let mut changes = Vec::new();
+    if dead_letters.is_some() {
+        changes.extend([(GroupSettings::DEAD_LETTERS, topic), (GroupSettings::COPY_RECORDS, topic.map(|_| "true"))]);
+    }
+    changes.extend(drop_failed.map(|drops| (GroupSettings::DROP_FAILED, drops.then_some("true"))));
+    client.configure_group(group, &changes).await?;
+    match (topic, drop_failed) {
+        (Some(topic), _) => eprintln!("the failed records of {group} are copied to {topic}"),
+        (None, Some(true)) => eprintln!("the failed records of {group} are dropped unless they get dead letters"),
+        (None, Some(false)) => eprintln!("the failed records of {group} are not dropped"),
+        (None, None) => eprintln!("the failed records of {group} get no dead letters"),
     }
     Ok(())
 }
@@ -303,7 +326,7 @@ const CAUSES: [Cause; 5] = [
 
 /// The lines below a share group's table.
 fn queue_remarks(group: &ConsumerGroup) -> String {
-    let pending: Cause = ("failed", "waiting for a dead letter", |queue| queue.failed);
+    let pending: Cause = ("failed", "failed and still in the queue", |queue| queue.failed);
     let totals =
         CAUSES.into_iter().chain([pending]).map(|(_, words, count)| (group.queues.iter().map(count).sum(), words));
     let causes = Vec::from_iter(

@@ -43,7 +43,7 @@ pub struct QueueStatus {
     pub waiting: u64,
     /// Records that workers hold.
     pub locked: u64,
-    /// Records that wait for their dead letters to be written.
+    /// Records that have failed, and wait to be requeued or for their dead letters to be written.
     pub failed: u64,
     /// Records that have left the queue because a worker rejected them.
     pub rejected: u64,

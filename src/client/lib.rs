@@ -81,6 +81,8 @@ pub use nodes::{JoinAnswer, JoinRequest};
 pub use nodes::{Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
 pub use partitioner::partition_of_key;
 pub use producer::{Deliveries, Delivery, Outgoing, Producer, ProducerOptions, SessionChoice};
+#[doc(hidden)]
+pub use queues::Polled;
 pub use queues::{Acknowledged, Job, Worker};
 pub use quotas::{ClientQuota, QuotaEntity, QuotaKind, QuotaName};
 #[doc(hidden)]

@@ -16,7 +16,7 @@ use balsa_server::arrival::Arrival;
 use balsa_server::hop::{is_passed_on, Lost};
 use balsa_server::rpc::Reply;
 use balsa_server::service::consumers::{check_name, ShareHeartbeat};
-use balsa_server::service::queues::{AckOutcome, AcquireRequest, Acquired, QueueRoute};
+use balsa_server::service::queues::{AckOutcome, AcquireRequest, Acquired, IdleQueues, QueueRoute};
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{validate_topic_name, QuotaKind, GROUP_SETTINGS};
 use balsa_state::partition::{Ack, AckType, Holder};
@@ -48,7 +48,7 @@ impl wire::queues_server::Queues for GrpcService {
                     false => wire::AcquireResponse::default(),
                 };
                 self.service.quotas().charge_consumed(response.records.iter().map(prost::Message::encoded_len));
-                if !response.records.is_empty() || response.is_empty || Instant::now() >= until {
+                if !response.records.is_empty() || response.is_empty || response.is_stopped || Instant::now() >= until {
                     return Ok(Response::new(response));
                 }
             }
@@ -130,11 +130,16 @@ impl GrpcService {
         routes: &[QueueRoute],
         began: Instant,
     ) -> Acquisition {
-        let (mut is_empty, mut failure) = (true, None);
+        let (mut idle, mut failure) = (Some(IdleQueues::default()), None);
         for route in routes {
             let waited_ms = began.elapsed().as_millis() as u32;
             match timeout(LEADER_TIMEOUT, self.ask_queue_leader(asked, route, None)).await {
-                Ok(Ok(response)) if response.records.is_empty() => is_empty &= response.is_empty,
+                Ok(Ok(response)) if response.records.is_empty() => {
+                    idle = idle.filter(|_| response.is_empty || response.is_stopped).map(|so_far| IdleQueues {
+                        failed: so_far.failed + response.failed,
+                        is_stopped: so_far.is_stopped || response.is_stopped,
+                    });
+                }
                 Ok(Ok(response)) => return Ok(wire::AcquireResponse { waited_ms, ..response }),
                 Ok(Err(status)) => failure = Some(status),
                 Err(_) => {
@@ -143,7 +148,7 @@ impl GrpcService {
                 }
             }
         }
-        failure.map_or(Ok(wire::AcquireResponse { is_empty, ..Default::default() }), Err)
+        failure.map_or(Ok(without_records(idle)), Err)
     }
 
     /// With `wait`, waits for records and locks none. Without, locks records and does not wait.
@@ -194,13 +199,19 @@ impl GrpcService {
             let settings = self.service.queues().queue_settings(&request.group);
             response.delivery_limit = settings.deliveries_max.into();
             response.dead_letter_topic = settings.dead_letters.as_deref().unwrap_or_default().to_owned();
+            response.drops_failed = settings.dead_letters.is_none() && !settings.keeps_failed;
         } else if let Some(error) = failure {
             return Err(error.into());
         } else if asked.check_empty {
-            response.is_empty = self.service.queues().are_queues_empty(&request.group, &route.targets).await?;
+            response = without_records(self.service.queues().idle_queues(&request.group, &route.targets).await?);
         }
         Ok(response)
     }
+}
+
+fn without_records(idle: Option<IdleQueues>) -> wire::AcquireResponse {
+    let Some(IdleQueues { failed, is_stopped }) = idle else { return wire::AcquireResponse::default() };
+    wire::AcquireResponse { is_empty: !is_stopped, is_stopped, failed, ..Default::default() }
 }
 
 /// The locked records. The batches may contain others too.

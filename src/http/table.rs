@@ -365,7 +365,7 @@ impl Table {
         let queues = named.chain(figures.other_lags.map(|_| (labels(OTHERS, OTHERS), figures.other_queues)));
         let help = "Records that a share group's workers hold, reported by the group coordinator";
         self.gauges("balsa_queue_locked_records", help, queues.clone().map(|(labels, queue)| (labels, queue.locked)));
-        let help = "Records that wait for their dead letters to be written, reported by the group coordinator";
+        let help = "Failed records that are still in their queues, reported by the group coordinator";
         self.gauges("balsa_queue_failed_records", help, queues.map(|(labels, queue)| (labels, queue.failed)));
         let unaccepted = figures.unaccepted.iter().flat_map(|lag| {
             let labels = |cause: &str| [labels(&lag.group, &lag.topic), vec![("cause", cause.to_owned())]].concat();

@@ -202,6 +202,7 @@ fn figures() -> Figures {
         topic: "t".into(),
         members: 1,
         records: 46,
+        trimmed: 0,
         silent_partitions: 0,
         queue,
         unaccepted,

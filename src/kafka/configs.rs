@@ -153,13 +153,14 @@ impl Handlers {
 
     async fn configs_of_group(&self, group: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
         let settings = self.service.consumer_groups().group_settings(group).await?;
+        let has_safe_defaults = self.service.queues().has_safe_defaults(group).await;
         let configs = GROUP_SETTINGS.map(|(name, kind)| {
             let code = match kind {
                 SettingType::Number { .. } => INT,
                 SettingType::Flag { .. } => BOOL,
                 SettingType::Start | SettingType::Isolation | SettingType::Topic => TEXT,
             };
-            let default = set(name, kind.default_text(), code, false);
+            let default = set(name, kind.default_text(has_safe_defaults), code, false);
             match settings.get(name) {
                 Some(value) => DescribedConfig { value: Some(value.into()), config_source: SET_ON_GROUP, ..default },
                 None => default,

@@ -17,6 +17,19 @@ pub struct RegistryResponse {
     #[prost(bytes = "bytes", tag = "2")]
     pub body: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// As in RequeueRequest.
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardResponse {
+    #[prost(uint64, tag = "1")]
+    pub discarded: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RequeueRequest {
     #[prost(string, tag = "1")]
@@ -30,6 +43,12 @@ pub struct RequeueRequest {
     /// From a dry run, for the first request: letters that have arrived since are not sent.
     #[prost(message, repeated, tag = "4")]
     pub previewed: ::prost::alloc::vec::Vec<LetterRange>,
+    /// A random number, the same in all calls of one command. Without it, a repeated call counts as another command.
+    #[prost(fixed64, tag = "5")]
+    pub run: u64,
+    /// Append a job that cannot be offered to this group alone, although other readers see it too.
+    #[prost(bool, tag = "6")]
+    pub may_append: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LetterRange {
@@ -48,13 +67,13 @@ pub struct RequeueResponse {
     pub dead_letter_topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub requeued: u32,
-    /// Letters that have no copy of their job, and whose original is gone.
+    /// Jobs whose original is gone, and that have no copy in a letter.
     #[prost(uint32, tag = "3")]
     pub gone: u32,
     /// Empty when all is done.
     #[prost(message, repeated, tag = "4")]
     pub remaining: ::prost::alloc::vec::Vec<LetterRange>,
-    /// Letters that an earlier call had sent.
+    /// Letters that an earlier command had sent.
     #[prost(uint32, tag = "5")]
     pub repeated: u32,
     /// Offsets of the dead-letter topic that were trimmed before a call read them.
@@ -63,6 +82,9 @@ pub struct RequeueResponse {
     /// In the first response: one for each partition.
     #[prost(message, repeated, tag = "7")]
     pub all: ::prost::alloc::vec::Vec<LetterRange>,
+    /// The part of `requeued` that was appended to its topic again.
+    #[prost(uint32, tag = "8")]
+    pub appended: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckTokenRequest {
@@ -868,6 +890,25 @@ pub mod dead_letters_client {
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
+        pub async fn discard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardRequest>,
+        ) -> Result<tonic::Response<super::DiscardResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/balsa.internal.DeadLetters/Discard",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
     }
 }
 /// Generated client implementations.
@@ -1638,6 +1679,10 @@ pub mod dead_letters_server {
             &self,
             request: tonic::Request<super::RequeueRequest>,
         ) -> impl std::future::Future<Output = Result<tonic::Response<super::RequeueResponse>, tonic::Status>> + std::marker::Send;
+        fn discard(
+            &self,
+            request: tonic::Request<super::DiscardRequest>,
+        ) -> impl std::future::Future<Output = Result<tonic::Response<super::DiscardResponse>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct DeadLettersServer<T: DeadLetters, F> {
@@ -1718,6 +1763,26 @@ pub mod dead_letters_server {
                             });
                         let response: tonic::Response<_> = (*inner)
                             .requeue(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/balsa.internal.DeadLetters/Discard" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first.unwrap().downcast::<super::DiscardRequest>().unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .discard(request)
                             .await?;
                         Ok(
                             response

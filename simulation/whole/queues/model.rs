@@ -183,10 +183,14 @@ impl Partition {
                 }
             }
             QueueChange::Open { .. }
+            | QueueChange::Create(_)
             | QueueChange::Archive { .. }
             | QueueChange::Tally { .. }
             | QueueChange::TallyAdded { .. }
             | QueueChange::Explain { .. } => {}
+            QueueChange::Settle { .. } | QueueChange::Offer { .. } => {
+                return Err((rule::ONE_HOLDER, "requeues or discards records, which nobody has asked for".into()));
+            }
             QueueChange::Reset { .. } | QueueChange::Delete => return Err((rule::JOB_KEPT, "drops its queue".into())),
         }
         Ok(())

@@ -74,7 +74,11 @@ pub(super) async fn run(mut job: Job, slot: OwnedSemaphorePermit, args: &WorkArg
         let next = match &job.dead_letter_topic {
             _ if !is_final => "it will be retried".to_owned(),
             Some(topic) => format!("it goes to topic {topic}"),
-            None => "it is dropped; use --dead-letters to keep such records".to_owned(),
+            None if job.drops_failed => "it is dropped, as the group's settings say".to_owned(),
+            None => {
+                control.has_left_failed.store(true, Relaxed);
+                format!("it waits for `balsa consumers requeue {}`", args.group)
+            }
         };
         let reason = process::reason(&stderr, &problem);
         job.set_reason(&reason);

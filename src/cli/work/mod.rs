@@ -7,8 +7,9 @@ mod job;
 mod process;
 
 use super::exit::Failure;
+use super::output::counted;
 use super::{signals, values, Common};
-use balsa_client::{Client, NewTopic, Reason, Topic, Worker};
+use balsa_client::{Client, NewTopic, Polled, Reason, Topic, Worker};
 use balsa_common::backoff::Backoff;
 use balsa_common::limits::BATCH_BYTES_MAX;
 use balsa_pipe::schema::Decoder;
@@ -16,12 +17,12 @@ use clap::Args;
 use std::ffi::OsString;
 use std::future::Future;
 use std::io::Write;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, Instant};
+use tokio::time::{sleep, timeout, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// The pause between checks for an empty queue.
@@ -44,6 +45,10 @@ what is too large for a variable; --json has no such limit.
 Exit code 0 accepts the record, 65 rejects it, and any other has it delivered
 again. Records are delivered at least once, in no fixed order. A new group starts
 at the oldest. When a command exits, the processes that it started are killed.
+
+A job that is rejected or reaches the delivery limit has failed. Without
+--dead-letters, it stays in the queue for `balsa consumers requeue`, and the
+exit code is 1.
 
 --dead-letters, --lock-time and --delivery-limit are saved, and apply to all
 workers of the group.
@@ -86,7 +91,7 @@ pub(super) struct WorkArgs {
     /// Others stay unchanged. A value that cannot be decoded counts as a failed attempt. See `balsa schema`.
     #[arg(long)]
     decode: bool,
-    /// Exit once the group has finished all records
+    /// Exit once all records are finished or have failed
     #[arg(long)]
     until_empty: bool,
     /// The command and its arguments
@@ -107,6 +112,8 @@ struct Control {
     decoder: Option<tokio::sync::Mutex<Decoder>>,
     succeeded: AtomicU64,
     failed: AtomicU64,
+    /// A job of this worker has failed for good, and the queue has kept it.
+    has_left_failed: AtomicBool,
 }
 
 impl Control {
@@ -177,6 +184,30 @@ async fn work(client: &Client, worker: &Worker, args: &Arc<WorkArgs>, control: &
         control.succeeded.load(Relaxed),
         control.failed.load(Relaxed)
     ));
+    if control.has_left_failed.load(Relaxed) {
+        check_left_jobs(client, args, control).await;
+    }
+}
+
+/// A worker that is stopped succeeds only if an operator has dealt with its failed jobs.
+async fn check_left_jobs(client: &Client, args: &WorkArgs, control: &Control) {
+    match timeout(GRACE, client.consumer_group(&args.group)).await {
+        Ok(Ok(group)) => {
+            let queues = group.iter().flat_map(|group| &group.queues).filter(|queue| queue.topic == args.topic);
+            fail_for_left_jobs(queues.map(|queue| queue.failed).sum(), false, args, control);
+        }
+        _ => control.fail(Failure::failed(format!("jobs have failed; see `balsa consumers describe {}`", args.group))),
+    }
+}
+
+fn fail_for_left_jobs(failed: u64, is_stopped: bool, WorkArgs { topic, group, .. }: &WorkArgs, control: &Control) {
+    if failed > 0 {
+        let stopped = if is_stopped { ", and gets no more until there are fewer" } else { "" };
+        control.fail(Failure::failed(format!(
+            "{group} has {} in {topic}{stopped}; run `balsa consumers requeue {group}`, or `balsa consumers discard {group}`",
+            counted(failed, "failed job")
+        )));
+    }
 }
 
 async fn start_jobs(
@@ -199,8 +230,12 @@ async fn start_jobs(
         // The first signal does not cancel this request: its records would stay locked.
         let mut jobs =
             match control.unless_aborted(worker.try_acquire(free, args.until_empty && free == args.jobs)).await {
-                None | Some(Ok(None)) => return,
-                Some(Ok(Some(jobs))) => jobs,
+                None => return,
+                Some(Ok(Polled::Idle { failed, is_stopped })) => {
+                    control.has_left_failed.store(false, Relaxed);
+                    return fail_for_left_jobs(failed, is_stopped, args, control);
+                }
+                Some(Ok(Polled::Jobs(jobs))) => jobs,
                 Some(Err(error)) if error.is_passing() => {
                     if failing_since.get_or_insert_with(Instant::now).elapsed() >= QUIET_OUTAGE && !is_reported {
                         report(&format!("cannot acquire records; retrying: {error}"));
@@ -225,7 +260,7 @@ async fn start_jobs(
             let wait = if args.until_empty { PAUSE } else { Duration::MAX };
             control.draining.run_until_cancelled(worker.await_records(wait)).await;
         }
-        // A restore may have taken the setting back, and failed records would be dropped.
+        // A restore may have taken the setting back, and failed records would get no letters.
         if args.dead_letters.is_some() && jobs.iter().any(|job| job.dead_letter_topic.is_none()) {
             configure(client, args).await.unwrap_or_else(|failure| control.fail(failure));
             jobs.iter_mut().for_each(|job| job.dead_letter_topic = args.dead_letters.as_deref().map(Arc::from));

@@ -39,6 +39,8 @@ pub struct Job {
     #[doc(hidden)]
     pub dead_letter_topic: Option<Arc<str>>,
     #[doc(hidden)]
+    pub drops_failed: bool,
+    #[doc(hidden)]
     pub lock_duration: Duration,
     locked_until: Instant,
     lock_token: u64,
@@ -54,7 +56,7 @@ pub struct Job {
 pub enum Acknowledged {
     /// It is committed.
     Applied,
-    /// The lock is gone, and the record will not be delivered again: it was accepted, or has failed.
+    /// The lock is gone, and the record will not be delivered again: it was accepted, or has failed and was not requeued.
     AlreadyFinished,
     /// The lock is gone, and the record is waiting or locked to another worker.
     LockLost,
@@ -62,7 +64,8 @@ pub enum Acknowledged {
 
 impl Job {
     pub(super) fn all_of(response: wire::AcquireResponse, source: &Arc<Source>, sent: Instant) -> Vec<Job> {
-        let wire::AcquireResponse { records, waited_ms, delivery_limit, dead_letter_topic, .. } = response;
+        let wire::AcquireResponse { records, waited_ms, delivery_limit, dead_letter_topic, drops_failed, .. } =
+            response;
         let locked_at = Instant::now().min(sent + Duration::from_millis(waited_ms.into()));
         let dead_letter_topic = (!dead_letter_topic.is_empty()).then(|| Arc::<str>::from(dead_letter_topic));
         let job = |acquired: wire::AcquiredRecord| {
@@ -77,6 +80,7 @@ impl Job {
                 delivery_count: acquired.delivery_count,
                 delivery_limit,
                 dead_letter_topic: dead_letter_topic.clone(),
+                drops_failed,
                 lock_duration,
                 locked_until: locked_at + lock_duration,
                 lock_token: acquired.lock_token,
@@ -125,7 +129,7 @@ impl Job {
         self.acknowledge(Action::Release).await
     }
 
-    /// Fails the record: it goes to the group's dead-letter topic, or is dropped if there is none.
+    /// Fails the record: it goes to the group's dead-letter topic, or else stays in the queue until it is requeued.
     ///
     /// # Errors
     /// As [`Job::accept`].

@@ -42,6 +42,18 @@ struct Source {
     group: String,
 }
 
+/// The result of one attempt to acquire records.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum Polled {
+    Jobs(Vec<Job>),
+    /// The workers can do nothing more. With `is_stopped`, records wait in a queue that is full of failed ones.
+    Idle {
+        failed: u64,
+        is_stopped: bool,
+    },
+}
+
 fn queues(channel: Channel) -> QueuesClient<Channel> {
     QueuesClient::new(channel).max_decoding_message_size(2 * RECORDS_MESSAGE_BYTES_MAX)
 }
@@ -137,8 +149,8 @@ impl Worker {
         let (client, began) = (&self.source.client, Instant::now());
         let (mut outage, mut outcome) = (None, Outcome::DidNotHappen);
         loop {
-            match self.try_acquire(count_max, false).await.map(Option::unwrap_or_default) {
-                Ok(jobs) if !jobs.is_empty() || began.elapsed() >= wait => return Ok(jobs),
+            match self.try_acquire(count_max, false).await {
+                Ok(Polled::Jobs(jobs)) if !jobs.is_empty() || began.elapsed() >= wait => return Ok(jobs),
                 Ok(_) => {
                     outage = None;
                     self.await_records(wait.saturating_sub(began.elapsed())).await;
@@ -164,12 +176,15 @@ impl Worker {
         let _ = self.left.await;
     }
 
-    /// One attempt, without waiting. With `check_empty`, returns `None` if the group has finished all records.
+    /// One attempt, without waiting. Only with `check_empty` can the result be `Idle`.
     #[doc(hidden)]
-    pub async fn try_acquire(&self, count_max: u32, check_empty: bool) -> Result<Option<Vec<Job>>, ClientError> {
+    pub async fn try_acquire(&self, count_max: u32, check_empty: bool) -> Result<Polled, ClientError> {
         let (request, sent) = (wire::AcquireRequest { count_max, check_empty, ..Default::default() }, Instant::now());
         let response = self.send(request, self.source.client.options().timeout).await?;
-        Ok((!response.is_empty).then(|| Job::all_of(response, &self.source, sent)))
+        Ok(match check_empty && (response.is_empty || response.is_stopped) {
+            true => Polled::Idle { failed: response.failed, is_stopped: response.is_stopped },
+            false => Polled::Jobs(Job::all_of(response, &self.source, sent)),
+        })
     }
 
     /// Waits until another attempt is worthwhile; that attempt reports any error. Safe to cancel.

@@ -75,8 +75,11 @@ async fn a_node_tells_positions_if_it_is_asked_and_zero_where_a_member_has_commi
     let ask = |with_consumers| {
         calls.measure_replicas(Request::new(wire::MeasureReplicasRequest { with_consumers, share_group: None }))
     };
-    let positions = [(t[0], 4), (t[1], 0)]
-        .map(|(group, offset)| wire::measure_replicas_response::Position { group: group.0, offset });
+    let positions = [(t[0], 4), (t[1], 0)].map(|(group, offset)| wire::measure_replicas_response::Position {
+        group: group.0,
+        offset,
+        is_committed: offset > 0,
+    });
     let expected =
         wire::measure_replicas_response::Consumers { name: "g".into(), members: 2, offsets: positions.into() };
     assert_eq!((answer(ask(true)).await.consumers, answer(ask(false)).await.consumers), (vec![expected], vec![]));

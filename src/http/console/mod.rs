@@ -90,9 +90,10 @@ async fn topic_settings(service: &Service, topic: &str) -> Result<Value, Status>
 
 async fn group_settings(service: &Service, group: &str) -> Result<Value, Status> {
     let settings = service.consumer_groups().group_settings(group).await?;
+    let has_safe_defaults = service.queues().has_safe_defaults(group).await;
     let rows = GROUP_SETTINGS.into_iter().map(|(name, kind)| {
         let set = settings.get(name);
-        json!({"name": name, "value": set.map_or_else(|| kind.default_text(), String::from), "is_set": set.is_some()})
+        json!({"name": name, "value": set.map_or_else(|| kind.default_text(has_safe_defaults), String::from), "is_set": set.is_some()})
     });
     Ok(rows.collect())
 }

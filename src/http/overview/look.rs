@@ -41,7 +41,7 @@ impl Focus {
             "append": may(Operation::Write, Kind::Topic, &self.topic),
             "configure": may(Operation::AlterConfigs, Kind::Topic, &self.topic),
             "reset": may(Operation::Read, Kind::Group, &self.group),
-            "requeue": may(Operation::Read, Kind::Group, &self.group.as_ref().map(|name| format!("{name}.requeue"))),
+            "requeue": may(Operation::Read, Kind::Group, &self.group),
             "register": may(Operation::Write, Kind::Subject, &self.subject),
             "put": access.may_some(Operation::Write, Kind::Keys),
         })

@@ -140,16 +140,16 @@ export function requeue(group) {
       for (const name in totals) totals[name] += +step[name];
       if (dry_run && !request.remaining) previewed = step.all;
       request.remaining = step.remaining;
-      report(`${counted(totals.requeued, "dead letter")} so far…`);
+      report(`${counted(totals.requeued, "failed job")} so far…`);
     } while (request.remaining.length);
-    const reasons = { repeated: "already sent", gone: "without a copy, and the job is gone", trimmed: "trimmed from the dead-letter topic" };
-    return [counted(totals.requeued, "dead letter"), Object.entries(reasons).map(([name, why]) => totals[name] > 0 && `\nNot sent: ${totals[name]} ${why}.`)];
+    const reasons = { repeated: "already sent", gone: "whose record is gone, and has no copy", trimmed: "trimmed from the dead-letter topic" };
+    return [counted(totals.requeued, "failed job"), Object.entries(reasons).map(([name, why]) => totals[name] > 0 && `\nNot sent: ${totals[name]} ${why}.`)];
   }
   return {
-    title: `Send the dead letters of ${group} back`,
+    title: `Send the failed jobs of ${group} back`,
     label: "Send back",
-    retry: "Repeat it to send the rest: no letter is sent twice.",
-    fields: [h("p", "Each job is appended to its topic again, where every other reader sees it too. Letters that were sent back before are left out.")],
+    retry: "Repeat it to send the rest: no job is sent twice.",
+    fields: [h("p", "Only this group gets the jobs again. Dead letters that were sent back before are left out.")],
     equivalent: () => command("consumers requeue", [group]),
     preview: (_, report) => send(true, report).then(([letters, gone]) => h("p", `Send ${letters} back?`, gone)),
     run: (_, report) => send(false, report).then(([letters, gone]) => [`Sent ${letters} back.`, gone]),

@@ -24,7 +24,7 @@ export function groupView(name) {
     const own = lags.filter((lag) => lag.group === name);
     topics = own.map((lag) => lag.topic);
     reset.hidden = !own.length;
-    sendBack.hidden = !letterTopic();
+    sendBack.hidden = !letterTopic() && !group?.queues?.some((queue) => queue.failed > 0);
     failed.hidden = letterTopic() == null || !own.some((lag) => lag.is_share);
     settings.refresh();
     if (!failed.hidden) letters.refresh();
@@ -47,7 +47,7 @@ async function newestLetters(group, topic) {
 }
 
 function lettersTable({ topic, where, letters }) {
-  if (!topic) return remark(sentence("Failed records are dropped. To keep them, run `balsa consumers alter GROUP --dead-letters TOPIC`."));
+  if (!topic) return remark(sentence("Failed records get no dead letters. To copy them to a topic, run `balsa consumers alter GROUP --dead-letters TOPIC`."));
   const header = (letter, name) => letter.headers.find(({ key }) => key === LETTER_PREFIX + name)?.value;
   const job = (topic, partition, from) => h("a", { href: href("topics", topic, { partition, from }) }, `${topic}/${partition} at ${from}`);
   const columns = [
@@ -91,7 +91,7 @@ function queuesCard({ queues, unreachable_topics: unreachable }) {
     ["Start offset", (row) => number(row.start), "number.wide"],
     ["Waiting", (row) => number(row.waiting), "number"],
     ["Locked", (row) => number(row.locked), "number"],
-    ["Awaiting dead letter", (row) => number(row.failed), "number.wide"],
+    ["Failed, in the queue", (row) => number(row.failed), "number.wide"],
     ["Rejected", (row) => number(row.rejected), "number"],
     ["Out of deliveries", (row) => number(row.out_of_deliveries), "number"],
     ["Trimmed", (row) => dropped(row.trimmed), "number"],

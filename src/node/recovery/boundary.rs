@@ -80,6 +80,10 @@ impl Boundary {
 impl NewQueues {
     /// What takes the place of a command after the settled entry; `None` if it stays.
     fn replace(&mut self, QueueCommand { group, change }: QueueCommand, restored: &Machine) -> Option<Bytes> {
+        // The restored `:consumers` may list its dead letter as sent. At worst, the job runs twice.
+        if matches!(change, QueueChange::Offer { .. }) {
+            return None;
+        }
         let Some(start) = change.opens_at() else { return Some(no_op()) };
         let view = restored.view().partition()?;
         let (is_reset, next) = (matches!(change, QueueChange::Reset { .. }), start.min(view.tail));

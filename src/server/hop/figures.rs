@@ -42,6 +42,7 @@ pub struct QueueProgress {
     pub unaccepted: Unaccepted,
     /// When the queue was created; zero if that is unknown.
     pub topic_partitions: u32,
+    pub has_safe_defaults: bool,
 }
 
 impl QueueProgress {
@@ -76,6 +77,7 @@ impl ReplicaQueues {
             name: name.to_string(),
             status: Some(queue.to_wire(String::new(), 0)),
             topic_partitions: queue.topic_partitions,
+            has_safe_defaults: queue.has_safe_defaults,
             ..empty.clone()
         });
         rows.collect()
@@ -91,6 +93,7 @@ impl ReplicaQueues {
             counts: QueueCounts { waiting, locked, failed },
             unaccepted: Unaccepted { rejected, out_of_deliveries, trimmed, compacted, skipped },
             topic_partitions: row.topic_partitions,
+            has_safe_defaults: row.has_safe_defaults,
         };
         self.by_group.insert(row.name.into(), progress);
     }
@@ -100,8 +103,8 @@ impl ReplicaQueues {
 pub struct GroupOffsets {
     pub name: Arc<str>,
     pub members: u32,
-    /// By the Raft group of each partition that it reads; zero where it has committed nothing.
-    pub offsets: BTreeMap<GroupId, Offset>,
+    /// By the Raft group of each partition that it reads; `None` where it has committed nothing.
+    pub offsets: BTreeMap<GroupId, Option<Offset>>,
 }
 
 /// The response to a ping.
@@ -158,7 +161,11 @@ impl From<Holdings> for MeasureReplicasResponse {
             offsets: group
                 .offsets
                 .into_iter()
-                .map(|(group, offset)| Position { group: group.0, offset: offset.0 })
+                .map(|(group, offset)| Position {
+                    group: group.0,
+                    offset: offset.unwrap_or_default().0,
+                    is_committed: offset.is_some(),
+                })
                 .collect(),
         });
         let queues = holdings.queues.iter().flat_map(|(group, replica)| replica.to_wire(*group)).collect();
@@ -180,10 +187,11 @@ impl From<MeasureReplicasResponse> for Holdings {
             bytes: replica.bytes,
             led: Volume { records: replica.led_records, bytes: replica.led_bytes },
         });
+        let committed = |one: &Position| (one.is_committed || one.offset > 0).then_some(Offset(one.offset));
         let consumers = answer.consumers.into_iter().map(|group| GroupOffsets {
             name: group.name.into(),
             members: group.members,
-            offsets: group.offsets.into_iter().map(|one| (GroupId(one.group), Offset(one.offset))).collect(),
+            offsets: group.offsets.into_iter().map(|one| (GroupId(one.group), committed(&one))).collect(),
         });
         let mut queues = BTreeMap::<GroupId, ReplicaQueues>::new();
         answer.queues.into_iter().for_each(|row| queues.entry(GroupId(row.group)).or_default().add(row));

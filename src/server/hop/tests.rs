@@ -66,13 +66,27 @@ fn holdings_reach_another_node_whole() {
         gaps: 11,
         archived_bytes: 12,
     }];
-    let consumers = vec![Consumers { name: "g".into(), members: 8, offsets: vec![Position { group: 9, offset: 10 }] }];
+    let consumers = vec![Consumers {
+        name: "g".into(),
+        members: 8,
+        offsets: vec![Position { group: 9, offset: 10, is_committed: true }],
+    }];
     let status = Some(QueueStatus { start: 12, waiting: 13, locked: 14, failed: 15, ..QueueStatus::default() });
     let status =
         status.map(|it| QueueStatus { rejected: 1, out_of_deliveries: 2, trimmed: 3, compacted: 4, skipped: 5, ..it });
     let absent = Queue { group: 2, applied: 17, ..Queue::default() };
-    let queues =
-        vec![Queue { group: 1, name: "q".into(), applied: 16, status, is_leader: true, topic_partitions: 6 }, absent];
+    let queues = vec![
+        Queue {
+            group: 1,
+            name: "q".into(),
+            applied: 16,
+            status,
+            is_leader: true,
+            topic_partitions: 6,
+            has_safe_defaults: true,
+        },
+        absent,
+    ];
     let sent = MeasureReplicasResponse { replicas, consumers, queues };
     assert_eq!(MeasureReplicasResponse::from(Holdings::from(sent.clone())), sent);
 }

@@ -44,14 +44,15 @@ const HEARTBEAT_MS: SettingType =
     SettingType::Number { default: HEARTBEAT_MS_DEFAULT, min: 100, max: SESSION_MS_MAX - 1 };
 const ASSIGNMENT_MS: SettingType = SettingType::Number { default: 1_000, min: 0, max: i32::MAX as u32 };
 
-/// The supported settings, with Kafka's names and defaults. Those for assignments and assignors have no effect.
-pub const GROUP_SETTINGS: [(&str, SettingType); 16] = [
+/// The supported settings, with Kafka's names. Those for assignments and assignors have no effect.
+pub const GROUP_SETTINGS: [(&str, SettingType); 17] = [
     ("consumer.assignment.interval.ms", ASSIGNMENT_MS),
     ("consumer.assignor.offload.enable", SettingType::Flag { default: true }),
     (HEARTBEAT, HEARTBEAT_MS),
     (SESSION, SESSION_MS),
     (GroupSettings::COPY_RECORDS, SettingType::Flag { default: false }),
     (GroupSettings::DEAD_LETTERS, SettingType::Topic),
+    (GroupSettings::DROP_FAILED, SettingType::Flag { default: false }),
     ("share.assignment.interval.ms", ASSIGNMENT_MS),
     ("share.assignor.offload.enable", SettingType::Flag { default: true }),
     (GroupSettings::START, SettingType::Start),
@@ -65,12 +66,15 @@ pub const GROUP_SETTINGS: [(&str, SettingType); 16] = [
 ];
 
 impl SettingType {
+    /// What applies to Kafka's clients. See [`crate::partition::Queue::has_safe_defaults`].
     #[must_use]
-    pub fn default_text(self) -> String {
+    pub fn default_text(self, has_safe_defaults: bool) -> String {
         match self {
             SettingType::Number { default, .. } => default.to_string(),
             SettingType::Flag { default } => default.to_string(),
+            SettingType::Start if has_safe_defaults => "earliest".into(),
             SettingType::Start => "latest".into(),
+            SettingType::Isolation if has_safe_defaults => "read_committed".into(),
             SettingType::Isolation => "read_uncommitted".into(),
             SettingType::Topic => String::new(),
         }
@@ -91,6 +95,8 @@ impl GroupSettings {
     pub const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
     pub const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
     pub const DELIVERIES: &str = "share.delivery.count.limit";
+    /// Not one of Kafka's, which always drops a failed record that gets no dead letter.
+    pub const DROP_FAILED: &str = "errors.drop.failed.records.enable";
     pub const IN_FLIGHT: &str = "share.partition.max.record.locks";
     pub const ISOLATION: &str = "share.isolation.level";
     pub const LOCK: &str = "share.record.lock.duration.ms";
@@ -133,6 +139,12 @@ impl GroupSettings {
     #[must_use]
     pub fn dead_letter_topic(&self) -> Option<&Arc<str>> {
         self.0.as_ref()?.get(Self::DEAD_LETTERS).filter(|topic| !topic.is_empty())
+    }
+
+    /// Whether failed records stay in their queue until an operator requeues or discards them.
+    #[must_use]
+    pub fn keeps_failed(&self) -> bool {
+        self.dead_letter_topic().is_none() && !self.is_enabled(Self::DROP_FAILED)
     }
 
     #[must_use]

@@ -16,7 +16,7 @@
 //! timestamp type 13 | revision u64 | type before u8 | type u8                                   from level 4 on
 //! compaction    14 to 17 and 23 to 25, see `compaction`
 //! transactions  18 to 21, see `transactions`
-//! queues        22 and 26, see `queues`
+//! queues        22, 26 and 37, see `queues`
 //! idempotency   27 and 28, see `idempotency`
 //! mirrors       29 and 30, see `mirror`
 //! archive       31, see `archive`
@@ -34,7 +34,7 @@ use super::archive::{self, ArchiveCommand, LEVEL_OF_ARCHIVES};
 use super::compaction::CompactionCommand;
 use super::idempotency::{IdempotentCommand, KIND_APPEND_ONCE, KIND_CLAIM, LEVEL_OF_IDEMPOTENCY};
 use super::mirror::{self, MirrorCommand, LEVEL_OF_MIRRORS};
-use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES};
+use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_REQUEUES, LEVEL_OF_TALLIES};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use crate::codec::{put_text, text_len, DecodeError, Reader};
@@ -212,6 +212,7 @@ impl Command for PartitionCommand {
             Some(&archive::KIND) => Some(LEVEL_OF_ARCHIVES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
+            Some(&queues::KIND_OF_REQUEUES) => Some(LEVEL_OF_REQUEUES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             Some(kind) => CompactionCommand::level_of(*kind),
         }
@@ -359,7 +360,7 @@ impl PartitionCommand {
                 PartitionCommand::Mirror(MirrorCommand::decode(kind, &mut reader)?)
             }
             archive::KIND => PartitionCommand::Archive(ArchiveCommand::decode(&mut reader)?),
-            kind @ (queues::KIND | queues::KIND_OF_TALLIES) => {
+            kind @ (queues::KIND | queues::KIND_OF_TALLIES | queues::KIND_OF_REQUEUES) => {
                 PartitionCommand::Queue(QueueCommand::decode(kind, &mut reader)?)
             }
             kind if transactions::KINDS.contains(&kind) => {

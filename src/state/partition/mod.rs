@@ -53,8 +53,9 @@ pub use mirror::{
     MIRROR_TEXT_BYTES_MAX,
 };
 pub use queues::{
-    Ack, AckType, Acquire, Delivery, Holder, Lock, Queue, QueueChange, QueueCommand, QueueCounts, Queues, RecordSizes,
-    RecordState, Run, Span, Tally, Unaccepted, LEVEL_OF_QUEUES, LEVEL_OF_TALLIES, RANGES_MAX,
+    Ack, AckType, Acquire, Delivery, Holder, Lock, Offered, Queue, QueueChange, QueueCommand, QueueCounts, Queues,
+    RecordSizes, RecordState, Run, Settled, Settlement, Span, Tally, Unaccepted, LEVEL_OF_QUEUES, LEVEL_OF_REQUEUES,
+    LEVEL_OF_TALLIES, RANGES_MAX,
 };
 pub use session::SEQUENCE_MODULUS;
 pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};

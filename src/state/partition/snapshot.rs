@@ -21,8 +21,8 @@ use crate::sections::{has_sections, Section, Sections};
 use balsa_common::ids::{GroupId, Offset, ProducerId, Revision, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::limits::{
-    FENCES_MAX, NAME_BYTES_MAX, PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES,
-    SNAPSHOT_BYTES_MAX, UNNAMED_SESSIONS_RESERVED,
+    FENCES_MAX, NAME_BYTES_MAX, PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, QUEUES_MAX, SESSIONS_MAX,
+    SESSION_WINDOW_BATCHES, SNAPSHOT_BYTES_MAX, UNNAMED_SESSIONS_RESERVED,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -75,6 +75,7 @@ impl PartitionMachine {
         Section::new(12, idempotency::LEN_MAX, Self::encode_idempotency_keys, Self::decode_idempotency_keys),
         Section::new(13, mirror::LEN_MAX, Self::encode_mirror, Self::decode_mirror),
         Section::new(14, archive::LEN_MAX, Self::encode_archive, Self::decode_archive),
+        Section::new(18, QUEUES_MAX, Self::encode_queue_defaults, Self::decode_queue_defaults),
     ]);
 
     pub(crate) fn encode(&self, into: &mut BytesMut) {
@@ -354,6 +355,14 @@ impl PartitionMachine {
         }
         self.queues = Some(Arc::new(queues));
         Ok(())
+    }
+
+    fn encode_queue_defaults(&self, into: &mut BytesMut) {
+        self.queues.iter().for_each(|it| it.encode_defaults(into));
+    }
+
+    fn decode_queue_defaults(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        Arc::make_mut(self.queues.get_or_insert_default()).decode_defaults(reader)
     }
 
     pub(super) fn encode_idempotency_keys(&self, into: &mut BytesMut) {

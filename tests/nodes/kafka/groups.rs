@@ -2,7 +2,7 @@
 
 use super::connections::{ask, connect};
 use crate::support::large_keys::wait_for_snapshots;
-use crate::support::{expect, json_lines, printed, wait_for, wait_until, Cluster, Signal};
+use crate::support::{expect, json_lines, printed, run, wait_for, wait_until, Cluster, Signal};
 use balsa::client::NewTopic;
 use balsa::kafka::apis;
 use balsa::kafka::errors;
@@ -87,8 +87,12 @@ fn commit(connection: &mut TcpStream, member: &str, generation: i32, positions: 
 }
 
 fn position(connection: &mut TcpStream) -> i64 {
-    let topics = Some(vec![OffsetFetchTopic { name: "read".into(), partition_indexes: vec![0] }]);
-    let groups = vec![OffsetFetchGroup { group_id: GROUP.into(), topics, ..Default::default() }];
+    position_of(connection, GROUP, 0)
+}
+
+fn position_of(connection: &mut TcpStream, group: &str, partition: i32) -> i64 {
+    let topics = Some(vec![OffsetFetchTopic { name: "read".into(), partition_indexes: vec![partition] }]);
+    let groups = vec![OffsetFetchGroup { group_id: group.into(), topics, ..Default::default() }];
     let request = OffsetFetchRequest { groups, ..OffsetFetchRequest::default() };
     let told: OffsetFetchResponse = ask(connection, apis::OFFSET_FETCH, &request);
     told.groups[0].topics[0].partitions[0].committed_offset
@@ -118,6 +122,34 @@ async fn positions_below_zero_are_none() {
     assert_eq!(position(&mut connection), -1);
     let described = json_lines(&cluster.balsa(&["consumers", "describe", GROUP, "-o", "json"])).remove(0);
     assert_eq!(described["positions"], serde_json::json!([]), "{described}");
+}
+
+#[tokio::test]
+async fn the_groups_that_read_a_topic_start_at_zero_in_an_added_partition() {
+    let (cluster, mut connection) = with_topic("kafka-added").await;
+    let joined = join(&mut connection, "", None);
+    assert_eq!(sync(&mut connection, &joined, all_of("read")).error_code, 0);
+    for line in ["topic create other", "consumers reset stopped read --to 0", "consumers reset stranger other --to 0"] {
+        run(&cluster, line, "");
+    }
+    run(&cluster, "topic alter read --partitions 2", "");
+    for (group, partition, offset) in [(GROUP, 0, -1), (GROUP, 1, 0), ("stopped", 1, 0), ("stranger", 1, -1)] {
+        assert_eq!(position_of(&mut connection, group, partition), offset, "{group} in partition {partition}");
+    }
+}
+
+#[tokio::test]
+async fn the_status_names_a_group_whose_committed_offset_was_trimmed() {
+    let (cluster, mut connection) = with_topic("kafka-trimmed").await;
+    run(&cluster, "append read", "one\ntwo\nthree\n");
+    let joined = join(&mut connection, "", None);
+    assert_eq!(sync(&mut connection, &joined, all_of("read")).error_code, 0);
+    for line in ["consumers reset late read --to 0", "consumers reset timely read --to 2", "topic trim read --before 2"]
+    {
+        run(&cluster, line, "");
+    }
+    let status = printed(&cluster.balsa(&["status"]));
+    assert!(status.contains(r#"read them: "late" in read (2);"#), "{status}");
 }
 
 /// A group that reads and has committed nothing is behind by all that is there; and nobody moves it meanwhile.

@@ -264,7 +264,7 @@ async fn dead_letters_find_their_jobs_after_a_promotion() {
     pair.mirror("run --once", 0, &[]);
     pair.mirror("promote", 0, &[]);
     done(&pair.target, "consumers requeue g");
-    assert_eq!(done(&pair.target, "read t"), "job\njob\n");
+    assert_eq!(done(&pair.target, "work t --as g --until-empty -- cat"), "job");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

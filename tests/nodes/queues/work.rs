@@ -230,3 +230,12 @@ async fn an_acknowledgement_for_an_unavailable_partition_holds_up_no_other_job()
     work.let_jobs_finish();
     work.wait_to_say("second job");
 }
+
+#[tokio::test]
+async fn a_stopped_worker_fails_if_its_failed_jobs_still_wait() {
+    let cluster = cluster_with("left", 1, "a\n").await;
+    let work = Work::start(&cluster, "left", "", "exit 65");
+    work.wait_to_say("it waits for");
+    work.press_ctrl_c();
+    expect(&work.output(), 1, &["g has 1 failed job"]);
+}

@@ -159,9 +159,9 @@ async fn a_worker_gets_decoded_values_and_is_not_run_for_an_undecodable_one() {
     shell.run("append t --schema orders", "{\"amount\":3}\n");
     shell.run("append t", "\0\0\0\0\x07unknown\nplain\n");
     let work = "work t --until-empty --decode --delivery-limit 1";
-    let values = shell.exits(0, &format!("{work} --as g -- cat"), "", &["schema 7", "2 succeeded, 1 failed"]);
+    let values = shell.exits(1, &format!("{work} --as g -- cat"), "", &["schema 7", "2 succeeded, 1 failed"]);
     assert_eq!(values, r#"{"amount":3}plain"#);
-    let records = shell.run(&format!("{work} --as h --json -- cat"), "");
+    let records = shell.exits(1, &format!("{work} --as h --json -- cat"), "", &["1 failed job"]);
     let values = records.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["value"].take());
     assert_eq!(Vec::from_iter(values), [json!({"amount": 3}), json!("plain")]);
 }

@@ -3,7 +3,7 @@
 use super::browser::Browser;
 use super::in_browser::{markup, nothing_was_planted};
 use crate::support::secure::{Secure, PASSWORD};
-use crate::support::{expect, json_lines, printed, run, Cluster, Signal, BALSA};
+use crate::support::{expect, json_lines, printed, run, wait_for, Cluster, Signal, BALSA};
 use serde_json::{json, Value};
 use std::process::Command;
 
@@ -161,11 +161,15 @@ async fn queues_keys_and_transactions_are_shown_and_destructive_actions_ask_firs
     browser.go(&format!("http://{}/", cluster.nodes[0].client));
     browser.step(&group, &["t/0 at 1", &reason, "errors.deadletterqueue.topic.name"]);
     browser.activate("Send back to the queue");
-    browser.step("Preview", &["Send 2 dead letters back?"]);
-    assert_eq!(ask(&cluster, &["read", "t"]).len(), 2);
-    browser.step("Send back", &["Sent 2 dead letters back."]);
+    browser.step("Preview", &["Send 2 failed jobs back?"]);
+    let waiting = || ask(&cluster, &["consumers", "describe", &group])[0]["waiting"].clone();
+    assert_eq!(waiting(), 0);
+    browser.step("Send back", &["Sent 2 failed jobs back."]);
     browser.run_equivalent(&cluster);
-    assert_eq!(printed(&cluster.balsa(&["read", "t"])), "a\nb\na\nb\n");
+    assert_eq!(waiting(), 2);
+    assert_eq!(printed(&cluster.balsa(&["work", "t", "--as", &group, "--until-empty", "--", "cat"])), "ab");
+    run(&cluster, "append t", "c\nd\n");
+    wait_for("the worker to leave", || (ask(&cluster, &["consumers", "list"])[0]["members"] == 0).then_some(()));
     browser.activate("Close");
 
     let position = || ask(&cluster, &["consumers", "describe", &group])[0]["positions"][0]["position"].clone();
@@ -277,7 +281,7 @@ async fn each_action_and_view_reports_a_killed_node_and_works_once_it_is_back() 
     for (opening, fields, preview, label, done) in [
         (&["Create topic"][..], &[("topic", "u")][..], None, "Create", "Created u"),
         (&["t", "Change retention.ms"], &[("value", "7200000")], Some("Preview"), "Change", "Changed."),
-        (&["g", "Send back to the queue"], &[], Some("Preview"), "Send back", "Sent 1 dead letter back."),
+        (&["g", "Send back to the queue"], &[], Some("Preview"), "Send back", "Sent 1 failed job back."),
         (&["Reset offsets"], &[("to", "latest")], Some("Preview"), "Reset", "Reset 1 partition."),
         (&["Keys", "Create key"], &[("key", "k")], None, "Create", "Saved at"),
         (

@@ -200,6 +200,7 @@ async fn a_group_has_its_lag_and_its_members_and_no_place_in_a_topic_that_the_us
         topic: "t".into(),
         members: 1,
         records: 2,
+        trimmed: 0,
         silent_partitions: 3,
         queue: None,
     });

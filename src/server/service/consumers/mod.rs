@@ -11,6 +11,7 @@
 //! [`ConsumerGroups`] owns the coordinator's state, and proposes to `:consumers` and the catalog. It calls these
 //! capabilities: `access`, `queues`, `transactions`.
 
+mod added_partitions;
 mod assignment;
 mod events;
 mod group_settings;

@@ -2,23 +2,27 @@
 
 use super::{shard, ConsumerGroups, GroupError, PartitionOffset};
 use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::TopicId;
 use balsa_state::catalog::Catalog;
 use balsa_state::consumers::{ConsumerGroup, OffsetCommit, NO_OFFSET};
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 
-/// A group's committed offsets in existing topics. The `known` catalog may be stale, so a missing topic is looked up in
+/// A group's committed offsets in existing partitions. The `known` catalog may be stale, so a missing one is looked up in
 /// the `newest` one: a consumer that gets no offset resets its position.
 pub(super) async fn named(
     group: &ConsumerGroup,
     known: Arc<Catalog>,
     newest: impl Future<Output = Result<Arc<Catalog>, GroupError>>,
 ) -> Result<Vec<PartitionOffset>, GroupError> {
-    let is_unknown = group.offsets().any(|((topic, _), _)| known.topic_by_id(*topic).is_none());
+    let name_in = |catalog: &Catalog, (topic, partition): (TopicId, u32)| {
+        catalog.topic_by_id(topic).filter(|it| (partition as usize) < it.groups.len()).map(|it| it.name.clone())
+    };
+    let is_unknown = group.offsets().any(|(at, _)| name_in(&known, *at).is_none());
     let catalog = if is_unknown { newest.await? } else { known };
     let offsets = group.offsets().filter_map(|((topic, partition), entry)| {
-        let topic = catalog.topic_by_id(*topic)?.name.to_string();
+        let topic = name_in(&catalog, (*topic, *partition))?.to_string();
         let offset = Some(entry.offset).filter(|offset| *offset != NO_OFFSET);
         let (partition, epoch) = (*partition, if entry.is_copied() { -1 } else { entry.epoch });
         Some(PartitionOffset { topic, partition, offset, epoch, text: entry.text.clone() })
@@ -70,7 +74,7 @@ impl ConsumerGroups<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use balsa_common::ids::{ClusterId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs, TopicId};
+    use balsa_common::ids::{ClusterId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs};
     use balsa_group::machine::{EntryStamp, StateMachine};
     use balsa_state::catalog::{Bootstrap, CatalogCommand, CatalogMachine, NodeRegistration, TopicSettings};
     use balsa_state::consumers::{ConsumersCommand, ConsumersMachine, OffsetCommit};

@@ -6,9 +6,8 @@
 use super::shard::Here;
 use super::{check_name, ConsumerGroups, GroupError, PartitionOffset, CONSUMERS};
 use crate::service::queues::QueueStatus;
-use crate::service::{Cause, ServiceError, Target};
+use crate::service::{Cause, ServiceError};
 use balsa_common::access::{Kind, Operation};
-use balsa_common::ids::Offset;
 use balsa_common::results::Rejection;
 use balsa_group::driver::Leadership;
 use balsa_state::catalog::TopicKind;
@@ -47,7 +46,7 @@ impl ConsumerGroups<'_> {
     }
 
     /// The local replica's state, once it has all that is committed. An older state could show a deleted group.
-    async fn confirmed_consumers(self) -> Option<Arc<Consumers>> {
+    pub(super) async fn confirmed_consumers(self) -> Option<Arc<Consumers>> {
         let group = self.router.catalog().internal_group(TopicKind::Consumers)?;
         let term = self.service.leader_of(group)?.term;
         self.state.consumer_groups.newest(Leadership { group, term }).await.ok().flatten()
@@ -111,8 +110,10 @@ impl ConsumerGroups<'_> {
             self.agree_and_apply(&here, ConsumersCommand::Share { group: name.into(), change: None }).await?;
         }
         let (group, mut outcomes) = (Arc::<str>::from(name), Vec::new());
+        let has_safe_defaults = self.service.queues().has_safe_defaults(name).await;
         for offsets in offsets.chunks(CHANGES_AT_ONCE) {
-            let changes = Vec::from_iter(offsets.iter().map(|offset| self.set_start_offset(&group, offset)));
+            let changes =
+                Vec::from_iter(offsets.iter().map(|offset| self.set_start_offset(&group, offset, has_safe_defaults)));
             for outcome in join_all(changes).await {
                 outcomes.push(match outcome {
                     Err(GroupError::Service(error)) if is_permanent(&error) => Err(error),
@@ -124,12 +125,17 @@ impl ConsumerGroups<'_> {
         Ok(outcomes)
     }
 
-    async fn set_start_offset(self, group: &Arc<str>, start: &PartitionOffset) -> Result<(), GroupError> {
+    async fn set_start_offset(
+        self,
+        group: &Arc<str>,
+        start: &PartitionOffset,
+        has_safe_defaults: bool,
+    ) -> Result<(), GroupError> {
         let target = self.service.target_for(Operation::Read, &start.topic, start.partition).await?;
-        if start.offset.is_none() {
+        let Some(offset) = start.offset else {
             return Err(ServiceError::from(Cause::Invalid("a start offset must not be negative".into())).into());
-        }
-        self.reset_idle_queue(group, &target, start.offset).await
+        };
+        self.service.queues().reset_queue(group, &target, offset, has_safe_defaults).await.map_err(locked_as_not_empty)
     }
 
     /// Deletes a share group's queues in these topics. Returns for each topic whether it had any, or that it is forbidden.
@@ -176,19 +182,7 @@ impl ConsumerGroups<'_> {
 
     async fn delete_queue(self, group: &Arc<str>, queue: &QueueStatus) -> Result<(), GroupError> {
         let target = self.service.of_node().target_for(Operation::Read, &queue.topic, queue.partition).await?;
-        self.reset_idle_queue(group, &target, None).await
-    }
-
-    async fn reset_idle_queue(
-        self,
-        group: &Arc<str>,
-        target: &Target,
-        start: Option<Offset>,
-    ) -> Result<(), GroupError> {
-        self.service.queues().reset_queue(group, target, start).await.map_err(|error| match error.cause {
-            Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::NotEmpty,
-            _ => error.into(),
-        })
+        self.service.queues().delete_queue(group, &target).await.map_err(locked_as_not_empty)
     }
 
     /// The queues of a share group that has neither members nor locked records.
@@ -220,6 +214,13 @@ impl ConsumerGroups<'_> {
                 false => Ok(()),
             }
         })?
+    }
+}
+
+fn locked_as_not_empty(error: ServiceError) -> GroupError {
+    match error.cause {
+        Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::NotEmpty,
+        _ => error.into(),
     }
 }
 

@@ -172,6 +172,7 @@ impl Mirrors<'_> {
     pub async fn copy_queues(self, group: &str, is_final: bool, all: Vec<OffsetCommit>) -> Result<u64, ServiceError> {
         let (group, mut changes) = (&Arc::<str>::from(group), Vec::new());
         self.service.consumer_groups().register_share_group(group).await?;
+        let has_safe_defaults = self.service.queues().has_safe_defaults(group).await;
         let (catalog, stage) = (
             self.service.newest_catalog().await?,
             if is_final { MirrorStage::Promoting } else { MirrorStage::Copying },
@@ -182,7 +183,9 @@ impl Mirrors<'_> {
             };
             self.permit(&topic.name)?;
             let target = self.target(&topic.name, topic.id, partition).await?;
-            changes.push(async move { self.service.queues().follow_queue(group, &target, offset).await });
+            changes.push(
+                async move { self.service.queues().follow_queue(group, &target, offset, has_safe_defaults).await },
+            );
         }
         Ok(futures::future::try_join_all(changes).await?.into_iter().map(|has_moved| u64::from(!has_moved)).sum())
     }

@@ -61,6 +61,8 @@ pub struct ConsumerLag {
     pub members: u32,
     /// Records behind its committed offsets. In a partition that it reads and has committed nothing in, all records.
     pub records: u64,
+    /// Offsets after its committed ones that were deleted before it read them. `records` leaves them out.
+    pub trimmed: u64,
     /// No replica of these answered, and `records` leaves them out.
     pub silent_partitions: u32,
     /// Of a share group. `records` is their sum.
@@ -131,13 +133,18 @@ impl Replicas {
                     topic,
                     members,
                     records: 0,
+                    trimmed: 0,
                     silent_partitions: 0,
                     queue: None,
                     unaccepted: Unaccepted::default(),
                 }
             });
             match self.newest(*raft_group) {
-                Some(replica) => lag.records += replica.tail.0.saturating_sub(offset.0.max(replica.start.0)),
+                Some(replica) => {
+                    let offset = offset.unwrap_or(replica.start);
+                    lag.records += replica.tail.0.saturating_sub(offset.max(replica.start).0);
+                    lag.trimmed += replica.start.0.saturating_sub(offset.0);
+                }
                 None => lag.silent_partitions += 1,
             }
         }
@@ -161,6 +168,7 @@ impl Replicas {
                     topic: topic.name.clone(),
                     members: members_of(&group).unwrap_or(0),
                     records: waiting + locked + failed,
+                    trimmed: 0,
                     silent_partitions: topic.groups.iter().filter(|it| self.newest(**it).is_none()).count() as u32,
                     queue: Some(QueueCounts { waiting, locked, failed }),
                     unaccepted,
@@ -296,15 +304,14 @@ impl Monitoring<'_> {
     }
 
     /// In the partitions that its members were given, and in those that it has committed in.
-    fn offsets_of(self, group: &ConsumerGroup, catalog: &Catalog) -> BTreeMap<GroupId, Offset> {
+    fn offsets_of(self, group: &ConsumerGroup, catalog: &Catalog) -> BTreeMap<GroupId, Option<Offset>> {
         let given = group.generation.members.iter().flat_map(|member| assigned(&member.assignment));
-        let given = given.map(|(topic, partition)| (catalog.topic(&topic), partition, Offset::ZERO));
+        let given = given.map(|(topic, partition)| (catalog.topic(&topic), partition, None));
         let owned = group.subscribers.iter().flat_map(|(_, member)| member.assigned());
-        let given = given.chain(owned.map(|(topic, partition)| (catalog.topic_by_id(topic), partition, Offset::ZERO)));
+        let given = given.chain(owned.map(|(topic, partition)| (catalog.topic_by_id(topic), partition, None)));
         let committed = group.offsets().filter_map(|((topic, partition), at)| {
-            let offset =
-                if at.offset == NO_OFFSET { (at.epoch == AT_LOG_START).then_some(Offset::ZERO)? } else { at.offset };
-            Some((catalog.topic_by_id(*topic), *partition, offset))
+            let offset = Some(at.offset).filter(|offset| *offset != NO_OFFSET);
+            (offset.is_some() || at.epoch == AT_LOG_START).then(|| (catalog.topic_by_id(*topic), *partition, offset))
         });
         let seen = given.chain(committed).filter_map(|(topic, partition, offset)| {
             let topic =
@@ -355,18 +362,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_lag_leaves_out_what_is_trimmed_silent_or_deleted() {
-        let offsets = [(1, 6), (2, 1), (3, 0), (4, 9), (99, 0)].map(|(group, offset)| (GroupId(group), Offset(offset)));
+        let offsets = [(1, 6), (2, 1), (3, 0), (4, 9), (99, 0)];
+        let offsets = offsets.map(|(group, offset)| (GroupId(group), Some(Offset(offset))));
         let group = GroupOffsets { name: "g".into(), members: 2, offsets: offsets.into() };
         let replicas = replicas(&[[1, 1, 0, 10, 0, 0], [1, 2, 0, 7, 0, 0], [2, 1, 5, 25, 0, 0], [4, 1, 0, 8, 0, 0]]);
-        let lag = |topic: &str, records, silent_partitions| ConsumerLag {
+        let lag = |topic: &str, records, trimmed, silent_partitions| ConsumerLag {
             unaccepted: Default::default(),
             group: "g".into(),
             topic: topic.into(),
             members: 2,
             records,
+            trimmed,
             silent_partitions,
             queue: None,
         };
-        assert_eq!(replicas.lags_of(&group, &*catalog().await), [lag("t", 4 + 20, 1), lag("u", 0, 0)]);
+        assert_eq!(replicas.lags_of(&group, &*catalog().await), [lag("t", 4 + 20, 4, 1), lag("u", 0, 0, 0)]);
+        let new = GroupOffsets { offsets: [(GroupId(2), None)].into(), ..group };
+        assert_eq!(replicas.lags_of(&new, &*catalog().await), [lag("t", 20, 0, 0)], "it has missed nothing");
     }
 }

@@ -1,5 +1,6 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
+mod groups;
 mod health;
 mod ports;
 mod problems;
@@ -97,7 +98,16 @@ impl<'a> Monitoring<'a> {
         }
         let reachable = up.iter().filter(|(_, up)| asks && **up).map(|(node, _)| *node);
         let asked = reachable.map(|node| timeout(OTHERS_TIMEOUT, ask(self.service.hop(node))));
-        for other in join_all(asked).await.into_iter().flatten().flatten() {
+        // This takes every committed offset, so the web page, which polls, goes without.
+        let of_groups = async {
+            match scope == Scope::Newest && !nodes_only {
+                true => Box::pin(self.group_problems(catalog)).await,
+                false => Vec::new(),
+            }
+        };
+        let (others, of_groups) = futures::future::join(join_all(asked), of_groups).await;
+        reported.extend(of_groups);
+        for other in others.into_iter().flatten().flatten() {
             for problem in other.problems {
                 if problem.kind.definition().is_local && !reported.contains(&problem) {
                     reported.push(problem);

@@ -40,7 +40,7 @@ pub struct AcquireRequest {
     /// Approximate. The first record is returned whatever its size.
     pub bytes_max: usize,
     pub wait: Duration,
-    /// The worker uses `balsa.v1`. It gets uncompressed batches, and by default reads committed records from the oldest.
+    /// The worker uses `balsa.v1`. It gets uncompressed batches, and safe defaults in every group.
     pub is_native: bool,
 }
 
@@ -86,29 +86,38 @@ struct Outlook {
     queue: Arc<Queue>,
     /// How many records may be in flight.
     capacity: u64,
+    /// What the group's settings allow of that.
+    in_flight_max: u32,
+    /// How many may be locked. A requeue can put more in flight.
+    locks_max: u32,
+    reads_committed: bool,
     /// Where the log ends for this worker.
     end: Offset,
 }
 
 impl Outlook {
     fn of(view: &PartitionView, request: &AcquireRequest, settings: &QueueSettings) -> Option<Outlook> {
+        let queue = view.queue(&request.group)?.clone();
+        let in_flight_max = settings.in_flight_max_of(&queue);
+        let reads_committed = settings.reads_committed.unwrap_or(request.is_native || queue.has_safe_defaults());
         Some(Outlook {
-            queue: view.queue(&request.group)?.clone(),
-            capacity: view.queues.as_ref()?.capacity(&request.group, settings.in_flight_max),
-            end: if request.reads_committed(settings) { view.stable() } else { view.tail },
+            queue,
+            capacity: view.queues.as_ref()?.capacity(&request.group, in_flight_max),
+            in_flight_max,
+            locks_max: settings.in_flight_max,
+            reads_committed,
+            end: if reads_committed { view.stable() } else { view.tail },
         })
+    }
+
+    fn spare_locks(&self) -> usize {
+        u64::from(self.locks_max).saturating_sub(self.queue.counts(self.end).locked) as usize
     }
 
     fn first_available(&self) -> Option<Offset> {
         let released = self.queue.spans().iter().find(|span| span.is_available()).map(|span| span.offsets.start);
         let unread = (self.queue.in_flight() < self.capacity).then(|| self.queue.first_unread());
-        released.or(unread).filter(|first| *first < self.end)
-    }
-}
-
-impl AcquireRequest {
-    fn reads_committed(&self, settings: &QueueSettings) -> bool {
-        settings.reads_committed.unwrap_or(self.is_native)
+        released.or(unread).filter(|first| *first < self.end && self.spare_locks() > 0)
     }
 }
 
@@ -251,7 +260,11 @@ impl<'a> WorkQueues<'a> {
             Arc::make_mut(&mut outlook.queue).acquire(&acquire, 0, outlook.capacity);
         }
         let Some(offset) = outlook.first_available() else { return Ok(None) };
-        let (bytes_max, reads_committed) = (turn.bytes_to_read(budget.records), request.reads_committed(settings));
+        if outlook.queue.in_flight() > outlook.capacity {
+            budget.records = budget.records.min(outlook.spare_locks());
+        }
+        let Outlook { in_flight_max, reads_committed, .. } = outlook;
+        let bytes_max = turn.bytes_to_read(budget.records);
         let is_loaded = || self.router.preload(target.group(), offset, reads_committed).now_or_never().is_some();
         if self.router.is_remote(target.group(), offset) && (downloading.len() >= DOWNLOADS_PER_POLL || !is_loaded()) {
             downloading.push(target.group());
@@ -285,7 +298,7 @@ impl<'a> WorkQueues<'a> {
         if runs.is_empty() {
             return Ok(None);
         }
-        let &QueueSettings { lock_ms, in_flight_max, .. } = settings;
+        let lock_ms = settings.lock_ms;
         let acquire = Arc::new(Acquire { holder: request.holder, lock_ms, in_flight_max, runs });
         let change = QueueChange::Acquire((*acquire).clone());
         let submitted = self.submit_queue_change(leadership, &request.group, target, change).await?;

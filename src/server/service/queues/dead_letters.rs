@@ -1,7 +1,7 @@
 //! Finishes failed records, after appending a letter for each to the group's dead-letter topic (KIP-1191).
 //!
 //! A record stays in its queue until its letter is committed. A failure in between therefore repeats the letter, and never
-//! loses it.
+//! loses it. Without that topic the record stays for `requeue`, unless the group has asked to drop it.
 
 use super::upkeep::RETRY;
 use super::WorkQueues;
@@ -94,6 +94,9 @@ impl Writer<'_> {
         // A stale catalog might lack a dead-letter topic that was set before these records failed.
         self.service.newest_catalog().await?;
         let settings = self.service.queues().queue_settings(self.group);
+        if settings.keeps_failed {
+            return Ok(());
+        }
         let Some(topic) = settings.dead_letters else { return self.archive(&letters).await };
         if *topic == *self.source.topic.name {
             return Err(Cause::Invalid(format!("{topic} cannot be its own dead-letter topic")).into());

@@ -2,7 +2,7 @@
 //! acknowledgements. The state is in `state::partition`, and the group's members are the coordinator's concern.
 //!
 //! - `acquire`: reads records and locks them; `selection` decides which, and `opening` where a new queue starts.
-//! - `upkeep`: expires locks; `dead_letters` finishes failed records.
+//! - `upkeep`: expires locks; `dead_letters` finishes failed records, and `requeue` delivers them again.
 //! - `settings` and `status`: for operators.
 //!
 //! [`WorkQueues`] owns the lock deadlines of the queues that this node leads, and proposes to partitions. It calls
@@ -11,6 +11,7 @@
 mod acquire;
 mod dead_letters;
 mod opening;
+mod requeue;
 mod routing;
 mod selection;
 mod settings;
@@ -21,7 +22,7 @@ mod upkeep;
 
 pub use acquire::{AcquireRequest, Acquired};
 pub use dead_letters::DEAD_LETTER_PREFIX;
-pub use routing::QueueRoute;
+pub use routing::{IdleQueues, QueueRoute};
 pub use settings::{QueueSettings, QueueStart};
 pub(super) use status::QueueReports;
 pub use status::{GroupQueues, QueueStatus};
@@ -40,6 +41,7 @@ use balsa_group::driver::{Append, CommandError, Leadership, Waiter};
 use balsa_state::partition::{Ack, AckType, Delivery, Holder, QueueChange, QueueCommand, Span, RANGES_MAX};
 use balsa_state::proposal::Proposal;
 use futures::future::{BoxFuture, FutureExt};
+use opening::with_defaults;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
@@ -174,7 +176,7 @@ impl WorkQueues<'_> {
         })
     }
 
-    /// Restarts a queue at an offset, or deletes it. The caller checks that the group has no members, and authorizes.
+    /// Restarts a queue at an offset, and creates it if necessary. The caller checks that the group has no members, and authorizes.
     ///
     /// # Errors
     /// `Rejected` with `Conflict` while records are locked.
@@ -182,13 +184,16 @@ impl WorkQueues<'_> {
         self,
         group: &Arc<str>,
         target: &Target,
-        start: Option<Offset>,
+        start: Offset,
+        has_safe_defaults: bool,
     ) -> Result<(), ServiceError> {
-        if let Some(start) = start {
-            self.change_queue(group, target, self.opening(target, start)).await?;
-        }
-        let change = start.map_or(QueueChange::Delete, |start| QueueChange::Reset { start });
-        unless_missing(self.change_queue(group, target, change).await)
+        self.change_queue(group, target, with_defaults(self.opening(target, start), has_safe_defaults)).await?;
+        self.change_queue(group, target, QueueChange::Reset { start }).await.map(drop)
+    }
+
+    /// Otherwise as [`WorkQueues::reset_queue`].
+    pub(super) async fn delete_queue(self, group: &Arc<str>, target: &Target) -> Result<(), ServiceError> {
+        unless_missing(self.change_queue(group, target, QueueChange::Delete).await)
     }
 
     /// Moves a mirrored queue to its source's start offset, unless records are locked. It has no tally, because the records
@@ -198,8 +203,9 @@ impl WorkQueues<'_> {
         group: &Arc<str>,
         target: &Target,
         start: Offset,
+        has_safe_defaults: bool,
     ) -> Result<bool, ServiceError> {
-        self.change_queue(group, target, QueueChange::Open { start }).await?;
+        self.change_queue(group, target, with_defaults(QueueChange::Open { start }, has_safe_defaults)).await?;
         match self.change_queue(group, target, QueueChange::Reset { start }).await {
             Err(ServiceError { cause: Cause::Rejected { rejection: Rejection::Conflict { .. }, .. }, .. }) => Ok(false),
             moved => moved.map(|_| true),

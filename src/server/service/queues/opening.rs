@@ -6,7 +6,7 @@ use super::{AcquireRequest, Acquired, QueueStart, QueueStatus, WorkQueues};
 use crate::service::{ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_common::ids::{GroupId, Offset, ProducerId};
 use balsa_group::driver::Leadership;
-use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand};
+use balsa_state::partition::{PartitionCommand, QueueChange, QueueCommand, LEVEL_OF_REQUEUES};
 use futures::future::join_all;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -16,6 +16,14 @@ use tokio::sync::OnceCell;
 struct Shared {
     registered: OnceCell<()>,
     reports: OnceCell<(QueueReports, Vec<QueueStatus>)>,
+}
+
+/// An opening change, for a queue with or without safe defaults.
+pub(super) fn with_defaults(opening: QueueChange, are_safe: bool) -> QueueChange {
+    match are_safe {
+        true => QueueChange::Create(Box::new(opening)),
+        false => opening,
+    }
 }
 
 impl WorkQueues<'_> {
@@ -65,7 +73,8 @@ impl WorkQueues<'_> {
         shared.registered.get_or_try_init(|| self.service.consumer_groups().register_share_group(group)).await?;
         // The setting may have been changed through another node a moment ago.
         self.service.newest_catalog().await?;
-        let default = if request.is_native { QueueStart::Earliest } else { QueueStart::Latest };
+        let has_safe_defaults = self.are_defaults_safe(&Box::pin(self.known_queues(group, shared)).await.1);
+        let default = if request.is_native || has_safe_defaults { QueueStart::Earliest } else { QueueStart::Latest };
         let change = match self.queue_settings(group).start.unwrap_or(default) {
             // An intact partition has nothing to count, so it does not matter whether it was added.
             QueueStart::Earliest if self.is_intact(target) => self.opening(target, Offset::ZERO),
@@ -78,7 +87,31 @@ impl WorkQueues<'_> {
                 self.opening(target, Box::pin(self.first_since(leadership, target, ms)).await?.unwrap_or(tail))
             }
         };
+        let change = with_defaults(change, has_safe_defaults);
         self.submit_queue_change(leadership, group, target, change).await?.await.map(drop)
+    }
+
+    /// Whether a group has [safe defaults](balsa_state::partition::Queue::has_safe_defaults), or would get them. It does
+    /// not authorize.
+    pub async fn has_safe_defaults(self, group: &str) -> bool {
+        let has_no_queues =
+            self.service.consumer_groups().applied_consumers().is_some_and(|it| it.is_consumer_group(group));
+        has_no_queues || self.are_defaults_safe(&Box::pin(self.known_queues(group, &Shared::default())).await.1)
+    }
+
+    /// A group's new queues follow those that it has.
+    fn are_defaults_safe(self, queues: &[QueueStatus]) -> bool {
+        self.router.catalog().supports(LEVEL_OF_REQUEUES) && queues.iter().all(|it| it.progress.has_safe_defaults)
+    }
+
+    async fn known_queues<'a>(self, group: &str, shared: &'a Shared) -> &'a (QueueReports, Vec<QueueStatus>) {
+        let collect = || async {
+            let mut reports = QueueReports::default();
+            self.collect_queue_reports(Some(group), &mut reports).await;
+            let queues = reports.statuses(&self.router.catalog()).remove(group).unwrap_or_default();
+            (reports, queues)
+        };
+        shared.reports.get_or_init(collect).await
     }
 
     fn is_intact(self, target: &Target) -> bool {
@@ -91,9 +124,10 @@ impl WorkQueues<'_> {
         let topic_partitions = all.len() as u32;
         let command = |change| QueueCommand { group: group.clone(), change }.encode();
         for raft_group in all.iter().skip(known as usize) {
-            let exists = self.router.partition(leadership.group).is_some_and(|view| view.queue(&group).is_some());
-            let open = command(QueueChange::TallyAdded { topic_partitions });
-            if !exists || self.router.propose(*raft_group, open).await.is_err() {
+            let view = self.router.partition(leadership.group);
+            let Some(first) = view.as_ref().and_then(|view| view.queue(&group)) else { return };
+            let open = command(with_defaults(QueueChange::TallyAdded { topic_partitions }, first.has_safe_defaults()));
+            if self.router.propose(*raft_group, open).await.is_err() {
                 return;
             }
         }
@@ -108,13 +142,7 @@ impl WorkQueues<'_> {
         if number == 0 {
             return Ok(false);
         }
-        let collect = || async {
-            let mut reports = QueueReports::default();
-            self.collect_queue_reports(Some(group), &mut reports).await;
-            let queues = reports.statuses(&catalog).remove(group).unwrap_or_default();
-            (reports, queues)
-        };
-        let (reports, queues) = shared.reports.get_or_init(collect).await;
+        let (reports, queues) = self.known_queues(group, shared).await;
         let mut siblings = queues.iter().filter(|queue| queue.topic_id == target.topic.id);
         if siblings.any(|queue| (1..=number).contains(&queue.progress.topic_partitions)) {
             return Ok(true);

@@ -5,6 +5,7 @@ use crate::service::consumers::check_name;
 use crate::service::{ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::NodeId;
+use balsa_state::partition::{PartitionView, Span};
 use futures::future::try_join_all;
 
 /// The partitions that one node is asked for.
@@ -13,6 +14,14 @@ pub struct QueueRoute {
     pub partitions: Vec<u32>,
     /// In the same order.
     pub targets: Vec<Target>,
+}
+
+/// Queues in which no record is locked, can be delivered, or is about to get a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct IdleQueues {
+    pub failed: u64,
+    /// Records wait in one that is full of failed ones.
+    pub is_stopped: bool,
 }
 
 impl WorkQueues<'_> {
@@ -58,26 +67,42 @@ impl WorkQueues<'_> {
         Ok(routes)
     }
 
-    /// Whether the group has finished every record that these local partitions had when the call began.
+    /// `None` unless the workers can do nothing more for the records that these local partitions had when the call began.
     ///
     /// # Errors
     /// If a partition has no majority.
-    pub async fn are_queues_empty(self, group: &str, targets: &[Target]) -> Result<bool, ServiceError> {
+    pub async fn idle_queues(self, group: &str, targets: &[Target]) -> Result<Option<IdleQueues>, ServiceError> {
+        let mut all = IdleQueues::default();
         for targets in targets.chunks(CONFIRMATIONS_AT_ONCE) {
-            let checks = Vec::from_iter(targets.iter().map(|target| self.is_queue_empty(group, target)));
-            if try_join_all(checks).await?.contains(&false) {
-                return Ok(false);
+            let checks = Vec::from_iter(targets.iter().map(|target| self.idle_queue(group, target)));
+            for idle in try_join_all(checks).await? {
+                let Some(idle) = idle else { return Ok(None) };
+                all.failed += idle.failed;
+                all.is_stopped |= idle.is_stopped;
             }
         }
-        Ok(true)
+        Ok(Some(all))
     }
 
-    async fn is_queue_empty(self, group: &str, target: &Target) -> Result<bool, ServiceError> {
+    async fn idle_queue(self, group: &str, target: &Target) -> Result<Option<IdleQueues>, ServiceError> {
         self.permit_queue(Operation::Read, group, target)?;
         let tail = self.service.reads().tail(target, false).await?.tail;
-        let counts = self.router.partition(target.group()).and_then(|view| Some(view.queue(group)?.counts(tail)));
+        let Some(view) = self.router.partition(target.group()) else { return Ok(None) };
+        let Some(counts) = view.queue(group).map(|queue| queue.counts(tail)) else { return Ok(None) };
         // Only an operator can unblock these letters, so a worker would wait in vain.
         let is_blocked = || self.check_dead_letter_authors(group, &target.topic.name).is_err();
-        Ok(counts.is_some_and(|it| it.waiting + it.locked == 0 && (it.failed == 0 || is_blocked())))
+        let is_stopped = self.is_stopped(group, &view);
+        let is_idle = counts.locked == 0
+            && (counts.waiting == 0 || is_stopped)
+            && (counts.failed == 0 || self.queue_settings(group).keeps_failed || is_blocked());
+        Ok(is_idle.then_some(IdleQueues { failed: counts.failed, is_stopped }))
+    }
+
+    /// Whether records wait in a queue that is full of failed ones.
+    pub(super) fn is_stopped(self, group: &str, view: &PartitionView) -> bool {
+        let (Some(queue), Some(queues)) = (view.queue(group), &view.queues) else { return false };
+        queue.first_unread() < view.tail
+            && queue.spans().iter().all(Span::is_failed)
+            && queue.in_flight() >= queues.capacity(group, self.queue_settings(group).in_flight_max_of(queue))
     }
 }

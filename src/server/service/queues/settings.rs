@@ -2,6 +2,7 @@
 
 use super::WorkQueues;
 use balsa_state::catalog::GroupSettings;
+use balsa_state::partition::Queue;
 use std::sync::Arc;
 
 /// The text is stored as it was given.
@@ -24,13 +25,24 @@ pub struct QueueSettings {
     /// Per partition.
     pub in_flight_max: u32,
     pub may_renew: bool,
-    /// `None`: the default of the worker's protocol.
+    /// `None`: the earliest record, except for Kafka's workers in a group without [safe defaults](Queue::has_safe_defaults).
     pub start: Option<QueueStart>,
-    /// `None`: the default of the worker's protocol.
+    /// `None`: yes, with the same exception.
     pub reads_committed: Option<bool>,
     pub dead_letters: Option<Arc<str>>,
     /// Whether a dead letter contains the record.
     pub copies_records: bool,
+    /// Whether failed records stay in their queue, because they neither get a dead letter nor may be dropped.
+    pub keeps_failed: bool,
+}
+
+impl QueueSettings {
+    /// The limit of a queue's records in flight. Kept records take no locks away, so only the state machine's bound stops
+    /// a queue that has many of them.
+    pub(super) fn in_flight_max_of(&self, queue: &Queue) -> u32 {
+        let kept = if self.keeps_failed { queue.counts(queue.first_unread()).failed } else { 0 };
+        self.in_flight_max + kept as u32
+    }
 }
 
 impl WorkQueues<'_> {
@@ -49,6 +61,7 @@ impl WorkQueues<'_> {
             reads_committed: settings.get(GroupSettings::ISOLATION).map(|level| level == "read_committed"),
             dead_letters: settings.dead_letter_topic().cloned(),
             copies_records: settings.is_enabled(GroupSettings::COPY_RECORDS),
+            keeps_failed: settings.keeps_failed(),
         }
     }
 }

@@ -162,6 +162,7 @@ impl WorkQueues<'_> {
                         counts: queue.counts(view.tail),
                         unaccepted: queue.tally().map(|tally| tally.unaccepted).unwrap_or_default(),
                         topic_partitions: queue.tally().map_or(0, |tally| tally.topic_partitions),
+                        has_safe_defaults: queue.has_safe_defaults(),
                     };
                     by_group.insert(name.clone(), progress);
                 }

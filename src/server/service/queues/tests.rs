@@ -12,7 +12,9 @@ use balsa_batch::{self as batch, OpenBatch, Record};
 use balsa_common::ids::{GroupId, LogIndex, ProducerId, Term, TimestampMs};
 use balsa_group::driver::ReadOutcome;
 use balsa_group::machine::{EntryStamp, StateMachine};
-use balsa_state::partition::{Abort, Acquire, Delivery, PartitionMachine, PartitionSettings, QueueCounts, Run};
+use balsa_state::partition::{
+    Abort, Acquire, Delivery, IdempotencyKey, PartitionMachine, PartitionSettings, QueueCounts, Run, Settlement,
+};
 use balsa_storage::segments::ReadBatch;
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng, SeedableRng};
@@ -253,6 +255,7 @@ async fn each_setting_reaches_the_queue() {
         reads_committed: Some(true),
         dead_letters: Some("dead".into()),
         copies_records: true,
+        keeps_failed: false,
     };
     let leader = Leader::with(&settings, &[]).await;
     assert_eq!(leader.stub.service.queues().queue_settings("g"), expected);
@@ -314,10 +317,27 @@ async fn a_leader_ends_the_locks_that_are_due_or_whose_holder_left() {
 }
 
 #[tokio::test]
-async fn without_a_dead_letter_topic_failed_records_are_dropped() {
-    let leader = Leader::with_three_rejected(&["errors.deadletterqueue.topic.name="]).await;
-    leader.run_upkeep().await;
-    assert_eq!(leader.counts(), QueueCounts { waiting: 1, locked: 0, failed: 0 });
+async fn without_a_dead_letter_topic_failed_records_are_kept_unless_the_group_drops_them() {
+    for (setting, failed) in [("errors.deadletterqueue.topic.name=", 3), ("errors.drop.failed.records.enable=true", 0)]
+    {
+        let leader = Leader::with_three_rejected(&[setting]).await;
+        leader.run_upkeep().await;
+        leader.archive_failed().await;
+        assert_eq!(leader.counts(), QueueCounts { waiting: 1, locked: 0, failed }, "{setting}");
+    }
+}
+
+#[tokio::test]
+async fn kept_records_take_no_lock_away_and_requeued_ones_add_none() {
+    let one_lock = ["share.partition.max.record.locks=1"];
+    assert_eq!(Leader::with_three_rejected(&one_lock).await.poll().await.unwrap(), [3]);
+
+    let requeue = QueueChange::Settle { key: IdempotencyKey([1; 16]), action: Settlement::Requeue };
+    let leader = Leader::with(&one_lock, &[lock(0..3, 0), acknowledge(ack(0..3, AckType::Reject)), requeue]).await;
+    assert_eq!(leader.poll().await.unwrap(), [0]);
+    // The append makes the stub publish its view.
+    leader.stub.append(leader.target.group(), small(1));
+    assert!(leader.poll().await.unwrap().is_empty());
 }
 
 #[tokio::test]

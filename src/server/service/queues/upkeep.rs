@@ -93,7 +93,7 @@ impl QueueUpkeep {
         let views =
             tick.catalog.partitions().filter_map(|it| Some((it.group, self.service.router().partition(it.group)?)));
         for (raft_group, view) in views {
-            for (name, _) in view.all_queues().filter(|(_, queue)| needs_upkeep(queue)) {
+            for (name, _) in view.all_queues().filter(|(name, queue)| self.needs_upkeep(name, queue)) {
                 if let Some(leadership) = tick.leadership(raft_group) {
                     self.service.queues().state.active_queues.get(leadership, name);
                 }
@@ -127,7 +127,7 @@ impl QueueUpkeep {
         if !expired.is_empty() {
             tokio::spawn(self.service.queues().expire(leadership, name.clone(), expired));
         }
-        if !queue.spans().iter().any(Span::is_failed) {
+        if !self.has_failed_to_finish(name, queue) {
             active.stuck = None;
         } else if active.writer.strong_count() == 0 {
             let (service, name, running) = (self.service.clone(), name.clone(), Arc::new(()));
@@ -137,12 +137,16 @@ impl QueueUpkeep {
                 drop(running);
             });
         }
-        needs_upkeep(queue)
+        self.needs_upkeep(name, queue)
     }
-}
 
-fn needs_upkeep(queue: &Queue) -> bool {
-    !queue.spans().iter().all(Span::is_available)
+    fn needs_upkeep(&self, name: &str, queue: &Queue) -> bool {
+        queue.spans().iter().any(|span| span.lock().is_some()) || self.has_failed_to_finish(name, queue)
+    }
+
+    fn has_failed_to_finish(&self, name: &str, queue: &Queue) -> bool {
+        queue.spans().iter().any(Span::is_failed) && !self.service.queues().queue_settings(name).keeps_failed
+    }
 }
 
 impl LeaderTask for QueueUpkeep {

@@ -1,7 +1,7 @@
 //! Topics: they are created, listed, described, altered and deleted through the catalog's log.
 //!
 //! [`Topics`] owns the list of stuck compactions, and proposes to the catalog and to partitions. It calls these
-//! capabilities: `access`, `archives`, `reads`, `recovery`.
+//! capabilities: `access`, `archives`, `consumer_groups`, `reads`, `recovery`.
 
 mod cleanup;
 mod compaction;
@@ -204,6 +204,10 @@ impl Topics<'_> {
             return Err(Cause::Invalid(what.into()).into());
         }
         self.check_not_mirrored(name)?;
+        let added = match partitions {
+            Some(count) => Box::pin(self.service.consumer_groups().before_adding(name, count)).await?,
+            None => None,
+        };
         let command = CatalogCommand::AlterTopic { name: name.into(), partitions, batch_bytes_max };
         let action = alteration(
             name,
@@ -219,6 +223,9 @@ impl Topics<'_> {
             Some((wanted, present)) => Cause::FewerPartitions { topic: name.to_owned(), wanted, present },
             None => cause,
         })?;
+        if let Some(added) = added {
+            Box::pin(self.service.consumer_groups().after_adding(name, added)).await;
+        }
         self.wait_for_leaders(name).await;
         Ok(self.known_topic(name)?)
     }

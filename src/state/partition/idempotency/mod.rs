@@ -167,6 +167,27 @@ impl IdempotencyKeys {
         self.appends.expire(now);
     }
 
+    /// The fingerprint that this key was claimed with.
+    pub fn claimed(&self, key: IdempotencyKey) -> Option<u64> {
+        self.claims.values.get(&key).map(|(fingerprint, _)| *fingerprint)
+    }
+
+    /// The key must not be claimed yet.
+    pub fn claim(&mut self, key: IdempotencyKey, fingerprint: u64, now: TimestampMs) {
+        self.claims.add(key, (fingerprint, 1), now);
+        self.expire(now);
+    }
+
+    pub fn has_appended(&self, key: IdempotencyKey) -> bool {
+        self.appends.values.contains_key(&key)
+    }
+
+    /// Lets an existing record stand for the key's append. The key must not have one yet.
+    pub fn count_as_appended(&mut self, key: IdempotencyKey, offset: Offset, now: TimestampMs) {
+        self.appends.add(key, (offset.0, 1), now);
+        self.expire(now);
+    }
+
     /// After a clock jump, so that it expires no key.
     pub fn postpone(&mut self, later: impl Fn(TimestampMs) -> TimestampMs) {
         for (_, added) in self.claims.added.iter_mut().chain(&mut self.appends.added) {

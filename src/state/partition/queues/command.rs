@@ -13,11 +13,17 @@
 //!   tally       8 | topic partitions u32 | opens u8 | [start u64]
 //!   explain     9 | holder u64 | reason | ranges, tagged 0
 //!   tally added 10 | topic partitions u32
+//! requeues 37 | group | change u8 | ...                                                                 from level 7 on
+//!   settle      11 | key 16 B | action u8
+//!   offer       12 | key 16 B | offset u64
+//!   create      13 | change u8 | ...                                                     open, tally or tally added
 //! ranges: u32 x { first u64 | end u64 | tag u8 }                                     ascending, disjoint and not empty
 //! ```
 
 use super::queue::Holder;
+use super::requeue::Settlement;
 use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
+use crate::partition::IdempotencyKey;
 use crate::proposal::Proposal;
 use balsa_common::ids::Offset;
 use balsa_common::limits::{CONSUMER_NAME_BYTES_MAX, QUEUE_REASON_BYTES_MAX};
@@ -28,6 +34,7 @@ use std::sync::Arc;
 
 pub const KIND: u8 = 22;
 pub const KIND_OF_TALLIES: u8 = 26;
+pub const KIND_OF_REQUEUES: u8 = 37;
 /// Ranges or locks in one command.
 pub const RANGES_MAX: usize = 32_768;
 const RANGE_LEN: usize = 17;
@@ -63,6 +70,13 @@ pub enum QueueChange {
     TallyAdded { topic_partitions: u32 },
     /// Stores a reason for the dead letters of those records that the holder has locked, as far as the limit allows.
     Explain { holder: Holder, offsets: Vec<Range<Offset>>, reason: Arc<str> },
+    /// Acts on all failed records, once for each key. The result's `extra` is a [`Settled`](super::Settled), which a
+    /// repeated command gets too.
+    Settle { key: IdempotencyKey, action: Settlement },
+    /// Makes a finished record available again, once for each key. The result's `extra` is an [`Offered`](super::Offered).
+    Offer { key: IdempotencyKey, offset: Offset },
+    /// An `Open`, `Tally` or `TallyAdded`. A queue that it creates has [safe defaults](super::Queue::has_safe_defaults).
+    Create(Box<QueueChange>),
 }
 
 impl QueueChange {
@@ -73,6 +87,7 @@ impl QueueChange {
             QueueChange::Open { start } | QueueChange::Reset { start } => Some(start),
             QueueChange::Tally { opens_at, .. } => opens_at,
             QueueChange::TallyAdded { .. } => Some(Offset::ZERO),
+            QueueChange::Create(ref opening) => opening.opens_at(),
             _ => None,
         }
     }
@@ -80,6 +95,7 @@ impl QueueChange {
     fn kind(&self) -> u8 {
         match self {
             QueueChange::Tally { .. } | QueueChange::TallyAdded { .. } | QueueChange::Explain { .. } => KIND_OF_TALLIES,
+            QueueChange::Settle { .. } | QueueChange::Offer { .. } | QueueChange::Create(_) => KIND_OF_REQUEUES,
             _ => KIND,
         }
     }
@@ -159,7 +175,22 @@ impl QueueCommand {
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::from(&[self.change.kind()][..]);
         put_text(&mut into, &self.group);
-        match &self.change {
+        self.change.encode(&mut into);
+        into.freeze()
+    }
+
+    /// Reads what follows the kind.
+    pub(in crate::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<QueueCommand, DecodeError> {
+        let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
+        let change = QueueChange::decode(reader)?;
+        ensure(change.kind() == kind, || format!("a command of kind {kind} cannot contain this queue change"))?;
+        Ok(QueueCommand { group, change })
+    }
+}
+
+impl QueueChange {
+    fn encode(&self, into: &mut BytesMut) {
+        match self {
             QueueChange::Open { start } => {
                 into.put_u8(1);
                 into.put_u64_le(start.0);
@@ -169,14 +200,14 @@ impl QueueCommand {
                 into.put_u64_le(holder.0);
                 into.put_u32_le(*lock_ms);
                 into.put_u32_le(*in_flight_max);
-                put_ranges(&mut into, runs.iter().map(|run| (&run.offsets, u8::from(run.is_gap))));
+                put_ranges(into, runs.iter().map(|run| (&run.offsets, u8::from(run.is_gap))));
             }
             QueueChange::Acknowledge { holder, lock_ms, deliveries_max, acks } => {
                 into.put_u8(3);
                 into.put_u64_le(holder.0);
                 into.put_u32_le(*lock_ms);
                 into.put_u8(*deliveries_max);
-                put_ranges(&mut into, acks.iter().map(|ack| (&ack.offsets, ack.kind as u8)));
+                put_ranges(into, acks.iter().map(|ack| (&ack.offsets, ack.kind as u8)));
             }
             QueueChange::Expire { locks, deliveries_max } => {
                 into.put_slice(&[4, *deliveries_max]);
@@ -185,7 +216,7 @@ impl QueueCommand {
             }
             QueueChange::Archive { offsets } => {
                 into.put_u8(5);
-                put_ranges(&mut into, offsets.iter().map(|offsets| (offsets, 0)));
+                put_ranges(into, offsets.iter().map(|offsets| (offsets, 0)));
             }
             QueueChange::Reset { start } => {
                 into.put_u8(6);
@@ -205,17 +236,28 @@ impl QueueCommand {
             QueueChange::Explain { holder, offsets, reason } => {
                 into.put_u8(9);
                 into.put_u64_le(holder.0);
-                put_text(&mut into, reason);
-                put_ranges(&mut into, offsets.iter().map(|offsets| (offsets, 0)));
+                put_text(into, reason);
+                put_ranges(into, offsets.iter().map(|offsets| (offsets, 0)));
+            }
+            QueueChange::Settle { key, action } => {
+                into.put_u8(11);
+                into.put_slice(&key.0);
+                into.put_u8(*action as u8);
+            }
+            QueueChange::Offer { key, offset } => {
+                into.put_u8(12);
+                into.put_slice(&key.0);
+                into.put_u64_le(offset.0);
+            }
+            QueueChange::Create(opening) => {
+                into.put_u8(13);
+                opening.encode(into);
             }
         }
-        into.freeze()
     }
 
-    /// Reads what follows the kind.
-    pub(in crate::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<QueueCommand, DecodeError> {
-        let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
-        let change = match reader.u8("queue change")? {
+    fn decode(reader: &mut Reader<'_>) -> Result<QueueChange, DecodeError> {
+        Ok(match reader.u8("queue change")? {
             1 => QueueChange::Open { start: Offset(reader.u64("start offset")?) },
             2 => QueueChange::Acquire(Acquire {
                 holder: Holder(reader.u64("holder")?),
@@ -248,10 +290,17 @@ impl QueueCommand {
                 offsets: read_untagged(reader)?,
             },
             10 => QueueChange::TallyAdded { topic_partitions: reader.u32("partitions of the topic")? },
+            11 => QueueChange::Settle {
+                key: IdempotencyKey(reader.array("idempotency key")?),
+                action: Settlement::from_code(reader.u8("action")?)?,
+            },
+            12 => QueueChange::Offer {
+                key: IdempotencyKey(reader.array("idempotency key")?),
+                offset: Offset(reader.u64("offset")?),
+            },
+            13 if matches!(reader.peek(), Some(1 | 8 | 10)) => QueueChange::Create(Box::new(Self::decode(reader)?)),
             value => return Err(DecodeError::Forbidden { field: "queue change", value: value.into() }),
-        };
-        ensure(change.kind() == kind, || format!("a command of kind {kind} cannot contain this queue change"))?;
-        Ok(QueueCommand { group, change })
+        })
     }
 }
 

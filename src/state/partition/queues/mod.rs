@@ -5,6 +5,7 @@
 
 mod command;
 mod queue;
+mod requeue;
 mod sizes;
 mod snapshot;
 mod tally;
@@ -12,8 +13,9 @@ mod tally;
 pub(super) mod tests;
 
 pub use command::{Ack, AckType, Acquire, Delivery, QueueChange, QueueCommand, Run, RANGES_MAX};
-pub(super) use command::{KIND, KIND_OF_TALLIES};
+pub(super) use command::{KIND, KIND_OF_REQUEUES, KIND_OF_TALLIES};
 pub use queue::{Holder, Lock, Queue, QueueCounts, RecordState, Span};
+pub use requeue::{Offered, Settled, Settlement};
 pub use sizes::RecordSizes;
 pub(super) use snapshot::LEN_MAX;
 pub use tally::{Tally, Unaccepted};
@@ -33,6 +35,8 @@ use tally::OldGaps;
 pub const LEVEL_OF_QUEUES: Level = Level(4);
 /// From this feature level, queues have a [`Tally`], and their partition has [`RecordSizes`].
 pub const LEVEL_OF_TALLIES: Level = Level(5);
+/// From this feature level, failed records can be requeued, and new share groups have safe defaults.
+pub const LEVEL_OF_REQUEUES: Level = Level(7);
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Queues {
@@ -57,6 +61,10 @@ impl PartitionMachine {
     /// Changes a copy of the queue, so that a rejection has no effect. Also returns the encoded deliveries.
     pub(super) fn change_queue(&mut self, command: QueueCommand) -> Result<(CommandResult, Bytes), Rejection> {
         let QueueCommand { group, change } = command;
+        let (change, has_safe_defaults) = match change {
+            QueueChange::Create(opening) => (*opening, true),
+            change => (change, false),
+        };
         let mut queues = self.queues.as_deref().cloned().unwrap_or_default();
         let mut queue = match (queues.by_group.remove(&group), &change) {
             (Some(queue), _) => Arc::unwrap_or_clone(queue),
@@ -65,17 +73,19 @@ impl PartitionMachine {
                 if queues.by_group.len() >= QUEUES_MAX {
                     return Err(Bound::Queues.reached(QUEUES_MAX as u64));
                 }
-                match change {
+                let queue = match change {
                     QueueChange::TallyAdded { .. } => {
                         Queue { tally: Some(Tally::default()), ..Queue::starting_at(start) }
                     }
                     _ => Queue::starting_at(start.clamp(self.start, self.tail)),
-                }
+                };
+                Queue { has_safe_defaults, ..queue }
             }
         };
         let mut deliveries = Vec::new();
+        let mut extra = 0;
         match &change {
-            QueueChange::Open { .. } => {}
+            QueueChange::Open { .. } | QueueChange::Create(_) => {}
             QueueChange::Tally { topic_partitions, .. } | QueueChange::TallyAdded { topic_partitions } => {
                 let old_gaps = OldGaps::from(queue.next, self.compaction.as_deref());
                 let tally = queue.tally.get_or_insert(Tally { old_gaps, ..Tally::default() });
@@ -110,9 +120,13 @@ impl PartitionMachine {
                 queue.reset((*start).clamp(self.start, self.tail), self.compaction.as_deref());
             }
             QueueChange::Delete => queue.require_unlocked()?,
+            QueueChange::Settle { key, action } => extra = self.settle(&mut queue, *key, *action),
+            QueueChange::Offer { key, offset } => {
+                extra = self.offer(&mut queue, *key, *offset, queues.capacity(&group, u32::MAX)) as u64;
+            }
         }
         queue.trim(self.start);
-        let result = CommandResult::Done { value: queue.start().0, extra: 0 };
+        let result = CommandResult::Done { value: queue.start().0, extra };
         if change != QueueChange::Delete {
             queues.by_group.insert(group, Arc::new(queue));
         }

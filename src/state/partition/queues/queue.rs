@@ -3,7 +3,8 @@
 //! ```text
 //! available ──acquire──> locked ──accept───────────────────────────> finished
 //!     ^                    │ └────reject──────────> failed ──archive──┘
-//!     └─release or expiry──┴──after the last delivery──┘
+//!     ├─release or expiry──┴──after the last delivery──┤
+//!     └──────────────────────requeue───────────────────┘
 //! ```
 //!
 //! Only unfinished records are stored, and only they count towards the limit. So one slow record holds up no others.
@@ -40,7 +41,7 @@ pub struct Lock {
 pub enum RecordState {
     Available,
     Locked(Lock),
-    /// Rejected, or out of deliveries. It waits for its dead letter to be written.
+    /// Rejected, or out of deliveries. It waits for its dead letter to be written, or to be requeued.
     Failed {
         is_rejected: bool,
     },
@@ -62,6 +63,7 @@ pub struct Queue {
     /// The unfinished records below `next`, which are *in flight*. Invariant: ascending and disjoint.
     pub(super) spans: Vec<Span>,
     pub(super) tally: Option<Tally>,
+    pub(super) has_safe_defaults: bool,
 }
 
 /// The unfinished offsets of a queue.
@@ -109,7 +111,14 @@ impl Span {
 impl Queue {
     #[must_use]
     pub fn starting_at(next: Offset) -> Queue {
-        Queue { next, spans: Vec::new(), tally: None }
+        Queue { next, spans: Vec::new(), tally: None, has_safe_defaults: false }
+    }
+
+    /// Whether Kafka's workers too start at the earliest record and read only committed ones, unless the group's settings
+    /// say otherwise. False in a group from before feature level 7, which keeps Kafka's defaults.
+    #[must_use]
+    pub fn has_safe_defaults(&self) -> bool {
+        self.has_safe_defaults
     }
 
     /// All records below this offset are finished.
@@ -260,7 +269,7 @@ impl Queue {
     }
 
     /// Splits the spans at both ends of a range, and returns the indexes of those inside it.
-    fn isolate(&mut self, offsets: &Range<Offset>) -> Range<usize> {
+    pub(super) fn isolate(&mut self, offsets: &Range<Offset>) -> Range<usize> {
         self.split_at(offsets.start)..self.split_at(offsets.end)
     }
 

@@ -14,6 +14,8 @@
 //! for each queue: has tally u8 | [unaccepted 5 x u64 | topic partitions u32 | old gaps u64 | below offset u64
 //!                                 reasons u32 x { offset u64 | reason }]                                ascending
 //! ```
+//!
+//! From level 7 on, another section has one byte for each queue: whether it has safe defaults. It is absent if none has.
 
 use super::tally::OldGaps;
 use super::{sizes, Holder, Lock, Queue, Queues, RecordSizes, RecordState, Span, Tally, Unaccepted};
@@ -61,6 +63,19 @@ impl Queues {
             into.put_u8(queue.tally.is_some().into());
             queue.tally.iter().for_each(|tally| tally.encode(into));
         }
+    }
+
+    pub(in crate::partition) fn encode_defaults(&self, into: &mut BytesMut) {
+        if self.by_group.values().any(|queue| queue.has_safe_defaults) {
+            self.by_group.values().for_each(|queue| into.put_u8(queue.has_safe_defaults.into()));
+        }
+    }
+
+    pub(in crate::partition) fn decode_defaults(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        for queue in self.by_group.values_mut().map(Arc::make_mut) {
+            queue.has_safe_defaults = reader.flag("safe defaults")?;
+        }
+        ensure(self.by_group.values().any(|queue| queue.has_safe_defaults), || "no queue has safe defaults".into())
     }
 
     /// `log` runs from the start offset to the end offset.

@@ -1,11 +1,12 @@
 //! The rules of queues, their formats, and a model that keeps each record by itself.
 
+mod requeues;
 mod tallies;
 
 use super::AckType::{Accept, Reject, Release, Renew, Return};
 use super::*;
 use crate::codec::Reader;
-use crate::partition::{PartitionCommand, PartitionSettings};
+use crate::partition::{IdempotencyKey, PartitionCommand, PartitionSettings};
 use balsa_common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs};
 use balsa_common::limits::CONSUMER_NAME_BYTES_MAX;
 use balsa_group::machine::{EntryStamp, StateMachine};
@@ -73,7 +74,7 @@ impl Story {
             return Err(rejection);
         }
         if let Some(queue) = self.0.view().queue(group) {
-            assert_eq!(result, CommandResult::Done { value: queue.start().0, extra: 0 });
+            assert!(matches!(result, CommandResult::Done { value, .. } if value == queue.start().0), "{result}");
         }
         let deliveries = Delivery::decode_all(&answer).unwrap();
         Ok(deliveries.iter().flat_map(|it| each(&it.offsets).map(move |offset| (offset, it.count))).collect())
@@ -198,7 +199,7 @@ fn commands_have_their_golden_bytes_and_malformed_ones_are_rejected() {
         assert_eq!(PartitionCommand::decode(&command(fields)), Ok(decoded));
     }
     for (fields, fault) in [
-        ("11", "unknown change"),
+        ("14", "unknown change"),
         ("8 1:4 0", "change of another kind"),
         ("7 0", "too long"),
         ("1 3:7", "too short"),
@@ -254,7 +255,21 @@ fn a_snapshot_that_breaks_an_invariant_is_refused() {
 pub fn random_command(rng: &mut StdRng, partition: &PartitionMachine) -> QueueCommand {
     let (group, view) = (Arc::<str>::from(if rng.gen_bool(0.9) { "g" } else { "h" }), partition.view());
     let start = Offset(rng.gen_range(0..view.tail.0 + 3) >> rng.gen_range(0..4_u32));
-    let Some(queue) = view.queue(&group) else { return QueueCommand { group, change: QueueChange::Open { start } } };
+    // Any command of level 7 would end the tests of the versioned snapshot.
+    let is_level_7 = partition.upgrade().is_none();
+    let Some(queue) = view.queue(&group) else {
+        let open = QueueChange::Open { start };
+        let change = if is_level_7 && rng.gen_bool(0.5) { QueueChange::Create(Box::new(open)) } else { open };
+        return QueueCommand { group, change };
+    };
+    if is_level_7 && rng.gen_bool(0.1) {
+        let key = IdempotencyKey([rng.gen_range(0..30); 16]);
+        let change = match Settlement::from_code(rng.gen_range(0..6)) {
+            Ok(action) => QueueChange::Settle { key, action },
+            Err(_) => QueueChange::Offer { key, offset: start },
+        };
+        return QueueCommand { group, change };
+    }
     let span = queue.spans().choose(rng).filter(|_| rng.gen_bool(0.8));
     let lock = span.and_then(Span::lock).filter(|_| rng.gen_bool(0.9));
     let (holder, number) = lock.map_or((Holder(rng.gen_range(0..2)), 1), |lock| (lock.holder, lock.number));
@@ -382,6 +397,9 @@ impl Model {
             | QueueChange::Tally { .. }
             | QueueChange::TallyAdded { .. }
             | QueueChange::Explain { .. } => {}
+            QueueChange::Settle { .. } | QueueChange::Offer { .. } | QueueChange::Create(_) => {
+                unreachable!("the model's partition stays below level 7")
+            }
         }
         Ok(Vec::new())
     }

@@ -195,6 +195,9 @@ fn over_http() -> Vec<Case> {
         grpc("/balsa.internal.DeadLetters/Requeue", json!({"group": GROUP}))
             .needs(&["describe-configs group billing", "describe group billing"])
             .or_fails("not a share group"),
+        grpc("/balsa.internal.DeadLetters/Discard", json!({"group": GROUP}))
+            .needs(&["read group billing"])
+            .or_fails("not a share group"),
         ask("/topics/{topic}/records", "?first=1").needs(&["read topic orders"]).shows(SECRET),
         Case { needs_a_name: true, ..ask("/token", "").needs(&[]) },
         ask("/overview", "").needs(&[]),

@@ -197,7 +197,7 @@ async fn offsets_and_groups_are_shown_as_far_as_the_caller_may_describe_them() {
     stub.service.consumer_groups().set_offsets("hers", vec![nothing_read.clone()]).await.unwrap();
     let held = at_once(ann.monitoring().holdings(true)).await.unwrap().consumers;
     let held = Vec::from_iter(held.into_iter().map(|group| (group.name, group.offsets)));
-    assert_eq!(held, [("hers".into(), [(target.group(), Offset(4))].into())]);
+    assert_eq!(held, [("hers".into(), [(target.group(), Some(Offset(4)))].into())]);
     assert_eq!(ann.consumer_groups().committed_offsets("hers").await.unwrap(), [at("t"), nothing_read]);
     let groups = ann.consumer_groups().list_groups().await.unwrap();
     assert_eq!(Vec::from_iter(groups.iter().map(|group| &*group.name)), ["hers"]);

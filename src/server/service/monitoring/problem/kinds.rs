@@ -278,6 +278,18 @@ kinds! {
         text: "compaction of {log} may soon lack disk space: {detail}",
         advice: "Free disk space now. See docs/troubleshooting.md#compaction-is-stuck.",
     }
+    JobsFailed = "jobs_failed", WARNING => {
+        text: "these share groups have failed jobs: {detail}; `balsa consumers requeue GROUP` runs them again",
+        advice: "Requeue or discard them before retention deletes their records. See docs/queues.md#failed-jobs.",
+    }
+    QueueStopped = "queue_stopped", CRITICAL.local() => {
+        text: "share group {detail} gets no more jobs from {log}, because its queue is full of failed ones",
+        advice: "Run `balsa consumers requeue GROUP`. See docs/queues.md#failed-jobs.",
+    }
+    OffsetsTrimmed = "offsets_trimmed", NOTE => {
+        text: "records were deleted before these consumer groups read them: {detail}; `balsa consumers reset` says where \
+               a group resumes",
+    }
     DeadLettersStuck = "dead_letters_stuck", WARNING.local() => {
         text: "node {node} cannot write the dead letters of {log}: {detail}",
         advice: "The failed records wait, and many of them stop the queue. See docs/queues.md#dead-letters.",

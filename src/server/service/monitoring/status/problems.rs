@@ -121,6 +121,9 @@ impl Monitoring<'_> {
         for (group, detail) in self.service.queues().stuck_dead_letters().into_iter().take(NAMED_MAX) {
             problems.push(Problem { detail, ..of(Kind::DeadLettersStuck, group) });
         }
+        for (group, name) in self.service.queues().stopped_queues().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { detail: format!("{name:?}"), ..of(Kind::QueueStopped, group) });
+        }
         for (group, bytes) in self.service.queues().large_bookkeeping().into_iter().take(NAMED_MAX) {
             problems.push(Problem { bytes: Some(bytes), ..of(Kind::QueueBookkeepingLarge, group) });
         }
