@@ -99,7 +99,7 @@ impl Retention {
 pub struct NewTopic {
     /// How many partitions; none given: one.
     pub partitions: Option<u32>,
-    /// Replicas of each partition; none given: three, or all nodes if there are fewer.
+    /// Replicas of each partition; none given: three, or one on each node until the cluster has three.
     pub replication: Option<u32>,
     /// Largest batch in bytes; none given: the cluster's bound.
     pub batch_bytes_max: Option<u32>,

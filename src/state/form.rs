@@ -3,7 +3,8 @@
 //! Replicas compare hashes of their snapshots, so all must change the form at the same entry. The form is therefore part
 //! of the state, and only the log changes it: **a state is written as sections from its first command of level 7 or
 //! later**. No such command is proposed while a node may run an older program. It also follows that the versioned form
-//! never has to hold a newer piece of state. `docs/decisions/0055-snapshots-have-sections.md` gives the reasons.
+//! never has to hold a newer piece of state; an older command that fills one at level 7 changes the form itself.
+//! `docs/decisions/0055-snapshots-have-sections.md` gives the reasons.
 
 use balsa_common::ids::Offset;
 use balsa_common::level::Level;

@@ -246,9 +246,12 @@ fn marker_of(target: &Topic, source: &BackedUpTopic, offsets: Offsets) -> String
 
 /// Creates the topic and its marker. Compaction and a low batch limit come last, because older records may violate them.
 async fn create(client: &Client, name: &str, source: &BackedUpTopic, offsets: Offsets) -> Result<Topic, Failure> {
+    let nodes = client.nodes().await?.len() as u32;
+    let replication = source.topic.replication.min(nodes);
     let new = NewTopic {
         partitions: Some(source.partitions.len() as u32),
-        replication: Some(source.topic.replication.min(client.nodes().await?.len() as u32)),
+        // All that a small cluster can give is no choice, so it must grow with the cluster.
+        replication: Some(replication).filter(|replicas| *replicas < nodes || nodes >= 3),
         batch_bytes_max: Some(source.topic.batch_bytes_max.max(BATCH_BYTES_DEFAULT as u32)),
         ..NewTopic::default()
     };

@@ -31,7 +31,7 @@ pub(super) struct CreateArgs {
     /// Records are ordered within each partition.
     #[arg(long, short, value_name = "N", default_value_t = 1, value_parser = values::partition_count())]
     partitions: u32,
-    /// Replication factor [default: 3, or all nodes if there are fewer]
+    /// Replication factor [default: 3; with fewer nodes, all until there are three]
     #[arg(long, short, aliases = ["replication-factor", "replicas"], value_name = "N")]
     #[arg(value_parser = values::replication())]
     replication: Option<u32>,

@@ -114,7 +114,8 @@ impl Moves {
     /// Says which groups are to change, if the catalog's group is led here. Whether anything was said.
     async fn plan(&mut self, tick: &Tick, nodes: &Standing) -> bool {
         let Some(leader) = tick.leadership(GroupId::CATALOG) else { return false };
-        let changes = self.changes(&tick.catalog, nodes).await;
+        let mut changes = self.changes(&tick.catalog, nodes).await;
+        changes.extend(tick.catalog.replication_changes(&nodes.up, PLANNED_AT_ONCE));
         let proposed = changes.into_iter().map(|change| self.propose(Some(leader), change));
         join_all(proposed).await.contains(&true)
     }

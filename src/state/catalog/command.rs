@@ -27,6 +27,8 @@
 //! internal, count 86 | as internal topic
 //! register tls    92 | node id u32 | incarnation [16] | mode u8
 //!
+//! settle replication 139 | topic id [16]                                                                 from level 7 on
+//!
 //! settings        flags u8 | retention ms u64 | retention bytes u64
 //! node            node id u32 | incarnation [16] | client address | peer address | version
 //! ```
@@ -74,6 +76,7 @@ const KIND_GIVE_UP_NODE: u8 = 84;
 const KIND_SET_DEFAULTS: u8 = defaults::KIND;
 const KIND_INTERNAL_COUNTED: u8 = super::recreated_keys::KIND;
 const KIND_REGISTER_TLS: u8 = super::tls::KIND;
+const KIND_SETTLE_REPLICATION: u8 = super::replication::KIND;
 
 /// Longest topic name that a command of the first level may hold.
 pub(super) const TOPIC_NAME_BYTES_FIRST: usize = 200;
@@ -123,7 +126,7 @@ pub enum CatalogCommand {
         name: Arc<str>,
         /// Zero: one.
         partitions: u32,
-        /// Replicas of each; zero: three, or as many as there are nodes if those are fewer.
+        /// Replicas of each; zero: three, or one on each node until there are three.
         replication: u32,
         /// Zero: `BATCH_BYTES_DEFAULT`.
         batch_bytes_max: u32,
@@ -203,6 +206,8 @@ pub enum CatalogCommand {
     },
     /// Says how many replicas each partition of a topic is to have.
     SetReplication { name: Arc<str>, replication: u32 },
+    /// Raises a topic's replication factor to three, unless somebody chose a lower one. `Conflict` if there are too few nodes.
+    SettleReplication { topic: TopicId },
     /// Creates the one topic of a kind that is not a user's, of one partition; `extra` is its group. If it is there, all is
     /// well.
     CreateInternalTopic {
@@ -265,6 +270,7 @@ impl Command for CatalogCommand {
             &super::copy_limit::KIND => Some(super::LEVEL_OF_COPY_LIMIT),
             &super::listeners::KIND => Some(super::LEVEL_OF_LISTENERS),
             &super::demoted::KIND => Some(super::demoted::LEVEL),
+            &KIND_SETTLE_REPLICATION => Some(super::replication::LEVEL),
             &super::order::KIND => Some(super::order::LEVEL),
             &super::default_retention::KIND => Some(super::LEVEL_OF_DEFAULT_RETENTION),
             &access::KIND => Some(access::AccessCommand::level(command)),
@@ -397,6 +403,10 @@ impl CatalogCommand {
                 put_text(&mut into, name);
                 into.put_u32_le(*replication);
             }
+            CatalogCommand::SettleReplication { topic } => {
+                into.put_u8(KIND_SETTLE_REPLICATION);
+                into.put_slice(&topic.0);
+            }
             CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted } => {
                 into.put_u8(if *is_counted { KIND_INTERNAL_COUNTED } else { KIND_INTERNAL_TOPIC });
                 into.put_slice(&topic.0);
@@ -503,6 +513,7 @@ impl CatalogCommand {
                 name: reader.text("topic name", TOPIC_NAME_BYTES_MAX)?,
                 replication: reader.u32("replication")?,
             },
+            KIND_SETTLE_REPLICATION => CatalogCommand::SettleReplication { topic: TopicId(reader.array("topic id")?) },
             create @ (KIND_INTERNAL_TOPIC | KIND_INTERNAL_COUNTED) => {
                 let (topic, code) = (TopicId(reader.array("topic id")?), reader.u8("kind of topic")?);
                 let forbidden = DecodeError::Forbidden { field: "kind of topic", value: code.into() };

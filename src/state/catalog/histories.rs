@@ -11,7 +11,7 @@ use super::quotas::{QuotaEntity, QuotaName, SetQuotas};
 use super::recovery::RecoveryCommand;
 use super::settings::{SettingsChange, TopicSettings};
 use super::state::CatalogMachine;
-use super::tests::{commands, genesis, newest, node, topic_id, Story};
+use super::tests::{commands, genesis, newest, node, of_level_7, topic_id, Story};
 use super::view::{Catalog, CatalogPartition, Change, GroupStanding, Leader, Members, NodeMark};
 use crate::access::AccessCommand;
 use crate::histories::{self, replicas_agree, History, Step};
@@ -127,6 +127,7 @@ fn any_command(rng: &mut StdRng) -> Bytes {
             let said = TopicDefaults { create_topics, topic_partitions };
             CatalogCommand::SetDefaults { node: NodeId(rng.gen_range(0..9)), said }
         }
+        24 if rng.gen_bool(0.3) => CatalogCommand::SettleReplication { topic: topic_id(rng.gen_range(0..50)) },
         24 => CatalogCommand::SetReplication { name: name(rng), replication: rng.gen_range(0..5) },
         25 if rng.gen_bool(0.5) => {
             let (lost, node) = (group(rng), NodeId(rng.gen_range(1..6)));
@@ -236,7 +237,9 @@ fn check_forward(before: &Catalog, after: &Catalog, at: &str) {
 fn check_revision(before: &Catalog, after: &Catalog, at: &str) {
     let content = |catalog: &Catalog| {
         let (revision, timestamp, events, producers_given) = Default::default();
-        CatalogMachine::from(Catalog { revision, timestamp, events, producers_given, ..catalog.clone() }).snapshot()
+        let form = crate::form::Form::Sections;
+        CatalogMachine::from(Catalog { form, revision, timestamp, events, producers_given, ..catalog.clone() })
+            .snapshot()
     };
     assert_eq!(content(before) != content(after), after.revision() > before.revision(), "{at}");
     let events = after.events_after(before.revision()).expect("all is remembered");
@@ -257,9 +260,9 @@ fn check_who_has_left(old: &CatalogPartition, new: &CatalogPartition, at: &str) 
     }
 }
 
-/// How many commands there were, and whether its nodes are of level 3: every second history is one of these.
+/// How many commands there were, and the level of its nodes: 1, 3 or 7.
 #[derive(Default)]
-struct CatalogHistory(u32, bool);
+struct CatalogHistory(u32, u32);
 
 impl History for CatalogHistory {
     type Machine = CatalogMachine;
@@ -275,10 +278,11 @@ impl History for CatalogHistory {
         self.0 += 1;
         match number {
             0 => {
-                self.1 = rng.gen();
+                self.1 = [1, 3, 7][rng.gen_range(0..3)];
                 genesis(3).encode()
             }
-            1..=3 if self.1 => CatalogCommand::RegisterNode(newest(node(number))).encode(),
+            1..=3 if self.1 == 3 => CatalogCommand::RegisterNode(newest(node(number))).encode(),
+            1..=3 if self.1 == 7 => CatalogCommand::RegisterNode(of_level_7(node(number))).encode(),
             _ => any_command(rng),
         }
     }

@@ -21,6 +21,7 @@
 //! - `kept`: Kafka settings that are stored but ignored.
 //! - `group_settings`: settings of consumer groups.
 //! - `archive`, `tiering`: the bucket for old records, and each topic's settings for it.
+//! - `replication`: raises the replication factors that nobody chose.
 //! - `zones`: availability zones.
 //! - `copy_limit`: how fast new replicas are copied.
 //! - `listeners`: the addresses of named listeners.
@@ -69,6 +70,7 @@ mod recovery;
 mod recreated_keys;
 #[cfg(planted)]
 pub mod rehearsal;
+mod replication;
 mod restore;
 mod schemas;
 mod settings;

@@ -263,11 +263,14 @@ impl Catalog {
             return Err(Rejection::Malformed);
         }
         Bound::Replicas.hold(replication as usize, REPLICAS_MAX)?;
-        if topic.replication == replication {
+        if topic.replication != replication {
+            self.hold_replication(replication)?;
+        } else if !self.lacks_choice(&topic) {
             return Ok(0);
         }
-        self.hold_replication(replication)?;
-        self.set_topic(super::view::Topic { replication, ..super::view::Topic::clone(&topic) });
+        let topic = super::view::Topic { replication, ..super::view::Topic::clone(&topic) };
+        self.choose_replication(&topic);
+        self.set_topic(topic);
         Ok(0)
     }
 

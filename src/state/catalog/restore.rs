@@ -54,6 +54,7 @@ impl Catalog {
             topics: self.topics.clone(),
             topics_by_id: self.topics_by_id.clone(),
             kept: self.kept.clone(),
+            chosen_replication: self.chosen_replication.clone(),
             mirror_notes: self.mirror_notes.clone(),
             defaults: self.defaults.clone(),
             default_retention_ms: self.default_retention_ms,

@@ -13,7 +13,9 @@ use super::names::validate_topic_name;
 use super::plan::{ReplicaPlan, Wanted};
 use super::settings::TopicSettings;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Cluster, Leader, Members, Node, NodeMark, Topic};
-use super::{archive, demoted, kept, listeners, mirror_notes, order, placement, recovery, versioned, zones};
+use super::{
+    archive, demoted, kept, listeners, mirror_notes, order, placement, recovery, replication, versioned, zones,
+};
 use crate::codec::{ensure, put_numbers, put_text, put_unless_empty, text_len, DecodeError, Reader};
 use crate::form::Form;
 use crate::sections::{has_sections, Section, Sections};
@@ -111,6 +113,7 @@ impl Catalog {
         Section::new(30, 8, Self::encode_copy_limit, Self::decode_copy_limit),
         Section::new(31, demoted::LEN_MAX, Self::encode_demoted, Self::decode_demoted),
         Section::new(32, mirror_notes::LEN_MAX, Self::encode_mirror_notes, Self::decode_mirror_notes),
+        Section::new(44, replication::LEN_MAX, Self::encode_chosen_replication, Self::decode_chosen_replication),
         #[cfg(planted)]
         Section::new(super::rehearsal::KIND, 4 + NODES_MAX * 4, Self::encode_rehearsed, Self::decode_rehearsed)
             .since(super::rehearsal::LEVEL),

@@ -25,7 +25,7 @@ use balsa_group::machine::{Applied, EntryStamp, StateMachine};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Replicas of a partition whose topic does not say how many, if there are as many nodes.
+/// Replicas of a partition whose topic does not say how many, once there are as many nodes.
 pub const REPLICATION_DEFAULT: u32 = 3;
 
 /// The first id of a producer that opens no session. Those of sessions begin below 2^62 and count up, so that none ever
@@ -230,6 +230,7 @@ impl Catalog {
                 self.place_replicas(group, &voters, &learners, as_of)
             }
             CatalogCommand::SetReplication { name, replication } => self.set_replication(&name, replication),
+            CatalogCommand::SettleReplication { topic } => self.settle_replication(topic),
             CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted } => {
                 self.create_internal_topic(topic, kind, replication, is_counted, unreachable)
             }
@@ -372,6 +373,7 @@ impl Catalog {
             return Err(Rejection::Exists);
         }
         let partitions = partitions.max(1);
+        let is_chosen = replication != 0;
         let replication = match replication {
             0 => REPLICATION_DEFAULT.min(self.nodes.len() as u32),
             replication => replication,
@@ -386,6 +388,9 @@ impl Catalog {
         let mut topic = Topic { name, id, replication, batch_bytes_max, created, groups, settings };
         self.add_partitions(&mut topic, partitions, unreachable);
         let first = first_group(&topic);
+        if is_chosen {
+            self.choose_replication(&topic);
+        }
         self.set_topic(topic);
         Ok(first)
     }
@@ -484,6 +489,7 @@ impl Catalog {
         let topic = self.topics.remove(name).ok_or(Rejection::NotFound)?;
         self.topics_by_id.remove(&topic.id);
         self.kept.remove(&topic.id);
+        self.forget_chosen_replication(topic.id);
         self.forget_notes_on(name);
         if topic.kind() == TopicKind::Schemas {
             self.skip_schema_ids();

@@ -38,6 +38,10 @@ pub(super) fn newest(node: NodeRegistration) -> NodeRegistration {
     NodeRegistration { version: "0.3.0 level 3/3".into(), ..node }
 }
 
+pub(super) fn of_level_7(node: NodeRegistration) -> NodeRegistration {
+    NodeRegistration { version: "0.7.0 level 7/7".into(), ..node }
+}
+
 pub(super) fn genesis(nodes: u32) -> CatalogCommand {
     let founders = (1..=nodes).map(node).collect();
     CatalogCommand::Bootstrap(Bootstrap { cluster_id: ClusterId([7; 16]), founders })

@@ -300,6 +300,8 @@ pub struct Catalog {
     /// Invariant: each node is in the catalog, and has at least one listener.
     pub(super) listeners: Arc<std::collections::BTreeMap<NodeId, super::Listeners>>,
     pub(super) demoted: std::collections::BTreeSet<NodeId>,
+    /// Invariant: each is a user's topic with fewer than three replicas.
+    pub(super) chosen_replication: Arc<std::collections::BTreeSet<TopicId>>,
     pub(super) mirror_notes: Arc<super::MirrorNotes>,
     pub(super) archive: Option<Arc<super::ClusterArchive>>,
     pub(super) access: Arc<Access>,
