@@ -34,6 +34,9 @@ pub(super) struct TrimArgs {
     /// Only show which records would be deleted
     #[arg(long)]
     dry_run: bool,
+    /// Also delete records if that frees no space on a full disk
+    #[arg(long)]
+    force: bool,
     #[arg(skip)]
     is_purge: bool,
 }
@@ -62,7 +65,7 @@ pub(super) struct PurgeArgs {
 
 impl From<PurgeArgs> for TrimArgs {
     fn from(PurgeArgs { topic, partition, dry_run }: PurgeArgs) -> TrimArgs {
-        TrimArgs { topic, before: "latest".to_owned(), partition, dry_run, is_purge: true }
+        TrimArgs { topic, before: "latest".to_owned(), partition, dry_run, force: false, is_purge: true }
     }
 }
 
@@ -105,5 +108,9 @@ async fn trim(
     if args.dry_run || keep <= point.start {
         return Ok((point.start, keep.max(point.start)));
     }
-    Ok((point.start, client.trim(topic, partition, keep).await?))
+    let start = match args.force {
+        true => client.trim(topic, partition, keep).await?,
+        false => client.trim_unless_futile(topic, partition, keep).await?,
+    };
+    Ok((point.start, start))
 }

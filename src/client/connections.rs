@@ -31,6 +31,8 @@ pub const CLIENT_ID_HEADER: &str = "balsa-client-id";
 pub const THROTTLE_NOTICES_HEADER: &str = "balsa-throttle-notices";
 /// Makes a `Trim` close the named sessions that have no record left.
 pub const PURGE_HEADER: &str = "balsa-purge";
+/// On a trim: refuse it if it would free no space on a full disk.
+pub const FREE_SPACE_HEADER: &str = "balsa-free-space";
 
 /// How long a server that could not be reached is passed over while there are others.
 const SHUNNED: Duration = Duration::from_millis(300);

@@ -286,10 +286,26 @@ impl Client {
     /// # Errors
     /// As for [`Client::trim`].
     pub async fn purge(&self, topic: &str, partition: u32, offset: Offset) -> Result<Offset, ClientError> {
+        self.trim_with(connections::PURGE_HEADER, topic, partition, offset).await
+    }
+
+    /// Like [`Client::trim`], but refused if a replica's disk is full and only a larger trim would free space there.
+    #[doc(hidden)]
+    pub async fn trim_unless_futile(&self, topic: &str, partition: u32, offset: Offset) -> Result<Offset, ClientError> {
+        self.trim_with(connections::FREE_SPACE_HEADER, topic, partition, offset).await
+    }
+
+    async fn trim_with(
+        &self,
+        header: &'static str,
+        topic: &str,
+        partition: u32,
+        offset: Offset,
+    ) -> Result<Offset, ClientError> {
         let request = TrimRequest { topic: topic.to_string(), partition, offset: offset.0 };
         let call = |channel, request| async move {
             let mut request = tonic::Request::new(request);
-            request.metadata_mut().insert(connections::PURGE_HEADER, tonic::metadata::MetadataValue::from_static("1"));
+            request.metadata_mut().insert(header, tonic::metadata::MetadataValue::from_static("1"));
             log_client(channel).trim(request).await
         };
         let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;

@@ -1,7 +1,7 @@
 //! The service for record batches.
 
 use super::{encode, GrpcService};
-use balsa_client::connections::PURGE_HEADER;
+use balsa_client::connections::{FREE_SPACE_HEADER, PURGE_HEADER};
 use balsa_client::{Bookmark, ReadFrom};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Offset, TimestampMs};
@@ -154,10 +154,15 @@ impl wire::log_server::Log for GrpcService {
     }
 
     async fn trim(&self, request: Request<wire::TrimRequest>) -> Reply<wire::TrimResponse> {
-        let (is_purge, asked) = (request.metadata().contains_key(PURGE_HEADER), request.into_inner());
+        let is_purge = request.metadata().contains_key(PURGE_HEADER);
+        let must_free_space = request.metadata().contains_key(FREE_SPACE_HEADER);
+        let asked = request.into_inner();
         let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
         let start = match is_purge {
             true => self.service.appends().purge(&target, Offset(asked.offset)).await?,
+            false if must_free_space => {
+                self.service.appends().trim_unless_futile(&target, Offset(asked.offset)).await?
+            }
             false => self.service.appends().trim(&target, Offset(asked.offset)).await?,
         };
         Ok(Response::new(wire::TrimResponse { start: start.0 }))

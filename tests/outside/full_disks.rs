@@ -86,6 +86,31 @@ async fn a_trim_makes_room_on_a_full_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root to mount a small disk; run: cargo test --test outside -- --ignored"]
+async fn a_trim_that_would_free_nothing_is_refused_and_the_one_that_it_names_frees_space() {
+    let mut cluster = Cluster::laid_out("disk-partial-trim", 1);
+    let disk = SmallDisk::mount(&cluster.nodes[0].dir, 600 << 20);
+    cluster.nodes[0].start();
+    cluster.wait_until_up().await;
+    expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
+    expect(&cluster.balsa_fed(&["append", "t"], format!("{:01000}\n", 0).repeat(40_000).as_bytes()), 0, &[]);
+    wait_for("appends to be refused", || {
+        // A copy may take what is free beyond 128 MiB.
+        disk.fill_up_to(155 << 20);
+        said(&cluster.balsa(&["append", "t", "one more", "--timeout", "1s"])).contains("full").then_some(())
+    });
+
+    let refused = cluster.balsa(&["topic", "trim", "t", "--before", "2000"]);
+    expect(&refused, 2, &["t/0 was not trimmed", "--force"]);
+    let text = said(&refused);
+    let least = text.split("; trim before offset ").nth(1).and_then(|rest| rest.split(' ').next()).expect("an offset");
+    let (least, free_bytes) = (least.parse::<u64>().expect("a number"), disk.free_bytes());
+    assert!(least < 30_000, "{text}");
+    expect(&cluster.balsa(&["topic", "trim", "t", "--before", &least.to_string()]), 0, &["offsets 0 to"]);
+    wait_for("the space", || (disk.free_bytes() > free_bytes + least * 500).then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root to mount a small disk; run: cargo test --test outside -- --ignored"]
 async fn keep_frees_a_backup_target_that_a_failed_run_has_filled() {
     let cluster = Cluster::start("disk-backups", 1).await;
     let target = cluster.scratch.0.join("small");

@@ -42,6 +42,15 @@ impl<S: StateMachine> Host<S> {
     pub fn reclaim_trimmed(&mut self, may_copy: bool, shell: &mut impl Shell<Machine = S>) -> bool {
         let mut copies = false;
         self.node.is_erasing = false;
+        if self.node.reserve_reached {
+            // Earlier trims may be worth a copy now.
+            for hosted in self.groups.values_mut() {
+                hosted.segments.set_disk_full(true);
+                if hosted.segments.holds_much_below(hosted.replica.needed()) {
+                    self.node.trimmed.insert(hosted.group);
+                }
+            }
+        }
         for group in std::mem::take(&mut self.node.trimmed) {
             if group != GroupId::CATALOG && self.reclaim(group, may_copy, &mut copies, shell) {
                 self.node.trimmed.insert(group);
@@ -80,6 +89,7 @@ impl<S: StateMachine> Host<S> {
             hosted.durable_start = start;
             hosted.trim(shell);
         }
+        hosted.segments.set_disk_full(node.reserve_reached);
         let erases = hosted.segments.must_erase(start);
         node.is_erasing |= erases && has_space;
         if !hosted.segments.holds_much_below(start) {

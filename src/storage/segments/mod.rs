@@ -224,6 +224,8 @@ pub struct Segments {
     snapshot_files: BTreeSet<LogIndex>,
     /// The erasure that the last shortening was started for.
     tried_erasure: Erasure,
+    /// See [`Segments::set_disk_full`].
+    is_disk_full: bool,
     /// Handed to the disk through here.
     written_through: LogIndex,
     /// Durable through here.

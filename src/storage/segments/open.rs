@@ -163,6 +163,7 @@ impl Segments {
             snapshot_index: None,
             snapshot_files: Default::default(),
             tried_erasure: Default::default(),
+            is_disk_full: false,
             written_through: base.index,
             synced_through: base.index,
             recorded_base: base.index,

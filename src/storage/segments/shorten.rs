@@ -2,7 +2,7 @@
 //!
 //! A segment entirely below the log start is simply deleted. One that is mostly below it is shortened: its remainder is
 //! copied to a new file. An active segment is sealed first. So a heavily trimmed log soon uses only the space of its
-//! remaining records.
+//! remaining records. On a full disk, a far smaller gain is worth the copy.
 //!
 //! A segment starts with the state before its first frame, which was never saved for the new start. The caller
 //! recomputes it from the old base and the entries in between.
@@ -30,7 +30,7 @@ use balsa_common::ids::{GroupId, Offset};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Shortening must free this part of a full segment at least.
+/// Shortening must free this part of a full segment at least; on a full disk, of the segment itself.
 const WORTH_PART: u64 = 128;
 
 /// What has to be done next so that trimmed records give back their room.
@@ -103,7 +103,7 @@ impl Segments {
     }
 
     /// Whether the oldest segment is on disk and enough of it is below `start`: half of its size, and a small fraction
-    /// of a full segment. Any amount is enough if it must be erased.
+    /// of a full segment. Less is enough on a full disk, and any amount if it must be erased.
     #[must_use]
     pub fn holds_much_below(&self, start: impl Into<Needed>) -> bool {
         let (oldest, start) = (self.oldest(), start.into());
@@ -112,7 +112,32 @@ impl Segments {
         }
         let (below, all) = (self.unneeded_bytes(start), oldest.summary.end - oldest.summary.frames_at);
         let worth_it = below >= self.options.segment_bytes / WORTH_PART && 2 * below >= all;
-        worth_it && oldest.header.is_none() && !oldest.stays_whole
+        let is_needed = self.is_disk_full && below >= oldest.gain_bytes_min();
+        (worth_it || is_needed) && oldest.header.is_none() && !oldest.stays_whole
+    }
+
+    /// Says whether space matters more than the work of copying.
+    pub fn set_disk_full(&mut self, is_full: bool) {
+        self.is_disk_full = is_full;
+    }
+
+    /// The lowest offset to which a log that starts at `start` must be trimmed to free space on a full disk, if a copy
+    /// may take `room` bytes. `None` if the log is too small to free any.
+    #[must_use]
+    pub fn trim_that_frees_space(&self, start: Offset, room: u64) -> Option<Offset> {
+        let (at, segment) = self.segments.iter().enumerate().find(|(_, segment)| segment.summary.tail > start)?;
+        let Summary { end, frames_at, base_tail, tail, .. } = segment.summary;
+        let (bytes, records) = (end - frames_at, tail.0 - base_tail.0);
+        if at + 1 == self.segments.len() && bytes < segment.gain_bytes_min() {
+            return None;
+        }
+        let trimmed_bytes = match segment.stays_whole {
+            true => bytes,
+            false => segment.gain_bytes_min().max(end.saturating_sub(room)).min(bytes),
+        };
+        // The inverse of `bytes_below`.
+        let trimmed = (u128::from(trimmed_bytes) * u128::from(records)).div_ceil(u128::from(bytes.max(1)));
+        Some(Offset(base_tail.0 + trimmed as u64))
     }
 
     /// Whether the oldest segment has entries that must leave the disk, and no attempt at that has failed.
@@ -181,6 +206,11 @@ impl Segments {
 }
 
 impl Segment {
+    /// What shortening must free on a full disk. The new file has a header of its own.
+    fn gain_bytes_min(&self) -> u64 {
+        (self.summary.end / WORTH_PART).max(self.summary.frames_at)
+    }
+
     /// Bytes of frames below `start`, as if all records were equally long.
     fn bytes_below(&self, start: Offset) -> u64 {
         let Summary { end, frames_at, base_tail, tail, .. } = &self.summary;

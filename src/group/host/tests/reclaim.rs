@@ -160,3 +160,22 @@ fn nothing_is_sealed_or_copied_while_a_base_is_on_its_way_or_once_the_group_has_
     host.remove(GROUP, 1, wanted);
     assert!(!host.reclaim_trimmed(true, wanted) && host.node.trimmed.is_empty());
 }
+
+#[test]
+fn a_small_trim_frees_its_space_on_a_full_disk_whichever_came_first() {
+    for is_full_first in [true, false] {
+        let mut cluster = written(1);
+        if is_full_first {
+            cluster.set_free(1, RESERVE_BYTES - 1);
+        }
+        cluster.commit("trim 2");
+        if !is_full_first {
+            cluster.ticks(4 * RECLAIM_TICKS);
+            assert!(!is_shortened(&cluster, 1));
+            cluster.set_free(1, RESERVE_BYTES - 1);
+        }
+        cluster.until(|cluster| is_shortened(cluster, 1));
+        cluster.restart(1);
+        assert_eq!((cluster[1].hosted().start(), cluster[1].notes().tail), (Offset(2), 7));
+    }
+}

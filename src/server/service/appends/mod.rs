@@ -2,12 +2,14 @@
 //!
 //! - `append`: one batch, a fencing token or a trim; `stream`: pipelined batches; `records`: plain records.
 //! - `produce`: batches from Kafka-style producers, and their ids; `sessions`: Balsa's own producers.
+//! - `full_disk`: refuses a trim that would free no space.
 //! - `idempotent`: batches that a key deduplicates.
 //!
 //! [`Appends`] owns the unused producer ids and each partition's bytes in flight, and proposes to partitions and the
 //! catalog. It calls these capabilities: `access`, `clients`, `memory`, `topics`.
 
 mod append;
+mod full_disk;
 mod idempotent;
 mod produce;
 mod records;

@@ -182,3 +182,20 @@ fn one_entry_is_worth_erasing_even_before_it_is_written() {
     };
     assert_eq!([(0, 1), (1, 1), (0, 2)].map(erases), [false, true, true]);
 }
+
+#[test]
+fn the_trim_that_is_said_to_free_space_is_the_smallest_that_does() {
+    for room in (0..2_200).step_by(100) {
+        let frees = |start: u64| {
+            let (_disk, mut segments) = sealed();
+            segments.base_moved(LogIndex(21));
+            segments.set_disk_full(true);
+            segments.drop_before(Offset(start)).is_some()
+                || matches!(segments.reclaim(Offset(start), room), Some(Reclaim::Shorten(_)))
+        };
+        let said = sealed().1.trim_that_frees_space(Offset(0), room);
+        assert_eq!(said, (0..20).find(|start| frees(*start)).map(Offset), "with {room} bytes for a copy");
+    }
+    assert_eq!(sealed().1.trim_that_frees_space(Offset(10), 0), Some(Offset(20)), "the first segment goes anyway");
+    assert_eq!(sealed().1.trim_that_frees_space(Offset(20), 0), None);
+}
