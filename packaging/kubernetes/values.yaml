@@ -71,6 +71,8 @@ backup:
   suspend: false
   # As `balsa backup --keep`, such as 30d. By default, all backups are kept.
   keep: ""
+  # As `balsa backup --no-verify`: jobs do not read the whole backup back, and so do not notice damage.
+  noVerify: false
   # With permissions on: a secret with `username` and `password` of a user who has `backup cluster`.
   userSecret: ""
 

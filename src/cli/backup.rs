@@ -33,7 +33,8 @@ const COMMAND_WORDS: &str = "add all cat check clean create del delete describe 
 #[command(after_help = "\
 A backup contains records, topics, keys, committed offsets, users and settings.
 Its files are immutable, so any tool can copy the directory elsewhere. `balsa
-restore` creates a new cluster from it.
+restore` creates a new cluster from it. Each run copies only what is new, and
+then reads the whole backup back, so exit code 0 means that it can be restored.
 
 For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or
 AWS_ENDPOINT_URL. BALSA_S3_ADDRESSING, BALSA_S3_ENCRYPTION and
@@ -53,6 +54,9 @@ pub(super) struct BackupArgs {
     /// Delete backups that are not needed to restore to any time in this period: 36h, 30d [default: keep all]
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     keep: Option<Duration>,
+    /// Do not read the backup back; a damaged file then goes unnoticed, and later backups build on it
+    #[arg(long)]
+    no_verify: bool,
     #[command(flatten)]
     store: StoreArgs,
 }
@@ -83,7 +87,7 @@ pub(super) async fn run(common: &Common, args: BackupArgs) -> Result<(), Failure
     match (args.verb, args.folder) {
         (Some(Verb::List { folder, store }), _) => list(common, store.copier(&folder)?, &folder).await,
         (Some(Verb::Verify { folder, store }), _) => verify(common, store.copier(&folder)?, &folder).await,
-        (None, Some(folder)) => lock_and_take(common, &args.store, &folder, args.keep).await,
+        (None, Some(folder)) => lock_and_take(common, &args.store, &folder, args.keep, !args.no_verify).await,
         (None, None) => Err(Failure::usage("specify the backup directory")),
     }
 }
@@ -110,9 +114,10 @@ async fn lock_and_take(
     store: &StoreArgs,
     folder: &Path,
     keep: Option<Duration>,
+    verifies: bool,
 ) -> Result<(), Failure> {
     let (mut copier, bucket) = store.open(folder)?;
-    let Some(bucket) = bucket else { return Box::pin(take(common, copier, folder, keep)).await };
+    let Some(bucket) = bucket else { return Box::pin(take(common, copier, folder, keep, verifies)).await };
     copier.sizes.segment_bytes = BUFFERED_SEGMENT_BYTES;
     let taken = unless_stopped(async {
         bucket.acquire(folder).await.map_err(|error| match error.kind() {
@@ -127,7 +132,7 @@ async fn lock_and_take(
                  resume sooner, delete the objects in locks/ while no backup runs"
             );
         }
-        Box::pin(take(common, copier, folder, keep.filter(|_| bucket.may_prune()))).await?;
+        Box::pin(take(common, copier, folder, keep.filter(|_| bucket.may_prune()), verifies)).await?;
         if keep.is_some() && bucket.is_versioned() {
             eprintln!(
                 "the bucket is versioned, so --keep frees no space unless a lifecycle rule expires noncurrent versions"
@@ -140,7 +145,13 @@ async fn lock_and_take(
     taken.unwrap_or_else(|| Err(Failure::failed("interrupted; the next run reuses the data copied so far")))
 }
 
-async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Duration>) -> Result<(), Failure> {
+async fn take(
+    common: &Common,
+    copier: Copier,
+    folder: &Path,
+    keep: Option<Duration>,
+    verifies: bool,
+) -> Result<(), Failure> {
     if looks_like_command(folder) && !folder.is_dir() {
         let word = folder.display();
         return Err(Failure::usage(format!(
@@ -151,11 +162,15 @@ async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Durat
     let options = ClientOptions { timeout: common.timeout, attempt_timeout: PIECE_TIMEOUT, ..ClientOptions::default() };
     let (client, began) = (common.client_with(options)?, Instant::now());
     let take = || {
-        with_bar(&copier, "copied", estimate_bytes(&client, &copier, folder), backup::take(&client, &copier, folder))
+        let taking = backup::take_with(&client, &copier, folder, verifies);
+        with_bar(&copier, "copied", estimate_bytes(&client, &copier, folder), taking)
     };
     let mut taken = take().await;
     if let (Some(keep), true) = (keep, taken.as_ref().is_err_and(RecoveryError::is_no_room)) {
         let cluster = client.status(true).await?.cluster_id;
+        if verifies {
+            check_newest(&copier, folder, &cluster).await.map_err(advised)?;
+        }
         if thin_out((&client, &copier), (folder, &cluster), keep).await? {
             taken = take().await;
         }
@@ -187,6 +202,13 @@ async fn take(common: &Common, copier: Copier, folder: &Path, keep: Option<Durat
         thinned.map_err(|failure| failure.advised("the new backup is complete, but older backups were not removed"))?;
     }
     Ok(())
+}
+
+/// Older backups may go only if a later one can be restored.
+async fn check_newest(copier: &Copier, folder: &Path, cluster: &str) -> Result<(), RecoveryError> {
+    let backups = backup::backups_in(&*copier.disk, folder).await?;
+    let Some(newest) = backups.iter().rfind(|backup| backup.cluster == cluster) else { return Ok(()) };
+    backup::check_restorable(copier, newest, &newest.list(&*copier.disk).await?).await
 }
 
 /// Estimates the size of the next backup: the records that the previous one lacks, at their topic's average size.

@@ -7,6 +7,9 @@
 {{- with $backup.keep }}
 {{- $args = concat $args (list "--keep" (toString .)) }}
 {{- end }}
+{{- if $backup.noVerify }}
+{{- $args = append $args "--no-verify" }}
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:

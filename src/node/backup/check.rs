@@ -1,5 +1,5 @@
 //! Verifies the hash chains of all backups in a directory, without a cluster. Each file is read once, even if several
-//! manifests list it. Large states are not loaded.
+//! manifests list it. Large states are not loaded. A new backup passes the same check before its manifest is written.
 
 use super::list::{backups_in, check_store, Backup, List, ListedLog, LogPosition};
 use super::restore::catalog_of;
@@ -8,8 +8,12 @@ use crate::recovery::{Copier, RecoveryError};
 use balsa_common::ids::{GroupId, LogIndex};
 use balsa_common::telemetry::chain;
 use balsa_storage::segments::{backup_snapshot, SegmentSource};
+use futures::{FutureExt, StreamExt};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+/// Logs that are read side by side.
+const READ_AT_ONCE: usize = 4;
 
 pub struct Checked {
     pub backup: Backup,
@@ -35,6 +39,30 @@ pub async fn check(copier: &Copier, folder: &Path) -> Result<Vec<Checked>, Recov
         checked.push(Checked { backup, damage });
     }
     Ok(checked)
+}
+
+/// Reads every file that a restore of this backup needs. The manifest itself need not exist yet.
+///
+/// # Errors
+/// `Damaged`, with all damaged files, or if the store fails.
+pub async fn check_restorable(copier: &Copier, backup: &Backup, list: &List) -> Result<(), RecoveryError> {
+    // These reads do not count as copied bytes.
+    let reader = &Copier::new(copier.disk.clone(), copier.sizes);
+    let mut reads = Vec::new();
+    for log in &list.logs {
+        let read = async move {
+            let found = damage_in(reader, backup, log, &mut Known::new()).await;
+            Vec::from_iter(found.into_iter().map(|what| format!("{}: {what}", log.name)))
+        };
+        reads.push(read.boxed());
+    }
+    let damage: Vec<String> = futures::stream::iter(reads).buffered(READ_AT_ONCE).concat().await;
+    check_store(&*copier.disk, backup.cluster_dir())?;
+    if !damage.is_empty() {
+        let what = format!("a restore would fail on these files:\n{}", damage.join("\n"));
+        return Err(RecoveryError::damaged(backup.cluster_dir(), what));
+    }
+    catalog_of(&*copier.disk, backup, list).await.map(drop)
 }
 
 async fn damage_of(copier: &Copier, backup: &Backup, list: &List, known: &mut Known) -> Vec<String> {

@@ -239,11 +239,18 @@ impl List {
         }
     }
 
+    /// The backup that this is the manifest of, once it is written.
+    pub(super) fn backup_in(&self, cluster_dir: &Path) -> Backup {
+        let path = cluster_dir.join(format!("{:013}.{EXTENSION}", self.time_ms));
+        Backup { time: TimestampMs(self.time_ms), cluster: self.cluster.clone(), path }
+    }
+
     /// Durable when this returns.
     pub(super) async fn write(&self, disk: &dyn Disk, cluster_dir: &Path) -> Result<Backup, RecoveryError> {
-        let path = cluster_dir.join(format!("{:013}.{EXTENSION}", self.time_ms));
-        disk::replace_file(disk, &path, self.encode()).await.map_err(RecoveryError::disk(&path, "written"))?;
-        Ok(Backup { time: TimestampMs(self.time_ms), cluster: self.cluster.clone(), path })
+        let backup = self.backup_in(cluster_dir);
+        let written = disk::replace_file(disk, &backup.path, self.encode()).await;
+        written.map_err(RecoveryError::disk(&backup.path, "written"))?;
+        Ok(backup)
     }
 }
 

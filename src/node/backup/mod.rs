@@ -14,7 +14,7 @@
 //! | `list` | the manifest format; finds and prunes the manifests of a directory |
 //! | `take` | takes a backup of a running cluster |
 //! | `window` | says which period `--keep` covers |
-//! | `check` | verifies the hash chains of all backups |
+//! | `check` | verifies the hash chains of all backups, or of a new one |
 //! | `intact` | finds how far the files of one log are intact |
 //! | `restore` | chooses what a new cluster is created from |
 //! | `objects` | rebuilds a damaged object of the archive |
@@ -39,14 +39,14 @@ mod topic_rounds;
 mod window;
 
 pub use archived_topic::ArchivedTopic;
-pub use check::{check, Checked};
+pub use check::{check, check_restorable, Checked};
 pub use list::{
     backups_in, holds_none, thin_out, Backup, Gap, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
     Thinned,
 };
 pub use objects::rebuild_object;
 pub use restore::{remnant_of, Choice};
-pub use take::take;
+pub use take::{take, take_with};
 pub use topic::{BackedUpPartition, BackedUpTopic};
 pub use topic_reader::PartitionReader;
 #[cfg(not(madsim))]

@@ -6,7 +6,8 @@
 //!
 //! Existing files in the directory are reused, whether a manifest lists them or an interrupted backup left them. They
 //! may belong to another history of the same cluster, if all nodes were rolled back to older copies of their
-//! directories. So each log must end with the index, term and hash that the cluster has just reported.
+//! directories. So each log must end with the index, term and hash that the cluster has just reported. They may
+//! also have been damaged since, so all files of a backup are read back before its manifest is written.
 //!
 //! Compaction moves records to later entries and drops the earlier ones. If it overtakes a backup, the surviving
 //! records are stored after the end that the backup chose, so the backup takes a new end.
@@ -19,6 +20,7 @@ mod large;
 mod leftovers;
 mod rounds;
 
+use super::check::check_restorable;
 use super::intact::Reading;
 use super::list::{
     self, backups_in, group_dir, Backup, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
@@ -82,6 +84,19 @@ struct Source<'a> {
 /// # Errors
 /// If a partition has no majority, or the folder can't be written or is damaged. There is no new backup then.
 pub async fn take(client: &Client, copier: &Copier, folder: &Path) -> Result<(Backup, List), RecoveryError> {
+    take_with(client, copier, folder, true).await
+}
+
+/// Like [`take`]. Unless it `verifies`, it checks only the sizes of old files, so the backup may not be restorable.
+///
+/// # Errors
+/// As for [`take`].
+pub async fn take_with(
+    client: &Client,
+    copier: &Copier,
+    folder: &Path,
+    verifies: bool,
+) -> Result<(Backup, List), RecoveryError> {
     let nodes = client.nodes().await.map_err(|source| failed("the cluster", source))?;
     let disk = &*copier.disk;
     let _lock = list::lock(disk, folder).await?;
@@ -112,6 +127,9 @@ pub async fn take(client: &Client, copier: &Copier, folder: &Path) -> Result<(Ba
         (catalog, states) = taking.states(catalog).await?;
     }
     let list = taking.all(List::new(cluster, earliest), (catalog, states)).await?;
+    if verifies {
+        check_restorable(copier, &list.backup_in(&taking.dir), &list).await?;
+    }
     let backup = list.write(disk, &taking.dir).await?;
     if list.gaps.is_empty() {
         client.report_backup(&Vec::from_iter(taking.up.values().cloned()), backup.time).await;

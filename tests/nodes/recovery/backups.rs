@@ -229,6 +229,8 @@ async fn only_what_is_new_is_written_what_is_trimmed_is_thinned_out_and_damage_i
     let (whole, name) = (fs::read(&victim).expect("read"), victim.display().to_string());
     let mut flipped = whole.clone();
     flipped[whole.len() / 2] ^= 1;
+    fs::write(&victim, &flipped).expect("written");
+    expect(&run(&old, &format!("backup {} --keep 1ms", folder.display())), 7, &[&name, "delete the damaged files"]);
     let mut new = Cluster::laid_out("backup-files-new", 1);
     for damaged in [Some(flipped), Some(whole[..whole.len() - 9].to_vec()), fs::read(&large()[0]).ok(), None] {
         damaged.map_or_else(|| fs::remove_file(&victim), |damaged| fs::write(&victim, damaged)).expect("done");

@@ -409,3 +409,23 @@ async fn no_backup_builds_on_a_truncated_file_and_one_follows_once_that_is_delet
         assert_eq!(story.take_orders().await.records(), records);
     }
 }
+
+#[tokio::test]
+async fn no_backup_builds_on_a_flipped_bit_in_any_file() {
+    let files_of = async |story: &Story| {
+        story.take().await.unwrap();
+        Vec::from_iter(story.disk.files().into_iter().filter(|file| file.extension().is_some_and(|it| it == "seg")))
+    };
+    for file in files_of(&Story::new(5).await).await {
+        let story = Story::new(5).await;
+        assert!(files_of(&story).await.contains(&file));
+        assert!(story.disk.flip(&file, story.disk.content(&file).unwrap().len() as u64 / 2, 1));
+        story.offered().logs.insert(ORDERS, Log::of_records(ORDERS, 6));
+
+        let refused = story.take().await.unwrap_err();
+        assert!(matches!(refused, RecoveryError::Damaged { .. }), "{refused}");
+        assert!(refused.to_string().contains(file.to_str().unwrap()), "{refused}");
+        assert!(story.disk.lose_file(&file));
+        assert_eq!(story.take_orders().await.records(), 6, "{}", file.display());
+    }
+}
