@@ -75,6 +75,9 @@ Example:
         /// Also keep the records that only the archive has; needs the AWS_* variables
         #[arg(long)]
         with_archive: bool,
+        /// Give up the records that only the archive has; their offsets are used again
+        #[arg(long, conflicts_with = "with_archive")]
+        without_archive: bool,
         #[command(flatten)]
         store: StoreArgs,
     },
@@ -97,8 +100,8 @@ pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failur
             eprintln!("nothing was changed; {next}");
             Ok(())
         }
-        Verb::Apply { dirs, new, force, with_archive, store } => {
-            apply(common, &dirs, &new, force, with_archive.then_some(&store)).await
+        Verb::Apply { dirs, new, force, with_archive, without_archive, store } => {
+            apply(common, &dirs, &new, force, with_archive.then_some(&store), without_archive).await
         }
         Verb::Show => show(common).await,
     }
@@ -121,6 +124,7 @@ async fn apply(
     new: &NewClusterArgs,
     force: bool,
     store: Option<&StoreArgs>,
+    without_archive: bool,
 ) -> Result<(), Failure> {
     new.check_dir()?;
     let mut copier = copier()?;
@@ -131,8 +135,9 @@ async fn apply(
     if let Some((store, archive)) = store.zip(survivors.surviving_data.catalog.archive()) {
         copier.archive = Some(store.archive(&archive.location)?.into());
     }
-    if store.is_none() && survivors.surviving_data.catalog.archive().is_some() {
-        eprintln!("balsa: warning: the archive may have newer records than these nodes; --with-archive keeps them");
+    if store.is_none() && !without_archive && survivors.surviving_data.catalog.archive().is_some() {
+        let advice = "nothing was changed; --with-archive keeps them, and --without-archive gives them up";
+        return Err(Failure::precondition("the archive may have newer records than these nodes").advised(advice));
     }
     let founded = new.found(&copier, &survivors.surviving_data).await.map_err(advised)?;
     for (dir, error) in survivors.give_up(&*copier.disk, founded.0.cluster).await {

@@ -79,6 +79,9 @@ Examples:
         /// Only show the moves that --replication would cause
         #[arg(long, requires = "replication")]
         dry_run: bool,
+        /// Add partitions to a compacted topic, although keys that move leave their old values behind
+        #[arg(long, requires = "partitions")]
+        force: bool,
     },
     /// Compact a topic now, and wait until that has finished
     #[command(after_help = "\
@@ -138,6 +141,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             mut config,
             delete_config,
             dry_run,
+            force,
         } => {
             config.extend(delete_config.into_iter().map(|name| (name, None)));
             let compaction = compaction.change(no_compact);
@@ -154,6 +158,9 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             }
             if keeps {
                 settings::refuse_cleanup(&config)?;
+            }
+            if let Some(partitions) = partitions.filter(|_| !force && !no_compact) {
+                refuse_moving_keys(&client, &topic, partitions).await?;
             }
             // First, so that an invalid setting changes nothing.
             if !config.is_empty() && !dry_run {
@@ -228,15 +235,20 @@ async fn alter_limits(
     partitions: Option<u32>,
     batch_bytes_max: Option<u32>,
 ) -> Result<Topic, ClientError> {
-    let altered =
-        client.alter_topic(topic, &TopicChange { partitions, batch_bytes_max, ..TopicChange::default() }).await?;
-    if altered.is_compacted() && partitions.is_some() {
-        eprintln!(
-            "warning: a key that now maps to another partition leaves its old value behind; to delete that, append a \
-             tombstone with --partition"
-        );
+    client.alter_topic(topic, &TopicChange { partitions, batch_bytes_max, ..TopicChange::default() }).await
+}
+
+/// Compaction works within a partition, so the old value of a key that maps to another one would stay for good.
+async fn refuse_moving_keys(client: &Client, topic: &str, partitions: u32) -> Result<(), Failure> {
+    let described = client.describe_topic(topic).await?;
+    if !described.is_compacted() || partitions as usize <= described.partitions.len() {
+        return Ok(());
     }
-    Ok(altered)
+    let problem =
+        format!("{topic} is compacted, and keys that map to a new partition would leave their old values behind");
+    Err(Failure::precondition(problem).advised(
+        "nothing was changed; copy the records to a new topic with more partitions, or accept that with --force",
+    ))
 }
 
 /// Changes retention and compaction in one request.

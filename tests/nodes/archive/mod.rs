@@ -214,6 +214,8 @@ async fn a_recovery_continues_from_the_objects_unless_they_contradict_the_surviv
     {
         site.1.objects().retain(|key, _| survivor != "again" || !oldest.contains(key));
         let dir = site.0.nodes[0].dir.display();
+        let undecided = site.output(&format!("recover apply {dir}.{survivor} --dir {survivor} --force"));
+        expect(&undecided, 4, &["--with-archive keeps them"]);
         let report = site.done(&format!("recover apply {dir}.{survivor} --dir {survivor} --with-archive --force"));
         assert!(report.contains(&format!("t/0 ends at offset {end}")), "{report}");
         assert!(report.contains(warning) && report.contains("cannot be used") != warning.is_empty(), "{report}");

@@ -248,7 +248,7 @@ async fn a_new_replica_copies_only_local_records_and_recovers_all_but_deletes_no
     site.done("verify");
     site.cluster.nodes.iter_mut().rev().for_each(|node| node.kill());
     let (originals, dir) = (site.objects(), &site.cluster.nodes[1].dir);
-    let recovered = site.successor(&format!("recover apply --force {}", dir.display())).await;
+    let recovered = site.successor(&format!("recover apply --force --without-archive {}", dir.display())).await;
     assert!(recovered.figure("local_bytes") < 6 << 20);
     recovered.append(RECORDS..RECORDS + 10);
     recovered.wait_until_evicted(RECORDS + 10);
