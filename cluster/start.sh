@@ -24,7 +24,8 @@ trap 'stop $?' EXIT
 
 mkdir -p data
 for node in 1 2 3; do
-    "$balsa" start --config "node$node.toml" 2>> "data/node$node.log" &
+    # With the markers in data/, deleting that directory starts over.
+    "$balsa" start --config "node$node.toml" --marker-dir data/markers 2>> "data/node$node.log" &
     pids+=($!)
     echo "node $node: pid $!, log $PWD/data/node$node.log"
 done

@@ -37,7 +37,7 @@ read_and_stop() {
 }
 
 for file; do
-    rm -rf "$root" "$scratch/data"
+    rm -rf "$root" "$scratch/data" "$scratch/markers"
     mkdir "$root"
     case $file in
         *.deb)

@@ -554,6 +554,8 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         me: addresses(id),
         node_id: NodeId(id),
         data_dir: PathBuf::from(DATA_DIR),
+        allow_volatile_data_dir: false,
+        marker: None,
         listen: Listen { client: client_address(id), peer: peer_address(id) },
         nodes: if joins { Vec::new() } else { founders().collect() },
         log_level: slog::Level::Info,

@@ -1,7 +1,9 @@
 //! `balsa start`: runs one node, from a configuration file or as a single-node cluster.
 
 use super::exit::Failure;
-use super::local::{check_ports_of_new, first_node, folder, joined, node_dir, temporary, ClusterDir, Parent};
+use super::local::{
+    check_ports_of_new, config_file, first_node, folder, joined, node_dir, temporary, ClusterDir, Parent,
+};
 use super::threads::Threads;
 use super::tls::TlsArgs;
 use super::{servers, signals, values, Common};
@@ -11,10 +13,12 @@ use balsa_common::limits::PARTITIONS_MAX;
 use balsa_common::telemetry::{self, LogFormat};
 use balsa_node::config::shell_path_advice;
 use balsa_node::config::NodeConfig;
+use balsa_node::marker::Marker;
 use balsa_node::{NodeError, Sizes, World};
 use balsa_server::tls::{TlsMode, TlsOptions};
 use balsa_state::catalog::validate_zone;
 use balsa_storage::disk::file_system::{caution, Caution};
+use clap::builder::FalseyValueParser;
 use clap::Args;
 use rustix::fs::Mode;
 use slog::{crit, warn, Logger};
@@ -35,6 +39,7 @@ const FILE_SIZE_WANTED: u64 = 256 << 20;
 /// Enough for a few thousand partitions.
 const OPEN_FILES_ENOUGH: u64 = 8_192;
 pub(super) const ZONE_ENV: &str = "BALSA_ZONE";
+const VOLATILE_ENV: &str = "BALSA_ALLOW_VOLATILE_DATA_DIR";
 
 /// Run one node in the foreground
 #[derive(Debug, Args)]
@@ -66,6 +71,18 @@ pub(super) struct StartArgs {
     /// The node's directory, without --config
     #[arg(long, value_name = "DIR", default_value = DIR_DEFAULT, value_parser = folder(), conflicts_with = "config")]
     dir: PathBuf,
+    #[command(flatten)]
+    volatile: VolatileArgs,
+    /// Where to note that this node has been in a cluster [default: markers beside the configuration]
+    ///
+    /// With that marker, an empty data directory never becomes a second cluster. Choose a place outside the data volume.
+    #[arg(long, value_name = "DIR", value_parser = folder())]
+    marker_dir: Option<PathBuf>,
+    /// Create a new cluster if the data directory is empty, whatever the marker says
+    ///
+    /// Pass it once. In a service's command line, it would turn a volume that is not mounted into a second cluster.
+    #[arg(long, conflicts_with = "join")]
+    bootstrap: bool,
     /// This node's availability zone or rack
     ///
     /// Overrides the configuration file. The cluster spreads each partition's replicas over the zones.
@@ -97,6 +114,25 @@ pub(super) struct StartArgs {
     tls_clients_ca: Option<PathBuf>,
 }
 
+#[derive(Debug, Args)]
+pub(super) struct VolatileArgs {
+    /// Allow a data directory in memory, or in a container's writable layer
+    ///
+    /// Acknowledged writes are lost there at a reboot, or with the container.
+    #[arg(long, env = VOLATILE_ENV, value_parser = FalseyValueParser::new(), hide_env_values = true)]
+    pub allow_volatile_data_dir: bool,
+}
+
+/// Why a node must not store its data in this directory, unless it is told to.
+pub(super) fn volatile_refusal(dir: &Path) -> Option<String> {
+    let Caution { file_system, consequence } = caution(dir).filter(|caution| caution.is_volatile())?;
+    Some(format!(
+        "the data directory {} is on {file_system}: {consequence}, or accept the loss with allow_volatile_data_dir = true \
+         or --allow-volatile-data-dir",
+        dir.display()
+    ))
+}
+
 /// A host as it stands before the port of an address.
 pub(super) fn host(name: &str) -> Result<String, &'static str> {
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
@@ -120,13 +156,16 @@ pub(super) fn read_zone(file: &Path) -> Result<String, Failure> {
 }
 
 pub(super) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
-    let config = config_of(args, &common.tls)?;
+    let parent = Parent::attach();
+    // `balsa up` is for development.
+    let allows_volatile = args.volatile.allow_volatile_data_dir || parent.is_some();
+    let config = config_of(args, &common.tls, allows_volatile)?;
     let threads = config.threads.map(Threads).unwrap_or_default();
-    threads.block_on(Box::pin(serve(config, threads)))
+    threads.block_on(Box::pin(serve(config, threads, parent)))
 }
 
-async fn serve(mut config: NodeConfig, threads: Threads) -> Result<(), Failure> {
-    let (parent, mut sizes) = (Parent::attach(), Sizes::default());
+async fn serve(mut config: NodeConfig, threads: Threads, parent: Option<Parent>) -> Result<(), Failure> {
+    let mut sizes = Sizes::default();
     if parent.as_ref().is_some_and(|parent| parent.is_temporary) {
         temporary::use_little_disk(&mut config, &mut sizes);
     }
@@ -198,7 +237,15 @@ fn restart() {
 }
 
 /// The settings of the file that is named, or else of the one in the folder, which is written if there is none.
-fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
+fn config_of(args: &StartArgs, files: &TlsArgs, allows_volatile: bool) -> Result<NodeConfig, Failure> {
+    let refuse_volatile = |dir: &Path| match volatile_refusal(dir) {
+        Some(refusal) if !allows_volatile => Err(Failure::usage(refusal)),
+        _ => Ok(()),
+    };
+    let has_config = |dir: &Path| joined::found(dir).is_some() || config_file(dir, first_node(dir)).exists();
+    if args.config.is_none() && !has_config(&args.dir) {
+        refuse_volatile(&args.dir)?; // before one is written
+    }
     let file = match args.config.clone() {
         Some(file) => file,
         None => match joined::found(&args.dir) {
@@ -213,6 +260,10 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
         },
     };
     let mut config = read_config(&file, args.host.as_deref())?;
+    if !config.allow_volatile_data_dir {
+        refuse_volatile(&config.data_dir)?;
+    }
+    config.marker = Some(marker_of(args, &file, &config));
     refuse_less_tls(args, &config)?;
     let has_tls_listeners = !config.advertised().listeners.is_empty();
     config.tls = tls_of(args, files, config.tls.take(), has_tls_listeners)?;
@@ -222,6 +273,16 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
         (zone, _) => zone.clone().or(config.zone),
     };
     Ok(config)
+}
+
+/// Several nodes may share a configuration file, or the directory that contains theirs.
+fn marker_of(args: &StartArgs, file: &Path, config: &NodeConfig) -> Marker {
+    let name = format!("{}.{}.bootstrapped", file.file_name().unwrap_or_default().to_string_lossy(), config.node_id);
+    let path = args.marker_dir.clone().unwrap_or_else(|| file.with_file_name("markers")).join(name);
+    let path = std::path::absolute(&path).unwrap_or(path);
+    // It need not outlast more than the data does.
+    let is_volatile = |path: &Path| caution(path).is_some_and(Caution::is_volatile);
+    Marker { is_volatile: is_volatile(&path) && !is_volatile(&config.data_dir), path, is_overridden: args.bootstrap }
 }
 
 /// A collector of JSON logs gets the last line as JSON, too.

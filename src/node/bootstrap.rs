@@ -9,13 +9,16 @@
 //! A member may receive a genesis that contains its own incarnation. It then had sent that incarnation to another
 //! member and crashed before syncing its own genesis, so it adopts the received one unchanged.
 //!
-//! A sole initial member has nobody to ask. It listens for a moment instead, because nodes that joined it keep calling.
+//! That is not enough if all initial members are wiped, or if there is only one. So a node with a [`Marker`] of another
+//! directory takes no part in a bootstrap, and a sole initial member must be able to write its marker. It also listens
+//! for a moment, because its whole machine may be new, and nodes that joined it keep calling.
 //!
 //! The cluster starts at the highest feature level that all initial members allow.
 //!
 //! Members that disagree on the member list exit with an error that shows both lists.
 
 use super::identity::{DataDir, Genesis, IdentityError, InitialMember};
+use super::marker::Marker;
 use balsa_common::backoff::Backoff;
 use balsa_common::ids::{ClusterId, Incarnation, NodeId};
 use balsa_common::level::Level;
@@ -25,7 +28,7 @@ use balsa_common::telemetry::{chain, listed};
 use balsa_common::tls::Connector;
 use balsa_peers::{introduce, is_address, Founder, Introduction, PeerServer};
 use futures::future::join_all;
-use slog::{info, Logger};
+use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -48,6 +51,7 @@ pub struct BootstrapOptions {
     pub peer_address: String,
     /// The highest feature level that this node allows.
     pub level: Level,
+    pub marker: Option<Marker>,
 }
 
 /// Why this node can't found its cluster. Nothing was promised to anybody.
@@ -114,6 +118,23 @@ pub enum BootstrapError {
          start a new cluster, stop them first"
     )]
     Called { node: NodeId, address: String },
+    /// This node was wiped, and no other initial member has the cluster's data.
+    #[error(
+        "node {node}'s directory is empty, but {} shows that the node has been in a cluster; mount or restore its \
+         directory. If that is lost and other nodes have the data, run `balsa node replace {node}`, and replace [[nodes]] \
+         in this node's configuration with join = [\"HOST:PORT\"]. To create a new, empty cluster, delete that file on \
+         each initial member, or start them once with --bootstrap",
+        marker.display()
+    )]
+    Repeated { node: NodeId, marker: PathBuf },
+    /// A sole initial member could not tell a later loss of its directory from a first start.
+    #[error(
+        "the data directory is empty, and this node may have been in a cluster before. If it is new, name a writable, \
+         persistent directory outside the data volume with --marker-dir, or start it once with --bootstrap: it \
+         cannot write the marker {}",
+        marker.display()
+    )]
+    Unmarked { marker: PathBuf, source: std::io::Error },
     /// A genesis whose cluster id does not match its initial members.
     #[error(
         "node {witness} reports cluster id {cluster}, which does not match its initial members; its identity \
@@ -149,7 +170,12 @@ pub async fn found(
             genesis.clone()
         }
         None => {
-            let founding = Bootstrapper::new(dir, options)?;
+            let mut founding = Bootstrapper::new(dir, options)?;
+            if let Some(marker) = &options.marker {
+                if marker.forbids_bootstrap(dir).await {
+                    founding.abstain(marker, log);
+                }
+            }
             peer_server.introduce_as(founding.me.clone());
             // A local cluster must start at once.
             let listens = founding.others.is_empty() && !is_loopback(&options.peer_address);
@@ -157,6 +183,13 @@ pub async fn found(
                 return Err(BootstrapError::Called { node: dir.node(), address: options.peer_address.clone() });
             }
             let (genesis, level) = founding.agree(peer_server.tls(), log, PROGRESS_EVERY).await?;
+            if let Some(marker) = &options.marker {
+                let written = marker.write(dir).await;
+                // Several initial members are each other's witnesses, and often have only read-only files besides their data.
+                if founding.others.is_empty() && !marker.is_overridden {
+                    written.map_err(|source| BootstrapError::Unmarked { marker: marker.path.clone(), source })?;
+                }
+            }
             dir.record_genesis(genesis.clone(), level).await?;
             info!(log, "cluster bootstrapped"; "cluster" => %genesis.cluster_id, "founders" => genesis.founders.len());
             genesis
@@ -198,6 +231,8 @@ struct Bootstrapper {
     me: Introduction,
     incarnation: Incarnation,
     others: BTreeMap<NodeId, String>,
+    /// The marker because of which this node only asks what became of its cluster.
+    forbidden_by: Option<PathBuf>,
 }
 
 /// What one answer amounts to.
@@ -206,7 +241,7 @@ enum Heard {
     Founder(InitialMember),
     /// The cluster is already bootstrapped, and this node belongs to it.
     Founded(Genesis),
-    /// It knows nothing of itself yet.
+    /// It knows nothing of itself yet, or abstains.
     Nothing,
 }
 
@@ -229,7 +264,19 @@ impl Bootstrapper {
             me: Introduction { node, cluster_id: None, founders, level: options.level },
             incarnation,
             others,
+            forbidden_by: None,
         })
+    }
+
+    /// Withholds this node's incarnation, without which no other member can bootstrap either.
+    fn abstain(&mut self, marker: &Marker, log: &Logger) {
+        self.me.founders.insert(self.me.node, Founder::default());
+        self.forbidden_by = Some(marker.path.clone());
+        if !self.others.is_empty() {
+            warn!(log, "the data directory is empty, but this node has been in a cluster; it will not bootstrap another";
+                "marker" => %marker.path.display(),
+                "advice" => "mount its volume, or replace the node; for a new cluster, delete the marker and restart");
+        }
     }
 
     /// Polls the other initial members until all respond in one round, or one knows the genesis of this node's cluster.
@@ -260,6 +307,7 @@ impl Bootstrapper {
                 let theirs = said.level;
                 level = level.min(theirs);
                 match self.weigh(node, address, said)? {
+                    Heard::Nothing if self.forbidden_by.is_some() => {}
                     Heard::Nothing => {
                         missing.insert(node, format!("{address} is still starting"));
                     }
@@ -271,6 +319,9 @@ impl Bootstrapper {
                 }
             }
             if missing.is_empty() {
+                if let Some(marker) = self.forbidden_by.clone() {
+                    return Err(BootstrapError::Repeated { node: self.me.node, marker });
+                }
                 founders.extend(
                     self.me.founders.get(&self.me.node).and_then(to_initial_member).map(|me| (self.me.node, me)),
                 );
@@ -345,6 +396,7 @@ mod tests {
             client_address: "moved1:1".into(),
             peer_address: "moved1:2".into(),
             level: Level::NEWEST,
+            marker: None,
         }
     }
 
@@ -422,6 +474,7 @@ mod tests {
             client_address: "host1:1".into(),
             peer_address: "host1:2".into(),
             level: Level::NEWEST,
+            marker: None,
         };
         let ask = async || introduce(&at_one, None, NodeId(1), &unfounded(2, 2), DEADLINE).await.unwrap();
         // The second founder refuses to answer, then knows nothing of itself, and then tells.

@@ -12,6 +12,7 @@ mod tls;
 pub use balsa_listener::NamedOptions;
 pub use tls::TlsLines;
 
+use crate::marker::Marker;
 use balsa_common::ids::NodeId;
 use balsa_common::level::Level;
 use balsa_common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
@@ -35,6 +36,10 @@ pub struct NodeConfig {
     /// Zero: the cluster that it joins gives it a number.
     pub node_id: NodeId,
     pub data_dir: PathBuf,
+    /// The data directory may be one that is lost at a reboot, or with its container.
+    pub allow_volatile_data_dir: bool,
+    /// Set by the command line. `None`: an empty directory is taken for a first start.
+    pub marker: Option<Marker>,
     pub listen: Listen,
     /// Further client ports, by name.
     pub listeners: Vec<NamedOptions>,
@@ -127,6 +132,8 @@ pub enum ConfigError {
 struct Raw {
     node_id: Option<Spanned<u32>>,
     data_dir: Spanned<PathBuf>,
+    #[serde(default)]
+    allow_volatile_data_dir: bool,
     listen: RawListen,
     #[serde(default)]
     listeners: BTreeMap<String, listeners::RawListener>,
@@ -270,6 +277,8 @@ impl NodeConfig {
             zone,
             zone_file: raw.zone_file.as_ref().map(|file| folder.join(file)),
             data_dir: folder.join(raw.data_dir.get_ref()),
+            allow_volatile_data_dir: raw.allow_volatile_data_dir,
+            marker: None,
             listen,
             nodes,
             log_level: checker.log_level(raw.log_level.as_ref())?,

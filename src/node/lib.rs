@@ -12,6 +12,7 @@ mod dismissal;
 mod error;
 pub mod identity;
 pub mod joining;
+pub mod marker;
 mod older_data;
 pub mod recovery;
 mod rejoin;
@@ -240,6 +241,7 @@ async fn start(
     }
     let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
     let Some((genesis, stored)) = recovering.await? else { return Ok(None) };
+    marker::keep(&config, &dir, &log).await;
     let (node, joined, incarnation) = (dir.node(), dir.joined(), dir.incarnation());
     let bootstrap = bootstrap(&genesis, dir.level());
 
@@ -651,6 +653,7 @@ fn bootstrap_options(config: &NodeConfig, level: Level) -> BootstrapOptions {
         client_address: me.client.clone(),
         peer_address: me.peer.clone(),
         level,
+        marker: config.marker.clone(),
     }
 }
 

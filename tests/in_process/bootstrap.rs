@@ -7,6 +7,7 @@ use balsa::common::telemetry::silent_logger;
 use balsa::ids::{Incarnation, NodeId};
 use balsa::node::bootstrap::{found, BootstrapError, BootstrapOptions};
 use balsa::node::identity::{DataDir, Genesis, IdentityError, InitialMember};
+use balsa::node::marker::Marker;
 use balsa::peers::PeerServer;
 use balsa::storage::disk::sim::{SimDisk, Survival};
 use balsa::storage::disk::{self, Disk};
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// No condition in these tests takes as long unless it never comes.
+const MARKER: &str = "/etc/node.bootstrapped";
 const DEADLINE: Duration = Duration::from_secs(20);
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
@@ -44,6 +46,7 @@ fn options(founders: &Founders, node: u32) -> BootstrapOptions {
         client_address: format!("client-{node}:7400"),
         peer_address,
         level: Level::NEWEST,
+        marker: Some(Marker { path: MARKER.into(), is_volatile: false, is_overridden: false }),
     }
 }
 
@@ -63,6 +66,11 @@ impl Node {
     async fn found(&self, founders: &Founders, fresh: u8) -> Result<Genesis, BootstrapError> {
         let mut dir = open(&self.disk, self.number, fresh).await?;
         within(found(&self.server, &mut dir, &options(founders, self.number), &silent_logger())).await
+    }
+
+    /// The data volume is lost, and the marker stays.
+    async fn lose_data(&self) {
+        self.disk.remove_dir_all(&data()).await.unwrap();
     }
 
     /// The process ends, and its server with it; the directory stays, as after a loss of power.
@@ -101,6 +109,58 @@ async fn a_cluster_of_one_founds_itself_at_once() {
     let one = Node::new(1).await;
     let genesis = one.found(&founders(&[&one]), 0xa).await.unwrap();
     assert_eq!(genesis.founders.len(), 1);
+}
+
+#[tokio::test]
+async fn a_crash_at_any_moment_lets_a_sole_member_continue_and_never_lets_it_bootstrap_twice() {
+    let one = Node::new(1).await;
+    let alone = founders(&[&one]);
+    one.disk.record_forks();
+    one.found(&alone, 0xa).await.unwrap();
+    let mut refusals = 0;
+    for fork in one.disk.take_forks() {
+        let crashed = async || Node { disk: fork.fork().crash_with(&mut |_| Survival::Lost), ..Node::new(1).await };
+        crashed().await.found(&alone, 0xb).await.unwrap();
+        let wiped = crashed().await;
+        if open(&wiped.disk, 1, 0xb).await.unwrap().genesis().is_some() {
+            wiped.lose_data().await;
+            assert!(matches!(wiped.found(&alone, 0xb).await, Err(BootstrapError::Repeated { .. })));
+            refusals += 1;
+        }
+    }
+    assert!(refusals > 0);
+}
+
+#[tokio::test]
+async fn a_sole_member_that_cannot_keep_a_marker_bootstraps_only_if_it_is_told_to() {
+    let one = Node::new(1).await;
+    let mut dir = open(&one.disk, 1, 0xa).await.unwrap();
+    for is_overridden in [false, true] {
+        let marker = Some(Marker { path: MARKER.into(), is_volatile: true, is_overridden });
+        let options = BootstrapOptions { marker, ..options(&founders(&[&one]), 1) };
+        let founded = found(&one.server, &mut dir, &options, &silent_logger()).await;
+        assert_eq!(matches!(founded, Err(BootstrapError::Unmarked { .. })), !is_overridden, "{founded:?}");
+        assert_eq!(dir.genesis().is_some(), is_overridden);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_marker_keeps_all_initial_members_from_bootstrapping_again() {
+    let (one, two, three) = three().await;
+    let all = founders(&[&one, &two, &three]);
+    tokio::try_join!(one.found(&all, 0xa), two.found(&all, 0xb), three.found(&all, 0xc)).unwrap();
+    one.lose_data().await;
+    let error = one.found(&all, 0x1a).await.unwrap_err();
+    assert!(matches!(error, BootstrapError::Wiped { .. }), "the others are still asked: {error}");
+
+    let (one, two, three) = (one.crash().await, Node::new(2).await, Node::new(3).await);
+    let all = founders(&[&one, &two, &three]);
+    let mut others = Box::pin(async { tokio::try_join!(two.found(&all, 0x1b), three.found(&all, 0x1c)) });
+    tokio::select! {
+        refused = one.found(&all, 0x1a) => assert!(matches!(refused, Err(BootstrapError::Repeated { .. }))),
+        founded = &mut others => panic!("{founded:?}"),
+    }
+    assert!(tokio::time::timeout(Duration::from_millis(300), &mut others).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

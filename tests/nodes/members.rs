@@ -89,6 +89,28 @@ async fn a_node_that_joined_is_replaced_with_the_configuration_that_it_had() {
     assert_eq!(layout.nodes.iter().map(|node| node.id.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_began_alone_replicates_its_topics_and_is_not_bootstrapped_again() {
+    let mut cluster = Cluster::start("began-alone", 1).await;
+    expect(&cluster.balsa(&["topic", "create", TOPIC]), 0, &[]);
+    expect(&cluster.balsa(&["topic", "create", "scratch", "--replication", "1"]), 0, &[]);
+    expect(&cluster.balsa(&["append", TOPIC, "kept"]), 0, &[]);
+    for id in [2, 3] {
+        cluster.lay_out_joining(id).start();
+        cluster.wait_until_up().await;
+    }
+    settle(&cluster, 3);
+    wait_for("a tolerated failure", || cluster.balsa(&["status", "--check"]).status.success().then_some(()));
+    assert_eq!(replicas_of(&cluster, "scratch")[0].len(), 1);
+
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    fs::remove_dir_all(&cluster.nodes[0].dir).expect("its volume is gone");
+    let (_, said) = cluster.nodes[0].refuses_to_start();
+    assert!(said.contains("shows that the node has been in a cluster"), "{said}");
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    wait_for("the record", || (cluster.balsa(&["read", TOPIC]).stdout == b"kept\n").then_some(()));
+}
+
 /// Its leader has to go, and can't hand over to the one voter that stays.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_ends_though_the_only_replica_that_stays_is_down() {

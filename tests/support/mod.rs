@@ -172,6 +172,8 @@ impl Node {
             .args(&words[1..])
             .arg(&self.config)
             .args(&self.options)
+            // Some wrappers clear the environment, which allows that too.
+            .args((self.program == BALSA).then_some("--allow-volatile-data-dir"))
             .args(threads.map(|threads| format!("--threads={threads}")))
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the node's log twice"))

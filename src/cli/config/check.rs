@@ -1,6 +1,6 @@
 //! Compares a valid configuration with this machine: its files, their permissions, and its addresses. Nothing is written.
 
-use crate::start::read_zone;
+use crate::start::{read_zone, volatile_refusal};
 use balsa_node::config::NodeConfig;
 use balsa_node::identity;
 use balsa_server::tls::{self, TlsMode};
@@ -26,6 +26,7 @@ pub(super) async fn examine(disk: &dyn Disk, file: &Path, config: &NodeConfig) -
     if findings.errors.is_empty() && config.data_dir.exists() {
         findings.check_data(disk, config).await;
     }
+    findings.check_file_system(config);
     findings.check_certificates(config);
     findings.check_other_files(config);
     findings.check_owner(file, config);
@@ -79,8 +80,14 @@ impl Findings {
         if has_files && fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o007 != 0) {
             self.warnings.push(format!("{setting} is accessible to all local users; run chmod 700 on it"));
         }
-        if let Some(Caution { file_system, consequence }) = caution(dir) {
-            self.warnings.push(format!("{setting} is on {file_system}: {consequence}"));
+    }
+
+    fn check_file_system(&mut self, config: &NodeConfig) {
+        let dir = &config.data_dir;
+        if let Some(refusal) = volatile_refusal(dir).filter(|_| !config.allow_volatile_data_dir) {
+            self.errors.push(refusal);
+        } else if let Some(Caution { file_system, consequence }) = caution(dir) {
+            self.warnings.push(format!("data_dir = {dir:?} is on {file_system}: {consequence}"));
         }
     }
 

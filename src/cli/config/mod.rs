@@ -4,7 +4,7 @@ mod check;
 
 use super::exit::Failure;
 use super::output::counted;
-use super::start::{host, read_config};
+use super::start::{host, read_config, VolatileArgs};
 use super::Common;
 use balsa_common::level::Level;
 use balsa_node::config::{NodeAddresses, NodeConfig};
@@ -41,6 +41,8 @@ Example:
         /// Exit with code 2 after a warning too
         #[arg(long)]
         strict: bool,
+        #[command(flatten)]
+        volatile: VolatileArgs,
     },
     /// Show all settings of a configuration, with the defaults
     #[command(after_help = "Example:\n  balsa config show /etc/balsa/node.toml")]
@@ -75,7 +77,7 @@ impl FileArgs {
 
 pub(super) async fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     match &args.command {
-        ConfigCommand::Check { file, strict } => run_check(common, file, *strict).await,
+        ConfigCommand::Check { file, strict, volatile } => run_check(common, file, *strict, volatile).await,
         ConfigCommand::Show(file) => {
             let (_, config) = file.read()?;
             config.warnings.iter().for_each(|warning| eprintln!("balsa: {warning}"));
@@ -86,8 +88,9 @@ pub(super) async fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failur
     }
 }
 
-async fn run_check(common: &Common, args: &FileArgs, is_strict: bool) -> Result<(), Failure> {
-    let (file, config) = args.read()?;
+async fn run_check(common: &Common, args: &FileArgs, is_strict: bool, volatile: &VolatileArgs) -> Result<(), Failure> {
+    let (file, mut config) = args.read()?;
+    config.allow_volatile_data_dir |= volatile.allow_volatile_data_dir;
     let check::Findings { errors, warnings } = check::examine(&super::disk()?, file, &config).await;
     let lines =
         errors.iter().map(|it| format!("error: {it}")).chain(warnings.iter().map(|it| format!("warning: {it}")));
@@ -114,6 +117,7 @@ fn settings(config: &NodeConfig) -> Value {
     json!({
         "node_id": Some(config.node_id.0).filter(|id| *id != 0),
         "data_dir": config.data_dir.to_string_lossy(),
+        "allow_volatile_data_dir": config.allow_volatile_data_dir,
         "listen": {"client": config.listen.client, "peer": config.listen.peer},
         "listeners": serde_json::Map::from_iter(listeners),
         "nodes": (!joins).then(|| Vec::from_iter(config.nodes.iter().map(addresses))),

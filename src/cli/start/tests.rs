@@ -99,7 +99,7 @@ fn options_of_a_node_without_a_configuration_are_refused_beside_one() {
 fn config_with(dir: &TempDir, options: &str) -> Result<NodeConfig, Failure> {
     let (args, files) =
         parsed(&options.replace("IP", &own_ip().to_string()).replace("DIR", &dir.0.display().to_string()));
-    config_of(&args, &files)
+    config_of(&args, &files, true)
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_zone_file_must_name_a_zone_unless_the_option_does() {
     fs::write(&file, format!("zone_file = 'zone'\n{}", fs::read_to_string(&file).unwrap())).unwrap();
     let zone_with = |options: &str| {
         let (args, files) = parsed(&format!("--config {} {options}", file.display()));
-        config_of(&args, &files).map(|config| config.zone.unwrap())
+        config_of(&args, &files, true).map(|config| config.zone.unwrap())
     };
     assert!(dir.refusal(zone_with("")).contains("zone_file DIR/node1/zone"));
     assert_eq!(zone_with("--zone b").unwrap(), "b");

@@ -145,6 +145,8 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
     let defaults = NodeConfig {
         node_id: NodeId(2),
         data_dir: "dir/data".into(),
+        allow_volatile_data_dir: false,
+        marker: None,
         listen: Listen { client: me.client.parse().unwrap(), peer: me.peer.parse().unwrap() },
         nodes: vec![addresses(1, "127.0.0.1:7400", "127.0.0.1:7401"), me.clone()],
         join: Vec::new(),
@@ -173,7 +175,8 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
     let all = read_with(
         "log_level = 'warning'\nlog_format = 'json'\ntick_ms = 50\nelection_ticks = 20\nreserve_bytes = 0\n\
          segment_bytes = 5000000\nlevel_max = 6\ncreate_topics = false\ntopic_partitions = 12\none_address = true\n\
-         origins = ['https://a.example', 'http://b:3000']\nread_only_page = true\nthreads = 6",
+         origins = ['https://a.example', 'http://b:3000']\nread_only_page = true\nthreads = 6\n\
+         allow_volatile_data_dir = true",
     );
     let set = NodeConfig {
         log_level: slog::Level::Warning,
@@ -181,6 +184,7 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         tick_ms: 50,
         election_ticks: 20,
         threads: Some(6),
+        allow_volatile_data_dir: true,
         reserve_bytes: 0,
         segment_bytes: 5_000_000,
         level_max: Level(6),

@@ -182,6 +182,10 @@ impl DataDir {
         &self.path
     }
 
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     /// Where the journal is, or will be.
     #[must_use]
     pub(crate) fn journal_path(&self) -> PathBuf {

@@ -11,6 +11,14 @@ pub struct Caution {
     pub consequence: &'static str,
 }
 
+impl Caution {
+    /// Whether the data is certain to be lost at a reboot, or with its container.
+    #[must_use]
+    pub fn is_volatile(self) -> bool {
+        [MEMORY, LAYER].contains(&self.consequence)
+    }
+}
+
 /// Overwritten bytes go to a new place, and the old one is free only afterwards.
 const COPIES: &str =
     "overwriting needs free space on this file system, so the WAL fails and the node exits once the disk is \

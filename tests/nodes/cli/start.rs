@@ -61,6 +61,27 @@ fn a_node_joins_on_the_first_two_free_ports_and_goes_on_in_its_folder() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_data_directory_in_memory_is_refused_before_anything_is_written() {
+    let scratch = Scratch::new("cli-volatile-on-disk");
+    let dir = format!("/dev/shm/balsa-never-made-{}", std::process::id());
+    let config = config_text(1, dir.as_ref(), &[(free_address(), free_address())]);
+    let run = |line: &str| {
+        let mut command = Command::new(BALSA);
+        command.args(line.split(' ')).current_dir(&scratch.0).env_remove("BALSA_ALLOW_VOLATILE_DATA_DIR");
+        command.output().unwrap()
+    };
+    fs::write(scratch.0.join("node.toml"), &config).unwrap();
+    for line in ["start --config node.toml", &format!("start --dir {dir}")] {
+        expect(&run(line), 2, &["is on tmpfs", "--allow-volatile-data-dir"]);
+    }
+    assert!(!fs::exists(&dir).unwrap());
+    expect(&run("config check node.toml"), 2, &[]);
+    fs::write(scratch.0.join("node.toml"), format!("allow_volatile_data_dir = true\n{config}")).unwrap();
+    expect(&run("config check node.toml"), 0, &[]);
+}
+
 #[test]
 fn up_fails_once_its_nodes_are_gone_and_start_goes_on_with_a_cluster_of_one_alone() {
     let _admission = admit(1);
