@@ -821,6 +821,9 @@ pub struct AppendRequest {
     pub expected_offset: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "5")]
     pub fence: ::core::option::Option<Fence>,
+    /// a named session stores it with this one batch, from feature level 7 on
+    #[prost(fixed64, optional, tag = "6")]
+    pub input_digest: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1272,6 +1275,9 @@ pub struct Session {
     /// the log's time when it was opened; later records are no older
     #[prost(uint64, tag = "8")]
     pub log_time_ms: u64,
+    /// that of its last batch, if it had one
+    #[prost(fixed64, optional, tag = "9")]
+    pub input_digest: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2861,6 +2867,8 @@ pub enum Reason {
     Promoted = 41,
     Diverged = 42,
     NotACopy = 43,
+    /// of the topic's message.timestamp.\*.max.ms
+    TimestampOutOfRange = 44,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2913,6 +2921,7 @@ impl Reason {
             Self::Promoted => "PROMOTED",
             Self::Diverged => "DIVERGED",
             Self::NotACopy => "NOT_A_COPY",
+            Self::TimestampOutOfRange => "TIMESTAMP_OUT_OF_RANGE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2962,6 +2971,7 @@ impl Reason {
             "PROMOTED" => Some(Self::Promoted),
             "DIVERGED" => Some(Self::Diverged),
             "NOT_A_COPY" => Some(Self::NotACopy),
+            "TIMESTAMP_OUT_OF_RANGE" => Some(Self::TimestampOutOfRange),
             _ => None,
         }
     }

@@ -113,6 +113,8 @@ pub enum Reason {
     Diverged,
     /// The topic is in use, and is not a copy of the mirror's source.
     NotACopy,
+    /// A record's timestamp is further from the present than its topic allows.
+    TimestampOutOfRange,
     /// The server does not know the call: it runs an older release, or this is a node's peer port.
     Unimplemented,
 }
@@ -507,6 +509,7 @@ fn reason_of(reason: wire::Reason) -> Reason {
         wire::Reason::Promoted => Reason::Promoted,
         wire::Reason::Diverged => Reason::Diverged,
         wire::Reason::NotACopy => Reason::NotACopy,
+        wire::Reason::TimestampOutOfRange => Reason::TimestampOutOfRange,
     }
 }
 

@@ -241,6 +241,7 @@ impl Client {
             batch,
             expected_offset: conditions.expected_offset.map(|offset| offset.0),
             fence: conditions.fence.clone().map(|(name, token)| Fence { name, token }),
+            input_digest: None,
         };
         let call = |channel, request| async move { log_client(channel).append(request).await };
         // Repeating it was harmless; whether it was done at all still matters to the caller.
@@ -345,6 +346,7 @@ impl Client {
             records: answer.records,
             window_batches: answer.window_batches.max(1),
             expires_after_ms: answer.expires_after_ms,
+            input_digest: answer.input_digest,
         })
     }
 

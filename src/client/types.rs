@@ -91,6 +91,8 @@ pub struct Session {
     pub window_batches: u32,
     /// It is forgotten after so much of the log's time without an append.
     pub expires_after_ms: u64,
+    /// That of its last record, if it was sent with [`Producer::send_input`](crate::Producer::send_input).
+    pub input_digest: Option<u64>,
 }
 
 /// The cluster as one node sees it.

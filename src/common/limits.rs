@@ -217,6 +217,8 @@ pub const STRANGER_MS_MAX: u64 = 30_000;
 pub const SESSIONS_MAX: usize = bound(1_024, 12);
 /// This many sessions without a name can be open however many have one. Named ones last for days.
 pub const UNNAMED_SESSIONS_RESERVED: usize = bound(256, 2);
+/// Named sessions with a digest of their input that a partition remembers after they have expired.
+pub const EXPIRED_SESSIONS_MAX: usize = bound(16_384, 4);
 /// Batches that a producer session remembers, hence how many it may have in flight; a retry of an older one is answered
 /// with a typed error.
 pub const SESSION_WINDOW_BATCHES: usize = bound(256, 16);

@@ -223,8 +223,8 @@ fn log_of(channel: Channel) -> LogClient<Channel> {
 }
 
 fn append_request(append: wire::AppendRequest) -> AppendRequest {
-    let wire::AppendRequest { topic, partition, batch, expected_offset, fence } = append;
-    AppendRequest { topic, partition, batch, conditions: encode::conditions(expected_offset, fence) }
+    let wire::AppendRequest { topic, partition, batch, expected_offset, fence, input_digest } = append;
+    AppendRequest { topic, partition, batch, conditions: encode::conditions(expected_offset, fence), input_digest }
 }
 
 #[cfg_attr(madsim, allow(unused_variables))]

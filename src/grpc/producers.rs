@@ -22,6 +22,7 @@ impl wire::producers_server::Producers for GrpcService {
             last_tail: last_tail.0,
             records: session.records,
             log_time_ms: log_time.0,
+            input_digest: session.input_digest,
         }))
     }
 

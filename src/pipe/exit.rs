@@ -240,6 +240,7 @@ fn code_of_reason(reason: Reason) -> u8 {
         Reason::InvalidArgument
         | Reason::TooLarge
         | Reason::KeyMissing
+        | Reason::TimestampOutOfRange
         | Reason::ReadOnly
         | Reason::KeyNotFound
         | Reason::LeaseNotFound

@@ -53,30 +53,24 @@ fn pair(key: &str, value: &str) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_other_systems_leave_in_a_file_is_told_and_never_part_of_a_key() {
+async fn what_other_systems_leave_in_a_file_is_never_part_of_a_record() {
     let cluster = Cluster::start("append-traces", 1).await;
     let windows = "\u{feff}k1=a\r\nk2=b\r\n".as_bytes();
-    topic(&cluster, "told", "1");
-    let told = append_file(&cluster, &["told", "--key-separator", "="], "users.txt", windows);
-    let parts = ["2 records acknowledged", "users.txt begins with a byte-order mark", "\\r", "--text", "--raw"];
-    expect(&told, 0, &parts);
-    assert_eq!(pairs(&cluster, "told"), [pair("k1", "a\r"), pair("k2", "b\r")]);
-    topic(&cluster, "text", "1");
-    let text = append_file(&cluster, &["text", "--key-separator", "=", "--text"], "users.txt", windows);
-    assert!(!expect(&text, 0, &["2 records"]).contains("users.txt"), "{}", said(&text));
-    assert_eq!(pairs(&cluster, "text"), [pair("k1", "a"), pair("k2", "b")]);
-    // Without keys every byte is kept, as it always was.
-    topic(&cluster, "plain", "1");
-    expect(&cluster.balsa_fed(&["append", "plain"], windows), 0, &["standard input begins with", "--text"]);
-    assert_eq!(cluster.balsa(&["read", "plain"]).stdout, windows);
+    let utf_16: Vec<u8> = "\u{feff}k1=a\r\nk2=b\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (name, content) in [("utf-8", windows), ("utf-16", &utf_16)] {
+        topic(&cluster, name, "1");
+        let appended = append_file(&cluster, &[name, "--key-separator", "="], "users.txt", content);
+        assert!(!expect(&appended, 0, &["2 records"]).contains("users.txt"), "{}", said(&appended));
+        assert_eq!(pairs(&cluster, name), [pair("k1", "a"), pair("k2", "b")]);
+    }
+    topic(&cluster, "raw", "1");
+    expect(&cluster.balsa_fed(&["append", "raw", "--raw"], windows), 0, &[]);
+    assert_eq!(cluster.balsa(&["read", "raw"]).stdout, windows);
 
     // What has no lines is refused before its first record, and taken if the user says that it is meant.
     topic(&cluster, "none", "1");
-    let utf_16: Vec<u8> = "\u{feff}one\r\ntwo\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03\xcb\n\x02\n\x03\n";
-    for (name, content, way_out) in
-        [("a.txt", utf_16.as_slice(), "iconv -f UTF-16 -t UTF-8"), ("a.log.gz", gzip, "gzip -dc")]
-    {
+    for (name, content, way_out) in [("a.txt", &utf_16[2..], "--encoding utf-16le"), ("a.log.gz", gzip, "gzip -dc")] {
         for arguments in [["none"].as_slice(), &["none", "--text"], &["none", "--key-field", "1"]] {
             expect(&append_file(&cluster, arguments, name, content), 1, &[name, way_out, "--raw", "0 records"]);
         }
@@ -227,5 +221,44 @@ async fn a_read_from_a_time_finds_the_record_that_was_appended_right_after_it() 
         let before = format!("@{}", std::time::UNIX_EPOCH.elapsed().unwrap().as_millis());
         expect(&cluster.balsa(&["append", "t", &number]), 0, &[]);
         assert_eq!(printed(&cluster.balsa(&["read", "t", "--from", &before])).lines().last(), Some(&*number));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tombstone_is_refused_where_it_could_miss_its_key() {
+    let cluster = Cluster::start("append-tombstones", 1).await;
+    let values = String::from_iter((0..20).map(|key| format!("user{key}=secret\n")));
+    let tombstones = String::from_iter((0..20).map(|key| format!("{{\"key\":\"user{key}\",\"value\":null}}\n")));
+    for (hash, code) in [("murmur2", 0), ("crc32", 4)] {
+        expect(&cluster.balsa(&["topic", "create", hash, "--compact", "--partitions", "4"]), 0, &[]);
+        let write = ["append", hash, "--key-separator", "=", "--partitioner", hash];
+        expect(&cluster.balsa_fed(&write, values.as_bytes()), 0, &[]);
+        expect(&cluster.balsa(&["append", hash, "--json", r#"{"key":"user0","value":null}"#]), code, &[]);
+        expect(&append_file(&cluster, &[hash, "--json"], "deleted.jsonl", tombstones.as_bytes()), code, &[]);
+    }
+    assert_eq!(pairs(&cluster, "crc32").len(), 20, "nothing was appended");
+    expect(&cluster.balsa_fed(&["append", "crc32", "--json", "--partitioner", "crc32"], tombstones.as_bytes()), 0, &[]);
+    for name in ["murmur2", "crc32"] {
+        expect(&cluster.balsa(&["topic", "compact", name]), 0, &[]);
+        assert!(pairs(&cluster, name).iter().all(|(_, value)| value == "null"), "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_tells_its_input_from_another_without_its_records() {
+    let cluster = Cluster::start("append-digest", 1).await;
+    topic(&cluster, "t", "3");
+    // Only the partition of `k` has records, so those of the others come before the input is known.
+    let session = ["append", "t", "--key-separator", "=", "--session", "s"];
+    expect(&cluster.balsa_fed(&session, b"k=1\nk=2\n"), 0, &[]);
+    expect(&cluster.balsa(&["topic", "trim", "t", "--before", "latest"]), 0, &[]);
+    for other in ["abc=0\nk=2\nk=1\nk=3\n", "abc=0\nk=1\n"] {
+        expect(&cluster.balsa_fed(&session, other.as_bytes()), 4, &["0 records"]);
+        expect(&append_file(&cluster, &session[1..], "other", other.as_bytes()), 4, &["0 records"]);
+    }
+    assert_eq!(pairs(&cluster, "t"), []);
+    for skipped in ["2 lines skipped", "4 lines skipped"] {
+        expect(&cluster.balsa_fed(&session, b"abc=0\nk=1\nk=2\nk=3\n"), 0, &[skipped]);
+        assert_eq!(pairs(&cluster, "t"), [pair("abc", "0"), pair("k", "3")]);
     }
 }

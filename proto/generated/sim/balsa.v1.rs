@@ -754,6 +754,9 @@ pub struct AppendRequest {
     pub expected_offset: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "5")]
     pub fence: ::core::option::Option<Fence>,
+    /// a named session stores it with this one batch, from feature level 7 on
+    #[prost(fixed64, optional, tag = "6")]
+    pub input_digest: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Receipt {
@@ -1178,6 +1181,9 @@ pub struct Session {
     /// the log's time when it was opened; later records are no older
     #[prost(uint64, tag = "8")]
     pub log_time_ms: u64,
+    /// that of its last batch, if it had one
+    #[prost(fixed64, optional, tag = "9")]
+    pub input_digest: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseSessionRequest {
@@ -2669,6 +2675,8 @@ pub enum Reason {
     Promoted = 41,
     Diverged = 42,
     NotACopy = 43,
+    /// of the topic's message.timestamp.\*.max.ms
+    TimestampOutOfRange = 44,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2721,6 +2729,7 @@ impl Reason {
             Self::Promoted => "PROMOTED",
             Self::Diverged => "DIVERGED",
             Self::NotACopy => "NOT_A_COPY",
+            Self::TimestampOutOfRange => "TIMESTAMP_OUT_OF_RANGE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2770,6 +2779,7 @@ impl Reason {
             "PROMOTED" => Some(Self::Promoted),
             "DIVERGED" => Some(Self::Diverged),
             "NOT_A_COPY" => Some(Self::NotACopy),
+            "TIMESTAMP_OUT_OF_RANGE" => Some(Self::TimestampOutOfRange),
             _ => None,
         }
     }

@@ -231,6 +231,7 @@ fn request(sent: &Sent) -> wire::AppendRequest {
         batch: sent.batch.clone(),
         expected_offset: sent.expected_offset,
         fence: sent.fence.map(on_the_wire),
+        input_digest: sent.session.map(|_| crc32c::crc32c(&sent.batch).into()),
     }
 }
 

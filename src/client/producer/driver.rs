@@ -361,11 +361,12 @@ impl Driver {
         let Some(link) = lane.link.and_then(|link| self.links.get_mut(&link)) else { return };
         let requests = std::iter::from_fn(|| {
             let number = (self.numbers + 1) << LANE_BITS | u64::from(partition);
+            let input_digest = lane.queue.get(lane.sent)?.input_digest;
             let batch = lane.next_request(number)?;
             self.numbers += 1;
             let topic = self.shared.topic.clone();
             let fence = self.shared.fence.clone().map(|(name, token)| wire::Fence { name, token });
-            let append = wire::AppendRequest { topic, partition, batch, expected_offset: None, fence };
+            let append = wire::AppendRequest { topic, partition, batch, expected_offset: None, fence, input_digest };
             Some(wire::AppendStreamRequest { number, append: Some(append) })
         });
         link.unsent.extend(requests);

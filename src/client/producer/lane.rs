@@ -65,6 +65,7 @@ pub(super) struct Pending {
     /// Its place among the batches of that request.
     pub(super) place: u32,
     pub(super) batch: Bytes,
+    pub(super) input_digest: Option<u64>,
     pub(super) count: u32,
     pub(super) charge: usize,
     pub(super) since: Instant,
@@ -76,7 +77,7 @@ pub(super) struct Pending {
 impl Lane {
     /// Gives a sealed batch its place in the session and queues it.
     pub(super) fn push(&mut self, sealed: Sealed, timeout: Duration) {
-        let Sealed { mut builder, charge, since } = sealed;
+        let Sealed { mut builder, input_digest, charge, since } = sealed;
         let count = builder.len() as u32;
         if let SessionState::Open(session) = &self.session {
             builder.producer(session.producer_id.into(), session.epoch, self.next_sequence as u32);
@@ -87,6 +88,7 @@ impl Lane {
             number: 0,
             place: 0,
             batch,
+            input_digest,
             count,
             charge,
             since,
@@ -124,13 +126,15 @@ impl Lane {
         self.queue.iter().position(|pending| (pending.number, pending.place) == (number, place))
     }
 
-    /// Takes the next batches that are not out, to go out in one request of that number: small ones travel together.
-    /// `None` if all are out.
+    /// Takes the next batches that are not out, to go out in one request of that number: small ones travel together,
+    /// unless they have a digest. `None` if all are out.
     pub(super) fn next_request(&mut self, number: u64) -> Option<Bytes> {
         let (mut bytes, mut count) = (0, 0);
+        let mut has_digest = false;
         for pending in self.queue.iter_mut().skip(self.sent).take(REQUEST_BATCHES_MAX) {
             bytes += pending.batch.len();
-            if count > 0 && bytes > TOGETHER_BYTES_MAX {
+            has_digest |= pending.input_digest.is_some();
+            if count > 0 && (bytes > TOGETHER_BYTES_MAX || has_digest) {
                 break;
             }
             (pending.number, pending.place) = (number, count);
@@ -182,6 +186,7 @@ mod tests {
     /// With a batch of one record for each of these sizes of values.
     fn lane_with(sizes: &[usize]) -> Lane {
         let session = Session {
+            input_digest: None,
             producer_id: 7,
             epoch: 0,
             next_sequence: 0,
@@ -193,7 +198,7 @@ mod tests {
         for size in sizes {
             let mut builder = BatchBuilder::new();
             builder.push(RecordRef { value: Some(&vec![0; *size]), ..RecordRef::default() }).unwrap();
-            lane.push(Sealed { builder, charge: 0, since: Instant::now() }, Duration::ZERO);
+            lane.push(Sealed { builder, input_digest: None, charge: 0, since: Instant::now() }, Duration::ZERO);
         }
         lane
     }

@@ -177,6 +177,8 @@ struct Filling {
 #[derive(Debug)]
 struct Sealed {
     builder: BatchBuilder,
+    /// That of its last record.
+    input_digest: Option<u64>,
     charge: usize,
     since: Instant,
 }
@@ -262,6 +264,19 @@ impl Producer {
     /// # Errors If the record is over a limit or its partition does not exist (nothing else is affected), or the
     /// producer has failed.
     pub async fn send(&self, outgoing: Outgoing<'_>) -> Result<(), ClientError> {
+        self.take(outgoing, None).await
+    }
+
+    /// The same in a named session, with a digest of all input for this partition through this record. The session
+    /// keeps that of its last record, also after it has expired, so a later run can check that it has the same input.
+    ///
+    /// # Errors
+    /// As for [`Producer::send`].
+    pub async fn send_input(&self, outgoing: Outgoing<'_>, input_digest: u64) -> Result<(), ClientError> {
+        self.take(outgoing, Some(input_digest)).await
+    }
+
+    async fn take(&self, outgoing: Outgoing<'_>, input_digest: Option<u64>) -> Result<(), ClientError> {
         let shared = &*self.shared;
         if let Some(failure) = shared.failed.get() {
             return Err(failure.clone());
@@ -278,7 +293,7 @@ impl Producer {
             Ok(room) => room.forget(),
             Err(_) => shared.room.acquire_many(charge).await.map_err(|_| self.failure())?.forget(),
         }
-        match shared.put(partition, outgoing.record, charge as usize) {
+        match shared.put(partition, outgoing.record, input_digest, charge as usize) {
             Ok(false) if !self.commands.is_closed() => Ok(()),
             Ok(_) => self.commands.send(ProducerRequest::Look { partition }).map_err(|_| self.failure()),
             Err(error) => {
@@ -329,7 +344,13 @@ impl Shared {
     }
 
     /// Adds a record to the open batch of its partition. Says whether the driver has something new to look at.
-    fn put(&self, partition: u32, record: RecordRef<'_>, charge: usize) -> Result<bool, ClientError> {
+    fn put(
+        &self,
+        partition: u32,
+        record: RecordRef<'_>,
+        input_digest: Option<u64>,
+        charge: usize,
+    ) -> Result<bool, ClientError> {
         let mut filling = self.filling(partition);
         let mut look = false;
         if let Some(open) = &filling.open {
@@ -342,7 +363,7 @@ impl Shared {
         }
         let mut open = filling.open.take().unwrap_or_else(|| {
             look = true;
-            Sealed { builder: BatchBuilder::new(), charge: 0, since: Instant::now() }
+            Sealed { builder: BatchBuilder::new(), input_digest: None, charge: 0, since: Instant::now() }
         });
         let bytes = open.builder.bytes_with(&record);
         let pushed = if bytes > self.batch_bytes_max {
@@ -353,6 +374,7 @@ impl Shared {
         };
         if pushed.is_ok() {
             open.charge += charge;
+            open.input_digest = input_digest;
             self.unresolved.fetch_add(1, Ordering::AcqRel);
         }
         if open.builder.len() >= self.options.batch_records.clamp(1, BATCH_RECORDS_MAX) {

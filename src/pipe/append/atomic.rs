@@ -19,7 +19,7 @@ const NOTHING_APPENDED: &str = "nothing was appended";
 pub(super) async fn append_atomically(common: &Common, args: &AppendArgs, client: &Client) -> Result<(), Failure> {
     let started = Instant::now();
     let topic = client.describe_topic(&args.topic).await?;
-    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, Vec::new()));
+    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, client, &topic, None));
     let (form, mut feed) = (args.form(partitions)?, Feed::new(args, partitions)?);
     let mut transaction = match &args.transactional_id {
         Some(id) => client.transactional_producer(id, args.transaction_timeout).await?.transaction().await?,
@@ -32,7 +32,7 @@ pub(super) async fn append_atomically(common: &Common, args: &AppendArgs, client
     let sent = tokio::select! {
         biased;
         () = &mut stop => Err(Failure::failed("interrupted")),
-        sent = send_all(&mut transaction, &args.topic, &mut feed, Input::open(&args.source, form, checks)) => sent,
+        sent = send_all(&mut transaction, &args.topic, &mut feed, Input::open(&args.source, form, args.input_options(), checks)) => sent,
     };
     feed.progress.finish();
     if let Err(failure) = sent {

@@ -1,20 +1,16 @@
-//! Checks records against their topic before any is sent: their size and key, and whether a session has appended those that it skips.
+//! Checks records against their topic before they are sent: their size and key, whether a tombstone reaches its key, and
+//! whether a session has appended those that it skips.
 
-use super::resume::Appended;
+use super::resume::{Resume, Step};
 use super::routing::Routing;
+use super::tombstones::TombstoneCheck;
 use super::AppendArgs;
 use crate::exit::Failure;
 use crate::input::{Check, Item};
-use crate::output::counted;
 use balsa_batch::{BatchBuilder, RecordRef};
-use balsa_client::{ClientError, Topic};
-use std::hash::{DefaultHasher, Hasher};
-use std::sync::Arc;
+use balsa_client::{Client, ClientError, Topic};
+use tokio::runtime::Handle;
 
-const ADVICE: &str =
-    "use another --session name for other input. If only details such as times differ, add --no-verify";
-
-#[derive(Clone)]
 pub(super) struct Checks {
     topic: String,
     batch_bytes_max: usize,
@@ -22,49 +18,36 @@ pub(super) struct Checks {
     key: Option<String>,
     headers: Vec<(String, String)>,
     routing: Routing,
-    session: String,
-    appended: Arc<[Appended]>,
+    /// Only for a file, which is read twice.
+    resume: Option<Resume>,
+    /// Until the first tombstone.
+    tombstones: Option<TombstoneCheck>,
     records: u64,
-    /// For each partition, its records so far, and the digest of the present run.
-    passed: Vec<(u64, DefaultHasher)>,
 }
 
 impl Checks {
-    pub fn new(args: &AppendArgs, topic: &Topic, appended: Vec<Appended>) -> Checks {
+    pub fn new(args: &AppendArgs, client: &Client, topic: &Topic, resume: Option<&Resume>) -> Checks {
+        let is_file = args.source.file_bytes().is_some();
         Checks {
             topic: topic.name.clone(),
             // Of a pipe, the records before an oversized one are appended.
-            batch_bytes_max: args.source.file_bytes().map_or(usize::MAX, |_| topic.batch_bytes_allowed()),
-            needs_keys: topic.is_compacted() && args.source.file_bytes().is_some(),
+            batch_bytes_max: if is_file { topic.batch_bytes_allowed() } else { usize::MAX },
+            needs_keys: topic.is_compacted() && is_file,
             key: args.key.clone(),
             headers: args.headers.clone(),
             routing: Routing::new(args, topic.partitions.len() as u32),
-            session: args.session.clone().unwrap_or_default(),
-            passed: vec![Default::default(); appended.len()],
-            appended: appended.into(),
+            resume: resume.filter(|resume| is_file && !resume.has_caught_up()).cloned(),
+            tombstones: TombstoneCheck::new(args, client, topic),
             records: 0,
         }
     }
 
-    /// Returns whether the record is skipped.
-    fn compare(&mut self, item: &Item<'_>) -> Result<bool, Failure> {
-        let (key, mut is_skipped) = (item.key.or(self.key.as_deref().map(str::as_bytes)), true);
+    fn is_skipped(&mut self, item: &Item<'_>) -> Result<bool, Failure> {
+        let Some(resume) = &mut self.resume else { return Ok(false) };
+        let key = item.key.or(self.key.as_deref().map(str::as_bytes));
+        let mut is_skipped = true;
         for partition in self.routing.of(item, key, self.records).flatten() {
-            let (appended, (count, hasher)) =
-                (&self.appended[partition as usize], &mut self.passed[partition as usize]);
-            let run = appended.runs.range(..=*count).next_back().filter(|(first, run)| *count < *first + run.count);
-            *count += 1;
-            is_skipped &= *count <= appended.records;
-            let Some((first, run)) = run else { continue };
-            appended.hash(key, item.value, hasher);
-            if *count == first + run.count && std::mem::take(hasher).finish() != run.digest {
-                let why = format!(
-                    "producer session {:?} has appended other records at offset {} of {}/{partition} than this input has up to \
-                     line {}: did the earlier run use different input, or fewer partitions?",
-                    self.session, run.offset, self.topic, item.line
-                );
-                return Err(Failure::precondition(why).advised(ADVICE));
-            }
+            is_skipped &= matches!(resume.step(partition, item)?, Step::Skip);
         }
         self.records += 1;
         Ok(is_skipped)
@@ -72,13 +55,12 @@ impl Checks {
 }
 
 impl Check for Checks {
-    fn is_pending(&self) -> bool {
-        self.appended.iter().zip(&self.passed).any(|(it, (count, _))| *count < it.records)
-    }
-
     fn record(&mut self, item: &Item<'_>) -> Result<(), Failure> {
-        if !self.appended.is_empty() && self.compare(item)? {
+        if self.is_skipped(item)? {
             return Ok(());
+        }
+        if let Some(check) = self.tombstones.take_if(|_| item.is_tombstone()) {
+            Handle::current().block_on(check.run())?;
         }
         let (key, mut headers) = (item.key.or(self.key.as_deref().map(str::as_bytes)), item.headers());
         if self.needs_keys && key.is_none() {
@@ -103,14 +85,6 @@ impl Check for Checks {
     }
 
     fn end(&self) -> Result<(), Failure> {
-        match self.appended.iter().zip(&self.passed).map(|(it, (count, _))| it.records.saturating_sub(*count)).sum() {
-            0 => Ok(()),
-            missing => Err(Failure::precondition(format!(
-                "producer session {:?} had already appended {} more than this input contains: did the earlier run use \
-                 different input?",
-                self.session,
-                counted(missing, "record")
-            ))),
-        }
+        self.resume.as_ref().map_or(Ok(()), Resume::check_caught_up)
     }
 }

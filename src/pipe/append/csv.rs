@@ -5,7 +5,6 @@ use crate::exit::Failure;
 use crate::input::{can_delimit, CsvRules};
 use crate::schema::Writer;
 use clap::Args;
-use encoding_rs::Encoding;
 
 #[derive(Debug, Args)]
 #[group(requires = "csv", conflicts_with_all = super::NOT_CSV)]
@@ -15,11 +14,6 @@ pub(super) struct CsvArgs {
     /// By default, a comma, semicolon, tab or | is detected in the first row, or taken from a sep= line.
     #[arg(long, alias = "separator", value_name = "C", hide_short_help = true, value_parser = delimiter)]
     delimiter: Option<u8>,
-    /// With --csv, the encoding, such as windows-1251 or shift_jis
-    ///
-    /// By default, UTF-8, UTF-16 and Windows-1252 are detected.
-    #[arg(long, value_name = "NAME", hide_short_help = true, value_parser = encoding)]
-    encoding: Option<&'static Encoding>,
     /// With --csv, treat quotes as ordinary characters
     #[arg(long, hide_short_help = true)]
     no_quotes: bool,
@@ -43,7 +37,6 @@ pub(super) fn rules(args: &AppendArgs) -> Result<CsvRules, Failure> {
         constant_key: args.key.clone(),
         delimiter: csv.delimiter,
         no_quotes: csv.no_quotes,
-        encoding: csv.encoding,
         decimal_mark: csv.decimal_mark.as_ref().and_then(|mark| mark.chars().next()),
         skip_lines: csv.skip_lines.unwrap_or(0),
         columns: csv.columns.clone(),
@@ -58,10 +51,4 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
         [byte] if can_delimit(*byte) => Ok(*byte),
         _ => Err("expected one ASCII character other than a quote or a line end"),
     }
-}
-
-fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
-    let find = |name: &str| Encoding::for_label_no_replacement(name.as_bytes());
-    (find(name).or_else(|| find(&name.replace(['-', '_'], ""))))
-        .ok_or("expected a name such as utf-8, utf-16le, windows-1250, macintosh, shift_jis, gbk or euc-kr")
 }

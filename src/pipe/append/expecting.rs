@@ -22,11 +22,11 @@ pub(super) async fn append_expecting(
 ) -> Result<(), Failure> {
     let started = Instant::now();
     let topic = client.describe_topic(&args.topic).await?;
-    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, &topic, Vec::new()));
+    let (partitions, checks) = (topic.partitions.len() as u32, Checks::new(args, client, &topic, None));
     args.check_expected_offset(partitions)?;
     let mut feed = Feed::new(args, partitions)?;
     feed.progress = FileProgress::new(common, args);
-    let input = Input::open(&args.source, args.form(partitions)?, checks);
+    let input = Input::open(&args.source, args.form(partitions)?, args.input_options(), checks);
     let (builder, tally, printer) = (BatchBuilder::new(), Tally::default(), Printer::new(common, args));
     let mut expecting =
         Expecting { client, args, next: first, builder, tally, printer, progress: feed.progress.clone() };

@@ -2,15 +2,28 @@
 
 use super::file_progress::FileProgress;
 use super::report::End;
+use super::resume::{Resume, Step};
 use super::routing::Routing;
 use super::AppendArgs;
 use crate::exit::Failure;
-use crate::input::{Input, Item};
+use crate::input::{Input, Item, OwnedItem};
 use balsa_batch::RecordRef;
 use balsa_client::{check_partition, ClientError, Outgoing, Producer};
 use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
 use std::future::Future;
+
+/// Above the producer's buffer, which bounds how far an earlier run's partitions were apart.
+const HELD_BYTES_MAX: usize = 48 << 20;
+/// As the producer counts it.
+const RECORD_OVERHEAD_BYTES: usize = 32;
+
+/// A record that is not sent until the input is known to be that of the earlier run.
+struct Held {
+    item: OwnedItem,
+    partition: u32,
+    input_digest: u64,
+}
 
 /// A header, as a batch takes it.
 type HeaderRef<'a> = (&'a str, Option<&'a [u8]>);
@@ -33,8 +46,11 @@ pub(super) struct Feed<'a> {
     pub(super) skipped: u64,
     /// Blank lines that were no records.
     pub(super) blank: u64,
-    /// Per partition: records that the session had appended before, still to be skipped.
-    pub(super) to_skip: Vec<u64>,
+    pub(super) resume: Option<Resume>,
+    /// A file was compared before its first record came.
+    is_file: bool,
+    held: Vec<Held>,
+    held_bytes: usize,
     pub(super) progress: FileProgress,
 }
 
@@ -54,7 +70,10 @@ impl<'a> Feed<'a> {
             sent: 0,
             skipped: 0,
             blank: 0,
-            to_skip: Vec::new(),
+            resume: None,
+            is_file: args.source.file_bytes().is_some(),
+            held: Vec::new(),
+            held_bytes: 0,
             progress: FileProgress::default(),
         })
     }
@@ -77,7 +96,10 @@ impl<'a> Feed<'a> {
             let block = match block {
                 Some(Ok(block)) => block,
                 Some(Err(failure)) => return End::BadInput(failure),
-                None => return End::AtEof,
+                None => {
+                    let differs = self.resume.as_ref().and_then(|resume| resume.check_caught_up().err());
+                    return differs.map_or(End::AtEof, End::BadInput);
+                }
             };
             self.now = self.clock.now();
             self.blank += block.blank;
@@ -116,8 +138,7 @@ impl<'a> Feed<'a> {
         RecordRef { key: item.key.or(self.key), value: item.value, headers, timestamp }
     }
 
-    pub(super) fn partitions(&mut self, item: &Item<'_>) -> impl Iterator<Item = Option<u32>> + use<> {
-        self.routing.warn_of_tombstone(item);
+    pub(super) fn partitions(&self, item: &Item<'_>) -> impl Iterator<Item = Option<u32>> + use<> {
         self.routing.of(item, item.key.or(self.key), self.records - 1)
     }
 
@@ -127,14 +148,56 @@ impl<'a> Feed<'a> {
     }
 
     pub(super) async fn send(&mut self, producer: &Producer, item: &Item<'_>) -> Result<(), End> {
-        let headers = self.headers(item);
-        let record = self.record(item, &headers);
         for partition in self.partitions(item) {
-            match partition.and_then(|partition| self.to_skip.get_mut(partition as usize)) {
-                Some(left @ 1..) => (*left, self.skipped) = (*left - 1, self.skipped + 1),
-                _ => self.count_result(item, producer.send(Outgoing { partition, record }).await)?,
+            let (Some(resume), Some(partition)) = (&mut self.resume, partition) else {
+                let headers = self.headers(item);
+                let result = producer.send(Outgoing { partition, record: self.record(item, &headers) }).await;
+                self.count_result(item, result)?;
+                continue;
+            };
+            let step = resume.step(partition, item).map_err(End::BadInput)?;
+            let is_verified = self.is_file || resume.has_caught_up();
+            match step {
+                Step::Skip => self.skipped += 1,
+                Step::Send { input_digest } if is_verified => {
+                    self.send_input(producer, item, partition, input_digest).await?;
+                }
+                Step::Send { input_digest } => self.hold(item, partition, input_digest)?,
+            }
+            if is_verified && !self.held.is_empty() {
+                for held in std::mem::take(&mut self.held) {
+                    self.send_input(producer, &held.item.item(), held.partition, held.input_digest).await?;
+                }
             }
         }
+        Ok(())
+    }
+
+    async fn send_input(
+        &mut self,
+        producer: &Producer,
+        item: &Item<'_>,
+        partition: u32,
+        digest: u64,
+    ) -> Result<(), End> {
+        let headers = self.headers(item);
+        let outgoing = Outgoing { partition: Some(partition), record: self.record(item, &headers) };
+        let result = producer.send_input(outgoing, digest).await;
+        self.count_result(item, result)
+    }
+
+    fn hold(&mut self, item: &Item<'_>, partition: u32, input_digest: u64) -> Result<(), End> {
+        self.held_bytes += item.len() + RECORD_OVERHEAD_BYTES;
+        if self.held_bytes > HELD_BYTES_MAX {
+            let why = format!(
+                "line {}: over {} MiB of new records precede some that the session has appended: did the earlier run \
+                 use different input?",
+                item.line,
+                HELD_BYTES_MAX >> 20
+            );
+            return Err(End::BadInput(Failure::precondition(why).advised("if not, pass it as a file, not a pipe")));
+        }
+        self.held.push(Held { item: OwnedItem::new(item), partition, input_digest });
         Ok(())
     }
 

@@ -15,10 +15,11 @@ mod file_progress;
 mod report;
 mod resume;
 mod routing;
+mod tombstones;
 
 use super::exit::Failure;
 use super::fence::{self, Fence};
-use super::input::{self, Form, Input, Item, JsonRules, KeyField, LineKey, LineRules, ObjectRules, Source, Traces};
+use super::input::{self, Content, Form, Input, Item, JsonRules, KeyField, LineKey, LineRules, ObjectRules, Source};
 use super::schema::{Encoder, EncodingArgs};
 use super::{signals, values, Common};
 use balsa_batch::{BatchBuilder, RecordRef};
@@ -29,15 +30,18 @@ use balsa_common::clock::Clock;
 use balsa_common::ids::Offset;
 use checks::Checks;
 use clap::Args;
+use encoding_rs::Encoding;
 use expecting::append_expecting;
 use feed::Feed;
 use file_progress::FileProgress;
 use report::{conclude, report, End, Printer, Tally};
+use resume::Resume;
 use routing::{Partitioner, Routing};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+use tombstones::TombstoneCheck;
 
 /// How long an interrupted append waits for what is under way.
 const GRACE: Duration = Duration::from_secs(2);
@@ -140,14 +144,24 @@ pub struct AppendArgs {
     /// The schemas that `encoding` names, once they are fetched.
     #[arg(skip)]
     encoder: Option<Arc<Encoder>>,
-    /// Strip a byte-order mark and the \r of CRLF
-    #[arg(long, conflicts_with = "record")]
-    text: bool,
-    /// Accept any bytes, without warnings
+    /// The input's encoding, such as windows-1250; it is stored as UTF-8
     ///
-    /// Accepts compressed files and UTF-16, and does not warn about \r or a byte-order mark.
+    /// A byte-order mark overrides it. Without either, CSV and JSON must be UTF-8, and lines keep their bytes.
+    #[arg(long = "encoding", value_name = "NAME", conflicts_with_all = ["record", "raw"], value_parser = charset)]
+    charset: Option<&'static Encoding>,
+    /// Refuse lines that are not valid UTF-8
+    #[arg(long, conflicts_with = "record", hide_short_help = true)]
+    text: bool,
+    /// Keep every byte of each line
+    ///
+    /// Accepts binary files, and keeps a byte-order mark and the \r of CRLF.
     #[arg(long, conflicts_with_all = ["record", "text"])]
     raw: bool,
+    /// Append input that looks like a mistake
+    ///
+    /// Examples are a RECORD that names a file, indented JSON as lines, and CSV whose first row looks like data.
+    #[arg(long)]
+    force: bool,
     /// Append only if the first record gets this offset
     #[arg(long, value_name = "N", conflicts_with = "session")]
     expected_offset: Option<u64>,
@@ -202,6 +216,12 @@ fn key_field(text: &str) -> Result<KeyField, &'static str> {
     number.map(|number| KeyField::Number(number.into())).ok_or("expected a name, or an integer from 1 to 65535")
 }
 
+fn charset(name: &str) -> Result<&'static Encoding, &'static str> {
+    let find = |name: &str| Encoding::for_label_no_replacement(name.as_bytes());
+    (find(name).or_else(|| find(&name.replace(['-', '_'], ""))))
+        .ok_or("expected a name such as utf-8, utf-16le, windows-1250, macintosh, shift_jis, gbk or euc-kr")
+}
+
 fn header(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
     parts.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE, as in source=import")
@@ -217,6 +237,7 @@ async fn execute(common: &Common, mut args: AppendArgs) -> Result<(), Failure> {
             .advised("with a newer version, a resumed run would route the keys to other partitions"));
     }
     args.check_format()?;
+    args.check_record()?;
     if let Some(path) = &args.file {
         args.source = Source::open(path)?;
     }
@@ -247,6 +268,23 @@ impl AppendArgs {
             return Ok(());
         };
         Err(Failure::usage(problem))
+    }
+
+    /// Refuses a RECORD that is probably meant to name the input.
+    fn check_record(&self) -> Result<(), Failure> {
+        let is_plain = !self.force && !self.json;
+        let problem = match self.record.as_deref().filter(|_| is_plain) {
+            Some("-") => "RECORD is a dash; to append standard input, leave it out".to_owned(),
+            Some(name) if Path::new(name).is_file() => {
+                format!("RECORD is the name of a file; to append its lines, use --file {name}")
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(problem).advised("to append RECORD itself, add --force"))
+    }
+
+    fn input_options(&self) -> input::Options {
+        input::Options { encoding: self.charset, force: self.force }
     }
 
     fn headers(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
@@ -312,12 +350,12 @@ impl AppendArgs {
             (_, None) => LineKey::None,
         };
         let is_json = self.encoder.as_ref().is_some_and(|encoder| encoder.value.is_some());
-        let traces = match (self.text || is_json, self.raw) {
-            (true, _) => Traces::Dropped,
-            (_, true) => Traces::Meant,
-            _ => Traces::Told,
+        let content = match (self.text || is_json, self.raw) {
+            (true, _) => Content::Text,
+            (_, true) => Content::Raw,
+            _ => Content::Bytes,
         };
-        Ok(Form::Lines(LineRules { key, traces }))
+        Ok(Form::Lines(LineRules { key, content }))
     }
 }
 
@@ -334,11 +372,10 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let (producer, deliveries) = Producer::open_fenced(client, &args.topic, options, args.fence.clone()).await?;
     let form = args.form(producer.partitions())?;
     let mut feed = Feed::new(args, producer.partitions())?;
-    let appended = resume::appended(args, client, &producer).await?;
-    feed.to_skip = appended.iter().map(|it| it.records).collect();
+    feed.resume = Resume::open(args, &producer).await?;
     let mut topic = client.describe_topic(&args.topic).await?;
     topic.partitions.truncate(producer.partitions() as usize);
-    let checks = Checks::new(args, &topic, appended);
+    let checks = Checks::new(args, client, &topic, feed.resume.as_ref());
     feed.progress = FileProgress::new(common, args);
     let tally: Arc<Mutex<Tally>> = Arc::default();
     let failed = Arc::new(Notify::new());
@@ -353,7 +390,7 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let mut end = tokio::select! {
         biased;
         () = &mut stop => End::Interrupted,
-        end = feed.send_all(Input::open(&args.source, form, checks), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
+        end = feed.send_all(Input::open(&args.source, form, args.input_options(), checks), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
     };
     let is_interrupted = matches!(end, End::Interrupted);
     let expired = async {
@@ -397,21 +434,30 @@ async fn unthrottled_for(producer: &Producer, period: Duration) {
 }
 
 async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &str) -> Result<(), Failure> {
-    let partitions = client.describe_topic(&args.topic).await?.partitions.len() as u32;
+    let topic = client.describe_topic(&args.topic).await?;
+    let partitions = topic.partitions.len() as u32;
     let rules = args.json.then(|| args.json_rules(partitions));
     let block = match &args.encoder {
         Some(encoder) => Some(input::encoded_record(text, rules, encoder)?),
         None => rules.map(|rules| input::json_record(text, rules)).transpose()?,
     };
-    let plain =
-        Item { line: 1, key: args.key.as_deref().map(str::as_bytes), value: Some(text.as_bytes()), extra: None };
+    let plain = Item {
+        line: 1,
+        key: args.key.as_deref().map(str::as_bytes),
+        value: Some(text.as_bytes()),
+        extra: None,
+        unencoded: None,
+    };
     let item = block.as_ref().and_then(|block| block.items().next()).unwrap_or(plain);
     let (key, extra, mut headers) = (item.key, item.extra, item.headers());
     headers.extend(args.headers());
     let timestamp = extra.and_then(|extra| extra.timestamp).unwrap_or_else(|| Clock::default().now());
     let record = RecordRef { key, value: item.value, headers: &headers, timestamp };
     args.check_expected_offset(partitions)?;
-    let (mut routing, mut printer) = (Routing::new(args, partitions), Printer::new(common, args));
+    if let Some(check) = TombstoneCheck::new(args, client, &topic).filter(|_| item.is_tombstone()) {
+        check.run().await?;
+    }
+    let (routing, mut printer) = (Routing::new(args, partitions), Printer::new(common, args));
     let mut receipts = Vec::new();
     for partition in routing.of(&item, key, 0) {
         let partition = partition.unwrap_or_else(|| rand::random::<u32>() % routing.partitions);
@@ -419,17 +465,6 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
         let partly = |failure: Failure| if receipts.is_empty() { failure } else { failure.turned_unknown() };
         let receipt = append_to(args, client, partition, record).await.map_err(partly)?;
         receipts.push(receipt);
-    }
-    routing.warn_of_tombstone(&item);
-    if text == "-" {
-        eprintln!("balsa: warning: appended a dash; to append standard input, leave it out");
-    }
-    if !args.json && Path::new(text).is_file() {
-        let topic = &args.topic;
-        eprintln!(
-            "appended the file name {text}, not the file's contents; to append its lines, run: balsa append \
-             {topic} < {text}"
-        );
     }
     Ok(receipts.iter().try_for_each(|receipt| printer.print(receipt))?)
 }

@@ -42,20 +42,12 @@ pub(super) struct Routing {
     to_all: bool,
     /// Records without a key go to partitions by their number, so that another run makes the same choice.
     in_turn: bool,
-    has_warned: bool,
 }
 
 impl Routing {
     pub fn new(args: &AppendArgs, partitions: u32) -> Routing {
         let AppendArgs { partition, partitioner, all_partitions: to_all, .. } = *args;
-        Routing {
-            partitions: partitions.max(1),
-            partition,
-            partitioner,
-            to_all,
-            in_turn: args.session.is_some(),
-            has_warned: false,
-        }
+        Routing { partitions: partitions.max(1), partition, partitioner, to_all, in_turn: args.session.is_some() }
     }
 
     fn named(&self, item: &Item<'_>) -> Option<u32> {
@@ -71,18 +63,6 @@ impl Routing {
             .or_else(|| self.in_turn.then(|| (number % u64::from(self.partitions)) as u32));
         let (all, one): (Range<u32>, _) = if self.to_all { (0..self.partitions, None) } else { (0..0, Some(one)) };
         all.map(Some).chain(one)
-    }
-
-    pub fn warn_of_tombstone(&mut self, item: &Item<'_>) {
-        let is_chosen =
-            || self.partitions == 1 || self.to_all || self.partitioner.is_some() || self.named(item).is_some();
-        if item.value.is_none() && item.key.is_some() && !is_chosen() && !std::mem::replace(&mut self.has_warned, true)
-        {
-            eprintln!(
-                "balsa: warning: a tombstone deletes its key in one partition, and librdkafka or Sarama may have chosen \
-                 another; add --all-partitions, or name the --partitioner"
-            );
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use balsa_common::ids::TimestampMs;
 use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 use bytes::Bytes;
 use std::ops::Range;
+use twox_hash::XxHash64;
 
 /// A header's name and value.
 pub(crate) type Header = (String, Option<Vec<u8>>);
@@ -16,14 +17,16 @@ pub(crate) struct Block {
     pub(super) places: Vec<RecordSpans>,
     /// What a record in JSON has besides key and value, one for each record; lines have none.
     pub(super) extras: Vec<Extra>,
-    /// See [`super::Check::is_pending`].
-    pub(super) is_pending: bool,
+    /// Of each record before a schema encoded it. Empty without a schema.
+    pub(super) fingerprints: Vec<u64>,
     /// Blank lines that were left out.
     pub(crate) blank: u64,
     /// Bytes of input up to the end of this block.
     pub(crate) input_end: u64,
-    /// What the user should know of these bytes.
-    pub(crate) warnings: Vec<String>,
+    /// Signs that these records are not what the user means. Each refuses the input, unless `--force` is given.
+    pub(super) doubts: Vec<String>,
+    /// How the input was read, where the records do not show it.
+    pub(super) notes: Vec<String>,
 }
 
 /// Where a record lies among its block's bytes. `None` is a null, which is not the same as an empty one.
@@ -54,7 +57,7 @@ impl Span {
 }
 
 /// What a record in JSON may have besides key and value.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Extra {
     /// The partition that it stays in, if that was asked for.
     pub(crate) partition_kept: Option<u32>,
@@ -64,7 +67,7 @@ pub(crate) struct Extra {
 }
 
 /// The Protobuf messages that a record names for its key and value.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Messages {
     pub key: Option<Box<str>>,
     pub value: Option<Box<str>>,
@@ -78,6 +81,47 @@ pub(crate) struct Item<'a> {
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) value: Option<&'a [u8]>,
     pub(crate) extra: Option<&'a Extra>,
+    /// Its fingerprint before a schema encoded it.
+    pub(crate) unencoded: Option<u64>,
+}
+
+/// A record that outlives its block.
+pub(crate) struct OwnedItem {
+    line: u64,
+    key: Option<Box<[u8]>>,
+    value: Option<Box<[u8]>>,
+    extra: Option<Box<Extra>>,
+    fingerprint: u64,
+}
+
+impl OwnedItem {
+    pub(crate) fn new(item: &Item<'_>) -> OwnedItem {
+        OwnedItem {
+            line: item.line,
+            key: item.key.map(Box::from),
+            value: item.value.map(Box::from),
+            extra: item.extra.cloned().map(Box::new),
+            fingerprint: item.fingerprint(),
+        }
+    }
+
+    pub(crate) fn item(&self) -> Item<'_> {
+        Item {
+            line: self.line,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            extra: self.extra.as_deref(),
+            unencoded: Some(self.fingerprint),
+        }
+    }
+}
+
+/// Continues a hash with one more part. A null differs from an empty part.
+pub(crate) fn fold(hash: u64, part: Option<&[u8]>) -> u64 {
+    match part {
+        Some(bytes) => XxHash64::oneshot(hash, bytes),
+        None => XxHash64::oneshot(!hash, &[]),
+    }
 }
 
 impl Block {
@@ -88,6 +132,7 @@ impl Block {
             key: part(place.key),
             value: part(place.value),
             extra: self.extras.get(at),
+            unencoded: self.fingerprints.get(at).copied(),
         })
     }
 
@@ -115,6 +160,25 @@ impl<'a> Item<'a> {
     pub(crate) fn headers(&self) -> Vec<(&'a str, Option<&'a [u8]>)> {
         let headers = self.extra.map_or(&[][..], |extra| &extra.headers);
         headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect()
+    }
+
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.key.is_some() && self.value.is_none()
+    }
+
+    /// A hash of the record as the input has it. Sessions store digests of these, so it must never change.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        if let Some(unencoded) = self.unencoded {
+            return unencoded;
+        }
+        let mut hash = fold(fold(0, self.key), self.value);
+        for (name, value) in self.extra.iter().flat_map(|extra| &extra.headers) {
+            hash = fold(fold(hash, Some(name.as_bytes())), value.as_deref());
+        }
+        match self.extra.and_then(|extra| extra.timestamp) {
+            Some(timestamp) => fold(hash, Some(&timestamp.0.to_le_bytes())),
+            None => hash,
+        }
     }
 
     /// Bytes of all its parts.

@@ -9,8 +9,13 @@ use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 /// Encodes the first records of `plain`, and removes them from it. It may leave some, because default values can make
 /// records much larger than their JSON.
 pub(super) fn take(encoder: &Encoder, plain: &mut Block) -> Result<Block, InputError> {
-    let (blank, warnings) = (std::mem::take(&mut plain.blank), std::mem::take(&mut plain.warnings));
-    let mut block = Block { blank, warnings, input_end: plain.input_end, ..Block::default() };
+    let mut block = Block {
+        blank: std::mem::take(&mut plain.blank),
+        doubts: std::mem::take(&mut plain.doubts),
+        notes: std::mem::take(&mut plain.notes),
+        input_end: plain.input_end,
+        ..Block::default()
+    };
     let (mut bytes, mut taken) = (Vec::new(), 0);
     for item in plain.items() {
         taken += 1;
@@ -31,6 +36,7 @@ pub(super) fn take(encoder: &Encoder, plain: &mut Block) -> Result<Block, InputE
                 false => unfit("value")(problem),
             })?;
         block.places.push(RecordSpans { line, key, value });
+        block.fingerprints.push(item.fingerprint());
         if bytes.len() > 4 * BLOCK_BYTES {
             break;
         }

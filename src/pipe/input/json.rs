@@ -4,9 +4,8 @@
 
 use super::block::{Block, Extra, Header, Messages, RecordSpans, Span};
 use super::elsewhere::{self, Rejection, Schemas};
-use super::head::BYTE_ORDER_MARK;
 use super::objects::{Members, ObjectRules};
-use super::InputError;
+use super::{encoding, InputError};
 use crate::json_record::{bytes_of, Encoding, JsonRecord};
 use balsa_common::ids::TimestampMs;
 use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX};
@@ -93,12 +92,6 @@ impl Json {
         Json { objects: Some(rules), ..Json::new(JsonRules::default()) }
     }
 
-    pub(super) fn begin(rest: &mut BytesMut) {
-        if rest.starts_with(BYTE_ORDER_MARK) {
-            rest.advance(BYTE_ORDER_MARK.len());
-        }
-    }
-
     /// Takes all whole records.
     pub(super) fn take(&mut self, rest: &mut BytesMut, ended: bool) -> Result<Option<Block>, InputError> {
         let (mut block, mut bytes) = (Block::default(), Vec::new());
@@ -116,7 +109,7 @@ impl Json {
             if let Some(objects) = &self.objects {
                 let members = serde_json::from_slice(text).map_err(|error| misread(text, at, &error))?;
                 if !std::mem::replace(&mut self.has_objects, true) {
-                    block.warnings.extend(objects.warning(&members));
+                    block.doubts.extend(objects.doubt(&members));
                 }
                 objects.add((text, &members), at.line, &mut bytes, &mut block)?;
             } else {
@@ -317,7 +310,9 @@ fn misread(text: &[u8], at: At, error: &serde_json::Error) -> InputError {
     let message = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
     let mut problem = message.strip_suffix(&position).unwrap_or(&message).to_string();
-    if problem.contains("missing field `value`") {
+    if str::from_utf8(text).is_err_and(|invalid| invalid.error_len().is_some()) {
+        problem = encoding::INVALID.to_owned();
+    } else if problem.contains("missing field `value`") {
         problem.push_str("; null makes a tombstone");
     }
     let (mut below, mut bytes) = (error.line().saturating_sub(1), error.column());

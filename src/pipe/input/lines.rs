@@ -1,14 +1,12 @@
 //! Parses one record per line, optionally split into key and value.
 //!
-//! By default a value keeps every byte of its line. A byte-order mark or a `\r` before the newline is invisible, so the
-//! parser warns about it and keeps it out of keys.
+//! A line ends with `\n` or `\r\n`. Its other bytes are kept as they are, unless it is known to be text.
 
 use super::block::{Block, RecordSpans, Span};
 use super::elsewhere::Schemas;
-use super::head::BYTE_ORDER_MARK;
-use super::{objects, InputError};
+use super::{encoding, objects, InputError};
 use balsa_common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 use std::ops::Range;
 
@@ -16,7 +14,7 @@ use std::ops::Range;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LineRules {
     pub(crate) key: LineKey,
-    pub(crate) traces: Traces,
+    pub(crate) content: Content,
 }
 
 /// Where a line's key stands.
@@ -39,84 +37,60 @@ pub(crate) fn separator(text: &str) -> Separator {
     Box::new(memmem::Finder::new(text).into_owned())
 }
 
-/// What becomes of a byte-order mark and of `\r` before line ends.
+/// What the lines consist of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Traces {
-    /// Values keep them, and the user is told.
+pub(crate) enum Content {
+    /// Any bytes, such as those of a log that mixes encodings.
     #[default]
-    Told,
-    /// They are left out.
-    Dropped,
-    /// They are bytes like all others, of keys as well.
-    Meant,
+    Bytes,
+    /// Valid text.
+    Text,
+    /// Any bytes, also a byte-order mark and a `\r` at the end. Nothing is refused.
+    Raw,
 }
 
 /// Cuts a stream of bytes into lines.
 #[derive(Debug)]
 pub(super) struct Lines {
     key: LineKey,
-    traces: Traces,
+    content: Content,
     line: u64,
-    /// Said once, of the first line that has it.
-    told_of_cr: bool,
-    told_of_quotes: bool,
-    /// A schema validates each value, so JSON that spans lines is an error instead of a warning.
+    /// A key schema needs them, or they are already in doubt.
+    accepts_quotes: bool,
+    /// A schema validates each value, and has its own error for JSON that spans lines.
     has_schema: bool,
     /// For the next block.
-    warnings: Vec<String>,
+    doubts: Vec<String>,
 }
 
 impl Lines {
     pub(super) fn new(rules: &LineRules) -> Lines {
-        let (key, traces) = (rules.key.clone(), rules.traces);
         Lines {
-            key,
-            traces,
+            key: rules.key.clone(),
+            content: rules.content,
             line: 0,
-            told_of_cr: false,
-            told_of_quotes: false,
+            accepts_quotes: rules.content == Content::Raw,
             has_schema: false,
-            warnings: Vec::new(),
+            doubts: Vec::new(),
         }
     }
 
     pub(super) fn expect(&mut self, schemas: Schemas) {
-        (self.told_of_quotes, self.has_schema) = (schemas.key, schemas.value);
+        self.accepts_quotes |= schemas.key;
+        self.has_schema = schemas.value;
     }
 
-    pub(super) fn is_keyed(&self) -> bool {
-        !matches!(self.key, LineKey::None)
-    }
-
-    /// Looks at the first bytes, which hold the mark if there is one.
-    pub(super) fn begin(&mut self, rest: &mut BytesMut) {
-        let marked = rest.starts_with(BYTE_ORDER_MARK);
-        match self.traces {
-            Traces::Meant => return,
-            Traces::Told if marked && !self.is_keyed() => self.warn(
-                "begins with a byte-order mark, which the first record keeps: --text strips it, --raw silences \
-                 this warning",
-            ),
-            Traces::Told if marked => {
-                self.warn("begins with a byte-order mark; it is stripped from the first key (--raw keeps it)");
-                rest.advance(BYTE_ORDER_MARK.len());
-            }
-            Traces::Dropped if marked => rest.advance(BYTE_ORDER_MARK.len()),
-            Traces::Told | Traces::Dropped => {}
+    /// Looks at the first bytes.
+    pub(super) fn begin(&mut self, start: &[u8], has_encoding: bool) {
+        if has_encoding {
+            self.content = Content::Text;
         }
-        if !self.has_schema && objects::starts_document(rest) {
-            self.warn(&format!(
-                "looks like a JSON array or indented JSON, but each line becomes a record: {} (--raw silences this warning)",
+        if !self.has_schema && objects::starts_document(start) {
+            self.doubts.push(format!(
+                "looks like a JSON array or indented JSON, but each line would become a record: {}",
                 objects::ADVICE
             ));
         }
-        if memchr(0, rest).is_some() {
-            self.warn("contains zero bytes and may be a binary file (--raw silences this warning)");
-        }
-    }
-
-    fn warn(&mut self, text: &str) {
-        self.warnings.push(text.to_string());
     }
 
     /// Takes all whole lines; the last line of the input needs no line end.
@@ -131,23 +105,16 @@ impl Lines {
         let (mut start, mut block) = (0, Block::default());
         for end in memchr_iter(b'\n', whole).chain([whole.len()]) {
             self.line += 1;
-            let ends_in_crlf = end < bytes.len() && whole[start..end].ends_with(b"\r");
-            if ends_in_crlf && self.traces == Traces::Told && !self.told_of_cr {
-                self.told_of_cr = true;
-                let line = self.line;
-                self.warn(&format!(
-                    "has lines that end in \\r\\n, as Windows writes them (line {line} is the first), and \
-                     records keep the \\r: --text strips it, --raw silences this warning"
-                ));
-            }
             self.record(whole, start..end, &mut block)?;
             start = end + 1;
         }
-        let one_line = ended && self.line == 1 && self.traces != Traces::Meant;
+        let one_line = ended && self.line == 1 && self.content != Content::Raw;
         if one_line && memchr(b'\r', whole.trim_ascii_end()).is_some() {
-            self.warn("uses only \\r as a line ending, so it becomes one record: convert it with `tr '\\r' '\\n'`");
+            let doubt =
+                "uses only \\r as a line ending, so it would become one record: convert it with `tr '\\r' '\\n'`";
+            self.doubts.push(doubt.to_owned());
         }
-        block.warnings = std::mem::take(&mut self.warnings);
+        block.doubts = std::mem::take(&mut self.doubts);
         block.bytes = bytes;
         Ok(Some(block))
     }
@@ -158,9 +125,11 @@ impl Lines {
         if line.len() > BATCH_BYTES_MAX {
             return Err(too_long(self.line));
         }
-        let has_cr = self.traces != Traces::Meant && bytes[start..end].ends_with(b"\r");
-        let text = &bytes[start..end - usize::from(has_cr)];
-        let end = if self.traces == Traces::Dropped { start + text.len() } else { end };
+        let end = end - usize::from(self.content != Content::Raw && bytes[start..end].ends_with(b"\r"));
+        let text = &bytes[start..end];
+        if self.content == Content::Text && str::from_utf8(text).is_err() {
+            return Err(InputError::Invalid { line: self.line, problem: encoding::INVALID.to_owned() });
+        }
         let (key, value) = match &self.key {
             LineKey::None => (None, start..end),
             _ if self.is_blank(text) => {
@@ -169,7 +138,7 @@ impl Lines {
             }
             LineKey::Before(separator) => {
                 let needle = separator.needle();
-                let at = separator.find(&bytes[start..end]).ok_or_else(|| InputError::NoSeparator {
+                let at = separator.find(text).ok_or_else(|| InputError::NoSeparator {
                     line: self.line,
                     separator: String::from_utf8_lossy(needle).into_owned(),
                     text: beginning(text),
@@ -187,14 +156,14 @@ impl Lines {
         if len > RECORD_KEY_BYTES_MAX {
             return Err(InputError::KeyTooLong { line: self.line, len, max: RECORD_KEY_BYTES_MAX });
         }
-        if let Some(key) = key.as_ref().filter(|_| self.traces != Traces::Meant && !self.told_of_quotes) {
+        if let Some(key) = key.as_ref().filter(|_| !self.accepts_quotes) {
             self.check_quotes(&bytes[line], key.start - start..key.end - start);
         }
         block.places.push(RecordSpans { line: self.line, key: key.map(Span::from), value: Some(value.into()) });
         Ok(())
     }
 
-    /// Warns if a CSV parser would find another key.
+    /// Notices if a CSV parser would find another key.
     fn check_quotes(&mut self, line: &[u8], key: Range<usize>) {
         if memchr(b'"', &line[..key.end]).is_none() {
             return;
@@ -215,17 +184,17 @@ impl Lines {
             }
             _ => return,
         };
-        self.told_of_quotes = true;
-        self.warn(&format!(
-            "has quoted fields: line {} {problem}, and its key is `{}`. Use --csv --key-field NAME for CSV, or \
-             --key-field NAME for JSON (--raw silences this warning)",
+        self.accepts_quotes = true;
+        self.doubts.push(format!(
+            "has quoted fields: line {} {problem}, and its key would be `{}`. Use --csv --key-field NAME for CSV, or \
+             --key-field NAME for JSON",
             self.line,
             beginning(&line[key])
         ));
     }
 
     fn is_blank(&self, text: &[u8]) -> bool {
-        text.is_empty() || (self.traces != Traces::Meant && text.trim_ascii().is_empty())
+        text.is_empty() || (self.content != Content::Raw && text.trim_ascii().is_empty())
     }
 }
 
@@ -266,7 +235,7 @@ fn word(line: &[u8], number: usize) -> Option<Range<usize>> {
 }
 
 /// Enough of a line to find it by.
-pub(super) fn beginning(line: &[u8]) -> String {
+pub(crate) fn beginning(line: &[u8]) -> String {
     const CHARS_MAX: usize = 40;
     let text = String::from_utf8_lossy(&line[..line.len().min(4 * CHARS_MAX + 4)]);
     let shown: String = text.chars().take(CHARS_MAX).collect();

@@ -7,16 +7,17 @@ mod block;
 mod csv;
 mod elsewhere;
 mod encoded;
+mod encoding;
 mod head;
 mod json;
 mod lines;
 mod objects;
 mod source;
 
-pub(super) use block::{Block, Item};
+pub(super) use block::{fold, Block, Item, OwnedItem};
 pub(super) use csv::{can_delimit, CsvRules};
 pub(super) use json::JsonRules;
-pub(super) use lines::{separator, LineKey, LineRules, Traces};
+pub(super) use lines::{beginning, separator, Content, LineKey, LineRules};
 pub(super) use objects::ObjectRules;
 pub(super) use source::Source;
 
@@ -26,6 +27,7 @@ use block::RecordSpans;
 use bytes::BytesMut;
 use csv::Csv;
 use elsewhere::Schemas;
+use encoding_rs::{Decoder, Encoding};
 use json::Json;
 use lines::Lines;
 use std::collections::VecDeque;
@@ -56,10 +58,17 @@ pub(super) enum Form {
     Encoded(Box<Form>, Arc<Encoder>),
 }
 
-/// Further rules for the records. A file passes through two clones: once ahead, and once while it is appended.
-pub(super) trait Check: Clone + Send + 'static {
-    /// Whether later records may still show that the input is wrong. Meanwhile a pipe is held back, even if it pauses.
-    fn is_pending(&self) -> bool;
+/// What applies to every form.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Options {
+    /// A byte-order mark overrides it.
+    pub encoding: Option<&'static Encoding>,
+    /// Records that look like a mistake are accepted.
+    pub force: bool,
+}
+
+/// Further rules for the records. A file passes them before anything is appended. They run on a thread that may block.
+pub(super) trait Check: Send + 'static {
     fn record(&mut self, item: &Item<'_>) -> Result<(), Failure>;
     fn end(&self) -> Result<(), Failure>;
 }
@@ -72,9 +81,9 @@ pub(super) enum KeyField {
     Name(String),
 }
 
-fn constant_key_warning(key: &str) -> String {
+fn constant_key_doubt(key: &str) -> String {
     format!(
-        "has a field {key:?}, but --key gives all records that word as their key; --key-field uses the field's value"
+        "has a field {key:?}, but --key would give all records that word as their key; --key-field uses the field's value"
     )
 }
 
@@ -96,8 +105,12 @@ pub(super) enum InputError {
     Compressed { format: &'static str, unpack: &'static str },
     #[error("a workbook or zip archive is not CSV: save the sheet as CSV, or unpack the archive")]
     Workbook,
-    #[error("saved as {encoding}, but the input must be UTF-8 or bytes separated by \\n")]
-    Encoded { encoding: &'static str },
+    #[error("an Avro container file, so it cannot be split into lines")]
+    AvroContainer,
+    #[error("contains zero bytes, so it is binary, or UTF-16 without a byte-order mark")]
+    Binary,
+    #[error("{0}")]
+    Doubtful(String),
     #[error("line {line} is longer than {max} bytes, the maximum record size: split it")]
     LineTooLong { line: u64, max: usize },
     #[error("line {line} has a key of {len} bytes; at most {max} are allowed")]
@@ -120,7 +133,9 @@ impl InputError {
         let piped = |command: &str| format!("convert it first: {command} FILE | balsa append ...");
         match self {
             InputError::Compressed { unpack, .. } => Some(piped(unpack)),
-            InputError::Encoded { encoding } => Some(piped(&format!("iconv -f {encoding} -t UTF-8"))),
+            InputError::AvroContainer => Some(piped("fastavro") + " --schema SUBJECT"),
+            InputError::Binary => Some("if it is text, name its encoding, as in --encoding utf-16le".to_owned()),
+            InputError::Doubtful(_) => Some("if the input is meant like this, add --force".to_owned()),
             InputError::NoSeparator { .. } | InputError::NoField { .. } => {
                 Some("fix or remove the line; without a key option whole lines are appended".to_string())
             }
@@ -149,7 +164,7 @@ impl InputError {
         if let Some(way_out) = self.way_out(form) {
             text.push_str(&format!("\n  {way_out}"));
         }
-        let of_bytes = matches!(self, InputError::Compressed { .. } | InputError::Encoded { .. });
+        let of_bytes = matches!(self, InputError::Compressed { .. } | InputError::AvroContainer | InputError::Binary);
         if of_bytes && matches!(form, Form::Lines(_)) {
             text.push_str("\n  or append its bytes unchanged with --raw");
         }
@@ -161,7 +176,6 @@ impl InputError {
 pub(super) struct Input {
     name: String,
     is_file: bool,
-    may_be_refused: bool,
     form: Form,
     blocks: mpsc::Receiver<Result<Block, InputError>>,
     /// The first blocks of a pipe, or else what is wrong in them.
@@ -171,22 +185,19 @@ pub(super) struct Input {
 
 impl Input {
     /// Reads on a thread of its own, since such reads cannot be called off.
-    pub(super) fn open(source: &Source, mut form: Form, rules: impl Check) -> Input {
+    pub(super) fn open(source: &Source, mut form: Form, options: Options, rules: impl Check) -> Input {
         let (name, ahead) = (source.name(), source.ahead());
         if let (Form::Json(rules), Some(_)) = (form.syntax(), &ahead) {
             rules.repeatable = false; // a file is the same at the next run
         }
-        let (is_file, may_be_refused) = (ahead.is_some(), rules.is_pending());
-        let blocks = blocks_of(ahead, source.reader(), form.clone(), rules);
-        Input { name, is_file, may_be_refused, form, blocks, held: VecDeque::new(), begun: false }
+        let is_file = ahead.is_some();
+        let blocks = blocks_of(ahead, source.reader(), form.clone(), options, rules);
+        Input { name, is_file, form, blocks, held: VecDeque::new(), begun: false }
     }
 
-    /// The next records; `None` at the end. Warns the user of what is odd about them.
+    /// The next records; `None` at the end. Prints their notes.
     pub(super) async fn next(&mut self) -> Option<Result<Block, Failure>> {
-        if !std::mem::replace(&mut self.begun, true)
-            && !self.is_file
-            && (self.may_be_refused || self.form.can_be_wrong())
-        {
+        if !std::mem::replace(&mut self.begun, true) && !self.is_file && self.form.can_be_wrong() {
             self.hold().await;
         }
         let block = match self.held.pop_front() {
@@ -194,8 +205,8 @@ impl Input {
             None => self.blocks.recv().await?,
         };
         if let Ok(block) = &block {
-            for warning in &block.warnings {
-                eprintln!("balsa: {} {warning}", self.name);
+            for note in &block.notes {
+                eprintln!("balsa: {} {note}", self.name);
             }
         }
         Some(block.map_err(|error| error.into_failure(&self.name, &self.form)))
@@ -216,10 +227,6 @@ impl Input {
                     self.held = [Err(error)].into();
                     return;
                 }
-            }
-            if weight <= HELD_BYTES_MAX && matches!(self.held.back(), Some(Ok(Block { is_pending: true, .. }))) {
-                next = self.blocks.recv().await;
-                continue;
             }
             if weight > HELD_BYTES_MAX || Instant::now() > until {
                 return;
@@ -252,7 +259,7 @@ fn bad_argument(error: InputError) -> Failure {
 }
 
 fn only_record(text: &str, form: &Form) -> Result<Block, Failure> {
-    let mut reader = Reader::new(form);
+    let mut reader = Reader::new(form, Options::default());
     match reader.next(&mut text.as_bytes()).map_err(bad_argument)? {
         Some(block) if block.items().count() == 1 && reader.unencoded.places.is_empty() => Ok(block),
         _ => Err(Failure::usage("RECORD: --json takes one record here; pass several on standard input")),
@@ -263,17 +270,21 @@ fn blocks_of(
     ahead: Option<impl Read + Send + 'static>,
     mut input: impl Read + Send + 'static,
     form: Form,
+    options: Options,
     mut rules: impl Check,
 ) -> mpsc::Receiver<Result<Block, InputError>> {
     let (out, blocks) = mpsc::channel(BLOCKS_AHEAD);
     tokio::task::spawn_blocking(move || {
-        if let Some(Err(error)) = ahead.map(|mut ahead| check(&mut ahead, &form, rules.clone())) {
+        let is_checked = ahead.is_some();
+        if let Some(Err(error)) = ahead.map(|mut ahead| check(&mut ahead, Reader::new(&form, options), &mut rules)) {
             // The receiver is gone when the command ends; then this thread ends too.
             let _ = out.blocking_send(Err(error));
             return;
         }
-        let mut reader = Reader::new(&form);
-        while let Some(next) = reader.next_checked(&mut input, &mut rules).transpose() {
+        let mut reader = Reader::new(&form, options);
+        let mut next =
+            || if is_checked { reader.next(&mut input) } else { reader.next_checked(&mut input, &mut rules) };
+        while let Some(next) = next().transpose() {
             let last = next.is_err();
             if out.blocking_send(next).is_err() || last {
                 return;
@@ -284,9 +295,8 @@ fn blocks_of(
 }
 
 /// Reads an input to its end for what is wrong in it.
-fn check(input: &mut impl Read, form: &Form, mut rules: impl Check) -> Result<(), InputError> {
-    let mut reader = Reader::new(form);
-    while reader.next_checked(input, &mut rules)?.is_some() {}
+fn check(input: &mut impl Read, mut reader: Reader, rules: &mut impl Check) -> Result<(), InputError> {
+    while reader.next_checked(input, rules)?.is_some() {}
     Ok(())
 }
 
@@ -302,14 +312,14 @@ impl Form {
     /// Whether a record in the middle may be wrong. Plain lines are right as they are.
     fn can_be_wrong(&self) -> bool {
         match self {
-            Form::Lines(rules) => !matches!(rules.key, LineKey::None),
+            Form::Lines(rules) => !matches!(rules.key, LineKey::None) || rules.content == Content::Text,
             Form::Json(_) | Form::Objects(_) | Form::Csv(_) | Form::Encoded(..) => true,
         }
     }
 
     /// Whether the bytes are taken whatever they are.
     fn is_raw(&self) -> bool {
-        matches!(self, Form::Lines(LineRules { traces: Traces::Meant, .. }))
+        matches!(self, Form::Lines(LineRules { content: Content::Raw, .. }))
     }
 }
 
@@ -317,6 +327,8 @@ impl Form {
 struct Reader {
     rest: BytesMut,
     read_bytes: u64,
+    options: Options,
+    decoder: Option<Decoder>,
     parser: Parser,
     encoder: Option<Arc<Encoder>>,
     /// Parsed records that wait for the encoder.
@@ -333,17 +345,19 @@ enum Parser {
 }
 
 impl Reader {
-    fn new(form: &Form) -> Reader {
+    fn new(form: &Form, options: Options) -> Reader {
         let parser = match form {
             Form::Lines(rules) => Parser::Lines(Lines::new(rules)),
             Form::Json(rules) => Parser::Json(Json::new(*rules)),
             Form::Objects(rules) => Parser::Json(Json::of_objects(rules.clone())),
             Form::Csv(rules) => Parser::Csv(Box::new(Csv::new(rules.clone()))),
-            Form::Encoded(form, encoder) => return Reader::new(form).encoding_with(encoder),
+            Form::Encoded(form, encoder) => return Reader::new(form, options).encoding_with(encoder),
         };
         Reader {
             rest: BytesMut::new(),
             read_bytes: 0,
+            options,
+            decoder: None,
             parser,
             encoder: None,
             unencoded: Block::default(),
@@ -369,17 +383,25 @@ impl Reader {
             Some(block) => block.items().try_for_each(|item| rules.record(&item)),
             None => rules.end(),
         };
-        checked.map(|()| block.map(|it| Block { is_pending: rules.is_pending(), ..it })).map_err(InputError::Refused)
+        checked.map(|()| block).map_err(InputError::Refused)
     }
 
     /// The next whole records; `None` at the end.
     fn next(&mut self, input: &mut impl Read) -> Result<Option<Block>, InputError> {
-        let Some(encoder) = self.encoder.clone() else { return self.parse(input) };
+        let Some(encoder) = self.encoder.clone() else { return self.parse_without_doubt(input) };
         if self.unencoded.places.is_empty() {
-            let Some(block) = self.parse(input)? else { return Ok(None) };
+            let Some(block) = self.parse_without_doubt(input)? else { return Ok(None) };
             self.unencoded = block;
         }
         encoded::take(&encoder, &mut self.unencoded).map(Some)
+    }
+
+    fn parse_without_doubt(&mut self, input: &mut impl Read) -> Result<Option<Block>, InputError> {
+        let block = self.parse(input)?;
+        match block.as_ref().and_then(|block| block.doubts.first()) {
+            Some(doubt) if !self.options.force => Err(InputError::Doubtful(doubt.clone())),
+            _ => Ok(block),
+        }
     }
 
     fn parse(&mut self, input: &mut impl Read) -> Result<Option<Block>, InputError> {
@@ -389,7 +411,9 @@ impl Reader {
             }
         }
         while !self.ended {
+            let held = self.rest.len();
             self.ended = self.read(input)? == 0;
+            self.transcode_from(held);
             if !self.begun {
                 // A format is told by its first bytes, which may come one by one.
                 if !self.ended && self.rest.len() < head::HEAD_BYTES && !self.rest.contains(&b'\n') {
@@ -403,7 +427,7 @@ impl Reader {
                 Parser::Json(json) => json.take(&mut self.rest, self.ended)?,
             };
             if let Some(mut block) = block {
-                block.input_end = self.read_bytes - self.rest.len() as u64;
+                block.input_end = self.read_bytes.saturating_sub(self.rest.len() as u64);
                 return Ok(Some(block));
             }
         }
@@ -412,15 +436,31 @@ impl Reader {
 
     fn begin(&mut self) -> Result<(), InputError> {
         self.begun = true;
-        if !self.raw && !matches!(self.parser, Parser::Csv(_)) {
-            head::check(&self.rest)?;
+        if self.raw {
+            return Ok(());
         }
-        match &mut self.parser {
-            Parser::Lines(lines) => lines.begin(&mut self.rest),
-            Parser::Csv(csv) => csv.begin(&mut self.rest)?,
-            Parser::Json(_) => Json::begin(&mut self.rest),
+        if matches!(self.parser, Parser::Csv(_)) && head::is_workbook(&self.rest) {
+            return Err(InputError::Workbook);
+        }
+        head::check(&self.rest)?;
+        let marked = Encoding::for_bom(&self.rest).map(|(encoding, _)| encoding);
+        self.decoder = marked.or(self.options.encoding).map(Encoding::new_decoder);
+        self.transcode_from(0);
+        if memchr::memchr(0, &self.rest).is_some() {
+            return Err(InputError::Binary);
+        }
+        if let Parser::Lines(lines) = &mut self.parser {
+            lines.begin(&self.rest, self.decoder.is_some());
         }
         Ok(())
+    }
+
+    /// Converts the bytes that were read last to UTF-8, if they have an encoding.
+    fn transcode_from(&mut self, start: usize) {
+        if let Some(decoder) = &mut self.decoder {
+            let read = self.rest.split_off(start);
+            encoding::transcode(decoder, &read, self.ended, &mut self.rest);
+        }
     }
 
     fn read(&mut self, input: &mut impl Read) -> Result<usize, InputError> {

@@ -2,8 +2,7 @@
 //! order of its fields are unchanged. The key is one of its fields.
 
 use super::block::Block;
-use super::head::BYTE_ORDER_MARK;
-use super::{constant_key_warning, listed, InputError};
+use super::{constant_key_doubt, listed, InputError};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
@@ -56,12 +55,12 @@ impl ObjectRules {
     }
 
     /// A likely mistake that the first object reveals.
-    pub(super) fn warning(&self, members: &Members<'_>) -> Option<String> {
+    pub(super) fn doubt(&self, members: &Members<'_>) -> Option<String> {
         match members.first_key_value() {
             Some((name, only)) if members.len() == 1 && is_array_of_objects(only.get().as_bytes()) => Some(format!(
-                "wraps an array in an object, which becomes one record; to append its elements, pipe it through jq '.{name:?}'"
+                "wraps an array in an object, which would become one record; to append its elements, pipe it through jq '.{name:?}'"
             )),
-            _ => self.constant_key.as_deref().filter(|key| find(members, key).is_some()).map(constant_key_warning),
+            _ => self.constant_key.as_deref().filter(|key| find(members, key).is_some()).map(constant_key_doubt),
         }
     }
 }
@@ -94,7 +93,7 @@ fn compact(json: &[u8], bytes: &mut Vec<u8>) {
 
 /// Whether the input starts like JSON whose lines are not its objects.
 pub(super) fn starts_document(start: &[u8]) -> bool {
-    let text = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).trim_ascii_start();
+    let text = start.trim_ascii_start();
     let line = text[..memchr::memchr(b'\n', text).unwrap_or(text.len())].trim_ascii_end();
     let is_continued = line.starts_with(b"{") && line.ends_with(b",") && text.contains(&b'\n');
     matches!(line, b"[" | b"{") || is_array_of_objects(line) || is_continued

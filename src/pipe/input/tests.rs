@@ -31,16 +31,27 @@ struct Taken {
     partition_kept: Option<u32>,
 }
 
-/// What becomes of an input: its records, the blank lines left out, and the warnings.
+/// What becomes of an input: its records and the blank lines left out.
 #[derive(Debug, Default, PartialEq)]
 struct Parsed {
     taken: Vec<Taken>,
     blank: u64,
-    warnings: Vec<String>,
 }
 
+const FORCED: Options = Options { encoding: None, force: true };
+
 fn read(form: &Form, input: &[u8], piece: usize) -> Result<Parsed, InputError> {
-    let (mut reader, mut pieces, mut outcome) = (Reader::new(form), Pieces(input, piece), Parsed::default());
+    read_with(Options::default(), form, input, piece)
+}
+
+/// Whether the input is refused, and taken with `--force`.
+pub(super) fn is_doubtful(form: &Form, input: &str) -> bool {
+    read_with(FORCED, form, input.as_bytes(), 1_000).unwrap_or_else(|error| panic!("{input:?}: {error}"));
+    matches!(read(form, input.as_bytes(), 1_000), Err(InputError::Doubtful(_)))
+}
+
+fn read_with(options: Options, form: &Form, input: &[u8], piece: usize) -> Result<Parsed, InputError> {
+    let (mut reader, mut pieces, mut outcome) = (Reader::new(form, options), Pieces(input, piece), Parsed::default());
     let owned = |part: Option<&[u8]>| part.map(<[u8]>::to_vec);
     while let Some(block) = reader.next(&mut pieces)? {
         outcome.blank += block.blank;
@@ -50,13 +61,12 @@ fn read(form: &Form, input: &[u8], piece: usize) -> Result<Parsed, InputError> {
             headers: item.headers().into_iter().map(|(name, value)| (name.to_string(), owned(value))).collect(),
             partition_kept: item.extra.and_then(|extra| extra.partition_kept),
         }));
-        outcome.warnings.extend(block.warnings);
     }
     Ok(outcome)
 }
 
-fn lines_by(key: LineKey, traces: Traces) -> Form {
-    Form::Lines(LineRules { key, traces })
+fn lines_by(key: LineKey, content: Content) -> Form {
+    Form::Lines(LineRules { key, content })
 }
 
 fn before(separator: &str) -> LineKey {
@@ -99,51 +109,85 @@ fn rejection(form: &Form, input: &[u8]) -> String {
 #[test]
 fn a_line_without_end_is_refused_before_it_fills_the_memory() {
     let endless = [b"first\n".as_slice(), &vec![b'x'; 18 << 20]].concat();
-    let error = read(&lines_by(LineKey::None, Traces::Told), &endless, 1 << 20).unwrap_err();
+    let error = read(&lines_by(LineKey::None, Content::Bytes), &endless, 1 << 20).unwrap_err();
     assert!(error.to_string().contains("line 2 is longer than 16777216 bytes"), "{error}");
 }
 
 #[test]
-fn plain_lines_keep_every_byte_and_what_nobody_sees_is_told() {
-    let told = lines_by(LineKey::None, Traces::Told);
-    for (input, lines, parts) in [
-        ("a\nbc\n\ndef", vec!["a", "bc", "", "def"], vec![]),
-        ("\n", vec![""], vec![]),
+fn lines_lose_their_mark_and_their_ends_unless_they_are_raw() {
+    for (input, lines, raw) in [
+        ("a\nbc\n\ndef", vec!["a", "bc", "", "def"], vec!["a", "bc", "", "def"]),
+        ("\n", vec![""], vec![""]),
         ("", vec![], vec![]),
-        ("\u{feff}a\n", vec!["\u{feff}a"], vec!["byte-order mark", "--text", "--raw"]),
-        ("a\nb\r\n\r\n", vec!["a", "b\r", "\r"], vec!["line 2 is the first", "--text", "--raw"]),
-        ("a\rb\rc\r", vec!["a\rb\rc\r"], vec!["as a line ending"]),
-        ("a\0\nb\n", vec!["a\0", "b"], vec!["zero bytes", "--raw"]),
+        ("\u{feff}a\n", vec!["a"], vec!["\u{feff}a"]),
+        ("a\rb\nc\r\n\r\n", vec!["a\rb", "c", ""], vec!["a\rb", "c\r", "\r"]),
     ] {
-        assert_eq!(values(&told, input), lines, "{input:?}");
-        let warnings = read(&told, input.as_bytes(), 1_000).unwrap().warnings.join("\n");
-        assert!(parts.iter().all(|part| warnings.contains(part)), "{input:?}: {warnings}");
-        assert_eq!(warnings.is_empty(), parts.is_empty(), "{input:?}: {warnings}");
-        // A user who means these bytes gets no warning.
-        let raw = read(&lines_by(LineKey::None, Traces::Meant), input.as_bytes(), 1_000).unwrap();
-        assert!(raw.warnings.is_empty() && values(&told, input) == lines, "{input:?}: {raw:?}");
+        assert_eq!(values(&lines_by(LineKey::None, Content::Bytes), input), lines, "{input:?}");
+        assert_eq!(values(&lines_by(LineKey::None, Content::Text), input), lines, "{input:?}");
+        assert_eq!(values(&lines_by(LineKey::None, Content::Raw), input), raw, "{input:?}");
     }
-    let text = lines_by(LineKey::None, Traces::Dropped);
-    assert_eq!(values(&text, "\u{feff}a\r\nb\rc\r\n\r\nd"), ["a", "b\rc", "", "d"]);
+}
+
+#[test]
+fn input_that_looks_like_a_mistake_needs_force() {
+    let plain = || lines_by(LineKey::None, Content::Bytes);
+    let objects = |key: &str| Form::Objects(ObjectRules { constant_key: Some(key.into()), ..ObjectRules::default() });
+    for (form, input, expected) in [
+        (plain(), "[\n  {\"id\": 1}\n]\n", true),
+        (plain(), "a\rb\rc\r", true),
+        (plain(), "a\r", false),
+        (plain(), "a\rb\n", false),
+        (plain(), "a\nb\rc", false),
+        (lines_by(LineKey::None, Content::Raw), "[\n{\n", false),
+        (objects("k"), r#"{"items":[{"id":1}]}"#, true),
+        (objects("id"), r#"{"id":1}"#, true),
+        (objects("k"), r#"{"id":1}"#, false),
+    ] {
+        assert_eq!(is_doubtful(&form, input), expected, "{input:?}");
+    }
+}
+
+#[test]
+fn every_form_is_decoded_by_its_mark_or_its_named_encoding_and_never_by_a_guess() {
+    let polish = Options { encoding: Some(encoding_rs::WINDOWS_1250), force: false };
+    for (form, text, value) in [
+        (lines_by(LineKey::None, Content::Text), "\r\nŁódź\r\n", "Łódź"),
+        (json(), "\n{\"value\":\"Łódź\"}", "Łódź"),
+        (Form::Objects(ObjectRules::default()), "\n{\"a\":\"Łódź\"}", r#"{"a":"Łódź"}"#),
+        (Form::Csv(Arc::default()), "a\nŁódź\n", r#"{"a":"Łódź"}"#),
+    ] {
+        let legacy = encoding_rs::WINDOWS_1250.encode(text).0.into_owned();
+        let marked = format!("\u{feff}{text}");
+        let utf_16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_be_bytes));
+        for piece in [1, 3, 1_000] {
+            for input in [&legacy, &utf_16, marked.as_bytes()] {
+                let last = read_with(polish, &form, input, piece).unwrap().taken.pop().unwrap();
+                assert_eq!(last.value.as_deref(), Some(value.as_bytes()), "{form:?}");
+            }
+        }
+        let refused = rejection(&form, &legacy);
+        assert!(refused.starts_with("line 2") && refused.contains("--encoding"), "{refused}");
+    }
+    let bytes = lines_by(LineKey::None, Content::Bytes);
+    assert_eq!(read(&bytes, b"caf\xe9\n", 9).unwrap().taken[0].value.as_deref(), Some(&b"caf\xe9"[..]));
+    assert!(rejection(&bytes, b"\xff\xfea\0\n\0\0\xd8").starts_with("line 2"), "half a character");
 }
 
 #[test]
 fn keys_are_the_same_however_the_file_was_saved() {
     let clean = "k1=a\nk2=b=c\n";
-    let expected = pairs(&lines_by(before("="), Traces::Told), clean);
+    let expected = pairs(&lines_by(before("="), Content::Bytes), clean);
     assert_eq!(expected, [("k1".to_string(), "a".to_string()), ("k2".into(), "b=c".into())]);
     for saved in [&format!("\u{feff}{clean}"), "k1=a\n\nk2=b=c\n\n  \n", "k1=a\nk2=b=c"] {
-        assert_eq!(pairs(&lines_by(before("="), Traces::Told), saved), expected, "{saved:?}");
+        assert_eq!(pairs(&lines_by(before("="), Content::Bytes), saved), expected, "{saved:?}");
     }
     let windows = "\u{feff}k1=a\r\n\r\nk2=b=c\r\n";
-    assert_eq!(pairs(&lines_by(before("="), Traces::Dropped), windows), expected);
-    let kept = read(&lines_by(before("="), Traces::Told), windows.as_bytes(), 1_000).unwrap();
-    assert_eq!((kept.taken[0].value.as_deref(), kept.blank, kept.warnings.len()), (Some(b"a\r".as_slice()), 1, 2));
+    assert_eq!(pairs(&lines_by(before("="), Content::Bytes), windows), expected);
     // A user who means these bytes gets them, in keys as well.
-    let raw = lines_by(before("="), Traces::Meant);
+    let raw = lines_by(before("="), Content::Raw);
     assert_eq!(pairs(&raw, "\u{feff}k=a\r\n"), [("\u{feff}k".to_string(), "a\r".to_string())]);
     // The last field does not end in what ends the line.
-    assert_eq!(pairs(&lines_by(field(2, None), Traces::Told), "a b\r\n"), [("b".to_string(), "a b\r".to_string())]);
+    assert_eq!(pairs(&lines_by(field(2, None), Content::Bytes), "a b\r\n"), [("b".to_string(), "a b".to_string())]);
 }
 
 #[test]
@@ -157,31 +201,32 @@ fn a_field_is_the_key_and_the_line_stays_whole() {
         (field(1, Some("|")), line),
         (field(2, Some(" ")), ""),
     ] {
-        assert_eq!(pairs(&lines_by(key, Traces::Told), line), [(expected.to_string(), line.to_string())]);
+        let taken = read_with(FORCED, &lines_by(key, Content::Bytes), line.as_bytes(), 99).unwrap().taken.remove(0);
+        assert_eq!((taken.key, taken.value), (Some(expected.into()), Some(line.into())));
     }
-    let missing = rejection(&lines_by(field(3, Some(",")), Traces::Told), b"a,b,c\na,b\n");
+    let missing = rejection(&lines_by(field(3, Some(",")), Content::Bytes), b"a,b,c\na,b\n");
     assert!(missing.contains("line 2 has no field 3") && missing.contains("a,b"), "{missing}");
 }
 
 #[test]
 fn one_wrong_line_spoils_all_that_was_read_with_it() {
-    let error = rejection(&lines_by(before("="), Traces::Told), b"a=1\n\nb=2\nbroken\nc=3\n");
+    let error = rejection(&lines_by(before("="), Content::Bytes), b"a=1\n\nb=2\nbroken\nc=3\n");
     assert!(error.contains("line 4") && error.contains("\"=\"") && error.contains("broken"), "{error}");
     let long = [vec![b'k'; 1_100_000], b"=v\n".to_vec()].concat();
-    assert!(rejection(&lines_by(before("="), Traces::Told), &long).contains("at most 1048576"));
+    assert!(rejection(&lines_by(before("="), Content::Bytes), &long).contains("at most 1048576"));
 }
 
 #[test]
-fn compressed_and_utf_16_inputs_are_refused_unless_their_bytes_are_meant() {
-    let utf_16: Vec<u8> = "\u{feff}a=1\nb=2\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+fn binary_files_are_refused_unless_their_bytes_are_meant() {
+    let utf_16: Vec<u8> = "a=1\nb=2\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03a\nb\nc";
-    for (input, part) in [(utf_16.as_slice(), "UTF-16"), (gzip, "gzip")] {
+    for (input, part) in [(utf_16.as_slice(), "UTF-16"), (gzip, "gzip"), (b"Obj\x01\x04\x16avro.schema\n\n.", "Avro")] {
         for piece in [1, 3, 1_000] {
-            for form in [lines_by(LineKey::None, Traces::Told), lines_by(before("="), Traces::Dropped), json()] {
+            for form in [lines_by(LineKey::None, Content::Bytes), lines_by(before("="), Content::Text), json()] {
                 let error = read(&form, input, piece).unwrap_err().to_string();
                 assert!(error.contains(part), "{form:?}: {error}");
             }
-            let raw = read(&lines_by(LineKey::None, Traces::Meant), input, piece).unwrap();
+            let raw = read(&lines_by(LineKey::None, Content::Raw), input, piece).unwrap();
             assert_eq!(raw.taken.len(), 3);
         }
     }
@@ -199,7 +244,7 @@ fn random_lines_come_out_as_they_went_in_whatever_the_pieces() {
         let lines: Vec<Vec<u8>> =
             (0..random.gen_range(0..12)).map(|_| random_bytes(random, b"ab\r\0\xff\xfe\xef =", 9)).collect();
         let input: Vec<u8> = lines.iter().flat_map(|line| [line.as_slice(), b"\n"].concat()).collect();
-        let raw = read(&lines_by(LineKey::None, Traces::Meant), &input, piece).unwrap();
+        let raw = read(&lines_by(LineKey::None, Content::Raw), &input, piece).unwrap();
         let taken: Vec<Vec<u8>> = raw.taken.into_iter().filter_map(|taken| taken.value).collect();
         assert_eq!(taken, lines, "seed {seed}");
 
@@ -215,7 +260,7 @@ fn random_lines_come_out_as_they_went_in_whatever_the_pieces() {
             }
             input.extend([key, b"=".as_slice(), value, b"\n"].concat());
         }
-        let read = read(&lines_by(before("="), Traces::Told), &input, piece).unwrap();
+        let read = read(&lines_by(before("="), Content::Bytes), &input, piece).unwrap();
         let taken = read.taken.into_iter().filter_map(|taken| taken.key.zip(taken.value));
         assert_eq!((taken.collect::<Vec<_>>(), read.blank), (keyed, blank), "seed {seed}");
     }
@@ -343,7 +388,7 @@ fn wrong_json_is_refused_with_line_column_and_cause() {
         assert!(error.contains(place) && error.contains(part), "{input}: {error}");
     }
     let latin_1 = rejection(&json(), b"{\"value\":\"caf\xe9\"}");
-    assert!(latin_1.contains("line 1, column") && latin_1.contains("unicode"), "{latin_1}");
+    assert!(latin_1.contains("line 1, column") && latin_1.contains("--encoding"), "{latin_1}");
 }
 
 #[test]
@@ -363,8 +408,8 @@ fn json_of_other_programs_is_taken_and_what_is_no_text_is_stored_as_json() {
 }
 
 #[test]
-fn a_split_inside_quotes_causes_a_warning_if_it_affects_the_key() {
-    for (key, line, warns) in [
+fn a_split_inside_quotes_is_doubtful_if_it_affects_the_key() {
+    for (key, line, expected) in [
         (field(2, Some(",")), r#""Smith, John",7"#, true),
         (field(4, Some(",")), r#"1,"Smith, John",7"#, true),
         (field(1, Some(",")), r#"7,"Smith, John""#, false),
@@ -374,19 +419,17 @@ fn a_split_inside_quotes_causes_a_warning_if_it_affects_the_key() {
         (field(2, None), r#""John Smith" 7"#, true),
         (field(2, None), r#""GET /path HTTP/1.1" 200"#, false),
     ] {
-        let warnings = read(&lines_by(key, Traces::Told), line.as_bytes(), 99).unwrap().warnings;
-        assert_eq!(warnings.concat().contains("--csv"), warns, "{line}");
+        assert_eq!(is_doubtful(&lines_by(key, Content::Bytes), line), expected, "{line}");
     }
 }
 
 #[test]
-fn keys_that_keep_their_quotes_are_told_once() {
+fn keys_that_keep_their_quotes_are_doubtful() {
     let table = "\"anna\",1\n\"ben\",2\n";
-    let warnings = |form| read(&form, table.as_bytes(), 1_000).unwrap().warnings;
-    let told = warnings(lines_by(before(","), Traces::Told));
-    assert!(told.len() == 1 && told[0].contains("\"anna\""), "{told:?}");
-    assert!(warnings(lines_by(before(","), Traces::Meant)).is_empty());
-    assert!(warnings(lines_by(field(1, None), Traces::Told)).is_empty(), "words are no cells");
+    assert!(is_doubtful(&lines_by(before(","), Content::Bytes), table));
+    assert!(is_doubtful(&lines_by(field(2, Some(",")), Content::Bytes), "1,\"anna\"\n"));
+    assert!(!is_doubtful(&lines_by(before(","), Content::Raw), table));
+    assert!(!is_doubtful(&lines_by(field(1, None), Content::Bytes), table), "words are no cells");
 }
 
 #[test]
@@ -433,11 +476,11 @@ fn a_record_is_taken_at_each_limit_and_refused_beyond_it() {
             "{why}: {at:?}, {beyond:?}"
         );
     };
-    let (x, plain) = (|count| "x".repeat(count), || lines_by(LineKey::None, Traces::Told));
+    let (x, plain) = (|count| "x".repeat(count), || lines_by(LineKey::None, Content::Bytes));
     check(plain(), 16 << 20, &|size| format!("a\n{}\nb", x(size)), "line 2 is longer");
     check(plain(), 16 << 20, &x, "line 1 is longer");
-    check(lines_by(before("="), Traces::Told), 1 << 20, &|size| x(size) + "=v", "line 1 has a key of 1048577");
-    check(lines_by(field(2, None), Traces::Told), 1 << 20, &|size| format!("a {}", x(size)), "has a key of 1048577");
+    check(lines_by(before("="), Content::Bytes), 1 << 20, &|size| x(size) + "=v", "line 1 has a key of 1048577");
+    check(lines_by(field(2, None), Content::Bytes), 1 << 20, &|size| format!("a {}", x(size)), "has a key of 1048577");
     check(json(), 1 << 20, &|size| format!(r#"{{"key":"{}","value":null}}"#, x(size)), "has a key of 1048577");
     let second = |size: usize| format!(r#"{{"value":"a"}} {{"key":"k","value":"{}"}}"#, x(size - 1));
     check(json(), 16 << 20, &second, "key and value are 16777217 bytes");
@@ -453,21 +496,13 @@ fn a_record_is_taken_at_each_limit_and_refused_beyond_it() {
 #[test]
 fn a_separator_may_be_long_and_a_wrong_line_is_shown_by_its_beginning() {
     let pair = |key: &str, value: &str| [(key.to_owned(), value.to_owned())];
-    assert_eq!(pairs(&lines_by(before("::"), Traces::Told), "a:b::c::d"), pair("a:b", "c::d"));
-    assert_eq!(pairs(&lines_by(field(3, Some("::")), Traces::Told), "a::b::c::d"), pair("c", "a::b::c::d"));
-    assert_eq!(pairs(&lines_by(field(1, None), Traces::Told), " \ta b"), pair("a", " \ta b"));
-    let refused = |line: String| rejection(&lines_by(before("="), Traces::Told), line.as_bytes());
+    assert_eq!(pairs(&lines_by(before("::"), Content::Bytes), "a:b::c::d"), pair("a:b", "c::d"));
+    assert_eq!(pairs(&lines_by(field(3, Some("::")), Content::Bytes), "a::b::c::d"), pair("c", "a::b::c::d"));
+    assert_eq!(pairs(&lines_by(field(1, None), Content::Bytes), " \ta b"), pair("a", " \ta b"));
+    let refused = |line: String| rejection(&lines_by(before("="), Content::Bytes), line.as_bytes());
     assert!(refused("é".repeat(40)).ends_with(&format!("\"{}\"", "é".repeat(40))));
     assert!(refused("é".repeat(41)).ends_with(&format!("\"{}...\"", "é".repeat(40))));
-    assert!(rejection(&lines_by(before("="), Traces::Meant), b"a=1\n \n").contains("line 2"), "blanks are meant too");
-}
-
-#[test]
-fn an_oddity_is_told_once_however_the_input_comes_and_a_cell_in_quotes_is_one() {
-    let warnings = |key, input: &str| read(&lines_by(key, Traces::Told), input.as_bytes(), 3).unwrap().warnings.len();
-    assert_eq!(warnings(LineKey::None, &"a\r\n".repeat(20)), 1);
-    assert_eq!(warnings(LineKey::None, "a\r"), 0, "it is no line of an old Mac");
-    assert_eq!(warnings(field(2, Some(",")), "1,\"anna\"\n2,\"ben\"\n"), 1);
+    assert!(rejection(&lines_by(before("="), Content::Raw), b"a=1\n \n").contains("line 2"), "blanks are meant too");
 }
 
 #[test]
@@ -478,7 +513,7 @@ fn an_input_that_fails_is_not_taken_for_ended_and_one_that_is_interrupted_is_rea
             self.0.take().map_or(Ok(0), |kind| Err(kind.into()))
         }
     }
-    let checked = |kind| check(&mut FailsOnce(Some(kind)), &json(), ());
+    let checked = |kind| check(&mut FailsOnce(Some(kind)), Reader::new(&json(), Options::default()), &mut ());
     assert!(checked(io::ErrorKind::Interrupted).is_ok());
     assert!(matches!(checked(io::ErrorKind::Other), Err(InputError::Unreadable(_))));
 }
@@ -509,28 +544,41 @@ fn a_record_is_taken_as_soon_as_it_is_whole() {
             Err(io::ErrorKind::WouldBlock.into())
         }
     }
-    for (form, input) in [(lines_by(LineKey::None, Traces::Told), "a\n"), (json(), r#"{"value":"1234"}"#)] {
-        let block = Reader::new(&form).next(&mut input.as_bytes().chain(Pauses)).unwrap().unwrap();
+    for (form, input) in [(lines_by(LineKey::None, Content::Bytes), "a\n"), (json(), r#"{"value":"1234"}"#)] {
+        let block = Reader::new(&form, Options::default()).next(&mut input.as_bytes().chain(Pauses)).unwrap().unwrap();
         assert_eq!(block.items().count(), 1, "{input}");
     }
 }
 
 #[test]
-fn only_the_beginning_of_an_input_has_a_mark_and_only_a_single_line_is_of_an_old_mac() {
-    let (text, told) = (lines_by(LineKey::None, Traces::Dropped), lines_by(LineKey::None, Traces::Told));
+fn only_the_beginning_of_an_input_has_a_mark() {
+    let text = lines_by(LineKey::None, Content::Text);
     assert_eq!(read(&text, "abc\n\u{feff}\n".as_bytes(), 4).unwrap().taken[1].value, Some("\u{feff}".into()));
     assert_eq!(values(&text, "abcd"), ["abcd"]);
-    for input in ["a\rb\n", "a\nb\rc"] {
-        assert_eq!(read(&told, input.as_bytes(), 1_000).unwrap().warnings, [""; 0], "{input:?}");
-    }
-    let raw = lines_by(field(2, None), Traces::Meant);
+    let raw = lines_by(field(2, None), Content::Raw);
     assert_eq!(pairs(&raw, "\na b\r\n"), [("b\r".to_owned(), "a b\r".to_owned())]);
 }
 
+/// Sessions store digests of fingerprints, so a later release must compute the same.
+#[test]
+fn a_fingerprint_covers_all_that_the_input_says_of_a_record_and_never_changes() {
+    let fingerprint = |text| json_record(text, JsonRules::default()).unwrap().items().next().unwrap().fingerprint();
+    let distinct = std::collections::BTreeSet::from(
+        [
+            r#"{"value":"12"}"#,
+            r#"{"value":"21"}"#,
+            r#"{"key":"","value":"12"}"#,
+            r#"{"key":"1","value":"2"}"#,
+            r#"{"value":"12","timestamp":7}"#,
+            r#"{"value":"12","headers":{"a":"b"}}"#,
+        ]
+        .map(fingerprint),
+    );
+    assert_eq!(distinct.len(), 6);
+    assert_eq!(fingerprint(r#"{"value":"v","timestamp":7,"headers":{"a":null}}"#), 10_090_658_929_686_988_187);
+}
+
 impl Check for () {
-    fn is_pending(&self) -> bool {
-        false
-    }
     fn record(&mut self, _: &Item<'_>) -> Result<(), Failure> {
         Ok(())
     }
@@ -542,16 +590,8 @@ impl Check for () {
 impl Input {
     /// A pipe that gives these bytes.
     pub(crate) fn of_pipe(bytes: impl Read + Send + 'static, form: Form) -> Input {
-        let blocks = blocks_of(None::<io::Empty>, bytes, form.clone(), ());
-        Input {
-            name: "pipe".into(),
-            is_file: false,
-            may_be_refused: false,
-            form,
-            blocks,
-            held: VecDeque::new(),
-            begun: false,
-        }
+        let blocks = blocks_of(None::<io::Empty>, bytes, form.clone(), Options::default(), ());
+        Input { name: "pipe".into(), is_file: false, form, blocks, held: VecDeque::new(), begun: false }
     }
 }
 
@@ -560,15 +600,7 @@ async fn a_pipe_is_held_back_once_up_to_sixteen_mebibytes_if_its_records_can_be_
     let bytes = bytes::Bytes::from(vec![0; 8 << 20]);
     let held = async |form, is_file, sizes: &[usize]| {
         let (pipe, blocks) = mpsc::channel(8);
-        let mut input = Input {
-            name: String::new(),
-            is_file,
-            may_be_refused: false,
-            form,
-            blocks,
-            held: VecDeque::new(),
-            begun: false,
-        };
+        let mut input = Input { name: String::new(), is_file, form, blocks, held: VecDeque::new(), begun: false };
         sizes
             .iter()
             .for_each(|size| pipe.try_send(Ok(Block { bytes: bytes.slice(..*size), ..Block::default() })).unwrap());
@@ -581,11 +613,11 @@ async fn a_pipe_is_held_back_once_up_to_sixteen_mebibytes_if_its_records_can_be_
     };
     assert!(held(json(), false, &[8 << 20, 8 << 20, 1, 1, 1]).await <= 2);
     assert_eq!(held(json(), true, &[1; 3]).await, 0, "a file was read ahead");
-    assert_eq!(held(lines_by(LineKey::None, Traces::Told), false, &[1; 3]).await, 0);
+    assert_eq!(held(lines_by(LineKey::None, Content::Bytes), false, &[1; 3]).await, 0);
 }
 
 #[tokio::test]
 async fn nothing_follows_what_is_wrong() {
-    let mut input = Input::of_pipe(Pieces(b"a\nb=1\n", 2), lines_by(before("="), Traces::Told));
+    let mut input = Input::of_pipe(Pieces(b"a\nb=1\n", 2), lines_by(before("="), Content::Bytes));
     assert!(input.next().await.unwrap().is_err() && input.next().await.is_none());
 }

@@ -22,6 +22,8 @@
 //! archive       31, see `archive`
 //! open unnamed  32                                                                             from level 6 on
 //! close trimmed 33
+//! append input  34 | input digest u64 | the fields of an append                                from level 7 on
+//! query input   35 | producer u64
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -62,6 +64,14 @@ const KIND_TAKEN_OVER: u8 = 12;
 const KIND_SET_TIMESTAMP_TYPE: u8 = 13;
 const KIND_OPEN_UNNAMED: u8 = 32;
 const KIND_CLOSE_TRIMMED: u8 = 33;
+const KIND_APPEND_INPUT: u8 = 34;
+const KIND_QUERY_INPUT: u8 = 35;
+
+/// From this feature level, a named session stores a digest of its input.
+pub const LEVEL_OF_INPUT_DIGESTS: Level = Level(7);
+
+/// The bytes by which a digest moves the batch of an append.
+pub(super) const INPUT_DIGEST_LEN: usize = 8;
 
 /// From this feature level, named sessions cannot take the place of all unnamed ones.
 pub const LEVEL_OF_SESSION_RESERVE: Level = Level(6);
@@ -102,6 +112,16 @@ pub struct AppendCommand {
 pub enum PartitionCommand {
     /// Appends a batch: `Appended`, or `Repeated` if the session remembers it.
     Append(AppendCommand),
+    /// Like `Append`. If the batch is appended in a named session, that stores the digest.
+    AppendInput {
+        /// Of all input of the session, through this batch. Only the client knows how it is computed.
+        input_digest: u64,
+        append: AppendCommand,
+    },
+    /// `Done { value: the session's input digest, extra: the records that it covers }`, or zeros if it has none.
+    QueryInput {
+        producer: ProducerId,
+    },
     /// Opens a producer session. If the name is already open, its epoch is raised and its sequence numbers continue.
     /// `Done { value: producer id, extra: epoch << 32 | next sequence }`, see [`opened`].
     OpenSession {
@@ -206,6 +226,7 @@ impl Command for PartitionCommand {
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_OPEN_UNNAMED) => Some(LEVEL_OF_SESSION_RESERVE),
             Some(&KIND_CLOSE_TRIMMED) => Some(LEVEL_OF_PURGES),
+            Some(&(KIND_APPEND_INPUT | KIND_QUERY_INPUT)) => Some(LEVEL_OF_INPUT_DIGESTS),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
@@ -230,7 +251,7 @@ impl Command for PartitionCommand {
         matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
             || matches!(
                 command.first(),
-                Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND | KIND_OPEN_UNNAMED))
+                Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND | KIND_OPEN_UNNAMED | KIND_APPEND_INPUT))
             )
             || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
@@ -254,6 +275,11 @@ impl PartitionCommand {
         let mut into = BytesMut::new();
         match self {
             PartitionCommand::Append(append) => append.encode(&mut into),
+            PartitionCommand::AppendInput { input_digest, append } => append.encode_as_input(*input_digest, &mut into),
+            PartitionCommand::QueryInput { producer } => {
+                into.put_u8(KIND_QUERY_INPUT);
+                into.put_u64_le(producer.0);
+            }
             PartitionCommand::Transaction(command) => command.encode(&mut into),
             PartitionCommand::Idempotent(command) => command.encode(&mut into),
             PartitionCommand::Mirror(command) => command.encode(&mut into),
@@ -326,6 +352,11 @@ impl PartitionCommand {
         let mut reader = Reader::new(command);
         let decoded = match reader.u8("kind")? {
             KIND_APPEND => PartitionCommand::Append(AppendCommand::decode(&mut reader)?),
+            KIND_APPEND_INPUT => PartitionCommand::AppendInput {
+                input_digest: reader.u64("input digest")?,
+                append: AppendCommand::decode(&mut reader)?,
+            },
+            KIND_QUERY_INPUT => PartitionCommand::QueryInput { producer: ProducerId(reader.u64("producer id")?) },
             KIND_OPEN_SESSION => {
                 let named = flags(&mut reader, FLAG_NAME)? != 0;
                 PartitionCommand::OpenSession { name: named.then(|| name("session name", &mut reader)).transpose()? }
@@ -389,6 +420,18 @@ impl AppendCommand {
     pub fn encode(&self, into: &mut BytesMut) {
         into.reserve(self.batch_at() + self.batch.len());
         into.put_u8(KIND_APPEND);
+        self.encode_fields(into);
+    }
+
+    /// The same as [`PartitionCommand::AppendInput`].
+    pub fn encode_as_input(&self, input_digest: u64, into: &mut BytesMut) {
+        into.reserve(INPUT_DIGEST_LEN + self.batch_at() + self.batch.len());
+        into.put_u8(KIND_APPEND_INPUT);
+        into.put_u64_le(input_digest);
+        self.encode_fields(into);
+    }
+
+    fn encode_fields(&self, into: &mut BytesMut) {
         let expected = if self.expected_offset.is_some() { FLAG_EXPECTED_OFFSET } else { 0 };
         let fenced = if self.fence.is_some() { FLAG_FENCE } else { 0 };
         into.put_u8(expected | fenced);

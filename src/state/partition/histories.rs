@@ -32,8 +32,12 @@ fn any_command(rng: &mut StdRng, opened: &[(u64, u16)]) -> Bytes {
             let mut append = append(producer, rng.gen_range(1..4));
             append.expected_offset = rng.gen_bool(0.2).then(|| Offset(rng.gen_range(0..20)));
             append.fence = rng.gen_bool(0.2).then(|| fence(rng));
-            PartitionCommand::Append(append)
+            match rng.gen_bool(0.1) {
+                true => PartitionCommand::AppendInput { input_digest: rng.gen(), append },
+                false => PartitionCommand::Append(append),
+            }
         }
+        14 if rng.gen_bool(0.1) => PartitionCommand::QueryInput { producer: ProducerId(session(rng).0) },
         12 if rng.gen_bool(0.3) => PartitionCommand::OpenUnnamedSession,
         10..=12 => PartitionCommand::OpenSession {
             name: rng.gen_bool(0.7).then(|| format!("s{}", rng.gen_range(0..3)).into()),

@@ -7,7 +7,8 @@
 //! - [`command`]: its commands and their encoding.
 //! - `proposals`: typed results of session commands.
 //! - [`session`]: deduplicates retries.
-//! - `producers`: the same for Kafka's idempotent producers, which open no session.
+//! - `expired_sessions`: how far named sessions got before they expired.
+//! - `producers`: deduplicates the retries of Kafka's idempotent producers, which open no session.
 //! - `idempotency`: the same by a key, for HTTP requests.
 //! - [`state`]: applies commands.
 //! - `compaction`: which entries hold the compacted records.
@@ -23,6 +24,7 @@
 mod archive;
 pub mod command;
 mod compaction;
+mod expired_sessions;
 mod idempotency;
 pub(crate) mod jumps;
 mod mirror;
@@ -42,7 +44,9 @@ mod histories;
 mod tests;
 
 pub use archive::{Archive, ArchiveCommand, Block, Extent, Mark, Row, Upload, BLOCK_LEN, LEVEL_OF_ARCHIVES};
-pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, LEVEL_OF_PURGES};
+pub use command::{
+    AppendCommand, Fence, PartitionCommand, LEVEL_OF_INPUT_DIGESTS, LEVEL_OF_PRODUCE_ON, LEVEL_OF_PURGES,
+};
 pub use compaction::{
     Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES,
 };

@@ -34,6 +34,13 @@ impl PartitionCommand {
         Proposal { command, read: |tail, records, _| Some((Offset(tail), records)) }
     }
 
+    /// The reply: the digest of the session's input, and how many records it covers; zeros if there is none.
+    #[must_use]
+    pub fn query_input(producer: ProducerId) -> Proposal<(u64, u64)> {
+        let command = PartitionCommand::QueryInput { producer }.encode();
+        Proposal { command, read: |digest, records, _| Some((digest, records)) }
+    }
+
     #[must_use]
     pub fn close_session(producer: ProducerId, epoch: u16) -> Proposal<()> {
         Proposal { command: PartitionCommand::CloseSession { producer, epoch }.encode(), read: |_, _, _| Some(()) }

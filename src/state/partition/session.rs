@@ -54,6 +54,8 @@ pub(crate) struct Session {
     pub(crate) tail: Offset,
     /// Invariant: ascending, without gaps in `first`, and, unless empty, ends at `records`.
     pub(crate) window: VecDeque<Remembered>,
+    /// What the client sent with the last batch. Invariant: only with a name, and with records.
+    pub(crate) input_digest: Option<u64>,
 }
 
 /// What a session decides about a batch.
@@ -69,7 +71,15 @@ pub(crate) enum SequenceCheck {
 
 impl Session {
     pub(crate) fn new(name: Option<Arc<str>>, now: TimestampMs) -> Session {
-        Session { name, epoch: 0, records: 0, used: now, tail: Offset::ZERO, window: VecDeque::new() }
+        Session {
+            name,
+            epoch: 0,
+            records: 0,
+            used: now,
+            tail: Offset::ZERO,
+            window: VecDeque::new(),
+            input_digest: None,
+        }
     }
 
     /// Sequence of the next record.

@@ -5,6 +5,7 @@
 
 use super::archive::{self, Archive};
 use super::compaction::{self, Compaction};
+use super::expired_sessions::{self, ExpiredSessions};
 use super::idempotency::{self, IdempotencyKeys};
 use super::jumps::{Jump, JUMPS_MAX};
 use super::mirror::{self, Mirror};
@@ -44,6 +45,8 @@ const FENCES_LEN_MAX: usize = 4 + FENCES_MAX * (FENCE_LEN_MIN + NAME_BYTES_MAX);
 const SESSIONS_LEN_MAX: usize = 4
     + SESSIONS_MAX * NAME_BYTES_MAX
     + (SESSIONS_MAX + UNNAMED_SESSIONS_RESERVED) * (SESSION_LEN_MIN + SESSION_WINDOW_BATCHES * BATCH_LEN);
+const INPUT_DIGEST_LEN: usize = 8 + 8;
+const INPUT_DIGESTS_LEN_MAX: usize = 4 + SESSIONS_MAX * INPUT_DIGEST_LEN;
 const PRODUCERS_LEN_MAX: usize =
     4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN);
 const JUMPS_LEN_MAX: usize = 1 + JUMPS_MAX * JUMP_LEN;
@@ -75,6 +78,8 @@ impl PartitionMachine {
         Section::new(12, idempotency::LEN_MAX, Self::encode_idempotency_keys, Self::decode_idempotency_keys),
         Section::new(13, mirror::LEN_MAX, Self::encode_mirror, Self::decode_mirror),
         Section::new(14, archive::LEN_MAX, Self::encode_archive, Self::decode_archive),
+        Section::new(15, INPUT_DIGESTS_LEN_MAX, Self::encode_input_digests, Self::decode_input_digests),
+        Section::new(16, expired_sessions::LEN_MAX, Self::encode_expired_sessions, Self::decode_expired_sessions),
         Section::new(18, QUEUES_MAX, Self::encode_queue_defaults, Self::decode_queue_defaults),
     ]);
 
@@ -170,6 +175,39 @@ impl PartitionMachine {
             }
             self.sessions.insert(producer, session);
         }
+        Ok(())
+    }
+
+    fn encode_input_digests(&self, into: &mut BytesMut) {
+        let digests =
+            || self.sessions.iter().filter_map(|(producer, session)| Some([producer.0, session.input_digest?]));
+        if digests().next().is_some() {
+            into.put_u32_le(digests().count() as u32);
+            digests().for_each(|numbers| put_numbers(into, numbers));
+        }
+    }
+
+    fn decode_input_digests(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let mut last = None;
+        for _ in 0..reader.count("input digests", SESSIONS_MAX, INPUT_DIGEST_LEN)? {
+            let producer = ProducerId(reader.u64("producer id")?);
+            let can_have = self.sessions.get(&producer).is_some_and(|it| it.name.is_some() && it.records > 0);
+            ensure(can_have && last < Some(producer), || {
+                format!("producer id {producer} cannot have an input digest")
+            })?;
+            let digest = reader.u64("input digest")?;
+            self.sessions.entry(producer).and_modify(|session| session.input_digest = Some(digest));
+            last = Some(producer);
+        }
+        Ok(())
+    }
+
+    fn encode_expired_sessions(&self, into: &mut BytesMut) {
+        self.expired_sessions.encode(into);
+    }
+
+    fn decode_expired_sessions(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.expired_sessions = ExpiredSessions::decode(reader, self.tail)?;
         Ok(())
     }
 
@@ -425,7 +463,7 @@ fn decode_session(reader: &mut Reader<'_>) -> Result<Session, DecodeError> {
         window.push_back(Remembered { first: 0, offset, count, epoch: reader.u16("epoch of a batch")? });
     }
     number(records, window.iter_mut().map(|batch| (&mut batch.first, batch.count)))?;
-    Ok(Session { name, epoch, records, used, tail, window })
+    Ok(Session { name, epoch, records, used, tail, window, input_digest: None })
 }
 
 /// Only the counts of batches are written: the numbers of their first records follow from them, backwards from the end.

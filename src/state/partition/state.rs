@@ -10,8 +10,9 @@
 //! memory is freed when the next session is opened.
 
 use super::archive::Archive;
-use super::command::{AppendCommand, Fence, PartitionCommand, PRODUCED_AT};
+use super::command::{AppendCommand, Fence, PartitionCommand, INPUT_DIGEST_LEN, PRODUCED_AT};
 use super::compaction::Compaction;
+use super::expired_sessions::ExpiredSessions;
 use super::idempotency::{self, IdempotencyKeys, IdempotentCommand};
 use super::jumps::{Jump, Jumps};
 use super::mirror::{self, Mirror, MirrorCommand};
@@ -152,6 +153,7 @@ pub struct PartitionMachine {
     pub(crate) sessions: BTreeMap<ProducerId, Session>,
     /// Invariant: indexes exactly the named sessions in `sessions`.
     pub(crate) names: BTreeMap<Arc<str>, ProducerId>,
+    pub(super) expired_sessions: ExpiredSessions,
     pub(crate) fences: BTreeMap<Arc<str>, u64>,
     pub(crate) producers: Producers,
     /// Retention may trim only if it used the settings of this catalog revision or a later one.
@@ -195,6 +197,7 @@ impl PartitionMachine {
             last_producer: first_producer(settings.group),
             sessions: BTreeMap::new(),
             names: BTreeMap::new(),
+            expired_sessions: ExpiredSessions::default(),
             fences: BTreeMap::new(),
             producers: Producers::default(),
             settings_as_of: Revision::ZERO,
@@ -221,7 +224,7 @@ impl PartitionMachine {
         self.timestamp.0.saturating_sub(session.used.0) >= expiry_ms
     }
 
-    fn append(&mut self, append: &AppendCommand) -> Result<CommandResult, Rejection> {
+    fn append(&mut self, append: &AppendCommand, input_digest: Option<u64>) -> Result<CommandResult, Rejection> {
         let (count, producer) = peek(&append.batch).ok_or(Rejection::Malformed)?;
         if let Some(batch) = producer {
             match self.check_sequence(batch, count) {
@@ -245,6 +248,7 @@ impl PartitionMachine {
         }
         if let Some(session) = producer.and_then(|batch| self.sessions.get_mut(&batch.id)) {
             session.remember(offset, count, self.timestamp);
+            session.input_digest = input_digest.filter(|_| session.name.is_some());
         }
         Ok(CommandResult::Appended { offset, count })
     }
@@ -343,7 +347,9 @@ impl PartitionMachine {
             None if is_full => return Err(Bound::Sessions.reached(SESSIONS_MAX as u64)),
             None => {
                 let producer = self.next_producer(index)?;
-                self.insert(producer, Session::new(name, self.timestamp));
+                let mut session = Session::new(name, self.timestamp);
+                self.expired_sessions.resume(&mut session);
+                self.insert(producer, session);
                 producer
             }
         };
@@ -400,6 +406,7 @@ impl PartitionMachine {
     fn close_trimmed(&mut self) -> CommandResult {
         self.sessions.retain(|_, session| session.name.is_none() || session.tail > self.start);
         self.names.retain(|_, producer| self.sessions.contains_key(producer));
+        self.expired_sessions.forget_trimmed(self.start);
         CommandResult::Done { value: self.start.0, extra: 0 }
     }
 
@@ -408,11 +415,18 @@ impl PartitionMachine {
         Ok(CommandResult::Done { value: session.tail.0, extra: session.records })
     }
 
+    fn query_input(&self, producer: ProducerId) -> Result<CommandResult, Rejection> {
+        let session = self.open_session(producer).ok_or(Rejection::SessionUnknown { producer: producer.0 })?;
+        let (value, extra) = session.input_digest.map_or((0, 0), |digest| (digest, session.records));
+        Ok(CommandResult::Done { value, extra })
+    }
+
     fn clear_expired(&mut self) {
         let expired: Vec<ProducerId> =
             self.sessions.iter().filter(|(_, session)| self.expired(session)).map(|(id, _)| *id).collect();
         for producer in expired {
-            self.remove(producer);
+            let session = self.remove(producer).expect("it was just found");
+            self.expired_sessions.add(&session);
         }
     }
 
@@ -549,8 +563,13 @@ impl StateMachine for PartitionMachine {
             Err(_) => Err(Rejection::Malformed),
             Ok(PartitionCommand::Append(append)) => {
                 batch_at = Some(append.batch_at() as u32);
-                self.append(&append)
+                self.append(&append, None)
             }
+            Ok(PartitionCommand::AppendInput { input_digest, append }) => {
+                batch_at = Some((INPUT_DIGEST_LEN + append.batch_at()) as u32);
+                self.append(&append, Some(input_digest))
+            }
+            Ok(PartitionCommand::QueryInput { producer }) => self.query_input(producer),
             Ok(PartitionCommand::OpenSession { name }) => self.open(place.index, name, 0),
             Ok(PartitionCommand::OpenUnnamedSession) => self.open(place.index, None, UNNAMED_SESSIONS_RESERVED),
             Ok(PartitionCommand::CloseSession { producer, epoch }) => self.close(producer, epoch),
@@ -642,7 +661,8 @@ impl StateMachine for PartitionMachine {
         let transactions = self.transactions.as_ref().map_or(0, |transactions| transactions.snapshot_bytes());
         let queues = self.queues.as_ref().map_or(0, |queues| queues.snapshot_bytes());
         let producers = self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES;
-        queues + transactions + producers + pieces + self.idempotency_keys.snapshot_bytes()
+        let expired = self.expired_sessions.snapshot_bytes();
+        queues + transactions + producers + expired + pieces + self.idempotency_keys.snapshot_bytes()
     }
 
     fn has_readers(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The partition's rules, each told as a story.
 
+mod input_digests;
 mod model;
 mod purge;
 mod session_reserve;

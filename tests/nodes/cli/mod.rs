@@ -352,7 +352,7 @@ async fn a_session_that_is_run_again_appends_each_line_exactly_once() {
     for trims in [false, true] {
         if trims {
             expect(&cluster.balsa(&["topic", "trim", "t", "--before", "latest"]), 0, &[]);
-            expect(&cluster.balsa_fed(&command, b"other\n"), 0, &["1 line skipped"]);
+            expect(&cluster.balsa_fed(&command, b"another\n"), 4, &[]);
         }
         expect(&cluster.balsa(&["topic", "purge", "t"]), 0, &[]);
         expect(&cluster.balsa_fed(&command, b"other\n"), 0, &[]);
@@ -678,7 +678,7 @@ async fn what_people_mistype_is_answered_with_what_they_meant() {
     let file = cluster.scratch.0.join("big.txt");
     fs::write(&file, "a\nb\n").expect("written");
     let file = file.display().to_string();
-    expect(&cluster.balsa(&["append", "orders", &file]), 0, &["appended the file name", &format!("< {file}")]);
+    expect(&cluster.balsa(&["append", "orders", &file]), 2, &[&format!("--file {file}")]);
     let little = ["topic", "alter", "orders", "--retention-bytes", "10"];
     expect(&cluster.balsa(&little), 2, &["10 bytes, or 10GB?"]);
 

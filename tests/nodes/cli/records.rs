@@ -64,10 +64,10 @@ async fn csv_json_objects_and_headers_work_with_every_way_to_append() {
         assert_eq!(record["headers"], json!([{"key": "a", "value": "b=c"}, {"key": "a", "value": ""}]), "{options}");
     }
     for (options, input, code, advice) in [
-        (&[][..], array.as_str(), 0, "--json-objects"),
+        (&[][..], array.as_str(), 1, "--json-objects"),
         (&["--json"], &array, 1, "--json-objects"),
-        (&["--csv", "--key", "id"], csv, 0, "--key-field"),
-        (&["--csv"], "Bo,7\nAl,8\n", 0, "--columns"),
+        (&["--csv", "--key", "id"], csv, 1, "--key-field"),
+        (&["--csv"], "Bo,7\nAl,8\n", 1, "--columns"),
         (&["--key-field", "id"], csv, 1, "--csv"),
         (&["--delimiter", ";"], "", 2, "--csv"),
         (&["--csv", "people.csv"], "", 2, "< FILE"),

@@ -229,7 +229,7 @@ async fn a_schema_arrives_before_its_records_and_an_id_never_gets_two_meanings()
     append(source, 0..1);
     let _running = pair.spawn();
     wait_for("the copy", || (pair.status()["end"] == 1).then_some(()));
-    let use_schema = |id: u32| support::run(source, "append t", &format!("\0\0\0\0{}\0\n", id as u8 as char));
+    let use_schema = |id: u32| support::run(source, "append t --raw", &format!("\0\0\0\0{}\0\n", id as u8 as char));
     for (kind, end) in [("long", 2), ("double", 3)] {
         let id = register(source, "t-value", kind);
         use_schema(id);

@@ -73,7 +73,7 @@ async fn a_mirror_that_outlives_a_restore_of_its_target_copies_the_schemas_again
     wait_for("the copy", || (pair.status()["state"] == "copying").then_some(()));
     done(&pair.target, &format!("backup {backups}"));
     let id = register(&pair.source, "t-value", "long");
-    support::run(&pair.source, "append t", &format!("\0\0\0\0{}\0\n", id as u8 as char));
+    support::run(&pair.source, "append t --raw", &format!("\0\0\0\0{}\0\n", id as u8 as char));
     wait_for("the record", || (pair.status()["end"] == 1).then_some(()));
     pair.target.nodes[0].kill();
     found_and_start(&format!("restore {backups}"), &mut pair.target).await;

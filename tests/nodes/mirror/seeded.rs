@@ -25,7 +25,7 @@ impl Story {
     }
 
     async fn process(&mut self) {
-        support::run(&self.pair.source, "append t-out", &format!("\0\0\0\0{}\0\n", self.schema as u8 as char));
+        support::run(&self.pair.source, "append t-out --raw", &format!("\0\0\0\0{}\0\n", self.schema as u8 as char));
         self.processed += 1;
         for (group, is_share) in WORKERS {
             self.commit(group, is_share).await;

@@ -157,7 +157,7 @@ async fn a_record_with_an_ambiguous_schema_does_not_block_the_next() {
 async fn a_worker_gets_decoded_values_and_is_not_run_for_an_undecodable_one() {
     let shell = Shell::start("schema-cli-work").await;
     shell.run("append t --schema orders", "{\"amount\":3}\n");
-    shell.run("append t", "\0\0\0\0\x07unknown\nplain\n");
+    shell.run("append t --raw", "\0\0\0\0\x07unknown\nplain\n");
     let work = "work t --until-empty --decode --delivery-limit 1";
     let values = shell.exits(1, &format!("{work} --as g -- cat"), "", &["schema 7", "2 succeeded, 1 failed"]);
     assert_eq!(values, r#"{"amount":3}plain"#);

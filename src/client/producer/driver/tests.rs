@@ -20,7 +20,15 @@ struct Bench {
 }
 
 fn session(next_sequence: u32) -> Session {
-    Session { producer_id: 7, epoch: 0, next_sequence, records: 0, window_batches: 8, expires_after_ms: 0 }
+    Session {
+        producer_id: 7,
+        epoch: 0,
+        next_sequence,
+        records: 0,
+        window_batches: 8,
+        expires_after_ms: 0,
+        input_digest: None,
+    }
 }
 
 fn named(address: &str) -> Option<wire::Leader> {
@@ -83,7 +91,7 @@ impl Bench {
     }
 
     fn give(&self, partition: u32, records: usize) {
-        (0..records).for_each(|_| _ = self.driver.shared.put(partition, RecordRef::default(), 1).unwrap());
+        (0..records).for_each(|_| _ = self.driver.shared.put(partition, RecordRef::default(), None, 1).unwrap());
     }
 
     /// Gives so many records, and sends what may go once any pause is over. Returns the time of that.
@@ -489,7 +497,7 @@ async fn a_batch_is_full_by_bytes_or_records_and_the_driver_is_told_once_of_each
         (1_000, 3, [(true, 0), (false, 0), (true, 1), (true, 1)]),
     ] {
         let shared = Bench::with(ProducerOptions { batch_bytes, batch_records, ..Default::default() }).driver.shared;
-        let put = |partition| shared.put(partition, RecordRef::default(), 1).unwrap();
+        let put = |partition| shared.put(partition, RecordRef::default(), None, 1).unwrap();
         let put_and_look = |()| {
             let tells = put(0);
             shared.look(0);
@@ -523,7 +531,7 @@ async fn a_record_waits_for_its_session_and_the_driver_is_told_of_the_next_one_o
     let mut bench = Bench::new(SessionChoice::Anonymous);
     bench.driver.lanes[0].session = SessionState::Closed;
     for _ in 0..2 {
-        assert!(bench.driver.shared.put(0, RecordRef::default(), 1).unwrap());
+        assert!(bench.driver.shared.put(0, RecordRef::default(), None, 1).unwrap());
         bench.driver.pump(0);
         assert_eq!((bench.lane().queue.len(), bench.out(0)), (0, (0, "")));
     }

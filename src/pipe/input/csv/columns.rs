@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 const OMITTED: &str = "-";
 /// For the unnamed first column of pandas and R.
 const INDEX: &str = "index";
-const HEADER_ADVICE: &str = "--skip-lines N skips a title or header, and --columns A,B,C names the columns";
+pub(super) const HEADER_ADVICE: &str = "--skip-lines N skips a title or header, and --columns A,B,C names the columns";
 
 pub(super) struct Columns {
     /// As in the header, without unnamed columns at the end.
@@ -92,12 +92,9 @@ impl Columns {
         named.all(|(cell, name)| cell.eq_ignore_ascii_case(name))
     }
 
-    pub fn index_warning(&self) -> String {
-        let fate = match self.fields.first().filter(|field| field.column == 0) {
-            Some(field) => format!("becomes the field {:?}", field.name),
-            None => "is left out".into(),
-        };
-        format!("has an unnamed first column, which {fate}; --skip-lines 1 --columns A,B,C names the columns")
+    /// The field that an unnamed first column becomes. `None` if the schema has no place for it.
+    pub fn index_field(&self) -> Option<&str> {
+        self.fields.first().filter(|field| field.column == 0).map(|field| field.name.as_str())
     }
 
     /// Rejects a row that lacks cells, or has a value without a column name.

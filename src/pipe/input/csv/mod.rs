@@ -2,20 +2,18 @@
 
 mod cell;
 mod columns;
-mod encoding;
 mod rows;
 
 pub(crate) use rows::can_delimit;
 
 use super::block::Block;
-use super::{constant_key_warning, listed, InputError, KeyField, BLOCK_BYTES};
+use super::{constant_key_doubt, encoding, listed, InputError, KeyField, BLOCK_BYTES};
 use balsa_schema::FieldTypes;
 use bytes::BytesMut;
 use cell::DecimalMark;
-use columns::Columns;
-use encoding::Charset;
-use encoding_rs::Encoding;
+use columns::{Columns, HEADER_ADVICE};
 use rows::Rows;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// How rows become records.
@@ -26,7 +24,6 @@ pub(crate) struct CsvRules {
     pub constant_key: Option<String>,
     pub delimiter: Option<u8>,
     pub no_quotes: bool,
-    pub encoding: Option<&'static Encoding>,
     pub decimal_mark: Option<char>,
     pub skip_lines: u64,
     /// Empty if the first row has the names.
@@ -37,13 +34,12 @@ pub(crate) struct CsvRules {
 
 pub(super) struct Csv {
     rules: Arc<CsvRules>,
-    charset: Charset,
     rows: Rows,
     columns: Option<Columns>,
     ended: bool,
-    warned_of_header: bool,
-    warned_of_quotes: bool,
-    warned_of_index: bool,
+    has_noted_header: bool,
+    has_noted_quotes: bool,
+    has_noted_index: bool,
     /// Every cell so far is quoted. Such files write null as `""`.
     quotes_all: bool,
     /// The first line in which `""` was taken for null.
@@ -56,27 +52,21 @@ impl Csv {
         rows.no_quotes = rules.no_quotes;
         Csv {
             rules,
-            charset: Charset::AsciiSoFar,
             rows,
             columns: None,
             ended: false,
-            warned_of_header: false,
-            warned_of_quotes: false,
-            warned_of_index: false,
+            has_noted_header: false,
+            has_noted_quotes: false,
+            has_noted_index: false,
             quotes_all: true,
             quoted_null: None,
         }
     }
 
-    pub fn begin(&mut self, start: &mut BytesMut) -> Result<(), InputError> {
-        self.charset = Charset::detect(start, self.rules.encoding)?;
-        Ok(())
-    }
-
     /// Consumes `input`, and returns its first records. `next_block` returns the others.
     pub fn take(&mut self, input: &mut BytesMut, ended: bool) -> Result<Option<Block>, InputError> {
         let text = self.rows.input();
-        self.charset.transcode(input, ended, text);
+        text.extend_from_slice(input);
         text.extend(ended.then_some(b'\n'));
         input.clear();
         self.ended = ended;
@@ -90,13 +80,15 @@ impl Csv {
             self.add_row(&mut block, &mut bytes)?;
         }
         block.bytes = bytes.into();
-        Ok((!block.places.is_empty() || !block.warnings.is_empty() || block.blank > 0).then_some(block))
+        let is_empty = block.places.is_empty() && block.doubts.is_empty() && block.notes.is_empty();
+        Ok((!is_empty || block.blank > 0).then_some(block))
     }
 
     fn add_row(&mut self, block: &mut Block, bytes: &mut Vec<u8>) -> Result<(), InputError> {
         let (rules, line) = (&*self.rules, self.rows.row.line);
         let at_line = |problem: String| invalid(line, problem);
-        let cells = self.charset.cells(&self.rows.row, &mut block.warnings).map_err(at_line)?;
+        let cells: Result<Vec<_>, _> = self.rows.row.cells().map(|cell| str::from_utf8(cell).map(Cow::from)).collect();
+        let cells = cells.map_err(|_| invalid(line, encoding::INVALID))?;
         if cells.iter().all(|cell| cell.is_empty()) {
             block.blank += 1;
             return Ok(());
@@ -106,20 +98,19 @@ impl Csv {
             self.quoted_null.get_or_insert(line);
         }
         if let Some(first) = self.quoted_null.take_if(|_| !self.quotes_all) {
-            block.warnings.push(format!(
-                "quotes every cell before line {line}, so \"\" counts as an empty cell from line {first} until there"
+            block.doubts.push(format!(
+                "quotes every cell only before line {line}, so \"\" in line {first} may be an empty string, but would count \
+                 as an empty cell"
             ));
         }
-        let spans_rows =
-            self.rows.delimiter == Some(b'\t') && cells.iter().any(|it| it.contains('\t') && it.contains('\n'));
-        if spans_rows && !std::mem::replace(&mut self.warned_of_quotes, true) {
+        if self.rows.delimiter == Some(b'\t') && cells.iter().any(|it| it.contains('\t') && it.contains('\n')) {
             block
-                .warnings
+                .doubts
                 .push(format!("has a quoted cell in line {line} that may span rows; --no-quotes takes quotes as text"));
         }
-        if self.rows.row.has_literal_quotes && !std::mem::replace(&mut self.warned_of_quotes, true) {
+        if self.rows.row.has_literal_quotes && !std::mem::replace(&mut self.has_noted_quotes, true) {
             block
-                .warnings
+                .notes
                 .push(format!("has quotes as text in line {line}; --no-quotes also keeps those around a whole cell"));
         }
         let mark = match (rules.decimal_mark, self.rows.delimiter) {
@@ -132,14 +123,14 @@ impl Csv {
             Some(columns) => columns,
             None if rules.columns.is_empty() => {
                 let columns = self.columns.insert(Columns::new(&cells, rules, mark).map_err(at_line)?);
-                block.warnings.extend(header_warning(&columns.names, rules));
+                block.doubts.extend(header_doubt(&columns.names, rules));
                 return Ok(());
             }
             None => self.columns.insert(Columns::new(&rules.columns, rules, mark).map_err(at_line)?),
         };
         if columns.is_header(&cells, is_first) {
-            if !std::mem::replace(&mut self.warned_of_header, true) {
-                block.warnings.push(format!("repeats the column names in line {line}; such rows are left out"));
+            if !std::mem::replace(&mut self.has_noted_header, true) {
+                block.notes.push(format!("repeats the column names in line {line}; such rows are left out"));
             }
             return Ok(());
         }
@@ -148,12 +139,19 @@ impl Csv {
         }
         columns.check(&cells).map_err(at_line)?;
         if is_first && columns.resembles_header(&cells) {
-            block
-                .warnings
-                .push(format!("seems to have a header in line {line}, which is appended; --skip-lines 1 omits it"));
+            block.doubts.push(format!("seems to have a header in line {line}; --skip-lines 1 omits it"));
         }
-        if columns.has_index && !cells[0].is_empty() && !std::mem::replace(&mut self.warned_of_index, true) {
-            block.warnings.push(columns.index_warning());
+        if columns.has_index && !cells[0].is_empty() {
+            match columns.index_field() {
+                // Row numbers carry nothing, but R also writes row names here.
+                None if cells[0].parse::<u64>().is_err() => block.doubts.push(format!(
+                    "has an unnamed first column, whose value in line {line} would be left out; {HEADER_ADVICE}"
+                )),
+                Some(field) if !std::mem::replace(&mut self.has_noted_index, true) => {
+                    block.notes.push(format!("has an unnamed first column, which becomes the field {field:?}"));
+                }
+                _ => {}
+            }
         }
         let start = bytes.len();
         let key = columns.write_key(&cells, bytes).map_err(at_line)?.then_some(start..bytes.len());
@@ -164,7 +162,7 @@ impl Csv {
     }
 }
 
-fn header_warning(names: &[String], rules: &CsvRules) -> Option<String> {
+fn header_doubt(names: &[String], rules: &CsvRules) -> Option<String> {
     if names.iter().any(|name| name.parse().is_ok_and(f64::is_finite) || name.find('@') > Some(0)) {
         return Some(format!(
             "has the column names {}; if that row is data, name the columns with --columns",
@@ -172,7 +170,7 @@ fn header_warning(names: &[String], rules: &CsvRules) -> Option<String> {
         ));
     }
     let is_column = |key: &&str| names.iter().any(|name| name.eq_ignore_ascii_case(key));
-    rules.constant_key.as_deref().filter(is_column).map(constant_key_warning)
+    rules.constant_key.as_deref().filter(is_column).map(constant_key_doubt)
 }
 
 fn invalid(line: u64, problem: impl Into<String>) -> InputError {

@@ -1,8 +1,8 @@
 //! CSV as spreadsheets save it, arriving in pieces of any size.
 
 use super::*;
-use crate::input::tests::{keyed_values, Pieces};
-use crate::input::{Form, Reader};
+use crate::input::tests::{is_doubtful, keyed_values, Pieces};
+use crate::input::{Form, Options, Reader};
 use balsa_schema::{Format, Schema};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -48,15 +48,21 @@ fn a_table_gives_the_same_records_in_every_dialect_and_encoding() {
             lines.push(cells.join(delimiter));
         }
         let text = lines.join(end) + ["", end].choose(random).unwrap();
-        let marked = format!("{}{text}", ["", "\u{feff}"].choose(random).unwrap());
+        let marked = format!("\u{feff}{text}");
         let bytes = match seed % 4 {
             0 => marked.into_bytes(),
             1 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             2 => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            _ => encoding_rs::WINDOWS_1252.encode(&text).0.into_owned(),
+            _ => text.clone().into_bytes(),
         };
+        let has_tab_and_line_end = rows.iter().flatten().any(|cell| cell.contains('\t') && cell.contains('\n'));
         let expected = rows.map(|[a, b]| (b.clone(), json!({"a": a, "b": b}).to_string()));
+        let may_span_rows = delimiter == "\t" && has_tab_and_line_end;
         let parsed = keyed_values(&form(keyed("B")), &bytes, random.gen_range(1..60));
+        if may_span_rows {
+            assert!(parsed.is_err_and(|error| error.contains("may span rows")), "seed {seed}: {text:?}");
+            continue;
+        }
         assert_eq!(parsed, Ok(expected.to_vec()), "seed {seed}: {text:?}");
     }
 }
@@ -92,9 +98,8 @@ fn input_that_would_be_misread_is_rejected_with_its_line() {
         (b"a,,\nx,y,z\n", 2, "--skip-lines"),
         (b"a;b,c\n", 1, "--delimiter"),
         (b"a\n\xc3\xa9\n\xe9\n", 3, "--encoding"),
-        (b"a\n\xe9\n\xc3\xa9\n", 3, "--encoding"),
         (b"a\n\xc8\xe2\xe0\xed\n", 2, "--encoding"),
-        (b"\xff\xfea\0\n\0b", 2, "UTF-16"),
+        (b"\xff\xfea\0\n\0b", 2, "--encoding"),
     ] {
         let error = parse(keyed("a"), input).unwrap_err();
         assert!(
@@ -134,19 +139,24 @@ fn the_exports_of_pandas_postgresql_and_plain_tab_separated_files_are_read() {
 }
 
 #[test]
-fn an_ambiguous_file_is_read_with_a_warning() {
+fn an_ambiguous_file_needs_force() {
     let named = |names: &[&str]| CsvRules { columns: names.iter().map(|it| (*it).into()).collect(), ..keyed("a") };
-    for (rules, text, count) in [
-        (keyed("a"), "a\tb\n1\t\"open\n2\tdisk 5\"\n", 1),
-        (keyed("a"), "a\tb\n1\t\"two\nlines\"\n", 0),
-        (named(&["a", "b", "-"]), "A,B,x\n1,2,3\n", 1),
-        (named(&["a"]), "a\n1\n", 1),
-        (named(&["a"]), "1\na\n", 0),
+    let schema = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"string"},{"name":"b","type":"string"}]}"#;
+    let schema = Schema::parse(Format::Avro, schema, &[]).unwrap();
+    let with_schema = || CsvRules { value_types: Some(schema.field_types(None).unwrap()), ..CsvRules::default() };
+    for (rules, text, expected) in [
+        (keyed("a"), "a\tb\n1\t\"open\n2\tdisk 5\"\n", true),
+        (keyed("a"), "a\tb\n1\t\"two\nlines\"\n", false),
+        (named(&["a", "b", "-"]), "A,B,x\n1,2,3\n", true),
+        (named(&["a"]), "a\n1\n", true),
+        (named(&["a"]), "1\na\n", false),
+        (CsvRules::default(), "1,ann@example.org\n2,bob@example.org\n", true),
+        (CsvRules { constant_key: Some("id".into()), ..CsvRules::default() }, "id,a\n1,2\n", true),
+        (with_schema(), ",a\n0,x\n", false),
+        (with_schema(), ",a\nMazda,x\n", true),
+        (with_schema(), "\"a\",\"b\"\n\"x\",\"\"\n\"y\",z\n", true),
     ] {
-        let (form, mut input) = (form(rules), text.as_bytes());
-        let mut reader = Reader::new(&form);
-        let blocks = std::iter::from_fn(|| reader.next(&mut input).unwrap());
-        assert_eq!(blocks.flat_map(|block| block.warnings).count(), count, "{text}");
+        assert_eq!(is_doubtful(&form(rules), text), expected, "{text}");
     }
 }
 
@@ -154,7 +164,7 @@ fn an_ambiguous_file_is_read_with_a_warning() {
 fn an_endless_row_is_rejected_after_a_bounded_read() {
     for (start, filler) in [("a\n\"", b'\n'), ("a,b\n", b',')] {
         let mut input = start.as_bytes().chain(std::io::repeat(filler)).take(20 << 20);
-        let error = Reader::new(&form(keyed("a"))).next(&mut input).unwrap_err();
+        let error = Reader::new(&form(keyed("a")), Options::default()).next(&mut input).unwrap_err();
         assert!(matches!(error, InputError::Invalid { line: 2, .. }) && input.limit() > 0, "{error}");
     }
 }
@@ -163,7 +173,7 @@ fn an_endless_row_is_rejected_after_a_bounded_read() {
 fn complete_rows_come_in_bounded_blocks_without_waiting_for_more_input() {
     let text = format!("{}\n{}", "a".repeat(30_000), "1\n".repeat(100));
     let mut input = text.as_bytes().chain(Pieces(b"later\n", 99));
-    let (mut reader, mut records) = (Reader::new(&form(CsvRules::default())), 0);
+    let (mut reader, mut records) = (Reader::new(&form(CsvRules::default()), Options::default()), 0);
     while records < 100 {
         let block = reader.next(&mut input).unwrap().unwrap();
         assert!(block.weight() < 5 * BLOCK_BYTES);

@@ -12,7 +12,7 @@ use balsa_common::limits::{NAME_BYTES_MAX, REQUEST_BATCHES_MAX};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::Committed;
 use balsa_group::entry::{Commands, CommandsBuilder};
-use balsa_state::partition::{AppendCommand, Fence, PartitionCommand};
+use balsa_state::partition::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_INPUT_DIGESTS};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -26,6 +26,8 @@ pub struct AppendRequest {
     pub batch: Bytes,
     /// What must hold at its place in the log.
     pub conditions: AppendConditions,
+    /// For the batch's session to store.
+    pub input_digest: Option<u64>,
 }
 
 /// The proof that something is in the log.
@@ -50,11 +52,20 @@ pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), Cause> {
 }
 
 /// Checks an append against its topic and turns it into a command. The only full check a batch gets on the server.
-fn command(target: &Target, batch: Bytes, conditions: AppendConditions) -> Result<Bytes, Cause> {
+fn command(
+    target: &Target,
+    batch: Bytes,
+    conditions: AppendConditions,
+    input_digest: Option<u64>,
+) -> Result<Bytes, Cause> {
     target.check_batch(&batch)?;
     let AppendConditions { expected_offset, fence: fenced } = conditions;
-    let command = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch };
-    Ok(PartitionCommand::Append(command).encode())
+    let append = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch };
+    let command = match input_digest {
+        Some(input_digest) => PartitionCommand::AppendInput { input_digest, append },
+        None => PartitionCommand::Append(append),
+    };
+    Ok(command.encode())
 }
 
 /// The same for `count` batches, one behind the other. Those before the first that is refused are in `entries`; with it
@@ -63,13 +74,15 @@ pub(super) fn commands(
     target: &Target,
     batches: Bytes,
     conditions: AppendConditions,
+    input_digest: Option<u64>,
     count: usize,
     entries: &mut Vec<Commands>,
 ) -> Result<(), Cause> {
     at_most("the number of batches in a request", count, REQUEST_BATCHES_MAX)?;
     let AppendConditions { expected_offset, fence: fenced } = conditions;
-    if count > 1 && expected_offset.is_some() {
-        return Err(Cause::Invalid(format!("an expected offset requires exactly one batch; the request has {count}")));
+    if count > 1 && (expected_offset.is_some() || input_digest.is_some()) {
+        let what = if expected_offset.is_some() { "an expected offset" } else { "an input digest" };
+        return Err(Cause::Invalid(format!("{what} requires exactly one batch; the request has {count}")));
     }
     let mut command = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch: Bytes::new() };
     let mut builder = CommandsBuilder::default();
@@ -80,7 +93,10 @@ pub(super) fn commands(
             entries.extend(builder.take());
         }
         command.batch = batch;
-        builder.push(|into| command.encode(into));
+        builder.push(|into| match input_digest {
+            Some(digest) => command.encode_as_input(digest, into),
+            None => command.encode(into),
+        });
         Ok(())
     });
     entries.extend(builder.take());
@@ -115,11 +131,17 @@ impl Appends<'_> {
     }
 
     async fn append_uncounted(self, request: AppendRequest) -> Result<Acknowledgement, ServiceError> {
-        let AppendRequest { topic, partition, batch, conditions } = request;
+        let AppendRequest { topic, partition, batch, conditions, input_digest } = request;
         let _held = self.service.memory().room_to_append(batch.len()).await?;
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
-        let command = command(&target, batch, conditions).map_err(|cause| self.service.error_at(&target, cause))?;
+        let command = command(&target, batch, conditions, self.storable(input_digest));
+        let command = command.map_err(|cause| self.service.error_at(&target, cause))?;
         self.acknowledged(&target, command).await
+    }
+
+    /// Below its feature level, the batch is appended without the digest. A client that resumes then finds none.
+    pub(super) fn storable(self, input_digest: Option<u64>) -> Option<u64> {
+        input_digest.filter(|_| self.router.catalog().supports(LEVEL_OF_INPUT_DIGESTS))
     }
 
     /// Raises a fence, given by name and token: appends under lower tokens are refused from here on. The receipt's

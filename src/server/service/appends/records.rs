@@ -71,7 +71,7 @@ impl Appends<'_> {
                 }
             }
         };
-        self.append(AppendRequest { topic, partition, batch, conditions }).await
+        self.append(AppendRequest { topic, partition, batch, conditions, input_digest: None }).await
     }
 
     /// The partition of this one's topic for records that may go to any. Those without a reachable leader lose their `turn`.

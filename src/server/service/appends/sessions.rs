@@ -8,7 +8,7 @@ use balsa_common::access::Operation;
 use balsa_common::ids::TimestampMs;
 use balsa_common::ids::{Offset, ProducerId};
 use balsa_common::limits::{NAMED_SESSION_EXPIRY_MS, SESSION_EXPIRY_MS, SESSION_WINDOW_BATCHES};
-use balsa_state::partition::PartitionCommand;
+use balsa_state::partition::{PartitionCommand, LEVEL_OF_INPUT_DIGESTS};
 
 /// A session, and where it stands.
 pub struct OpenedSession {
@@ -44,6 +44,12 @@ impl Appends<'_> {
         // Asked through the log as well: the replica that answers may lag behind the one that applied the opening.
         let queried = self.service.replicate(&what, group, PartitionCommand::query_session(opened.producer)).await?;
         let (last_tail, records) = queried.reply;
+        let mut input_digest = None;
+        if records > 0 && self.router.catalog().supports(LEVEL_OF_INPUT_DIGESTS) {
+            let input = PartitionCommand::query_input(opened.producer);
+            let (digest, covered) = self.service.replicate(&what, group, input).await?.reply;
+            input_digest = (covered == records).then_some(digest);
+        }
         let session = Session {
             producer_id: opened.producer.0,
             epoch: opened.epoch,
@@ -51,6 +57,7 @@ impl Appends<'_> {
             records,
             window_batches: SESSION_WINDOW_BATCHES as u32,
             expires_after_ms,
+            input_digest,
         };
         Ok(OpenedSession { session, last_tail, log_time: queried.timestamp })
     }

@@ -276,7 +276,7 @@ impl AppendStream {
         append: Result<AppendRequest, Cause>,
         batches: u32,
     ) -> Result<(), ServiceError> {
-        let AppendRequest { topic, partition, batch, conditions } = append?;
+        let AppendRequest { topic, partition, batch, conditions, input_digest } = append?;
         if self.under_way.contains_key(&number) {
             return Err(Cause::Invalid(format!("request number {number} is already in flight on this stream")).into());
         }
@@ -288,7 +288,8 @@ impl AppendStream {
         let target = self.target(&topic, partition).await?;
         let held = self.reserve(target.group(), batch.len()).await?;
         let mut entries = Vec::new();
-        let checked = commands(&target, batch, conditions, batches as usize, &mut entries);
+        let input_digest = self.service.appends().storable(input_digest);
+        let checked = commands(&target, batch, conditions, input_digest, batches as usize, &mut entries);
         let left = entries.iter().map(Commands::count).sum();
         if left > 0 {
             let began = self.now();

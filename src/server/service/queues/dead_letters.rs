@@ -240,7 +240,13 @@ impl Writer<'_> {
             (destination.topic.name.to_string(), self.source.partition.number % destination.topic_partitions());
         self.service
             .appends()
-            .append(AppendRequest { topic, partition, batch: batch?, conditions: Default::default() })
+            .append(AppendRequest {
+                topic,
+                partition,
+                batch: batch?,
+                conditions: Default::default(),
+                input_digest: None,
+            })
             .await
             .map(drop)
     }

@@ -36,7 +36,10 @@ fn each_batch_of_a_stream_that_was_not_handed_over_is_refused_and_gives_its_room
     drop(driver);
     let request = |number, batches| {
         let (batch, conditions) = (vec![small(1); batches].concat().into(), Default::default());
-        Ok(NumberedAppend { number, append: Ok(AppendRequest { topic: "t".into(), partition: 0, batch, conditions }) })
+        Ok(NumberedAppend {
+            number,
+            append: Ok(AppendRequest { topic: "t".into(), partition: 0, batch, conditions, input_digest: None }),
+        })
     };
     runtime().block_on(async {
         let mut answers = stub.service.appends().append_stream(futures::stream::iter([request(7, 3), request(8, 1)]));

@@ -62,7 +62,13 @@ async fn a_large_append_waits_for_other_large_ones_and_a_small_one_does_not() {
     stub.service.topics().alter_topic("t", None, Some(4_000_000)).await.unwrap();
     let append = |batch| {
         let conditions = AppendConditions::default();
-        Box::pin(stub.service.appends().append(AppendRequest { topic: "t".into(), partition: 0, batch, conditions }))
+        Box::pin(stub.service.appends().append(AppendRequest {
+            topic: "t".into(),
+            partition: 0,
+            batch,
+            conditions,
+            input_digest: None,
+        }))
     };
     let others = stub.service.memory().room_to_append(LARGE_APPENDS_INFLIGHT_BYTES).await.unwrap();
     let mut waiting = append(large(1, 3_000_000));

@@ -93,7 +93,13 @@ async fn readers_and_writers_each_have_their_own_256_mebibytes() {
     let (stub, _, positions) = reader_at(0).await;
     let append = || {
         let conditions = Default::default();
-        stub.service.appends().append(AppendRequest { topic: "t".into(), partition: 0, batch: small(1), conditions })
+        stub.service.appends().append(AppendRequest {
+            topic: "t".into(),
+            partition: 0,
+            batch: small(1),
+            conditions,
+            input_digest: None,
+        })
     };
     let of_writers = exhaust(&stub.service.budgets().appends);
     assert!(waits(&mut Box::pin(append())).await);

@@ -177,6 +177,7 @@ impl PartitionMachine {
         self.mirror.as_ref().filter(|mirror| mirror.is_read_only())?;
         match command {
             PartitionCommand::Append(_)
+            | PartitionCommand::AppendInput { .. }
             | PartitionCommand::Produce { .. }
             | PartitionCommand::ProduceOn { .. }
             | PartitionCommand::Idempotent(_)

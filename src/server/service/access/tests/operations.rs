@@ -41,6 +41,7 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
             partition: 0,
             batch: small(1),
             conditions: conditions(),
+            input_digest: None,
         }),
     );
     for partition in [None, Some(0)] {

@@ -56,6 +56,7 @@ fn to(partition: u32, batches: &[Bytes]) -> AppendRequest {
         partition,
         batch: batches.concat().into(),
         conditions: AppendConditions::default(),
+        input_digest: None,
     }
 }
 
@@ -209,7 +210,7 @@ async fn batches_share_an_entry_only_as_long_as_it_has_room() {
     let target = node.service.target_for(Operation::Write, "t", 0).await.unwrap();
     let batches = [100_000, 100_000, 100_000, 1_000_000, 1].map(|bytes| large(1, bytes)).concat();
     let mut entries = Vec::new();
-    super::commands(&target, batches.into(), AppendConditions::default(), 5, &mut entries).unwrap();
+    super::commands(&target, batches.into(), AppendConditions::default(), None, 5, &mut entries).unwrap();
     assert_eq!(entries.iter().map(|entry| entry.count()).collect::<Vec<_>>(), [2, 1, 1, 1]);
 }
 
