@@ -65,6 +65,11 @@ impl OpenBatch {
         (0..summary.count).map(record).collect()
     }
 
+    /// The producer's timestamp of one of its records, if it has one.
+    pub fn create_time(&self, record: &StoredRecord<'_>) -> Option<u64> {
+        u64::try_from(self.header.base_timestamp.checked_add(record.timestamp_delta)?).ok()
+    }
+
     /// Batches with only these records, compressed like the original if that makes them smaller.
     pub fn with_only(&self, records: &[StoredRecord<'_>]) -> Vec<Bytes> {
         let codec = self.header.attributes & CODECS;

@@ -31,7 +31,7 @@ transactions: a partition ends before its first commit after that backup.
 Examples:
   balsa restore /mnt/backups --dir new && balsa up --dir new
   balsa restore s3://my-bucket/balsa --topic orders --at 2h
-  balsa restore /mnt/backups --at '2026-12-21 14:00' --dir new --config node1.toml node2.toml node3.toml")]
+  balsa restore /mnt/backups --at '2026-12-21 14:00 UTC' --dir new --config node1.toml node2.toml node3.toml")]
 pub(super) struct RestoreArgs {
     /// The backup directory, or s3://bucket/path
     #[arg(value_name = "BACKUPS", value_parser = backup_folder())]
@@ -51,7 +51,7 @@ pub(super) struct RestoreArgs {
     /// With --keep-offsets: restore committed offsets
     #[arg(long, requires = "keep_offsets", conflicts_with_all = NEW_CLUSTER)]
     with_groups: bool,
-    /// Restore to this time: '2026-12-21 14:00', 2h, @1797861600 [default: the newest backup]
+    /// Restore to this time: '2026-12-21 14:00 UTC', 2h, @1797861600 [default: the newest backup]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
     /// Restore this backup from `balsa backup list`
@@ -85,7 +85,7 @@ pub(super) struct RestoreArgs {
 }
 
 pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failure> {
-    let at = args.at.map(|at| moment::moment(&at, &Clock::default())).transpose();
+    let at = args.at.map(|at| moment::typed_moment(&at, &Clock::default())).transpose();
     let at = at.map_err(|reason| Failure::usage(format!("--at: {reason}")))?;
     let copier = args.store.copier(&args.folder)?;
     let choice = Choice {

@@ -1,6 +1,7 @@
 //! Parses and prints the settings of topics and groups, under Kafka's names.
 
 use super::exit::Failure;
+use balsa_state::catalog::why_ignored;
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
 
@@ -28,9 +29,23 @@ pub(super) fn refuse_cleanup(settings: &[Setting]) -> Result<(), Failure> {
     }
 }
 
-/// Adds the key `config`, which is null if the settings are hidden.
+/// Says which of the settings that were just set have no effect.
+pub(super) fn note_ignored(settings: &[Setting]) {
+    for (name, _) in settings.iter().filter(|(_, value)| value.is_some()) {
+        if let Some(why) = why_ignored(name) {
+            eprintln!("{name} is stored, but has no effect: {why}");
+        }
+    }
+}
+
+/// Adds the key `config`, which is null if the settings are hidden, and `ignored_config` if some have no effect.
 pub(super) fn add_to(json: &mut Value, settings: Option<&BTreeMap<String, String>>) {
     json["config"] = json!(settings);
+    let ignored =
+        Vec::from_iter(settings.into_iter().flat_map(BTreeMap::keys).filter(|name| why_ignored(name).is_some()));
+    if !ignored.is_empty() {
+        json["ignored_config"] = json!(ignored);
+    }
 }
 
 /// The paragraph that follows a table; empty if nothing is set.
@@ -39,7 +54,10 @@ pub(super) fn text(settings: Option<&BTreeMap<String, String>>) -> String {
         None => "\n\nconfig: hidden without the permission describe-configs".to_owned(),
         Some(settings) if settings.is_empty() => String::new(),
         Some(settings) => {
-            let lines = Vec::from_iter(settings.iter().map(|(name, value)| format!("  {name}={value}")));
+            let lines = Vec::from_iter(settings.iter().map(|(name, value)| match why_ignored(name) {
+                Some(why) => format!("  {name}={value}  (no effect: {why})"),
+                None => format!("  {name}={value}"),
+            }));
             format!("\n\nconfig:\n{}", lines.join("\n"))
         }
     }

@@ -159,17 +159,13 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             if keeps {
                 settings::refuse_cleanup(&config)?;
             }
-            if let Some(partitions) = partitions.filter(|_| !force && !no_compact) {
-                refuse_moving_keys(&client, &topic, partitions).await?;
+            if let Some(partitions) = partitions.filter(|_| !force) {
+                check_keys_stay(&client, &topic, partitions, compaction.and_then(|it| it.enabled)).await?;
             }
             // First, so that an invalid setting changes nothing.
             if !config.is_empty() && !dry_run {
-                let changes_policy = config.iter().any(|(name, _)| name == "cleanup.policy");
-                client.alter_topic(&topic, &TopicChange { settings: config, ..TopicChange::default() }).await?;
-                if changes_policy {
-                    // As in Kafka, that can revive a retention that compaction had suspended.
-                    warn_of_retention(&client, &topic).await;
-                }
+                client.alter_topic(&topic, &TopicChange { settings: config.clone(), ..TopicChange::default() }).await?;
+                settings::note_ignored(&config);
             }
             if keeps && !dry_run {
                 alter_cleanup(&client, &topic, kept, compaction).await?;
@@ -192,7 +188,10 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             }
             // Before the wait, which Ctrl-C may end.
             let altered = match limits {
-                true => Some(alter_limits(&client, &topic, partitions, batch_bytes_max).await?),
+                true => {
+                    let change = TopicChange { partitions, batch_bytes_max, ..TopicChange::default() };
+                    Some(client.alter_topic(&topic, &change).await?)
+                }
                 false => None,
             };
             if let Some(replication) = replication {
@@ -229,44 +228,43 @@ pub(crate) async fn warn_of_retention(client: &Client, topic: &str) {
     }
 }
 
-async fn alter_limits(
-    client: &Client,
-    topic: &str,
-    partitions: Option<u32>,
-    batch_bytes_max: Option<u32>,
-) -> Result<Topic, ClientError> {
-    client.alter_topic(topic, &TopicChange { partitions, batch_bytes_max, ..TopicChange::default() }).await
-}
-
-/// Compaction works within a partition, so the old value of a key that maps to another one would stay for good.
-async fn refuse_moving_keys(client: &Client, topic: &str, partitions: u32) -> Result<(), Failure> {
-    let described = client.describe_topic(topic).await?;
-    if !described.is_compacted() || partitions as usize <= described.partitions.len() {
+/// Refuses to add partitions to a compacted topic that has records. `compacts` is what the same command sets.
+async fn check_keys_stay(client: &Client, name: &str, partitions: u32, compacts: Option<bool>) -> Result<(), Failure> {
+    let topic = client.describe_topic(name).await?;
+    if !compacts.unwrap_or(topic.is_compacted()) || partitions as usize <= topic.partitions.len() {
         return Ok(());
     }
-    let problem =
-        format!("{topic} is compacted, and keys that map to a new partition would leave their old values behind");
-    Err(Failure::precondition(problem).advised(
-        "nothing was changed; copy the records to a new topic with more partitions, or accept that with --force",
-    ))
+    let tails = topic.partitions.iter().map(|partition| client.tail(name, partition.partition, false));
+    if futures::future::try_join_all(tails).await?.iter().all(|ends| ends.start == ends.tail) {
+        return Ok(());
+    }
+    let why = format!("{name} is compacted, and a key that maps to another partition would leave its old value behind");
+    Err(Failure::precondition(why).advised("copy it to a new topic with more partitions, or accept that with --force"))
 }
 
-/// Changes retention and compaction in one request.
+/// Changes retention and compaction.
 async fn alter_cleanup(
     client: &Client,
     topic: &str,
     kept: Kept,
     compaction: Option<CompactionSettings>,
 ) -> Result<(), ClientError> {
-    let before = client.describe_topic(topic).await?.retention;
-    let retention = kept.with(before);
     let compaction = compaction.unwrap_or_default();
-    client.alter_topic(topic, &TopicChange { retention, compaction, ..TopicChange::default() }).await?;
-    if compaction.enabled == Some(true) && retention.is_none() && before != Retention::default() {
+    let change = |retention| TopicChange { retention, compaction, ..TopicChange::default() };
+    // The server then removes a time that was only inherited, so a new size must follow in a request of its own.
+    let leaves_time_open = compaction.enabled == Some(true) && kept.retention.is_none();
+    let mut altered = match leaves_time_open {
+        true => client.alter_topic(topic, &change(None)).await?,
+        false => client.describe_topic(topic).await?,
+    };
+    if kept.retention_bytes.is_some() || !leaves_time_open {
+        altered = client.alter_topic(topic, &change(kept.with(altered.retention))).await?;
+    }
+    if leaves_time_open && altered.retention != Retention::default() {
         eprintln!(
-            "the retention ({}) still applies, also to the newest record of a key; to remove it, use --retention \
-             none --retention-bytes none",
-            retention_cell(before, false)
+            "the retention that was set ({}) still applies, also to the newest record of a key; to remove it, use \
+             --retention none --retention-bytes none",
+            retention_cell(altered.retention, false)
         );
     }
     Ok(())

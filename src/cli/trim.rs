@@ -4,6 +4,7 @@ use super::exit::Failure;
 use super::output::{counted, Out};
 use super::place::{self, OffsetArgument};
 use balsa_client::{Client, ReadFrom};
+use balsa_common::clock::Clock;
 use balsa_common::ids::Offset;
 use clap::Args;
 use serde_json::json;
@@ -18,7 +19,7 @@ json prints one line per partition:
 
 Examples:
   balsa topic trim access --before 7d --dry-run
-  balsa topic trim access --before \"2026-12-21 19:35:43\"
+  balsa topic trim access --before \"2026-12-21 19:35:43 UTC\"
   balsa topic trim access --partition 2 --before 1000")]
 pub(super) struct TrimArgs {
     /// The topic
@@ -71,6 +72,10 @@ impl From<PurgeArgs> for TrimArgs {
 
 pub(super) async fn run(out: &mut Out, client: &Client, args: &TrimArgs) -> Result<(), Failure> {
     let before = OffsetArgument::parse("--before", &args.before)?;
+    if matches!(before.at, ReadFrom::Time(time) if time > Clock::default().now()) {
+        let why = format!("--before {} is in the future, so all records would be deleted", args.before);
+        return Err(Failure::usage(why).advised("if that is meant, use --before latest"));
+    }
     for partition in before.partitions(client, &args.topic, args.partition).await? {
         let (from, start) = trim(client, args, &before, partition).await?;
         let place = format!("{}/{partition}", args.topic);

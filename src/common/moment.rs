@@ -1,8 +1,8 @@
 //! Parses times as people write them: `2026-12-21 19:35:43`, the output of `date`, `3 minutes
 //! ago`.
 //!
-//! A time without a zone is UTC regardless of the local zone, so a command finds the same records on every machine.
-//! Ambiguous input is refused with a suggestion.
+//! A time without a zone is UTC on a server. On the command line it is refused if the machine's zone would give it another
+//! meaning. Other ambiguous input is refused with a suggestion.
 
 use crate::clock::Clock;
 use crate::ids::TimestampMs;
@@ -12,7 +12,7 @@ use jiff::{Span, Timestamp};
 
 /// What [`moment`] understands, for messages.
 const FORMS: &str =
-    "2026-12-21, \"2026-12-21 19:35:43\" (UTC), 2026-12-21T19:35:43+01:00, what `date` prints, @1797881743, \
+    "2026-12-21, \"2026-12-21 19:35:43 UTC\", 2026-12-21T19:35:43+01:00, what `date` prints, @1797881743, \
                      10m (ten minutes ago), \"3 hours ago\" or yesterday";
 
 /// Dates and times other than those of ISO 8601, without their zone: what `date` prints in the English locales, RFC
@@ -48,11 +48,37 @@ pub fn duration_text(ms: u64) -> String {
 /// # Errors
 /// If it is none, or can be read in two ways: what to write instead.
 pub fn moment(text: &str, clock: &Clock) -> Result<TimestampMs, String> {
+    moment_in(text, clock.now(), &TimeZone::UTC)
+}
+
+/// Reads a moment that was typed on this machine.
+///
+/// # Errors
+/// As [`moment`], and if it has no zone and the machine's differs from UTC at that time.
+pub fn typed_moment(text: &str, clock: &Clock) -> Result<TimestampMs, String> {
+    unambiguous_moment(text, clock.now(), &TimeZone::system())
+}
+
+fn unambiguous_moment(text: &str, now: TimestampMs, here: &TimeZone) -> Result<TimestampMs, String> {
+    let in_utc = moment_in(text, now, &TimeZone::UTC)?;
+    let local = moment_in(text, now, here)?;
+    if local == in_utc {
+        return Ok(in_utc);
+    }
+    let [local, in_utc] = [(local, here), (in_utc, &TimeZone::UTC)].map(|(moment, zone)| {
+        let moment = Timestamp::from_millisecond(moment.0 as i64).unwrap_or_default();
+        moment.display_with_offset(zone.to_offset(moment)).to_string()
+    });
+    Err(format!("{text:?} has no time zone, and this machine is not on UTC: write {local} or {in_utc}"))
+}
+
+/// `zone` applies if the text names none.
+fn moment_in(text: &str, now: TimestampMs, zone: &TimeZone) -> Result<TimestampMs, String> {
     let text = text.trim();
-    let now = Timestamp::from_millisecond(clock.now().0 as i64).map_err(|error| error.to_string())?;
-    let moment = match since_epoch(text).or_else(|| relative(text, now)) {
+    let now = Timestamp::from_millisecond(now.0 as i64).map_err(|error| error.to_string())?;
+    let moment = match since_epoch(text).or_else(|| relative(text, now, zone)) {
         Some(moment) => moment,
-        None => absolute(text)?,
+        None => absolute(text, zone)?,
     };
     Ok(TimestampMs(u64::try_from(moment.as_millisecond()).unwrap_or(0)))
 }
@@ -72,12 +98,13 @@ fn since_epoch(text: &str) -> Option<Timestamp> {
 }
 
 /// `yesterday`, `10m`, `-15m`, `3 minutes ago`.
-fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
+fn relative(text: &str, now: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    let local = now.to_zoned_datetime(zone.clone());
     let now = now.to_zoned_datetime(TimeZone::UTC);
     let moment = match text.to_ascii_lowercase().as_str() {
         "now" => now,
-        "today" => now.start_of_day().ok()?,
-        "yesterday" => now.yesterday().ok()?.start_of_day().ok()?,
+        "today" => local.start_of_day().ok()?,
+        "yesterday" => local.yesterday().ok()?.start_of_day().ok()?,
         // 19:35 would also parse as a duration, and +10m is in the future.
         text if text.contains(':') || text.starts_with('+') => return None,
         _ => now.checked_sub(text.parse::<Span>().ok()?.abs()).ok()?,
@@ -86,7 +113,7 @@ fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
 }
 
 /// A date, or date and time, with its zone anywhere behind the date.
-fn absolute(text: &str) -> Result<Timestamp, String> {
+fn absolute(text: &str, default_zone: &TimeZone) -> Result<Timestamp, String> {
     if let Ok(moment) = text.parse() {
         return Ok(moment);
     }
@@ -99,7 +126,11 @@ fn absolute(text: &str) -> Result<Timestamp, String> {
     let spelled = || FORMATS.iter().find_map(|format| DateTime::strptime(format, &rest).ok());
     // A year of two digits is a mistake.
     let civil = rest.parse().ok().or_else(spelled).filter(|civil: &DateTime| civil.year() >= 1900);
-    in_zone(civil.ok_or_else(|| format!("{text:?} is not a valid time; examples: {FORMS}"))?, zone.unwrap_or("UTC"))
+    let civil = civil.ok_or_else(|| format!("{text:?} is not a valid time; examples: {FORMS}"))?;
+    match zone {
+        Some(zone) => in_zone(civil, zone),
+        None => default_zone.to_timestamp(civil).map_err(|error| error.to_string()),
+    }
 }
 
 /// `+0100`, `UTC`, `CET`.
@@ -286,8 +317,22 @@ mod tests {
     #[test]
     fn today_and_yesterday_begin_at_midnight_in_utc() {
         let now: Timestamp = "2026-03-01T00:30:00Z".parse().unwrap();
-        let read = ["today", "yesterday", "1h"].map(|text| relative(text, now).unwrap().to_string());
+        let read = ["today", "yesterday", "1h"].map(|text| relative(text, now, &TimeZone::UTC).unwrap().to_string());
         assert_eq!(read, ["2026-03-01T00:00:00Z", "2026-02-28T00:00:00Z", "2026-02-28T23:30:00Z"]);
+    }
+
+    #[test]
+    fn a_time_without_a_zone_is_refused_where_the_machines_zone_would_change_it() {
+        let london = TimeZone::posix("GMT0BST,M3.5.0/1,M10.5.0").unwrap();
+        let summer = TimestampMs(1_782_907_200_000);
+        let read = |text| unambiguous_moment(text, summer, &london);
+        let refused = read("2026-07-01 12:00").unwrap_err();
+        assert!(refused.ends_with("2026-07-01T12:00:00+01:00 or 2026-07-01T12:00:00+00:00"), "{refused}");
+        assert!(read("yesterday").is_err() && read("2026-07-01").is_err());
+        for text in ["2026-07-01T12:00:00+00:00", "2026-07-01 13:00 +0100", "@1782907200", "now"] {
+            assert_eq!(read(text), Ok(summer), "{text}");
+        }
+        assert!(["2026-01-01 12:00", "2026-07-01 UTC", "200d"].into_iter().all(|text| read(text).is_ok()));
     }
 
     #[test]

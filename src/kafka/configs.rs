@@ -11,8 +11,8 @@ use balsa_common::access::Operation;
 use balsa_common::limits::BATCH_BYTES_DEFAULT;
 use balsa_server::service::{Cause, ServiceError};
 use balsa_state::catalog::{
-    check_in_sync_min, inherited_retention_ms, list_items, ConfigureTopic, KeptSettings, KeptType, SettingType,
-    TopicSettingType, TopicSettings, GROUP_SETTINGS, IN_SYNC_MIN, TOPIC_SETTINGS,
+    check_in_sync_min, inherited_retention_ms, list_items, why_ignored, ConfigureTopic, KeptSettings, KeptType,
+    SettingType, TopicSettingType, TopicSettings, GROUP_SETTINGS, IN_SYNC_MIN, TOPIC_SETTINGS,
 };
 
 const OF_TOPIC: i8 = 2;
@@ -133,6 +133,7 @@ impl Handlers {
                     value: config.value.clone(),
                     source: config.config_source,
                 };
+                config.documentation = why_ignored(&config.name).map(|why| format!("No effect in Balsa: {why}."));
                 if !request.include_synonyms {
                     config.synonyms.clear();
                 } else if resource_type == OF_BROKER || matches!(own.source, SET | SET_ON_GROUP) {

@@ -38,6 +38,7 @@ pub const INVALID_COMMIT_OFFSET_SIZE: i16 = 28;
 pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
 pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
+pub(crate) const INVALID_TIMESTAMP: i16 = 32;
 pub(crate) const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
 pub(crate) const ILLEGAL_SASL_STATE: i16 = 34;
 pub(crate) const UNSUPPORTED_VERSION: i16 = 35;
@@ -115,6 +116,7 @@ pub(super) fn is_clients_fault(code: i16) -> bool {
             | UNSUPPORTED_COMPRESSION_TYPE
             | GROUP_MAX_SIZE_REACHED
             | INVALID_RECORD
+            | INVALID_TIMESTAMP
             | UNRELEASED_INSTANCE_ID
             | UNSUPPORTED_ASSIGNOR
             | INVALID_REGULAR_EXPRESSION
@@ -157,6 +159,7 @@ pub fn code_of(error: &ServiceError) -> i16 {
         Cause::TooLarge { .. } => MESSAGE_TOO_LARGE,
         Cause::Batch(error) => code_of_batch(&PackedError::Batch(error.clone())),
         Cause::KeyMissing { .. } => INVALID_RECORD,
+        Cause::TimestampOutOfRange { .. } => INVALID_TIMESTAMP,
         Cause::Packed(error) => code_of_batch(error),
         Cause::UnknownTopic(_) | Cause::UnknownPartition { .. } => UNKNOWN_TOPIC_OR_PARTITION,
         Cause::TopicExists(_) => TOPIC_ALREADY_EXISTS,

@@ -197,7 +197,7 @@ impl Handlers {
 fn offending_records(cause: &Cause) -> Vec<RecordError> {
     use BatchError::{HeadersTooMany, KeyTooLong, OffsetDeltaWrong, RecordAttributes, RecordBroken, RecordTimestamp};
     let numbers = match cause {
-        Cause::KeyMissing { records, .. } => &records[..],
+        Cause::KeyMissing { records, .. } | Cause::TimestampOutOfRange { records, .. } => &records[..],
         Cause::Packed(PackedError::RecordTooLong { number, .. }) => std::slice::from_ref(number),
         Cause::Batch(error) | Cause::Packed(PackedError::Batch(error)) => match error {
             RecordBroken { number, .. }

@@ -1,7 +1,7 @@
 //! Parses the value of `--from`, `--until` and `--before`: an offset, a time, `earliest` or `latest`.
 
 use super::exit::Failure;
-use super::moment::{moment, moment_text};
+use super::moment::{moment_text, typed_moment};
 use balsa_client::{Client, ReadFrom, Tail};
 use balsa_common::clock::Clock;
 use balsa_common::ids::{Offset, TimestampMs};
@@ -28,7 +28,7 @@ impl OffsetArgument {
                     text.parse().map_err(|_| Failure::usage(format!("{option} {text}: the offset is too large")))?;
                 ReadFrom::Offset(Offset(offset))
             }
-            _ => ReadFrom::Time(moment(text, &Clock::default()).map_err(|error| {
+            _ => ReadFrom::Time(typed_moment(text, &Clock::default()).map_err(|error| {
                 Failure::usage(format!("{option} takes earliest, latest, an offset or a time: {error}"))
             })?),
         };

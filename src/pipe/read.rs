@@ -41,7 +41,7 @@ consumers`). --from then applies only where no offset is committed.
 
 --from and --until take an offset, earliest, latest, or a time:
   10m, \"3 hours ago\", yesterday        relative to now
-  \"2026-12-21 19:35:43\", 2026-12-21    UTC, unless a zone follows: +0100
+  \"2026-12-21 19:35:43 +0100\"          the zone is optional on a machine in UTC
   \"$(date)\", @1797881743               the output of `date`, or Unix time
 
 Examples:

@@ -100,6 +100,7 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &CreateArgs) -> Re
         }
     };
     done(out, "created", &topic)?;
+    settings::note_ignored(&args.config);
     if let Some(age) = topic.retention.age_ms.filter(|_| new.use_default_retention).map(duration_text) {
         eprintln!(
             "records are deleted after {age}, the cluster's default; to keep them: balsa topic alter {name} --retention none"

@@ -22,7 +22,7 @@ use balsa_common::access::{Kind, Operation};
 use balsa_server::arrival::Arrival;
 use balsa_server::service::Service;
 use balsa_server::service::Traffic;
-use balsa_state::catalog::{GROUP_SETTINGS, TOPIC_SETTINGS};
+use balsa_state::catalog::{why_ignored, GROUP_SETTINGS, TOPIC_SETTINGS};
 use futures::future::OptionFuture;
 use serde_json::{json, Value};
 use std::sync::Arc;
@@ -83,7 +83,7 @@ async fn topic_settings(service: &Service, topic: &str) -> Result<Value, Status>
         (service.topics().settings_of(topic).unwrap_or_default(), service.topics().kept_settings(topic));
     let rows = TOPIC_SETTINGS.into_iter().map(|(name, kind)| {
         let (value, is_set) = kind.value(name, settings, known.batch_bytes_max, &kept);
-        json!({"name": name, "value": value, "is_set": is_set})
+        json!({"name": name, "value": value, "is_set": is_set, "why_ignored": why_ignored(name)})
     });
     Ok(rows.collect())
 }
@@ -93,7 +93,8 @@ async fn group_settings(service: &Service, group: &str) -> Result<Value, Status>
     let has_safe_defaults = service.queues().has_safe_defaults(group).await;
     let rows = GROUP_SETTINGS.into_iter().map(|(name, kind)| {
         let set = settings.get(name);
-        json!({"name": name, "value": set.map_or_else(|| kind.default_text(has_safe_defaults), String::from), "is_set": set.is_some()})
+        let value = set.map_or_else(|| kind.default_text(has_safe_defaults), String::from);
+        json!({"name": name, "value": value, "is_set": set.is_some(), "why_ignored": why_ignored(name)})
     });
     Ok(rows.collect())
 }

@@ -31,9 +31,10 @@ export const createTopic = () => ({
 });
 
 /** The node refuses the change if the topic's settings are no longer those of the preview. */
-export function changeSetting(topic, name, before) {
+export function changeSetting(topic, name, before, whyIgnored) {
   let previewed;
   const shown = (value) => [value || "empty", readable({ name, value }) && `(${readable({ name, value })})`].filter(Boolean).join(" ");
+  const ignored = whyIgnored && h("p.warn", `This setting has no effect: ${whyIgnored}.`);
   const deletes = /retention|cleanup|compaction/.test(name) && h("p.warn", "This setting decides which records are deleted. Deleted records cannot be brought back.");
   return {
     title: `Change ${name} of ${topic}`,
@@ -44,7 +45,7 @@ export function changeSetting(topic, name, before) {
       const asked = { name: topic, setting: name, value: value.trim() };
       const { before, after, state } = await call(`Preview?${parametersOf({ ...asked, call: "AlterTopic" })}`);
       previewed = parametersOf({ ...asked, state });
-      return [h("p", `Change ${name} from ${shown(before[name])} to ${asked.value ? "" : "its default, "}${shown(after[name])}?`), deletes];
+      return [h("p", `Change ${name} from ${shown(before[name])} to ${asked.value ? "" : "its default, "}${shown(after[name])}?`), deletes, ignored];
     },
     run: ({ value }) => call(`AlterTopic?${previewed}`, { name: topic, settings: [{ name, value: value.trim() || undefined }] }).then(() => "Changed."),
   };

@@ -12,13 +12,15 @@ export function readable({ name, value }) {
   return unit && (value === "-1" || +value > 9e18 ? "no limit" : +value >= 1000 && unit(+value));
 }
 
-/** `change(name, value)` opens an action, if the settings have one. `valueOf` is undefined until they are loaded. */
+const remarkOn = (row) => (row.why_ignored ? `no effect: ${row.why_ignored}` : readable(row));
+
+/** `change(name, value, whyIgnored)` opens an action, if the settings have one. `valueOf` is undefined until they are loaded. */
 export function settingsCard(kind, name, change) {
   const [body, all] = [h("div", remark("Loading…")), h("input", { type: "checkbox", name: "defaults" })];
   let rows = [];
   const columns = [
     ["Name", (row) => row.name, "long"],
-    ["Value", (row) => [h(row.is_set ? "b" : "span", row.value), " ", h("span.dim", readable(row))], "long"],
+    ["Value", (row) => [h(row.is_set ? "b" : "span", row.value), " ", h("span.dim", remarkOn(row))], "long"],
     ["Source", (row) => (row.is_set ? "set" : h("span.dim", "default")), "wide"],
     change && ["", (row) => h("button.change", { ...needing("configure"), value: row.name, "aria-label": `Change ${row.name}` }, "Change"), "number"],
   ];
@@ -27,9 +29,10 @@ export function settingsCard(kind, name, change) {
     const shown = rows.filter((row) => all.checked || row.is_set || MAIN.has(row.name));
     patch(body, shown.length ? table(shown, columns.filter(Boolean)) : remark("All settings have their defaults."));
   }
-  const valueOf = (name) => rows.find((row) => row.name === name)?.value;
+  const rowOf = (name) => rows.find((row) => row.name === name);
+  const valueOf = (name) => rowOf(name)?.value;
   all.onchange = () => rows.length && show(rows);
-  body.onclick = ({ target }) => void (target.matches("button") && change(target.value, valueOf(target.value)));
+  body.onclick = ({ target }) => void (target.matches("button") && change(target.value, valueOf(target.value), rowOf(target.value).why_ignored));
   const refresh = poll(() => call(`${kind}Settings?${parametersOf({ name })}`), show, (failure) => patch(body, failure));
   return { element: card("Settings", h("label.legend", all, "Show all"), body), refresh, valueOf };
 }

@@ -10,7 +10,7 @@ import { settingsCard } from "./settings.js";
 export function topicView(name, parameters) {
   const [figures, below] = [h("div.tiles"), h("div.stack")];
   const records = recordsCard(name, parameters);
-  const settings = settingsCard("Topic", name, (setting, value) => openAction(changeSetting(name, setting, value)));
+  const settings = settingsCard("Topic", name, (...setting) => openAction(changeSetting(name, ...setting)));
   const heading = h("div.heading", h("h1", name), actionButton("Append record", "append", () => appendRecord(name)));
 
   function show(look) {

@@ -101,7 +101,7 @@ async fn settings_without_an_effect_show_kafkas_defaults() {
         (
             5,
             "delete.retention.ms=86400000 file.delete.delay.ms=60000 flush.messages=MAX flush.ms=MAX local.retention.bytes=-2
-             local.retention.ms=-2 max.compaction.lag.ms=MAX message.timestamp.after.max.ms=3600000
+             local.retention.ms=-2 max.compaction.lag.ms=MAX message.timestamp.after.max.ms=MAX
              message.timestamp.before.max.ms=MAX min.compaction.lag.ms=0 segment.jitter.ms=0 segment.ms=604800000",
         ),
         (7, "follower.replication.throttled.replicas= leader.replication.throttled.replicas="),

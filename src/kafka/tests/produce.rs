@@ -217,3 +217,35 @@ async fn a_rejected_batch_names_its_offending_records() {
         assert_eq!((refused.error_code, named), (INVALID_RECORD, vec![1, 3]));
     }
 }
+
+#[tokio::test]
+async fn a_timestamp_beyond_a_limit_that_is_set_is_refused_unless_readers_see_the_append_time() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 1, 1);
+    let mut client = Client::of(&node);
+    let now = balsa_common::clock::Clock::default().now().0;
+    let mut batch = balsa_batch::BatchBuilder::new();
+    for timestamp in [now, now - 86_400_000, now + 86_400_000].map(TimestampMs) {
+        batch.push(balsa_batch::RecordRef { key: None, value: Some(b"v"), headers: &[], timestamp }).unwrap();
+    }
+    let batch = batch.build();
+    for (name, value, offending) in [
+        ("flush.ms", "1", vec![]),
+        ("message.timestamp.after.max.ms", "3600000", vec![2]),
+        ("message.timestamp.before.max.ms", "3600000", vec![1, 2]),
+        ("message.timestamp.type", "LogAppendTime", vec![]),
+    ] {
+        let configs = vec![ConfigOperation { name: name.into(), config_operation: 0, value: Some(value.into()) }];
+        let resources = vec![IncrementalResource { resource_type: 2, resource_name: "t".into(), configs }];
+        client.ask(IncrementalAlterConfigsRequest { resources, validate_only: false }).await;
+        for batch in [gzipped(&batch), batch.clone()] {
+            let response = client.ask(produce(vec![("t", 0, batch)])).await.responses.remove(0).partitions.remove(0);
+            assert_eq!(
+                Vec::from_iter(response.record_errors.iter().map(|error| error.batch_index)),
+                offending,
+                "{name}"
+            );
+            assert_eq!(response.error_code, if offending.is_empty() { NONE } else { INVALID_TIMESTAMP }, "{name}");
+        }
+    }
+}

@@ -155,6 +155,7 @@ fn to_wire(error: &ServiceError) -> (Code, wire::ErrorDetail) {
         }
         Cause::Packed(_) => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
         Cause::KeyMissing { .. } => (Code::InvalidArgument, Reason::KeyMissing, 0, 0),
+        Cause::TimestampOutOfRange { .. } => (Code::InvalidArgument, Reason::TimestampOutOfRange, 0, 0),
         Cause::Unauthenticated(_) => (Code::Unauthenticated, Reason::Unauthenticated, 0, 0),
         Cause::Denied { .. } => (Code::PermissionDenied, Reason::PermissionDenied, 0, 0),
         Cause::Access { fault, .. } => of_access(*fault),

@@ -76,6 +76,7 @@ impl ServiceError {
             | Cause::Batch(_)
             | Cause::Packed(_)
             | Cause::KeyMissing { .. }
+            | Cause::TimestampOutOfRange { .. }
             | Cause::UnknownTopic(_)
             | Cause::UnknownPartition { .. }
             | Cause::TopicExists(_)
@@ -139,6 +140,8 @@ pub enum Cause {
     Packed(#[from] PackedError),
     #[error("topic {topic:?} is compacted, so every record needs a key")]
     KeyMissing { topic: String, records: Vec<u32> },
+    #[error("{what}")]
+    TimestampOutOfRange { what: String, records: Vec<u32> },
     /// There is no such topic.
     #[error("there is no topic {:?}; {}", .0, advice_for_unknown(.0))]
     UnknownTopic(String),

@@ -36,12 +36,14 @@ impl Target {
     pub(super) fn check_batch(&self, batch: &Bytes) -> Result<(), Cause> {
         batch::validate(batch, self.topic.batch_bytes_max as usize)?;
         self.check_not_a_copy()?;
+        self.check_timestamps(batch)?;
         self.check_keys(batch)
     }
 
     pub(super) fn admit_packed(&self, batch: Bytes, limits: ContentLimits) -> Result<Bytes, Cause> {
         let batch = batch::admit_packed(batch, self.topic.batch_bytes_max as usize, limits)?;
         self.check_not_a_copy()?;
+        self.check_timestamps(&batch)?;
         self.check_keys(&batch).map(|()| batch)
     }
 }

@@ -1,5 +1,6 @@
 //! Resolves a topic name and partition number to the catalog's entry.
 
+use super::topics::timestamp_limits::TimestampLimits;
 use super::{Cause, Service, ServiceError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{GroupId, Offset, TopicId};
@@ -15,6 +16,7 @@ pub struct Target {
     pub(super) is_compacted: bool,
     /// A mirror fills it. The partition itself refuses producers only once the copy has begun.
     pub(super) is_copy: bool,
+    pub(super) timestamp_limits: Option<Arc<TimestampLimits>>,
 }
 
 impl Target {
@@ -109,6 +111,7 @@ impl Service {
             partition: entry.clone(),
             is_compacted: catalog.cleanup(found.id).compacts,
             is_copy: catalog.mirror_stage(found.id) == Some(MirrorStage::Copying),
+            timestamp_limits: TimestampLimits::of(&catalog, found, self.clock()),
         })
     }
 }

@@ -52,6 +52,7 @@ mod demoted;
 mod disk_space;
 mod extras;
 mod group_settings;
+mod ignored_settings;
 mod joining;
 mod kept;
 mod kinds;
@@ -99,6 +100,7 @@ pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};
 pub use demoted::SetDemoted;
 pub use extras::LEVEL_OF_SECTIONS;
 pub use group_settings::{ConfigureGroup, GroupSettings, SettingType, BOUND_OF_GROUP_SETTINGS, GROUP_SETTINGS};
+pub use ignored_settings::why_ignored;
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_CONFIGURED_CREATION, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
 pub use listeners::{is_listener_name, Listeners, SetListeners, LEVEL_OF_LISTENERS};
@@ -119,7 +121,7 @@ pub use tiering::Tiering;
 pub use tls::LEVEL_OF_TLS;
 pub use topic_settings::{
     check_in_sync_min, KeptType, TopicSettingType, DECOMPRESSED_BYTES_MAX, IN_SYNC_MIN, KAFKAS_BATCH_BYTES,
-    TOPIC_SETTINGS,
+    TIMESTAMP_AFTER_MAX, TIMESTAMP_BEFORE_MAX, TOPIC_SETTINGS,
 };
 pub use unreachable::avoids_nodes;
 pub use view::{

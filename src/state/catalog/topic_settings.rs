@@ -17,6 +17,9 @@ use TopicSettingType::{BatchBytes, Kept, RetentionBytes, RetentionMs, TimestampT
 pub const DECOMPRESSED_BYTES_MAX: &str = "max.decompressed.message.bytes";
 /// The setting that asks for a number of copies before an acknowledgement. See [`check_in_sync_min`].
 pub const IN_SYNC_MIN: &str = "min.insync.replicas";
+/// The settings that limit how far a producer's timestamp may be from the node's clock.
+pub const TIMESTAMP_AFTER_MAX: &str = "message.timestamp.after.max.ms";
+pub const TIMESTAMP_BEFORE_MAX: &str = "message.timestamp.before.max.ms";
 const IN_SYNC_MIN_DEFAULT: u32 = 2;
 pub(super) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
@@ -45,8 +48,8 @@ pub enum KeptType {
     List { default: &'static str },
 }
 
-/// The supported settings, with Kafka's names and defaults. Of the kept ones, only [`DECOMPRESSED_BYTES_MAX`] and those of
-/// [`Cleanup`] and [`Tiering`] have an effect.
+/// The supported settings, with Kafka's names and defaults, except that timestamps have no limit until one is set.
+/// [`why_ignored`](super::why_ignored) names those that have no effect.
 pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     ("retention.ms", RetentionMs),
     ("retention.bytes", RetentionBytes),
@@ -68,8 +71,8 @@ pub const TOPIC_SETTINGS: [(&str, TopicSettingType); 37] = [
     (Tiering::LOCAL_MS, Kept(Long { default: -2 })),
     (Cleanup::LAG_MAX, Kept(Long { default: i64::MAX })),
     (DECOMPRESSED_BYTES_MAX, Kept(Int { default: 2_147_483_639 })),
-    ("message.timestamp.after.max.ms", Kept(Long { default: 3_600_000 })),
-    ("message.timestamp.before.max.ms", Kept(Long { default: i64::MAX })),
+    (TIMESTAMP_AFTER_MAX, Kept(Long { default: i64::MAX })),
+    (TIMESTAMP_BEFORE_MAX, Kept(Long { default: i64::MAX })),
     (Cleanup::DIRTY_RATIO, Kept(Double { default: Cleanup::DEFAULT.dirty_ratio_min })),
     (Cleanup::LAG_MIN, Kept(Long { default: Cleanup::DEFAULT.lag_ms_min as i64 })),
     (IN_SYNC_MIN, Kept(Int { default: IN_SYNC_MIN_DEFAULT as i32 })),
@@ -142,6 +145,7 @@ impl KeptType {
             DECOMPRESSED_BYTES_MAX if !value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_DEFAULT) => Err(format!(
                 "{name} cannot be below {BATCH_BYTES_DEFAULT}: Balsa accepts compressed records of that size in all topics"
             )),
+            TIMESTAMP_AFTER_MAX | TIMESTAMP_BEFORE_MAX if value.starts_with('-') => Err(format!("{name} must be at least 0")),
             IN_SYNC_MIN if !value.parse::<u32>().is_ok_and(|count| count >= 1) => Err(format!("{name} must be at least 1")),
             _ => Ok(value),
         }

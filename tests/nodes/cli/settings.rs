@@ -28,7 +28,10 @@ async fn settings_take_effect_and_an_invalid_one_changes_nothing() {
     done(&cluster, "topic alter t --delete-config cleanup.policy --config retention.ms=86400000");
     done(&cluster, "topic alter t --delete-config max.message.bytes");
     assert_eq!(config(&cluster, "t"), json!({"retention.ms": "86400000"}));
+    expect(&run(&cluster, "topic alter t --config flush.ms=1"), 0, &["flush.ms", "no effect"]);
+    assert!(printed(&run(&cluster, "topic describe t")).contains("flush.ms=1  (no effect"));
     done(&cluster, "append t keyless");
+    expect(&run(&cluster, "topic trim t --before 2200-01-01T00:00:00Z"), 2, &["future"]);
     expect(&run(&cluster, "topic delete t --dry-run"), 0, &["1 record,"]);
     expect(&run(&cluster, "topic delete t"), 0, &["1 record,"]);
 
@@ -66,9 +69,16 @@ async fn only_new_plain_topics_get_the_default_retention() {
     let limited = topics.iter().filter_map(|topic| Some((topic["topic"].as_str()?, topic["retention_ms"].as_u64()?)));
     assert_eq!(Vec::from_iter(limited), [("own", 1_000), ("plain", 3_600_000), ("sized", 3_600_000)]);
 
+    for (name, kept_ms) in [("sized", Value::Null), ("own", json!(1_000))] {
+        done(&cluster, &format!("topic alter {name} --compact"));
+        let topics = json_lines(&run(&cluster, "topic list -o json"));
+        assert_eq!(topics.iter().find(|topic| topic["topic"] == name).expect(name)["retention_ms"], kept_ms, "{name}");
+    }
+
     done(&cluster, "topic alter plain --config cleanup.policy=compact");
+    expect(&run(&cluster, "topic alter plain --delete-config cleanup.policy"), 2, &["retention.ms=3600000"]);
+    done(&cluster, "topic alter plain --delete-config cleanup.policy --config retention.ms=3600000");
     for surprised in [
-        "topic alter plain --delete-config cleanup.policy",
         "topic create plain --if-not-exists --retention none",
         "work old --as g --dead-letters plain --until-empty -- true",
     ] {

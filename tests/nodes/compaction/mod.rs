@@ -94,7 +94,6 @@ async fn the_policy_changes_in_both_directions_and_combines_with_a_retention() {
     let listed = || json_of(&cluster, "topic list").remove(0);
     wait_for("the retention to delete even the newest records", || (listed()["records"] == 0).then_some(()));
     assert!(listed()["compaction"].is_object(), "a retention does not turn compaction off");
-    expect(&cluster.balsa(&["topic", "alter", "t", "--partitions", "2"]), 0, &["warning"]);
     cluster.nobody_panicked();
 }
 

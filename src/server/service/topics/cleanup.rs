@@ -43,6 +43,8 @@ pub struct CleanupPolicy {
     /// Unlimited while the stored retention is suspended.
     pub retention: Retention,
     is_retention_suspended: bool,
+    /// The retention's time is the cluster's default, which nobody chose for this topic.
+    is_age_inherited: bool,
 }
 
 impl CleanupPolicy {
@@ -50,7 +52,17 @@ impl CleanupPolicy {
         let cleanup = catalog.cleanup(topic.id);
         let stored = Retention::new(topic.settings.retention_ms, topic.settings.retention_bytes);
         let retention = if cleanup.deletes { stored } else { Retention::default() };
-        CleanupPolicy { compacts: cleanup.compacts, retention, is_retention_suspended: !cleanup.deletes }
+        let is_age_inherited = catalog.kept_settings(topic.id).is_some_and(|kept| {
+            retention.age_ms.is_some()
+                && retention.age_ms == catalog::inherited_retention_ms(kept)
+                && !kept.contains_key("retention.ms")
+        });
+        CleanupPolicy {
+            compacts: cleanup.compacts,
+            retention,
+            is_retention_suspended: !cleanup.deletes,
+            is_age_inherited,
+        }
     }
 }
 
@@ -69,6 +81,10 @@ impl CleanupChange {
     /// Translates the change into Kafka's settings.
     fn to_command(self, name: &str, before: CleanupPolicy) -> ConfigureTopic {
         let CleanupChange { mut retention, compaction } = self;
+        if compaction.enabled == Some(true) && before.is_age_inherited {
+            // A topic that is created with compaction inherits none either: it would delete the newest values.
+            retention = retention.or(Some(Retention::new(None, before.retention.bytes)));
+        }
         let compacts = compaction.enabled.unwrap_or(before.compacts);
         let deletes = !compacts || retention.unwrap_or(before.retention) != Retention::default();
         let is_plain = !before.compacts && !before.is_retention_suspended;
@@ -99,6 +115,23 @@ impl CleanupChange {
             batch_bytes_max: None,
             kept: settings.into_iter().filter_map(|(name, value)| Some((name.into(), Some(value?.into())))).collect(),
         }
+    }
+}
+
+/// Refuses a policy that would apply a suspended retention, which Balsa's API does not show, unless the change sets it.
+fn check_suspended_retention(stored: TopicSettings, change: &ConfigureTopic) -> Result<(), Cause> {
+    let Some(policy) = change.kept.get(Cleanup::POLICY) else { return Ok(()) };
+    let deletes = policy.as_deref().is_none_or(|policy| catalog::list_items(policy).any(|item| item == "delete"));
+    let limits = [
+        ("retention.ms", stored.retention_ms, change.change.retention_ms),
+        ("retention.bytes", stored.retention_bytes, change.change.retention_bytes),
+    ];
+    match limits.into_iter().find(|(_, stored, set)| deletes && stored.is_some() && set.is_none()) {
+        Some((name, Some(limit), _)) => Err(Cause::Invalid(format!(
+            "this cleanup.policy would start to delete records by the suspended {name}={limit}; set {name} in the same \
+             request, or to -1 first"
+        ))),
+        _ => Ok(()),
     }
 }
 
@@ -154,6 +187,9 @@ impl Topics<'_> {
         configure.batch_bytes_max = batch_bytes_max.filter(|_| partitions.is_none());
         let replication = catalog.topic(name).map_or(REPLICATION_DEFAULT, |topic| topic.replication);
         self.add_settings(&mut configure, settings, replication).await?;
+        if let Some(topic) = catalog.topic(name).filter(|_| before.is_retention_suspended) {
+            check_suspended_retention(topic.settings, &configure)?;
+        }
         if configure.kept.is_empty() && settings.is_empty() {
             return self.alter_and_set_topic(name, partitions, batch_bytes_max, configure.change).await;
         }
@@ -202,15 +238,20 @@ mod tests {
 
     const UNLIMITED: Retention = Retention::new(None, None);
     const BRIEF: Retention = Retention::new(Some(5), None);
-    const DELETE: CleanupPolicy = CleanupPolicy { compacts: false, retention: BRIEF, is_retention_suspended: false };
+    const DELETE: CleanupPolicy =
+        CleanupPolicy { compacts: false, retention: BRIEF, is_retention_suspended: false, is_age_inherited: false };
+    const INHERITED: CleanupPolicy = CleanupPolicy { is_age_inherited: true, ..DELETE };
     const BOTH: CleanupPolicy = CleanupPolicy { compacts: true, ..DELETE };
-    const COMPACT: CleanupPolicy = CleanupPolicy { compacts: true, retention: UNLIMITED, is_retention_suspended: true };
+    const COMPACT: CleanupPolicy =
+        CleanupPolicy { compacts: true, retention: UNLIMITED, is_retention_suspended: true, ..DELETE };
 
     #[test]
     fn the_retention_that_applies_changes_exactly_when_the_caller_sets_it() {
         for (rule, before, enabled, retention, policy, retention_ms) in [
             ("a plain topic needs no policy", DELETE, None, Some(BRIEF), None, Some(Some(5))),
             ("enabling keeps a retention", DELETE, Some(true), None, Some("compact,delete"), None),
+            ("enabling drops an inherited one", INHERITED, Some(true), None, Some("compact"), Some(None)),
+            ("unless it is asked for", INHERITED, Some(true), Some(BRIEF), Some("compact,delete"), Some(Some(5))),
             ("disabling keeps a retention", BOTH, Some(false), None, Some("delete"), None),
             ("disabling drops a suspended one", COMPACT, Some(false), None, Some("delete"), Some(None)),
             ("enabling again leaves it suspended", COMPACT, Some(true), None, Some("compact"), None),

@@ -7,6 +7,7 @@ mod cleanup;
 mod compaction;
 mod defaults;
 mod settings;
+pub(super) mod timestamp_limits;
 mod watch;
 
 pub use cleanup::{CleanupChange, CleanupPolicy, CompactionReport};
