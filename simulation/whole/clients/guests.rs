@@ -15,6 +15,7 @@ use balsa::common::wire::etcd::etcdserverpb::{
     watch_request::RequestUnion, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use balsa::common::wire::{self, read_request::From};
+use balsa::ids::NodeId;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use futures::{stream, StreamExt};
 use madsim::time::{sleep, timeout};
@@ -100,7 +101,9 @@ impl Visit {
         }
         client.shared.stage.hit("rights.refused");
         let must_permit = client.shared.stage.lock().rights.must_permit(guest, node, at);
-        if must_permit {
+        // A node that was removed gets no more changes, and may not know yet that it has to exit.
+        let has_left = client.shared.stage.lock().rules.catalog().is_some_and(|it| it.node(NodeId(node)).is_none());
+        if must_permit && !has_left {
             let what = format!("node {node} refuses guest {guest}, who has its rights: {}", status.message());
             client.shared.stage.broke(rule::RIGHTS_HOLD, what, &[node]);
         }
