@@ -59,7 +59,7 @@ fn all_of<const N: usize>(ranges: [RangeInclusive<u8>; N]) -> Vec<u8> {
 #[test]
 fn a_full_disk_knows_every_kind_of_command() {
     // Appends of each protocol and sessions; new topics and partitions; puts and leases.
-    let adding = [1, 2, 7, 10, 19, 27, 28, 29, 32, 67, 68, 77, 78, 86, 109, 114, 129, 132, 137];
+    let adding = [1, 2, 7, 10, 19, 27, 28, 29, 32, 34, 67, 68, 77, 78, 86, 109, 114, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
     // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases; ends of transactions.
     let vital = [
@@ -95,8 +95,17 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
     assert!(all_of([18..=22, 138..=139, 200..=210]).iter().all(|kind| of(4).contains(kind)));
     assert!([29, 30, 31, 117, 213].iter().all(|kind| of(5).contains(kind)));
-    assert!(of(7).contains(&254));
+    assert!([34, 35, 37, 88, 254].iter().all(|kind| of(7).contains(kind)));
     assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
+}
+
+/// A command's level is looked up by its kind alone.
+#[test]
+fn no_two_machines_share_a_kind_of_command() {
+    let levels_of: [fn(&Bytes) -> Option<Level>; 4] =
+        [PartitionCommand::level_of, CatalogCommand::level_of, KeysCommand::level_of, ConsumersCommand::level_of];
+    let shared = kinds(|command| levels_of.iter().filter_map(|level_of| level_of(command)).count() > 1);
+    assert_eq!(shared, Vec::<u8>::new());
 }
 
 #[test]

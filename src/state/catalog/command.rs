@@ -27,7 +27,7 @@
 //! internal, count 86 | as internal topic
 //! register tls    92 | node id u32 | incarnation [16] | mode u8
 //!
-//! settle replication 139 | topic id [16]                                                                 from level 7 on
+//! settle replication  88 | topic id [16]                                                                 from level 7 on
 //!
 //! settings        flags u8 | retention ms u64 | retention bytes u64
 //! node            node id u32 | incarnation [16] | client address | peer address | version

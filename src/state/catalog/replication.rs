@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) const LEVEL: Level = Level(7);
-pub(super) const KIND: u8 = 139;
+pub(super) const KIND: u8 = 88;
 pub(super) const LEN_MAX: usize = TOPICS_MAX.div_ceil(8);
 
 impl Catalog {
@@ -211,7 +211,7 @@ mod tests {
     fn the_command_has_its_golden_bytes_and_needs_level_7() {
         let command = CatalogCommand::SettleReplication { topic: TopicId([5; 16]) };
         let bytes = command.encode();
-        assert_eq!(bytes, [&[139][..], &[5; 16]].concat());
+        assert_eq!(bytes, [&[88][..], &[5; 16]].concat());
         assert_eq!(CatalogCommand::level_of(&bytes), Some(Level(7)));
         assert_eq!(CatalogCommand::decode(&bytes), Ok(command));
     }
