@@ -24,7 +24,11 @@ fn digests(groups: &[&SourceGroup]) -> Items {
     let mut texts = Items::new();
     for group in groups.iter().filter(|group| !group.is_share) {
         for ((topic, number), it) in &group.offsets {
-            *texts.entry((group.name.clone(), topic.to_string())).or_default() += &format!("{number}:{} ", it.offset);
+            let text = texts.entry((group.name.clone(), topic.to_string())).or_default();
+            // A group gets the offset 0 in an added partition without having read anything.
+            if it.offset != 0 {
+                *text += &format!("{number}:{} ", it.offset);
+            }
         }
     }
     texts.into_iter().map(|(item, text)| (item, digest(&text))).collect()

@@ -154,6 +154,11 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
         done(source, line);
     }
     wait_for("the new partition", || (run(target, "read t -p 1").stdout == b"added\n").then_some(()));
+    done(source, "consumers reset late t -p 1 --to 1");
+    wait_for("the group's offset in it", || {
+        let offsets = json_lines(&run(target, "consumers reset late t -p 1 --to 0 --dry-run -o json"));
+        (offsets.first()?["position"] == 1).then_some(())
+    });
     send_signal(frozen.0.id(), Signal::Stop);
     // As after a promotion that was interrupted.
     let topic =

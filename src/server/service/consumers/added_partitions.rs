@@ -88,8 +88,9 @@ impl ConsumerGroups<'_> {
         let at_zero = |partition| OffsetCommit { topic, partition, offset: Offset::ZERO, epoch: -1, text: "".into() };
         let offsets = &Vec::from_iter(added.numbers.clone().map(at_zero));
         let start = |group: Arc<str>| async move {
-            // Unlike a commit, a copy needs no member, and never replaces a consumer's own offset.
-            let copy = ConsumersCommand::CopyOffsets { group, is_final: true, offsets: offsets.clone() };
+            // Unlike a commit, a copy needs no member, and never replaces a consumer's own offset. It is not final, so
+            // that a mirror can still replace it.
+            let copy = ConsumersCommand::CopyOffsets { group, is_final: false, offsets: offsets.clone() };
             match self.service.replicate(CONSUMERS, raft_group, copy.change()).await {
                 // A share group has taken the name.
                 Err(Cause::Rejected { rejection: Rejection::Exists, .. }) => Ok(()),
