@@ -60,6 +60,7 @@ copied as long as you may read their topic and write the dead-letter topic.
 Example:
   balsa consumers alter crawlers --dead-letters failed")]
     #[command(group = ArgGroup::new("change").required(true).multiple(true))]
+    #[command(override_usage = "balsa consumers alter [OPTIONS] <GROUP>")]
     Alter {
         /// The group
         group: String,

@@ -11,6 +11,7 @@
 //! - `producers`: deduplicates the retries of Kafka's idempotent producers, which open no session.
 //! - `idempotency`: the same by a key, for HTTP requests.
 //! - [`state`]: applies commands.
+//! - `bound`: the limits at which it rejects one.
 //! - `compaction`: which entries hold the compacted records.
 //! - `transactions`: which are open, and which were aborted.
 //! - `queues`: which records each share group has locked or finished.
@@ -22,6 +23,7 @@
 //! - `versioned`: its snapshot below feature level 7.
 
 mod archive;
+mod bound;
 pub mod command;
 mod compaction;
 mod expired_sessions;
@@ -44,6 +46,7 @@ mod histories;
 mod tests;
 
 pub use archive::{Archive, ArchiveCommand, Block, Extent, Mark, Row, Upload, BLOCK_LEN, LEVEL_OF_ARCHIVES};
+pub use bound::Bound;
 pub use command::{
     AppendCommand, Fence, PartitionCommand, LEVEL_OF_INPUT_DIGESTS, LEVEL_OF_PRODUCE_ON, LEVEL_OF_PURGES,
 };
@@ -62,7 +65,7 @@ pub use queues::{
     LEVEL_OF_TALLIES, RANGES_MAX,
 };
 pub use session::SEQUENCE_MODULUS;
-pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};
+pub use state::{PartitionMachine, PartitionSettings, PartitionView};
 pub use timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
 pub use transactions::{
     Abort, AbortPage, Decision, Marker, OpenTransaction, TransactionCommand, Transactions, LEVEL_OF_TRANSACTIONS,

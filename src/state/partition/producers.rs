@@ -278,7 +278,7 @@ fn again(sequence: u32) -> SequenceCheck {
 }
 
 fn no_room() -> Rejection {
-    super::state::Bound::NumberedProducers.reached(PRODUCERS_MAX as u64)
+    super::bound::Bound::NumberedProducers.reached(PRODUCERS_MAX as u64)
 }
 
 #[cfg(test)]

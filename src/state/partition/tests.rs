@@ -6,8 +6,9 @@ mod purge;
 mod session_reserve;
 mod snapshots;
 
+use super::bound::Bound;
 use super::command::{opened, AppendCommand, Fence, PartitionCommand};
-use super::state::{Bound, PartitionMachine, PartitionSettings};
+use super::state::{PartitionMachine, PartitionSettings};
 use super::SEQUENCE_MODULUS;
 use balsa_common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, Term, TimestampMs};
 use balsa_common::level::Level;

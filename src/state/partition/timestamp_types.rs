@@ -3,7 +3,7 @@
 //! If the topic's `message.timestamp.type` has never changed, there is no such state, and the setting applies to all
 //! records. The partition records the old type before the first change, so a stored record never changes its type.
 
-use super::state::Bound;
+use super::bound::Bound;
 use crate::codec::{ensure, DecodeError, Reader};
 use balsa_common::ids::{Offset, Revision};
 use balsa_common::level::Level;

@@ -286,7 +286,7 @@ async fn bytes_that_are_no_text_come_back_as_they_went_in() {
     let cluster = Cluster::start("cli-bytes", 1).await;
     expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
     let bytes: Vec<u8> = (0..=255).filter(|byte| *byte != b'\n').chain([0xff, b'\n']).collect();
-    expect(&cluster.balsa_fed(&["append", "t", "--key", "k"], &bytes), 0, &[]);
+    expect(&cluster.balsa_fed(&["append", "t", "--key", "k", "--raw"], &bytes), 0, &[]);
     assert_eq!(cluster.balsa(&["read", "t"]).stdout, bytes);
     let record = &json_lines(&cluster.balsa(&["read", "t", "-o", "json"]))[0];
     assert_eq!(

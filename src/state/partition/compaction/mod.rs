@@ -17,8 +17,9 @@ pub use command::{Begin, CompactionCommand, Keep};
 pub use piece::Piece;
 pub(super) use snapshot::LEN_MAX;
 
+use super::bound::Bound;
 use super::jumps::Jumps;
-use super::state::{Bound, PartitionMachine, PartitionView};
+use super::state::{PartitionMachine, PartitionView};
 use balsa_common::ids::{LogIndex, Offset, Revision, Term, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::limits::COMPACTED_PIECES_MAX;

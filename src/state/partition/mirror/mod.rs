@@ -12,7 +12,8 @@ pub use command::{MirrorCommand, MirrorReport, MirroredBatch};
 pub(super) use command::{BATCH_AT, KIND_APPEND, KIND_CONTROL};
 pub(super) use snapshot::LEN_MAX;
 
-use super::state::{Bound, PartitionMachine, PartitionView};
+use super::bound::Bound;
+use super::state::{PartitionMachine, PartitionView};
 use super::{PartitionCommand, TimestampTypes, TransactionCommand};
 use balsa_batch as batch;
 use balsa_common::ids::{Offset, Revision, TimestampMs};

@@ -20,7 +20,8 @@ pub use sizes::RecordSizes;
 pub(super) use snapshot::LEN_MAX;
 pub use tally::{Tally, Unaccepted};
 
-use super::state::{Bound, PartitionMachine, PartitionView};
+use super::bound::Bound;
+use super::state::{PartitionMachine, PartitionView};
 use balsa_common::ids::Offset;
 use balsa_common::level::Level;
 use balsa_common::limits::{

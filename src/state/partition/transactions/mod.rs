@@ -18,7 +18,8 @@ pub(super) use command::KINDS;
 pub use command::{Decision, Marker, TransactionCommand};
 pub(super) use snapshot::LEN_MAX;
 
-use super::state::{Bound, PartitionMachine, PartitionView};
+use super::bound::Bound;
+use super::state::{PartitionMachine, PartitionView};
 use balsa_batch as batch;
 use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
 use balsa_common::level::Level;
