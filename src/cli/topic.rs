@@ -74,13 +74,17 @@ Examples:
         #[arg(long, short, alias = "add-config", value_name = "KEY=VALUE", value_parser = settings::assignment)]
         config: Vec<Setting>,
         /// Remove a Kafka topic setting; repeatable
-        #[arg(long, value_name = "KEY", value_delimiter = ',')]
+        ///
+        /// The setting returns to its default.
+        #[arg(long, value_name = "KEY", value_delimiter = ',', hide_short_help = true)]
         delete_config: Vec<String>,
         /// Only show the moves that --replication would cause
         #[arg(long, requires = "replication")]
         dry_run: bool,
-        /// Add partitions to a compacted topic, although keys that move leave their old values behind
-        #[arg(long, requires = "partitions")]
+        /// Add partitions to a compacted topic
+        ///
+        /// Keys that move to another partition leave their old values behind.
+        #[arg(long, requires = "partitions", hide_short_help = true)]
         force: bool,
     },
     /// Compact a topic now, and wait until that has finished

@@ -95,7 +95,7 @@ pub struct AppendArgs {
     /// Target partition [default: by key, or rotating]
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
-    /// Append each record to every partition, to delete a key
+    /// Append to every partition, to delete a key
     #[arg(long, conflicts_with_all = ["partition", "partitioner", "keep_partitions", "expected_offset"])]
     all_partitions: bool,
     /// The hash that chooses a key's partition [default: murmur2]
@@ -144,9 +144,11 @@ pub struct AppendArgs {
     /// The schemas that `encoding` names, once they are fetched.
     #[arg(skip)]
     encoder: Option<Arc<Encoder>>,
-    /// The input's encoding, such as windows-1250; it is stored as UTF-8
+    /// The input's encoding, such as windows-1250
     ///
-    /// A byte-order mark overrides it. Without either, CSV and JSON must be UTF-8, and lines keep their bytes.
+    /// The text is stored as UTF-8.
+    /// A byte-order mark overrides this option.
+    /// Without either, CSV and JSON must be UTF-8, and lines keep their bytes.
     #[arg(long = "encoding", value_name = "NAME", conflicts_with_all = ["record", "raw"], value_parser = charset)]
     charset: Option<&'static Encoding>,
     /// Refuse lines that are not valid UTF-8
@@ -201,7 +203,10 @@ pub struct AppendArgs {
     #[arg(long, value_name = "TIME", default_value = "2ms", value_parser = values::linger_ms(u64::MAX))]
     linger: u64,
     /// Target batch size
+    ///
+    /// A batch is sent once it has this size.
     #[arg(long, value_name = "BYTES", default_value_t = 262_144, value_parser = values::batch_bytes())]
+    #[arg(hide_short_help = true)]
     batch_bytes: u32,
     /// Print the partition and offsets of each batch
     #[arg(long, short)]
