@@ -2256,7 +2256,7 @@ pub struct Verifier {
 pub struct AccessChange {
     #[prost(
         oneof = "access_change::Change",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub change: ::core::option::Option<access_change::Change>,
 }
@@ -2281,6 +2281,22 @@ pub mod access_change {
         pub user: ::prost::alloc::string::String,
         #[prost(string, tag = "2")]
         pub role: ::prost::alloc::string::String,
+    }
+    /// A token that is refused from now on, although it has not expired.
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Logout {
+        #[prost(string, tag = "1")]
+        pub user: ::prost::alloc::string::String,
+        /// of the token
+        #[prost(uint64, tag = "2")]
+        pub expires_ms: u64,
+        /// tells it from the user's other tokens with that expiry
+        #[prost(fixed64, tag = "3")]
+        pub digest: u64,
+        /// logouts whose tokens have expired by then are forgotten
+        #[prost(uint64, tag = "4")]
+        pub now_ms: u64,
     }
     #[allow(clippy::all)]
     #[derive(Clone, PartialEq, ::prost::Oneof)]
@@ -2319,6 +2335,18 @@ pub mod access_change {
         /// with the roles and permissions of its users
         #[prost(string, tag = "14")]
         RemoveIssuer(::prost::alloc::string::String),
+        /// The rest needs feature level 7.
+        ///
+        /// no certificate or token proves it until that user is added; `remove_user` implies this
+        #[prost(string, tag = "15")]
+        BlockName(::prost::alloc::string::String),
+        #[prost(string, tag = "16")]
+        UnblockName(::prost::alloc::string::String),
+        #[prost(message, tag = "17")]
+        Logout(Logout),
+        /// the nodes do this by themselves, once
+        #[prost(bool, tag = "18")]
+        ReplaceOldSecret(bool),
     }
 }
 /// An identity provider whose JSON Web Tokens the cluster accepts. See docs/reference/identity-providers.md.
@@ -2401,7 +2429,7 @@ pub mod issuer {
         /// the web page sends it, so it is public
         #[prost(string, tag = "5")]
         pub page_client_secret: ::prost::alloc::string::String,
-        /// Such a token keeps the user's own grants. Unset means true, but a newly added issuer gets false.
+        /// Only 0.6.0 reads this. Nodes store false.
         #[prost(bool, optional, tag = "6")]
         pub absent_groups_keep_own_grants: ::core::option::Option<bool>,
     }
@@ -2433,6 +2461,9 @@ pub struct AccessRules {
     pub nodes_without_tls: ::prost::alloc::vec::Vec<u32>,
     #[prost(message, repeated, tag = "9")]
     pub issuers: ::prost::alloc::vec::Vec<Issuer>,
+    /// nobody can log in under these names
+    #[prost(string, repeated, tag = "10")]
+    pub removed_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `AccessRules`.
 pub mod access_rules {

@@ -25,7 +25,8 @@ use std::path::{Path, PathBuf};
 use toml::Table;
 
 /// The settings that name a file, relative to the configuration's folder.
-const FILES: [&str; 5] = ["zone_file", "tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"];
+const FILES: [&str; 6] =
+    ["initial_administrator_password_file", "zone_file", "tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"];
 
 #[derive(Debug, Args)]
 pub(super) struct NewClusterArgs {
@@ -169,6 +170,11 @@ impl NewClusterArgs {
         out.flush()?;
         let dir = self.dir.display();
         eprintln!("cluster {} was created in {dir}, with {}", founded.cluster, counted(nodes.len() as u64, "node"));
+        if old.catalog.access().is_in_use() {
+            eprintln!(
+                "it signs tokens with a new key: passwords and certificates work as before, but Balsa's tokens do not"
+            );
+        }
         if old.catalog.access().is_in_use() && !old.catalog.access().is_on() {
             eprintln!("access control is off, as it was in the old cluster, whatever initial_administrator says");
         }

@@ -76,12 +76,12 @@ pub(super) struct StartArgs {
     /// Where to note that this node has been in a cluster [default: markers beside the configuration]
     ///
     /// With that marker, an empty data directory never becomes a second cluster. Choose a place outside the data volume.
-    #[arg(long, value_name = "DIR", value_parser = folder())]
+    #[arg(long, value_name = "DIR", value_parser = folder(), hide_short_help = true)]
     marker_dir: Option<PathBuf>,
     /// Create a new cluster if the data directory is empty, whatever the marker says
     ///
     /// Pass it once. In a service's command line, it would turn a volume that is not mounted into a second cluster.
-    #[arg(long, conflicts_with = "join")]
+    #[arg(long, conflicts_with = "join", hide_short_help = true)]
     bootstrap: bool,
     /// This node's availability zone or rack
     ///
@@ -93,8 +93,15 @@ pub(super) struct StartArgs {
     /// Overrides the configuration file. The default is one per core, up to 8, but only one on two cores. The node runs a
     /// Raft event loop for every two threads, at least one and at most four.
     #[arg(long, value_name = "N", value_parser = values::between::<usize>(1, NodeConfig::THREADS_MAX))]
+    #[arg(hide_short_help = true)]
     threads: Option<usize>,
-    /// Allow plaintext on non-loopback addresses
+    /// More names under which to serve HTTP without TLS
+    ///
+    /// They are added to host_names in the configuration file.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "BALSA_HOST_NAMES", hide_env_values = true)]
+    #[arg(hide_short_help = true)]
+    host_names: Vec<String>,
+    /// Allow plaintext and anonymous clients beyond loopback
     ///
     /// Anyone who can reach the node can read and write. Use this only on a trusted network.
     #[arg(long)]
@@ -267,6 +274,8 @@ fn config_of(args: &StartArgs, files: &TlsArgs, allows_volatile: bool) -> Result
     refuse_less_tls(args, &config)?;
     let has_tls_listeners = !config.advertised().listeners.is_empty();
     config.tls = tls_of(args, files, config.tls.take(), has_tls_listeners)?;
+    config.insecure_beyond_loopback |= args.insecure_beyond_loopback;
+    config.host_names.extend(args.host_names.clone());
     config.threads = args.threads.or(config.threads);
     config.zone = match (&args.zone, &config.zone_file) {
         (None, Some(file)) => Some(read_zone(file)?),

@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// Creates a directory and those above it. Its name is durable afterwards, also if a crash had left it there.
@@ -28,6 +29,18 @@ pub fn create(path: &Path) -> io::Result<bool> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(true),
         created => created.map(|()| true),
+    }
+}
+
+/// Creates a directory that only its owner may enter, or closes an existing one to all others.
+///
+/// # Errors
+/// Those of the file system. It is no error that another account owns the directory, and has chosen its mode.
+pub fn create_private(path: &Path) -> io::Result<()> {
+    create_durable(path)?;
+    match fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
+        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) => Ok(()),
+        outcome => outcome,
     }
 }
 

@@ -75,8 +75,22 @@ pub struct Route {
     proxies: Arc<Matcher>,
 }
 
+/// The login ends at the last `@`. The matcher would take the rest of a password with a reserved character for the host, and
+/// errors would print that.
+fn escape_login(proxy: &str) -> String {
+    let Some((start, host)) = proxy.rsplit_once('@') else { return proxy.to_owned() };
+    let (scheme, login) = start.split_once("://").unwrap_or(("http", start));
+    let escape = |byte: u8| match byte {
+        b':' | b'%' => char::from(byte).to_string(),
+        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    format!("{scheme}://{}@{host}", String::from_iter(login.bytes().map(escape)))
+}
+
 impl Route {
     fn new(proxy: Option<String>, exceptions: Option<String>) -> Result<Route, String> {
+        let proxy = proxy.as_deref().map(escape_login);
         let builder = || Matcher::builder().https(proxy.clone().unwrap_or_default());
         let parsed = builder().build().intercept(&Uri::from_static("https://example.org"));
         if proxy.is_some() && parsed.is_none_or(|it| it.uri().scheme_str() != Some("http")) {
@@ -128,14 +142,20 @@ mod tests {
             while let Ok((mut stream, _)) = proxy.accept().await {
                 let (mut lines, mut status) = (BufReader::new(&mut stream).lines(), 407);
                 while let Some(line) = lines.next_line().await.unwrap().filter(|line| !line.is_empty()) {
-                    status = if line.ends_with("Basic YTpi") { 200 } else { status };
+                    // `a:b` and `a:b@/#?`.
+                    status =
+                        if line.ends_with("Basic YTpi") || line.ends_with("Basic YTpiQC8jPw==") { 200 } else { status };
                 }
                 stream.write_all(format!("HTTP/1.1 {status} \r\n\r\n").as_bytes()).await.unwrap();
             }
         });
         for (login, scheme, exceptions, expected) in [
             ("a:b", "https", "other", Some(via)),
+            ("a:b@/#?", "https", "", Some(via)),
+            ("a:b%40%2F%23%3F", "https", "", Some(via)),
             ("a:wrong", "https", "", None),
+            ("a:b@wrong", "https", "", None),
+            ("a:1/wrong", "https", "", None),
             ("a:b", "https", "other, 127.0.0.0/8", Some(direct)),
             ("a:b", "https", "other 127.0.0.1:443", Some(direct)),
             ("a:b", "https", "*", Some(direct)),

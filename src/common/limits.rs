@@ -208,6 +208,9 @@ pub const ISSUER_GROUPS_BYTES_MAX: usize = 16 << 10;
 /// How long a token counts unless another time is asked for, and at most.
 pub const TOKEN_MS: u64 = 24 * 3_600_000;
 pub const TOKEN_MS_MAX: u64 = 366 * TOKEN_MS;
+/// Logouts whose tokens have not expired: of all users, and of one.
+pub const LOGOUTS_MAX: usize = 2_048;
+pub const USER_LOGOUTS_MAX: usize = 128;
 /// Different refusals that a node keeps for `balsa rights on --dry-run`.
 pub const REFUSALS_MAX: usize = 4_000;
 /// The time from a connection's first request to its login, while permissions are on.

@@ -53,7 +53,11 @@ impl From<EtcdError> for Status {
 impl From<Unproven> for EtcdError {
     fn from(why: Unproven) -> EtcdError {
         match why {
-            Unproven::Anonymous | Unproven::IgnoredCertificate | Unproven::UnmatchedCertificate => USER_EMPTY,
+            Unproven::Anonymous
+            | Unproven::BeyondLoopback
+            | Unproven::IgnoredCertificate
+            | Unproven::UnmatchedCertificate
+            | Unproven::RemovedCertificate => USER_EMPTY,
             Unproven::BadToken | Unproven::RefusedJwt | Unproven::ExpiredJwt | Unproven::Outdated => {
                 EtcdError(Code::Unauthenticated, "invalid auth token")
             }
@@ -80,7 +84,8 @@ impl From<AccessFault> for EtcdError {
             | AccessFault::IssuerChanged
             | AccessFault::PrefixInUse
             | AccessFault::UrlInUse
-            | AccessFault::TooManyIssuers => EtcdError(Code::InvalidArgument, "invalid auth management"),
+            | AccessFault::TooManyIssuers
+            | AccessFault::TooManyLogouts => EtcdError(Code::InvalidArgument, "invalid auth management"),
             AccessFault::Full => NO_SPACE,
         }
     }

@@ -21,6 +21,7 @@ impl wire::access_server::Access for GrpcService {
             roles: access.roles().iter().map(ToString::to_string).collect(),
             rights: access.rights().map(Into::into).collect(),
             issuers: access.issuers().map(|issuer| wire::Issuer::clone(issuer)).collect(),
+            removed_users: access.blocked_names().map(ToString::to_string).collect(),
             is_on_for_keys: access.is_on_for(Kind::Keys),
             is_on_for_rest: access.is_on_for(Kind::Cluster),
             revision: access.revision().0,

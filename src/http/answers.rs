@@ -49,7 +49,7 @@ impl Http {
         let router = Router::new()
             .route(const { open("/") }, get(welcome))
             .route(const { open("/page/{file}") }, get(files::file))
-            .route(const { open("/token") }, post(files::token))
+            .route(const { open("/token") }, post(files::token).delete(files::log_out))
             .route(const { open("/sign-on") }, get(sign_on::answer).post(sign_on::check))
             .route(const { judged("/overview") }, get(overview::answer))
             .route(const { open("/healthz") }, get("the process is running\n"))

@@ -1,4 +1,4 @@
-//! Serves the web page's files, which are compiled in from `page/`, and issues its login tokens.
+//! Serves the web page's files, which are compiled in from `page/`, and issues and ends its login tokens.
 //!
 //! The content security policy forbids loading from other origins, running other scripts, and parsing text as HTML.
 
@@ -25,7 +25,7 @@ macro_rules! files {
 const INDEX: &str = include_str!("page/index.html");
 const FILES: &[(&str, &str)] = files![
     "access.js" "actions.js" "cluster.js" "connection.js" "dialog.js" "diff.js" "dom.js" "entries.js" "group.js"
-    "history.js" "icon.svg" "keys.js" "loaded.js" "main.js" "page.css" "parts.js" "records.js" "schemas.js"
+    "history.js" "icon.svg" "keys.js" "loaded.js" "logout.js" "main.js" "page.css" "parts.js" "records.js" "schemas.js"
     "settings.js" "shell.js" "sign-on.js" "topic.js" "transactions.js"
 ];
 
@@ -72,6 +72,15 @@ pub(super) async fn token(State(shared): State<Arc<Shared>>, head: Parts) -> Res
         Ok((token, ends)) => {
             ([(CACHE_CONTROL, "no-store")], axum::Json(json!({"token": token, "ends_ms": ends.0}))).into_response()
         }
+        Err(status) => Format::Lines.refusal(&status),
+    }
+}
+
+/// Ends the token that comes with the request.
+pub(super) async fn log_out(State(shared): State<Arc<Shared>>, head: Parts) -> Response {
+    let ended = async { Ok::<_, Status>(shared.enter(&head, "/token").await?.access().log_out().await?) };
+    match ended.await {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(status) => Format::Lines.refusal(&status),
     }
 }

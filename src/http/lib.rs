@@ -39,7 +39,6 @@ use balsa_common::clock::Clock;
 use balsa_common::ids::TimestampMs;
 use balsa_common::metrics::Metrics;
 use balsa_server::rpc::Entrance;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,19 +71,16 @@ struct Shared {
 pub struct Origins {
     /// Beside the node's own.
     pages: Vec<String>,
-    /// Addresses and origins whose hosts count beside loopback.
+    /// Addresses and origins whose hosts count beside IP addresses.
     names: Vec<String>,
-    /// Otherwise any host name may read.
-    is_on_loopback: bool,
     is_page_read_only: bool,
 }
 
 impl Origins {
-    /// Of a node that listens at `address`, and whose configuration has these origins and addresses for clients.
+    /// Of a node whose configuration has these origins, and these addresses or host names for clients.
     #[must_use]
-    pub fn new(address: SocketAddr, pages: Vec<String>, addresses: &[String]) -> Origins {
-        let (names, is_on_loopback) = ([addresses, &pages].concat(), address.ip().to_canonical().is_loopback());
-        Origins { pages, names, is_on_loopback, is_page_read_only: false }
+    pub fn new(pages: Vec<String>, addresses: &[String]) -> Origins {
+        Origins { names: [addresses, &pages].concat(), pages, is_page_read_only: false }
     }
 
     #[must_use]

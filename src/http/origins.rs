@@ -2,8 +2,7 @@
 //!
 //! - A request's `Origin` must be the node's own, or listed in the configuration.
 //! - Images, scripts and frames send no origin. They are rejected if the browser marks them as cross-site.
-//! - DNS rebinding gives a page the node's own origin, so a node on loopback also checks the host name. Other nodes
-//!   check it when a browser appends, or uses an action of the web page.
+//! - DNS rebinding gives a page the node's own origin. So without TLS, the host must be an IP address or a configured name.
 //!
 //! Other clients do not send these headers. gRPC calls bypass this module; `rpc::transport` protects them.
 
@@ -22,9 +21,8 @@ use tonic::Status;
 
 const FOREIGN_PAGE: &str =
     "requests from another origin are not allowed; add the page's origin to `origins` in the node's configuration\n";
-const FOREIGN_NAME: &str =
-    "this node listens on loopback and does not accept that host name; use localhost or 127.0.0.1, or add \
- http://NAME:PORT to `origins` in the node's configuration\n";
+const FOREIGN_NAME: &str = "without TLS, this node accepts only IP addresses and the host names in its configuration; \
+                            add this name to `host_names` there\n";
 const READ_ONLY: &str = "this node's configuration has `read_only_page = true`";
 
 /// Refuses foreign pages, answers what browsers ask before a request, and marks the answers that a named page may read.
@@ -64,9 +62,7 @@ impl Origins {
         let is_grpc = head.version == Version::HTTP_2
             && header(head, "content-type").is_some_and(|kind| kind.starts_with("application/grpc"));
         let has_foreign_name = authority(head).is_some_and(|authority| !self.has_name(host_in(authority)));
-        let listener = head.extensions.get::<Arrival>().and_then(Arrival::listener);
-        let is_on_loopback = listener.map_or(self.is_on_loopback, |listener| listener.is_on_loopback);
-        if is_on_loopback && !is_by_tls(head) && !is_grpc && has_foreign_name {
+        if !is_by_tls(head) && !is_grpc && has_foreign_name {
             return Some(FOREIGN_NAME);
         }
         let is_foreign = match header(head, "origin") {
@@ -82,47 +78,20 @@ impl Origins {
         is_foreign.then_some(FOREIGN_PAGE).or(is_read_only.then_some(READ_ONLY))
     }
 
-    /// Refuses a browser that uses a host name that may have been rebound to this node. Programs send no origin.
-    pub(super) fn permit_change(&self, head: &Parts) -> Result<(), Status> {
-        match header(head, "origin") {
-            Some(origin) if !self.has_page(origin.as_bytes()) => self.check_name(head),
-            _ => Ok(()),
-        }
+    /// Refuses an action that only the web page has, if that is read-only.
+    pub(super) fn permit_page_change(&self) -> Result<(), Status> {
+        self.why_read_only().map_or(Ok(()), |why| Err(Status::permission_denied(why)))
     }
 
-    /// The same for an action that only the web page has.
-    pub(super) fn permit_page_change(&self, head: &Parts) -> Result<(), Status> {
-        if self.is_page_read_only {
-            return Err(Status::permission_denied(READ_ONLY));
-        }
-        self.permit_change(head)
+    pub(super) fn why_read_only(&self) -> Option<&'static str> {
+        self.is_page_read_only.then_some(READ_ONLY)
     }
 
-    /// Why the page that sent this GET, which has no origin, can change nothing.
-    pub(super) fn why_read_only(&self, head: &Parts) -> Option<String> {
-        let is_listed = |url: &str| self.pages.iter().any(|page| url.starts_with(&format!("{page}/")));
-        match header(head, "referer") {
-            _ if self.is_page_read_only => Some(READ_ONLY.into()),
-            Some(url) if is_listed(url) => None,
-            _ => self.check_name(head).err().map(|status| status.message().into()),
-        }
-    }
-
-    fn check_name(&self, head: &Parts) -> Result<(), Status> {
-        let authority = authority(head).unwrap_or_default();
-        let host = host_in(authority);
-        if is_by_tls(head) || host.parse::<IpAddr>().is_ok() || self.has_name(host) {
-            return Ok(());
-        }
-        Err(Status::permission_denied(format!(
-            "to make changes under this host name, add `http://{authority:.300}` to `origins` in the node's configuration"
-        )))
-    }
-
+    /// An IP address cannot be rebound.
     fn has_name(&self, host: &str) -> bool {
         let mut known = self.names.iter().map(|name| host_in(name)).chain(["localhost"]);
-        host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
-            || known.any(|name| name.eq_ignore_ascii_case(host))
+        let is_same = |name: &str| name.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.'));
+        host.parse::<IpAddr>().is_ok() || known.any(is_same)
     }
 }
 

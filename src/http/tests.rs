@@ -30,7 +30,7 @@ const PAGE: &str = "https://console.example.org";
 
 /// A node on loopback that is advertised as `node.example.org`, and lets one page in.
 fn on_loopback(entrance: Entrance) -> Http {
-    let origins = Origins::new(([127, 0, 0, 1], 7400).into(), vec![PAGE.into()], &["node.example.org:7400".into()]);
+    let origins = Origins::new(vec![PAGE.into()], &["node.example.org:7400".into()]);
     Http::new(entrance, Arc::default(), origins)
 }
 
@@ -371,15 +371,6 @@ async fn over_http_2_a_connection_goes_on_and_only_grpc_may_use_a_foreign_name()
     assert_eq!(in_the_address.status(), 403);
     let refused = http.ask(Proof::Plain, "GET /healthz", &[("host", "other.invalid")]).await;
     assert_eq!((refused.status().as_u16(), refused.headers()["connection"].to_str().unwrap()), (403, "close"));
-}
-
-#[tokio::test]
-async fn each_way_to_write_loopback_keeps_foreign_names_out() {
-    for (address, status) in [("[::1]:1", 403), ("[::ffff:127.0.0.1]:1", 403), ("127.0.0.9:1", 403), ("[::]:1", 200)] {
-        let origins = Origins::new(address.parse().unwrap(), Vec::new(), &[]);
-        let http = Http::new(Entrance::default(), Arc::default(), origins);
-        assert_eq!(http.ask(Proof::Plain, "GET /healthz", &[("host", "other.invalid")]).await.status(), status);
-    }
 }
 
 #[tokio::test]

@@ -84,7 +84,7 @@ pub struct ListenerOptions {
     /// Pages from these may ask over HTTP, beside the node's own.
     pub origins: Vec<String>,
     pub read_only_page: bool,
-    /// The addresses for clients that the configuration names.
+    /// The addresses and host names for clients that the configuration has.
     pub names: Vec<String>,
     pub kafka: KafkaOptions,
 }
@@ -142,7 +142,7 @@ impl Listener {
     ) -> Result<Listener, ListenError> {
         let address = options.address;
         let (address, socket) = serving::bind(address).await.map_err(|source| ListenError::Bind { address, source })?;
-        let (entrance, origins) = (Entrance::default(), Origins::new(address, options.origins, &options.names));
+        let (entrance, origins) = (Entrance::default(), Origins::new(options.origins, &options.names));
         let protocols = Protocols {
             etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
             health: standard::Health::default(),

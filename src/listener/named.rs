@@ -39,7 +39,7 @@ pub(super) fn start(
         }
         let socket = serving::listen(reserved).map_err(unavailable)?;
         info!(protocols.log, "a listener is open"; "name" => &name, "address" => %address, "advertised" => advertised);
-        let listener = NamedListener { name: name.into(), is_on_loopback: address.ip().to_canonical().is_loopback() };
+        let listener = NamedListener { name: name.into() };
         let served = serve(socket, protocols, Role::Clients(Some(Arc::new(listener))), stopping).await;
         served.map_err(|error| ListenError::Ended { address, source: Some(error) })
     }))

@@ -73,6 +73,8 @@ pub struct NodeConfig {
     pub one_address: bool,
     /// Pages from these origins may ask over HTTP, beside the node's own.
     pub origins: Vec<String>,
+    /// Further names under which the node serves HTTP without TLS.
+    pub host_names: Vec<String>,
     /// The web page has no actions.
     pub read_only_page: bool,
     /// Files with bearer tokens for fetching the keys of identity providers, by origin.
@@ -81,6 +83,10 @@ pub struct NodeConfig {
     pub tls: Option<TlsOptions>,
     /// A new cluster starts with permissions on, and with this user.
     pub initial_administrator: Option<Arc<str>>,
+    /// `None`: it logs in with a certificate.
+    pub initial_administrator_password_file: Option<PathBuf>,
+    /// The network is trusted: ports beyond loopback may accept plaintext, and serve clients without a login.
+    pub insecure_beyond_loopback: bool,
     /// About the settings that have no effect.
     pub warnings: Vec<String>,
 }
@@ -157,6 +163,8 @@ struct Raw {
     one_address: bool,
     origins: Option<Spanned<Vec<String>>>,
     #[serde(default)]
+    host_names: Vec<String>,
+    #[serde(default)]
     read_only_page: bool,
     #[serde(default)]
     issuer_token_files: BTreeMap<String, PathBuf>,
@@ -169,6 +177,7 @@ struct Raw {
     tls_ca: Option<Spanned<PathBuf>>,
     tls_clients_ca: Option<Spanned<PathBuf>>,
     initial_administrator: Option<Spanned<String>>,
+    initial_administrator_password_file: Option<Spanned<PathBuf>>,
     #[serde(default)]
     insecure_beyond_loopback: bool,
 }
@@ -302,6 +311,12 @@ impl NodeConfig {
                 .collect(),
             origins: checker.origins(raw.origins.as_ref())?,
             initial_administrator: checker.initial_administrator(&raw, tls.as_ref())?,
+            initial_administrator_password_file: raw
+                .initial_administrator_password_file
+                .as_ref()
+                .map(|file| folder.join(file.get_ref())),
+            host_names: raw.host_names.clone(),
+            insecure_beyond_loopback: raw.insecure_beyond_loopback,
             tls,
             warnings: Vec::new(),
         };
@@ -312,6 +327,24 @@ impl NodeConfig {
     pub fn client_ports(&self) -> impl Iterator<Item = (SocketAddr, TlsMode)> + '_ {
         let default = (self.listen.client, self.tls.as_ref().map_or(TlsMode::Off, |tls| tls.clients));
         [default].into_iter().chain(self.listeners.iter().map(|listener| (listener.address, listener.tls)))
+    }
+
+    /// The listeners that serve no client without a login, by name; `None` is the default one.
+    #[must_use]
+    pub fn closed_listeners(&self) -> Vec<Option<Arc<str>>> {
+        let named = self.listeners.iter().map(|listener| (Some(listener.name.as_str().into()), listener.address));
+        let all = [(None, self.listen.client)].into_iter().chain(named);
+        let closed = all.filter(|(_, address)| !address.ip().is_loopback() && !self.insecure_beyond_loopback);
+        closed.map(|(name, _)| name).collect()
+    }
+
+    /// Whether a closed listener completes the TLS handshake with clients that it then refuses unless they log in.
+    #[must_use]
+    pub fn needs_logins(&self) -> bool {
+        let names_every_client = |tls: &TlsOptions| {
+            tls.clients_ca.is_some() && !tls.is_clients_certificate_optional && tls.clients_names.is_empty()
+        };
+        !self.closed_listeners().is_empty() && !self.tls.as_ref().is_some_and(names_every_client)
     }
 
     /// The addresses that the node's certificate is checked against.

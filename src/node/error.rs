@@ -13,6 +13,8 @@ use balsa_storage::journal::JournalError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
+    #[error("initial_administrator_password_file = {file:?}: {why}")]
+    PasswordFile { file: std::path::PathBuf, why: String },
     /// The data directory is refused.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -89,6 +91,7 @@ impl NodeError {
             | NodeError::GivenUp(_)
             | NodeError::MustRejoin
             | NodeError::Bind(_)
+            | NodeError::PasswordFile { .. }
             | NodeError::Listen(_)
             | NodeError::Founding(_)
             | NodeError::Joining(_) => false,

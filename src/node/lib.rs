@@ -14,6 +14,7 @@ pub mod identity;
 pub mod joining;
 pub mod marker;
 mod older_data;
+mod password_file;
 pub mod recovery;
 mod rejoin;
 mod rollback;
@@ -27,7 +28,6 @@ mod world;
 pub use error::NodeError;
 pub use world::{Sizes, World};
 
-use balsa_common::access::Kind;
 use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use balsa_common::level::{Level, Program};
 use balsa_common::limits::{BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, NODES_MAX, SCRUB_ROUND_MS, SCRUB_SECOND_BYTES};
@@ -54,6 +54,7 @@ use config::NodeConfig;
 use futures::future::BoxFuture;
 use identity::{DataDir, Genesis};
 use joining::{join, JoinError, JoinOptions};
+pub use password_file::read_password;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use recovery::{retired, Copier, CopySizes};
@@ -61,6 +62,7 @@ use rollback::SequencesFile;
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +71,7 @@ use tasks::{
 };
 use tokio::sync::{mpsc, Mutex};
 use tokio::time::Instant;
-use warnings::{needs_access_control, warn_about_settings};
+use warnings::warn_about_settings;
 
 /// The capacity of the driver's queue of peer events. The links wait when it is full.
 const PEER_EVENTS_QUEUED_MAX: usize = 256;
@@ -135,9 +137,10 @@ struct Node {
     service: Service,
     /// The catalog revision at which this node joined.
     joined: Revision,
-    /// The node may listen beyond loopback because it uses TLS, but TLS does not require clients to authenticate.
-    needs_access_control: bool,
+    /// See [`NodeConfig::needs_logins`].
+    needs_logins: bool,
     initial_administrator: Option<Arc<str>>,
+    initial_password_file: Option<PathBuf>,
     tasks: BackgroundTasks,
     driver: DriverHandle<Machine>,
     failed: Ended,
@@ -164,19 +167,27 @@ impl Node {
             older_data::await_floor(&self.replacement.router, &self.service, &self.clients, &self.log).await;
             // A node that joins must not change who may use the cluster.
             if let Some(name) = self.initial_administrator.as_ref().filter(|_| self.joined == Revision::ZERO) {
-                self.service.access().add_initial_administrator(name).await;
+                let file = self
+                    .initial_password_file
+                    .as_deref()
+                    .filter(|_| self.service.access().access_revision() == Revision::ZERO);
+                let password = match file.map(read_password).transpose() {
+                    Ok(password) => password,
+                    Err(error) => return error,
+                };
+                self.service.access().add_initial_administrator(name, password.as_deref()).await;
             }
-            if self.needs_access_control && !self.service.access().rights_are_on(Kind::Cluster) {
-                warn!(self.log, "access control is off: any client that reaches this node over TLS has full access";
-                    "advice" => "run `balsa rights on`; see docs/security.md#switching-rights-on");
+            if self.needs_logins && !self.service.access().all_rights_are_on() {
+                warn!(self.log, "clients without a login are refused, because this node listens beyond loopback";
+                    "advice" => "add an administrator and turn permissions on; see docs/security.md#the-first-administrator");
             }
             self.clients.open(self.service.of_nobody()).await;
-            self.clients.failed().await
+            NodeError::from(self.clients.failed().await)
         };
         let ended = tokio::select! {
             biased;
             failure = &mut self.failed => Err(failure.into()),
-            failure = serving => Err(failure.into()),
+            failure = serving => Err(failure),
             () = self.peers.left() => {
                 if self.peers.dismissal().is_none() {
                     info!(self.log, "this node was removed from the cluster and is exiting; its data directory can be deleted");
@@ -298,6 +309,7 @@ async fn start(
     let (stopping, stopping_seen) = watch::channel(false);
     let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
     service.access().set_issuer_token_files(config.issuer_token_files.clone());
+    service.access().close_listeners(config.closed_listeners());
     service.monitoring().set_client_ports(ClientPorts {
         are_beyond_loopback: config.client_ports().any(|(address, _)| !address.ip().is_loopback()),
         is_one_address: config.one_address,
@@ -305,13 +317,13 @@ async fn start(
     let tasks =
         BackgroundTasks::start(reconciler, elected, &service, world.clock.clone(), world.disk.clone(), journal_dir);
     let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);
-    let needs_access_control = needs_access_control(&config);
     Ok(Some(Node {
         clients,
         service,
         joined,
-        needs_access_control,
+        needs_logins: config.needs_logins(),
         initial_administrator: config.initial_administrator,
+        initial_password_file: config.initial_administrator_password_file,
         tasks,
         driver,
         failed,
@@ -579,13 +591,14 @@ async fn open_tls(
 
 fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOptions {
     let defaults = config.nodes.iter().chain([&config.me]).map(|node| &node.client);
+    let named = config.listeners.iter().map(|listener| &listener.advertised);
     ListenerOptions {
         address: config.listen.client,
         tls,
         others: other_servers(config, dir),
         origins: config.origins.clone(),
         read_only_page: config.read_only_page,
-        names: defaults.chain(config.listeners.iter().map(|listener| &listener.advertised)).cloned().collect(),
+        names: defaults.chain(named).chain(&config.host_names).cloned().collect(),
         kafka: KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address },
     }
 }

@@ -86,19 +86,21 @@ fn founders_are_dialled_where_the_file_says_or_else_where_they_were() {
 }
 
 #[test]
-fn rights_are_missed_where_anybody_beyond_this_machine_gets_in_by_tls() {
-    for (lines, is_local, needs) in [
-        ("tls = 'only'", false, true),
-        ("tls = 'only'", true, false),
-        ("tls = 'also'", false, false),
-        ("tls = 'only'\ntls_clients_ca = 'a'", false, false),
-        ("tls = 'only'\ntls_clients_ca = 'a'\ntls_clients_certificate = 'optional'", false, true),
+fn a_listener_beyond_loopback_is_closed_unless_the_network_is_trusted() {
+    for (lines, is_local, is_closed, needs_logins) in [
+        ("", false, true, true),
+        ("", true, false, false),
+        ("insecure_beyond_loopback = true", false, false, false),
+        ("tls_clients_ca = 'a'", false, true, false),
+        ("tls_clients_ca = 'a'\ntls_clients_names = ['CN=*.a']", false, true, true),
+        ("tls_clients_ca = 'a'\ntls_clients_certificate = 'optional'", false, true, true),
     ] {
-        let mut config = config(&format!("tls_certificate = 'c'\ntls_key = 'k'\n{lines}"));
+        let mut config = config(&format!("tls_certificate = 'c'\ntls_key = 'k'\ntls = 'only'\n{lines}"));
         if !is_local {
             config.listen.client.set_ip([0, 0, 0, 0].into());
         }
-        assert_eq!(needs_access_control(&config), needs, "{lines}");
+        assert_eq!(config.closed_listeners(), Vec::from_iter(is_closed.then_some(None)), "{lines}");
+        assert_eq!(config.needs_logins(), needs_logins, "{lines}");
     }
 }
 

@@ -3,7 +3,6 @@
 use crate::config::NodeConfig;
 use crate::identity::DataDir;
 use crate::World;
-use balsa_server::tls::{TlsMode, TlsOptions};
 use slog::{warn, Logger};
 
 pub(crate) fn warn_about_settings(config: &NodeConfig, world: &World, dir: &DataDir, log: &Logger) {
@@ -19,10 +18,4 @@ pub(crate) fn warn_about_settings(config: &NodeConfig, world: &World, dir: &Data
         warn!(log, "the disk space reserve is small: the node exits if its WAL has to grow on a full disk";
             "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {reserve_bytes_min} or more"));
     }
-}
-
-pub(crate) fn needs_access_control(config: &NodeConfig) -> bool {
-    let allows_anonymous = |tls: &TlsOptions| tls.clients_ca.is_none() || tls.is_clients_certificate_optional;
-    let relies_on_tls = config.client_ports().any(|(address, tls)| !address.ip().is_loopback() && tls == TlsMode::Only);
-    relies_on_tls && config.tls.as_ref().is_some_and(allows_anonymous)
 }

@@ -45,6 +45,9 @@ impl Claims {
 
     /// The refusal names no accepted value: anybody can get a token from a shared provider.
     pub fn check_required(&self, issuer: &Issuer) -> Result<(), TokenError> {
+        if issuer.admits_anybody() {
+            return Err(TokenError::PublicProvider);
+        }
         let mut satisfied = BTreeMap::<&str, bool>::new();
         for (claim, wanted) in issuer.options().required_claims.iter().filter_map(|it| it.split_once('=')) {
             let fits = |value: &String| wanted.strip_suffix('*').map_or(value == wanted, |it| value.starts_with(it));

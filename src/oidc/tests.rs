@@ -100,6 +100,16 @@ fn each_fault_is_refused_with_its_reason() {
 }
 
 #[test]
+fn a_stored_issuer_of_a_public_provider_accepts_no_token_without_a_required_claim() {
+    let public = balsa_common::wire::Issuer { url: "https://gitlab.com/".into(), ..(*issuer("sub", "groups")).clone() };
+    let public = Issuer::try_from(public).unwrap();
+    let claims = crate::claims::Claims(json!({"sub": "ann"}));
+    assert_eq!(claims.check_required(&public), Err(TokenError::PublicProvider));
+    let options = IssuerOptions { required_claims: vec!["sub=*".into()], ..IssuerOptions::default() };
+    assert_eq!(claims.check_required(&public.with_options(options)), Ok(()));
+}
+
+#[test]
 fn absent_groups_are_unknown_and_only_scopes_are_split() {
     let groups = |issuer: &Issuer, claims| verify(&token(json!({"typ": "at+jwt"}), claims, 1), issuer).unwrap().groups;
     let (plain, none) = (issuer("sub", "groups"), IssuerOptions { absent_groups_are_none: true, ..Default::default() });

@@ -42,6 +42,10 @@ pub enum TokenError {
     Expired { at: TimestampMs, now: TimestampMs },
     #[error("the token is not valid before {}; the node's time is {}", utc_text(*.at), utc_text(*.now))]
     Early { at: TimestampMs, now: TimestampMs },
+    #[error("anybody can get an account at this provider; limit the issuer with `balsa issuer alter --require`")]
+    PublicProvider,
+    #[error("the token's user was removed, or has logged out")]
+    Revoked,
     #[error("the token's claim {claim} {fault}")]
     Claim { claim: String, fault: String },
 }

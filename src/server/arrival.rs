@@ -24,7 +24,6 @@ pub enum Port {
 #[derive(Debug)]
 pub struct NamedListener {
     pub name: Arc<str>,
-    pub is_on_loopback: bool,
 }
 
 /// What TLS proved of the other end of a connection.

@@ -15,6 +15,7 @@ use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -67,6 +68,17 @@ fn list(cluster: &Cluster) -> BTreeMap<String, String> {
     let text = String::from_utf8(listed.stdout).expect("keys and values are text");
     let pair = |line: &str| line.split_once('\t').map(|(key, value)| (key.to_owned(), value.to_owned()));
     text.lines().map(|line| pair(line).expect("a tab")).collect()
+}
+
+#[tokio::test]
+async fn only_its_owner_can_open_a_view_also_one_that_an_earlier_release_made() {
+    let (cluster, table) = with_table("views-private", RECORDS_PER_KEY).await;
+    for _ in 0..2 {
+        assert_eq!(list(&cluster), table);
+        let folder = fs::read_dir(dir(&cluster).join("users")).unwrap().next().unwrap().unwrap().path();
+        assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700);
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).unwrap();
+    }
 }
 
 /// Each time there is something new to be seen, on top of what an earlier life has written.

@@ -283,7 +283,8 @@ impl History {
             vote: self.rng.gen_range(0..3),
             commit: self.rng.gen_range(0..from),
         });
-        GroupWrite { group, generation, hard_state, entries, base, ..GroupWrite::default() }
+        let erases = self.rng.gen_ratio(1, 20);
+        GroupWrite { group, generation, hard_state, entries, base, erases, ..GroupWrite::default() }
     }
 
     fn draw_entry(&mut self, index: u64, term: u64) -> Entry {

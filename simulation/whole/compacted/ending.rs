@@ -12,6 +12,7 @@ use crate::rule::{self, Rule};
 use balsa::group::host::dir_name;
 use balsa::ids::{GroupId, ReplicaId};
 use balsa::storage::disk::sim::SimDisk;
+use balsa::storage::journal;
 use madsim::time::sleep;
 use rand::Rng;
 use std::collections::BTreeMap;
@@ -102,7 +103,7 @@ fn oversized(stage: &Stage, disk: &SimDisk, group: GroupId, replica: ReplicaId) 
     (stored > 3 * table + OVERHEAD_BYTES).then(|| format!("stores {stored} bytes for a table of {table}"))
 }
 
-/// Names a segment that contains a removed value.
+/// Names a segment or a file of the journal that contains a removed value.
 fn unerased(stage: &Stage, disk: &SimDisk, group: GroupId, replica: ReplicaId) -> Option<String> {
     let removed: BTreeMap<u64, u64> = {
         let kept = stage.lock();
@@ -110,8 +111,11 @@ fn unerased(stage: &Stage, disk: &SimDisk, group: GroupId, replica: ReplicaId) -
         model.removed_ms.keys().map(|offset| (raw[*offset as usize].content.timestamp, *offset)).collect()
     };
     let dir = Path::new(DATA_DIR).join("groups").join(dir_name(group, replica.generation()));
-    disk.files().into_iter().filter(|path| path.starts_with(&dir)).find_map(|path| {
-        let content = disk.content(&path)?;
+    let files = disk.files();
+    let names = Vec::from_iter(files.iter().filter_map(|path| Some(path.parent()?.to_owned())));
+    let journal = journal::newest_dir(&names)?;
+    files.iter().filter(|path| path.starts_with(&dir) || path.starts_with(journal)).find_map(|path| {
+        let content = disk.content(path)?;
         let offset = batches::values_in(&content).find_map(|timestamp| removed.get(&timestamp))?;
         Some(format!("{} still contains the value at offset {offset}", path.display()))
     })

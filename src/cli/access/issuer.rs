@@ -17,10 +17,6 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Anybody can get a token from these, for any audience or client.
-const SHARED_PROVIDERS: [&str; 3] =
-    ["https://token.actions.githubusercontent.com", "https://gitlab.com", "https://accounts.google.com"];
-
 /// Accept the tokens of identity providers (OpenID Connect)
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -100,7 +96,7 @@ struct Settings {
     /// Accept only tokens with this claim; repeat it for all that apply
     ///
     /// A final * matches any rest. Of several values for one claim, one must match. They replace that claim's earlier
-    /// values, and CLAIM= removes them.
+    /// values, and CLAIM= removes them. A public provider, such as GitHub, GitLab or Google, needs one.
     #[arg(long, value_name = "CLAIM=VALUE")]
     require: Vec<String>,
     /// Refuse this user, or '*' for all, at once; can be repeated
@@ -108,8 +104,8 @@ struct Settings {
     lock_out: Vec<String>,
     /// What a token without the groups claim means [default: unknown]
     ///
-    /// With unknown, it gets nothing that one of the issuer's roles is denied. With own-grants, that limits only grants to '*'.
-    #[arg(long, value_name = "MEANING", value_parser = ["unknown", "own-grants", "none"], hide_short_help = true)]
+    /// With unknown, it gets nothing that one of the issuer's roles is denied. With none, it has no groups.
+    #[arg(long, value_name = "MEANING", value_parser = ["unknown", "none"], hide_short_help = true)]
     absent_groups: Option<String>,
     #[arg(long, value_name = "CLAIM", hide_short_help = true)]
     #[arg(long_help = "The claim that stands in for a missing aud, such as Cognito's client_id")]
@@ -163,7 +159,7 @@ impl Settings {
             required_claims: requirements(self.require, old_options.required_claims),
             locked_users: BTreeSet::from_iter(locked.chain(old_options.locked_users)).into_iter().collect(),
             absent_groups_are_none: absent_groups.map_or(old_options.absent_groups_are_none, |it| it == "none"),
-            absent_groups_keep_own_grants: absent_groups.map(|it| it != "unknown"),
+            absent_groups_keep_own_grants: Some(false),
             audience_claim: self.audience_claim.unwrap_or(old_options.audience_claim),
             page_client_secret: self.page_client_secret.unwrap_or(old_options.page_client_secret),
         };
@@ -230,9 +226,6 @@ async fn add(common: &Common, client: &Client, settings: Settings) -> Result<(),
     let done =
         format!("added issuer {0}; its users are named {0}:USER, after the claim {1}", issuer.name, issuer.user_claim);
     change(common, client, &[AccessChange::AddIssuer(issuer.clone())], &done).await?;
-    if SHARED_PROVIDERS.contains(&issuer.url.as_str()) && issuer.options().required_claims.is_empty() {
-        eprintln!("balsa: any account at this provider can log in; limit them with `balsa issuer alter --require`");
-    }
     if !(rules.is_on_for_keys && rules.is_on_for_rest) {
         eprintln!("balsa: clients need no login until you run `balsa rights on`");
     }

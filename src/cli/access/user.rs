@@ -1,12 +1,13 @@
 //! `balsa user`: users, their passwords and tokens. A new password stays on this machine: the cluster gets its verifiers.
 
-use super::{change, denials_of, or_dash};
+use super::{change, or_dash};
 use crate::credentials::read_secret;
 use crate::exit::Failure;
 use crate::output::Table;
 use crate::{values, Common};
 use balsa_client::Client;
 use balsa_common::access::{check_name, AccessChange, Subject};
+use balsa_common::telemetry::listed;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -55,13 +56,24 @@ enum UserCommand {
         #[arg(long, value_name = "FILE", default_value = "-")]
         password_file: PathBuf,
     },
-    /// Remove a user and their permissions. Deny rules are kept
+    /// Remove a user and their permissions, and end their access
+    ///
+    /// Their password, tokens and certificate are refused until you add the user again. Deny rules are kept.
     #[command(alias = "delete")]
     #[command(after_help = "Example:\n  balsa user remove billing")]
     Remove {
         /// The user's name
         #[arg(value_parser = check_name)]
         name: Arc<str>,
+    },
+    /// Forget removed users, so that their certificates and providers' tokens count again
+    ///
+    /// This frees the space that their names take. `balsa user list -o json` lists them.
+    #[command(after_help = "Example:\n  balsa user forget billing")]
+    Forget {
+        /// The users' names
+        #[arg(value_parser = check_name, required = true)]
+        names: Vec<Arc<str>>,
     },
     /// List users and their roles
     #[command(after_help = "Example:\n  balsa user list -o json")]
@@ -91,27 +103,38 @@ pub(crate) async fn run(common: &Common, args: UserArgs) -> Result<(), Failure> 
         UserCommand::Password { name, password_file } => {
             (set_password(&name, &password_file)?.into(), format!("{name} has a new password"))
         }
-        UserCommand::Remove { name } => {
-            let is_external = super::is_external(&client.describe_access().await.unwrap_or_default(), &name);
-            let done = format!("removed {}user {name}", if is_external { "the roles and permissions of " } else { "" });
-            change(common, &client, &[AccessChange::RemoveUser(name.clone())], &done).await?;
-            if let Some((issuer, user)) = name.split_once(':').filter(|_| is_external) {
-                eprintln!(
-                    "balsa: warning: {name} can still log in, with the roles of its groups; to prevent that, run\n  \
-                     balsa issuer alter {issuer} --lock-out {user}"
-                );
-            }
-            // An administrator who has removed itself can't ask any more.
-            let denials = denials_of(&client, &Subject::User(name)).await.unwrap_or_default();
-            denials.iter().for_each(|denial| {
-                eprintln!("balsa: keeping a deny rule, which still applies to a certificate of that name: {denial}")
-            });
-            return Ok(());
+        UserCommand::Remove { name } => return remove(common, &client, name).await,
+        UserCommand::Forget { names } => {
+            let done = format!("forgot the removal of {}", listed(&names));
+            (names.into_iter().map(AccessChange::UnblockName).collect(), done)
         }
         UserCommand::List => return list(common, &client).await,
         UserCommand::Token { lasts } => return token(common, &client, lasts).await,
     };
     change(common, &client, &changes, &done).await
+}
+
+async fn remove(common: &Common, client: &Client, name: Arc<str>) -> Result<(), Failure> {
+    let rules = client.describe_access().await.unwrap_or_default();
+    let subject = Subject::User(name.clone());
+    // A certificate or a provider's token proves a name that was never added.
+    let is_known = super::is_external(&rules, &name) || rules.rights.iter().any(|it| it.subject == subject.to_string());
+    let is_listed = rules.users.iter().map(|user| &user.name).chain(&rules.removed_users).any(|it| *it == *name);
+    let mut changes = Vec::from_iter((is_known && !is_listed).then(|| AccessChange::AddUser(name.clone())));
+    changes.push(AccessChange::RemoveUser(name.clone()));
+    change(common, client, &changes, &format!("removed user {name}")).await?;
+    // An administrator who has removed itself can't ask any more.
+    let Ok(rules) = client.describe_access().await else { return Ok(()) };
+    if rules.removed_users.iter().any(|it| *it == *name) {
+        return Ok(());
+    }
+    if let Some((issuer, user)) = name.split_once(':').filter(|_| super::is_external(&rules, &name)) {
+        return Err(Failure::precondition(format!(
+            "below feature level 7, {name} can still log in; run `balsa issuer alter {issuer} --lock-out {user}`"
+        )));
+    }
+    eprintln!("balsa: below feature level 7, a certificate for {name} still counts; after the upgrade, add and remove the user");
+    Ok(())
 }
 
 fn set_password(name: &str, file: &Path) -> Result<[AccessChange; 2], Failure> {
@@ -127,11 +150,12 @@ fn set_password(name: &str, file: &Path) -> Result<[AccessChange; 2], Failure> {
 
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let (mut table, mut users) = (Table::new(&["USER", "PASSWORD", "ROLES"]), Vec::new());
-    for user in client.describe_access().await?.users {
+    let rules = client.describe_access().await?;
+    for user in rules.users {
         table.row(&[&user.name, &if user.has_password { "yes" } else { "no" }, &or_dash(&user.roles)]);
         users.push(json!({ "name": user.name, "roles": user.roles, "has_password": user.has_password }));
     }
-    common.print(json!({ "users": users }), &table.text())
+    common.print(json!({ "users": users, "removed_users": rules.removed_users }), &table.text())
 }
 
 async fn token(common: &Common, client: &Client, lasts: Duration) -> Result<(), Failure> {

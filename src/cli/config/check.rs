@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    /// The node would not start.
+    /// The node would not start, or would refuse its clients.
     pub errors: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -31,17 +31,24 @@ pub(super) async fn examine(disk: &dyn Disk, file: &Path, config: &NodeConfig) -
     findings.check_other_files(config);
     findings.check_owner(file, config);
     findings.check_addresses(config);
+    if findings.errors.is_empty() && config.needs_logins() {
+        findings.check_logins(config).await;
+    }
     findings
 }
 
 /// The listen addresses beyond loopback that accept plaintext.
-pub(super) fn open_ports(config: &NodeConfig) -> impl Iterator<Item = SocketAddr> + '_ {
+fn open_ports(config: &NodeConfig) -> impl Iterator<Item = SocketAddr> + '_ {
     let open = all_ports(config).filter(|(address, tls)| !address.ip().is_loopback() && *tls != TlsMode::Only);
     open.map(|(address, _)| address)
 }
 
 fn all_ports(config: &NodeConfig) -> impl Iterator<Item = (SocketAddr, TlsMode)> + '_ {
     config.client_ports().chain([(config.listen.peer, config.tls.as_ref().map_or(TlsMode::Off, |tls| tls.nodes))])
+}
+
+pub(super) fn has_files(dir: &Path) -> bool {
+    fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some())
 }
 
 /// The directory itself, or else the one in which it would be created.
@@ -76,8 +83,7 @@ impl Findings {
             self.errors.push(format!("{setting}: this user cannot write to {}: {error}", existing.display()));
         }
         // The node corrects the mode of an empty directory.
-        let has_files = fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some());
-        if has_files && fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o007 != 0) {
+        if has_files(dir) && fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o007 != 0) {
             self.warnings.push(format!("{setting} is accessible to all local users; run chmod 700 on it"));
         }
     }
@@ -126,6 +132,11 @@ impl Findings {
         if let Some(Err(failure)) = config.zone_file.as_deref().map(read_zone) {
             self.errors.push(failure.message().to_owned());
         }
+        if let Some(Err(error)) = config.initial_administrator_password_file.as_deref().map(balsa_node::read_password) {
+            // Only a new cluster reads it.
+            let findings = if has_files(&config.data_dir) { &mut self.warnings } else { &mut self.errors };
+            findings.push(error.to_string());
+        }
         for file in config.issuer_token_files.values() {
             if let Err(error) = File::open(file) {
                 self.warnings.push(format!("issuer_token_files: {} cannot be read: {error}", file.display()));
@@ -143,7 +154,10 @@ impl Findings {
             .tls
             .iter()
             .flat_map(|tls| [&tls.certificate, &tls.key].into_iter().chain(&tls.ca).chain(&tls.clients_ca));
-        let others = of_tls.chain(&config.zone_file).chain(config.issuer_token_files.values());
+        let others = of_tls
+            .chain(&config.zone_file)
+            .chain(&config.initial_administrator_password_file)
+            .chain(config.issuer_token_files.values());
         for file in std::collections::BTreeSet::from_iter(others.map(AsRef::as_ref).chain([file])) {
             if fs::metadata(file).is_ok_and(|file| !may_read(&file, (dir.uid(), dir.gid()))) {
                 let (file, user) = (file.display(), dir.uid());

@@ -1,6 +1,7 @@
 //! `balsa config`: checks and shows a node's configuration, without starting the node.
 
 mod check;
+mod logins;
 
 use super::exit::Failure;
 use super::output::counted;
@@ -31,7 +32,7 @@ enum ConfigCommand {
     #[command(after_help = "\
 Run this on the node's machine, as the user that runs the node. It changes
 nothing, and the node may be running. The exit code is 2 if the node would
-not start.
+not start, or would refuse clients that need no login today.
 
 Example:
   runuser -u balsa -- balsa config check /etc/balsa/node.toml")]
@@ -137,10 +138,12 @@ fn settings(config: &NodeConfig) -> Value {
         "topic_partitions": config.topic_defaults.topic_partitions,
         "one_address": config.one_address,
         "origins": config.origins,
+        "host_names": config.host_names,
         "read_only_page": config.read_only_page,
         "issuer_token_files": serde_json::to_value(&config.issuer_token_files).unwrap_or_default(),
-        "insecure_beyond_loopback": check::open_ports(config).next().is_some(),
+        "insecure_beyond_loopback": config.insecure_beyond_loopback,
         "initial_administrator": config.initial_administrator.as_deref(),
+        "initial_administrator_password_file": config.initial_administrator_password_file.as_ref().map(|file| file.to_string_lossy()),
         "tls": clients,
         "tls_nodes": nodes,
         "tls_certificate": tls.map(|tls| tls.certificate.to_string_lossy()),

@@ -28,7 +28,9 @@ pub(crate) fn write(
     let ip = own_address(&servers)?;
     refuse_open(ip, &servers[0], tls.as_ref(), beyond_loopback)?;
     let (client, peer) = free_addresses(ip)?;
-    super::write_config(dir, &ConfigFile { zone, ..ConfigFile::joining(servers, client, peer) }.with_tls(tls))
+    let file = ConfigFile::joining(servers, client, peer).with_tls(tls);
+    let insecure_beyond_loopback = beyond_loopback && !ip.is_loopback();
+    super::write_config(dir, &ConfigFile { zone, insecure_beyond_loopback, ..file })
 }
 
 /// For clients, and for the other nodes.

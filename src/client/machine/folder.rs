@@ -5,6 +5,7 @@ use balsa_common::directories;
 use balsa_common::file_lock::FileLock;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ impl Folder {
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let new = self.path.join(format!("{name}.new"));
-        let mut file = File::create(&new)?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(new, self.path.join(name))?;
@@ -98,6 +99,8 @@ mod tests {
         let path = scratch("copy");
         let folder = Folder::take(&path, "first".into()).unwrap();
         assert_eq!((&*folder.name, folder.load().unwrap()), ("first", None));
+        let mode = std::os::unix::fs::MetadataExt::mode(&fs::metadata(path.join(NAME)).unwrap());
+        assert_eq!(mode & 0o777, 0o600, "its files are private");
         assert!(File::open(path.join("lock")).unwrap().try_lock().is_err(), "it is this copy's alone");
         folder.store(b"the older one").unwrap();
         folder.store(b"newer").unwrap();

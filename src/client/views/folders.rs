@@ -38,7 +38,7 @@ impl Folders {
         let plain = |character: char| if character.is_alphanumeric() { character } else { '-' };
         let dir = dir.join(topic).join(name.chars().map(plain).collect::<String>());
         let failed = |error| ViewError::Files(dir.clone(), error);
-        fs::create_dir_all(&dir).map_err(failed)?;
+        balsa_common::directories::create_private(&dir).map_err(failed)?;
         let lock = FileLock::try_acquire(&dir.join("lock")).map_err(|error| match error.kind() {
             ErrorKind::WouldBlock => ViewError::InUse(dir.clone()),
             _ => failed(error),

@@ -1,15 +1,24 @@
 //! Changes to users, roles and permissions. Decoding a change performs all stateless validation.
 
 use super::{check_name, Issuer, Mechanism, Right, Verifier, ITERATIONS};
+use crate::ids::TimestampMs;
 use crate::wire::{
     self,
-    access_change::{Change, Membership, SetVerifier},
+    access_change::{Change, Logout, Membership, SetVerifier},
 };
 use std::fmt;
 use std::sync::Arc;
 
+/// Identifies a token among those of its user.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct TokenId {
+    pub expires: TimestampMs,
+    pub digest: u64,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AccessChange {
+    /// Unblocks the name.
     AddUser(Arc<str>),
     /// The user's rights go too: a later user of that name must not inherit them.
     RemoveUser(Arc<str>),
@@ -38,6 +47,17 @@ pub enum AccessChange {
     ReplaceIssuer(Issuer),
     /// Its users' roles and permissions go too, so that nobody inherits them with the name.
     RemoveIssuer(Arc<str>),
+    /// No certificate or token proves this name any more. It has no effect on the name of an existing user.
+    BlockName(Arc<str>),
+    UnblockName(Arc<str>),
+    /// Ends one token, and forgets the logouts whose tokens have expired by `now`.
+    LogOut {
+        user: Arc<str>,
+        token: TokenId,
+        now: TimestampMs,
+    },
+    /// Replaces the key that signs tokens, if a backup may contain it.
+    ReplaceOldSecret,
 }
 
 impl AccessChange {
@@ -74,6 +94,10 @@ impl fmt::Display for AccessChange {
             AccessChange::AddIssuer(issuer) => write!(f, "add issuer {issuer}"),
             AccessChange::ReplaceIssuer(issuer) => write!(f, "alter issuer {issuer}"),
             AccessChange::RemoveIssuer(name) => write!(f, "remove issuer {name}"),
+            AccessChange::BlockName(name) => write!(f, "refuse logins of {name}"),
+            AccessChange::UnblockName(name) => write!(f, "forget the removal of {name}"),
+            AccessChange::LogOut { user, .. } => write!(f, "log out {user}"),
+            AccessChange::ReplaceOldSecret => write!(f, "replace the token signing key"),
             AccessChange::SwitchKeys(on) => write!(f, "switch permissions on keys {}", state(on)),
             AccessChange::SwitchRest(on) => {
                 write!(f, "switch permissions on topics, groups and the cluster {}", state(on))
@@ -104,6 +128,15 @@ impl From<&AccessChange> for wire::AccessChange {
             AccessChange::AddIssuer(issuer) => Change::AddIssuer(wire::Issuer::clone(issuer).into()),
             AccessChange::ReplaceIssuer(issuer) => Change::ReplaceIssuer(wire::Issuer::clone(issuer).into()),
             AccessChange::RemoveIssuer(name) => Change::RemoveIssuer(name.to_string()),
+            AccessChange::BlockName(name) => Change::BlockName(name.to_string()),
+            AccessChange::UnblockName(name) => Change::UnblockName(name.to_string()),
+            AccessChange::LogOut { user, token, now } => Change::Logout(Logout {
+                user: user.to_string(),
+                expires_ms: token.expires.0,
+                digest: token.digest,
+                now_ms: now.0,
+            }),
+            AccessChange::ReplaceOldSecret => Change::ReplaceOldSecret(true),
         };
         wire::AccessChange { change: Some(change) }
     }
@@ -134,6 +167,13 @@ impl TryFrom<wire::AccessChange> for AccessChange {
             Change::AddIssuer(issuer) => AccessChange::AddIssuer((*issuer).try_into()?),
             Change::ReplaceIssuer(issuer) => AccessChange::ReplaceIssuer((*issuer).try_into()?),
             Change::RemoveIssuer(name) => AccessChange::RemoveIssuer(check_name(&name)?),
+            Change::BlockName(name) => AccessChange::BlockName(check_name(&name)?),
+            Change::UnblockName(name) => AccessChange::UnblockName(check_name(&name)?),
+            Change::Logout(Logout { user, expires_ms, digest, now_ms }) => {
+                let token = TokenId { expires: TimestampMs(expires_ms), digest };
+                AccessChange::LogOut { user: user.into(), token, now: TimestampMs(now_ms) }
+            }
+            Change::ReplaceOldSecret(_) => AccessChange::ReplaceOldSecret,
         })
     }
 }

@@ -15,6 +15,24 @@ const NAME_BYTES_MAX: usize = 32;
 /// Stands for the groups of a token that does not say which it has. No group of this name can have a role.
 pub const UNKNOWN_GROUPS: &str = "*";
 
+/// Anybody can get an account at these providers, and with it a token for any audience or client.
+const PUBLIC_PROVIDERS: [&str; 14] = [
+    "accounts.google.com",
+    "agent.buildkite.com",
+    "api.pulumi.com/oidc",
+    "app.terraform.io",
+    "appleid.apple.com",
+    "gitlab.com",
+    "id.twitch.tv/oauth2",
+    "login.microsoftonline.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2.0", // personal accounts
+    "login.salesforce.com",
+    "oidc.vercel.com",
+    "slack.com",
+    "token.actions.githubusercontent.com",
+    "www.facebook.com",
+    "www.linkedin.com/oauth",
+];
+
 /// Invariant: the settings are valid, and `roles` is sorted and has no duplicates.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Issuer(Arc<wire::Issuer>);
@@ -30,17 +48,11 @@ pub fn issuer_of(user: &str) -> Option<&str> {
 /// What a token without the groups claim means, as a value of `--absent-groups`.
 #[must_use]
 pub fn absent_groups(options: &IssuerOptions) -> &'static str {
-    match options.absent_groups_are_none {
-        true => "none",
-        false if keeps_own_grants(options) => "own-grants",
-        false => "unknown",
+    if options.absent_groups_are_none {
+        "none"
+    } else {
+        "unknown"
     }
-}
-
-/// Whether a user whose groups are unknown keeps its own grants. An upgrade must not lock out service accounts.
-#[must_use]
-pub fn keeps_own_grants(options: &IssuerOptions) -> bool {
-    options.absent_groups_keep_own_grants.unwrap_or(true)
 }
 
 impl Issuer {
@@ -58,6 +70,13 @@ impl Issuer {
     pub fn options(&self) -> &IssuerOptions {
         static NONE: LazyLock<IssuerOptions> = LazyLock::new(IssuerOptions::default);
         self.options.as_ref().unwrap_or(&NONE)
+    }
+
+    /// Whether it is a public provider, and no required claim limits its accounts. Its tokens are refused then.
+    #[must_use]
+    pub fn admits_anybody(&self) -> bool {
+        let place = self.url.trim_start_matches("https://").trim_end_matches('/');
+        PUBLIC_PROVIDERS.iter().any(|it| it.eq_ignore_ascii_case(place)) && self.options().required_claims.is_empty()
     }
 
     /// `name` is without the issuer's.

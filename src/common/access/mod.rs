@@ -9,10 +9,8 @@ mod names;
 mod right;
 mod verifier;
 
-pub use change::AccessChange;
-pub use issuer::{
-    absent_groups, issuer_of, keeps_own_grants, GroupRole, Issuer, IssuerOptions, Published, UNKNOWN_GROUPS,
-};
+pub use change::{AccessChange, TokenId};
+pub use issuer::{absent_groups, issuer_of, GroupRole, Issuer, IssuerOptions, Published, UNKNOWN_GROUPS};
 pub use names::{behind, Names};
 pub use right::{check_name, Kind, Operation, Permission, Refusal, Refusals, Right, Subject, ROOT};
 pub use verifier::{Mechanism, Verifier, ITERATIONS, ITERATIONS_ALLOWED};

@@ -16,7 +16,7 @@ use crate::replica::Replica;
 use balsa_common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use balsa_storage::journal::base::Base;
 use balsa_storage::journal::{GroupWrite, StateFile};
-use balsa_storage::segments::{Frame, Needed, ResetDone, Segments};
+use balsa_storage::segments::{Erasure, Frame, Needed, ResetDone, Segments};
 use raft::eraftpb::{Entry, Message, MessageType};
 use slog::{info, warn};
 use std::collections::VecDeque;
@@ -63,6 +63,8 @@ pub struct Hosted<S: StateMachine> {
     /// The log's agreed start as of the last durable base. Files are dropped by this one: after a crash the log starts
     /// there.
     pub(super) durable_start: Needed,
+    /// What the journal was last told to erase, since this node started.
+    pub(super) journal_erasure: Erasure,
     /// A backup or a follower is copying the log: no file is dropped before this tick, unless the disk is low.
     pub(super) files_held_until: Option<u64>,
     /// The job that resets the segments is running.
@@ -109,6 +111,7 @@ impl<S: StateMachine> Hosted<S> {
             recorded_base: replica.applied_index(),
             unsynced_bases: VecDeque::new(),
             durable_start: replica.needed(),
+            journal_erasure: Erasure::default(),
             files_held_until: None,
             reset_running: false,
             resetting: None,

@@ -1,16 +1,36 @@
-//! Reclaims the disk space of trimmed records that share a segment with newer ones.
+//! Reclaims the disk space of trimmed records that share a segment with newer ones, and has erased ones removed from
+//! the journal.
 
 use super::{Common, Host, Hosted, Shell};
 use crate::jobs;
 use crate::machine::StateMachine;
 use balsa_common::ids::{GroupId, ReplicaId};
+use balsa_storage::journal::GroupWrite;
 use balsa_storage::segments::Reclaim;
 use slog::o;
 
 /// How long [`Host::hold_files`] lasts, in units of `reclaim_ticks`.
 const HOLD_ROUNDS: u64 = if cfg!(madsim) { 1 } else { 3 };
 
+/// How often the journal erases at most, in the same unit. Each time, it rewrites its files.
+const JOURNAL_ERASURE_ROUNDS: u64 = if cfg!(madsim) { 1 } else { 3 };
+
 impl<S: StateMachine> Hosted<S> {
+    /// Takes the next step to remove erased records from the journal. Returns whether there is another one.
+    fn erase_from_journal(&mut self, node: &mut Common, shell: &mut impl Shell<Machine = S>) -> bool {
+        // The journal keeps the entries after the durable base.
+        let durable = self.durable_start.erasure;
+        let is_due = node.tick.is_multiple_of(JOURNAL_ERASURE_ROUNDS * node.options.reclaim_ticks);
+        if is_due && std::mem::replace(&mut self.journal_erasure, durable) != durable {
+            node.commits.add(GroupWrite { group: self.group, erases: true, ..GroupWrite::default() });
+        }
+        let agreed = self.replica.needed().erasure;
+        if is_due && agreed != durable && !self.is_moving() {
+            self.sync_segments(node, shell);
+        }
+        self.journal_erasure != agreed
+    }
+
     pub(super) fn hold_files(&mut self, node: &mut Common) {
         if !node.reserve_reached && !node.lacks_space {
             self.files_held_until = Some(node.tick + HOLD_ROUNDS * node.options.reclaim_ticks);
@@ -52,7 +72,9 @@ impl<S: StateMachine> Host<S> {
             }
         }
         for group in std::mem::take(&mut self.node.trimmed) {
-            if group != GroupId::CATALOG && self.reclaim(group, may_copy, &mut copies, shell) {
+            let reclaims = group != GroupId::CATALOG && self.reclaim(group, may_copy, &mut copies, shell);
+            let erases = self.groups.get_mut(&group).is_some_and(|it| it.erase_from_journal(&mut self.node, shell));
+            if reclaims || erases {
                 self.node.trimmed.insert(group);
             }
         }

@@ -89,7 +89,6 @@ pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<
 
 async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -> Result<Appended, Failure> {
     head.extensions.get::<Arrival>().inspect(|arrival| arrival.stay());
-    shared.origins.permit_change(head)?;
     let service = shared.enter(head, const { judged("POST /topics/{topic}/records") }).await?;
     let first = service.target_for(Operation::Write, &topic, 0).await?;
     let mut query = Query::of(&head.uri);

@@ -60,7 +60,7 @@ async fn call(shared: &Shared, gateway: Gateway, name: &str, head: &Parts, mut b
             let (method, is_change) =
                 gateway::method(name).ok_or_else(|| Status::not_found("there is no such call"))?;
             if is_change {
-                shared.origins.permit_page_change(head)?;
+                shared.origins.permit_page_change()?;
             }
             let body = receive(&service, Traffic::Coordination, &mut body, BODY_BYTES_MAX).await?;
             let state = query.text("state");

@@ -38,6 +38,7 @@ impl Focus {
         };
         json!({
             "create": access.may_on_cluster(Operation::Create) || access.may_some(Operation::Create, Kind::Topic),
+            "read": may(Operation::Read, Kind::Topic, &self.topic),
             "append": may(Operation::Write, Kind::Topic, &self.topic),
             "configure": may(Operation::AlterConfigs, Kind::Topic, &self.topic),
             "reset": may(Operation::Read, Kind::Group, &self.group),
@@ -106,6 +107,7 @@ impl Look {
             "node": status.answered_by.0,
             "user": service.access().user().as_deref(),
             "has_rights": service.access().rights_are_on(Kind::Cluster) || service.access().rights_are_on(Kind::Keys),
+            "access_revision": service.access().access_revision().0,
             "is_whole": self.is_whole,
             "problems": list(problems.map(problem)),
             "notes": if self.is_whole { &notes[..] } else { &[] },

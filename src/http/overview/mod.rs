@@ -38,7 +38,7 @@ async fn begin(shared: Arc<Shared>, head: &Parts) -> Result<Response, Status> {
     let service = shared.enter(head, "/overview").await?;
     let mut query = Query::of(&head.uri);
     let focus = Focus { topic: query.text("topic"), group: query.text("group"), subject: query.text("subject") };
-    let (read_only, has_records) = (shared.origins.why_read_only(head), query.flag("records")?.unwrap_or(true));
+    let (read_only, has_records) = (shared.origins.why_read_only(), query.flag("records")?.unwrap_or(true));
     let records =
         focus.topic.clone().filter(|_| has_records).map(|topic| (topic, Wanted::of(query, head, Format::Events)));
     let slot = Slot::take(&shared, &service, head)?;
@@ -53,7 +53,7 @@ async fn begin(shared: Arc<Shared>, head: &Parts) -> Result<Response, Status> {
             }
             Ok(())
         };
-        futures::try_join!(watch(&shared, &service, &focus, read_only.as_deref(), &sink), reading).map(drop)
+        futures::try_join!(watch(&shared, &service, &focus, read_only, &sink), reading).map(drop)
     }))
 }
 

@@ -1,6 +1,7 @@
 // The page's requests, its event stream and the user's login token. `EventSource` cannot send a token, so the events are read
 // with `fetch`.
 
+import { noteLogin } from "./logout.js";
 import { renew } from "./sign-on.js";
 
 /** A node that sends nothing for this long is treated as down, because a frozen node keeps its connections open. */
@@ -12,20 +13,25 @@ const REQUEST_MS = 40_000;
 /** It lasts as long as the tab, and no other origin can read it. The password is never kept. */
 export const token = {
   get: () => sessionStorage.getItem("token"),
-  forget: () => ["token", "renewal"].forEach((name) => sessionStorage.removeItem(name)),
+  /** A stream outlives a token from a password, so the page compares its expiry with the node's time. */
+  hasExpired: (nowMs) => nowMs >= (sessionStorage.getItem("expires") ?? Infinity),
+  forget: () => ["token", "expires", "renewal"].forEach((name) => sessionStorage.removeItem(name)),
 };
 
 /** Sends a request with the user's token. If it fails, throws an error with the response's `status`. */
 export async function ask(path, options = {}) {
   const outage = await renew();
   // The node offers no Basic challenge to this page, because the browser would open its own dialog.
-  const headers = { "x-requested-with": "balsa", ...(token.get() && { authorization: `Bearer ${token.get()}` }), ...options.headers };
+  const sent = token.get();
+  const headers = { "x-requested-with": "balsa", ...(sent && { authorization: `Bearer ${sent}` }), ...options.headers };
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
   if (outage && answer.status === 401) throw outage;
   const text = await answer.text();
   const told = answer.headers.get("content-type")?.endsWith("json") ? JSON.parse(text) : { error: text };
-  throw refusal({ error: told.error ?? told.message, status: answer.status });
+  const error = refusal({ error: told.error ?? told.message, status: answer.status });
+  if (answer.status === 401 && sent && sent === token.get()) dispatchEvent(new CustomEvent("login-ended", { detail: error }));
+  throw error;
 }
 
 const refusal = ({ error, status }) => Object.assign(new Error(error), { status });
@@ -45,7 +51,17 @@ export async function logIn(user, password) {
   token.forget();
   const pair = String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`));
   const answer = await ask("token", { method: "POST", headers: { authorization: `Basic ${btoa(pair)}` } });
-  sessionStorage.setItem("token", (await answer.json()).token);
+  const issued = await answer.json();
+  sessionStorage.setItem("token", issued.token);
+  sessionStorage.setItem("expires", issued.ends_ms);
+  noteLogin();
+}
+
+/** Asks the cluster to refuse a token. The request has no timeout and outlives the tab, so a node that hangs gets it later. */
+export async function endToken(ended) {
+  const headers = { "x-requested-with": "balsa", authorization: `Bearer ${ended}` };
+  const answer = await fetch("token", { method: "DELETE", headers, keepalive: true });
+  if (!answer.ok && answer.status !== 401) throw new Error((await answer.json()).error);
 }
 
 /**

@@ -20,7 +20,7 @@ export function keysView(_, parameters) {
   const order = parameters.order === "newest" && { sort_order: "DESCEND", sort_target: "MOD" };
   const read = async (more) => (await ask("v3/kv/range", { method: "POST", body: JSON.stringify({ ...range, ...more }) })).json();
   let isLive = !parameters.paused && !parameters.revision;
-  let revision, isAsking, seen = changes, lines = new Map();
+  let revision, accessRevision, isAsking, seen = changes, lines = new Map();
 
   async function refresh() {
     if (revision && (await read({ count_only: true })).header.revision === revision) return;
@@ -33,16 +33,20 @@ export function keysView(_, parameters) {
     patch(foot, remark(count > KEYS_MAX ? `${KEYS_MAX} of ${counted(+count, "key")}. Enter a longer prefix to see the others.` : `${counted(+count, "key")}.`));
   }
 
-  async function show({ keys, keys_size: use }) {
+  async function show({ keys, keys_size: use, access_revision: currentAccess }) {
     patch(quota, use && remark(`All keys use ${size(use.live_bytes)} of their quota of ${size(use.quota_bytes)}.`));
     // The first key request creates the internal topic, and looking must not change anything.
     if (!keys.exist) return patch(foot, remark(sentence("There are no keys yet. Create one with `balsa kv put KEY VALUE`.")));
-    if (isAsking || (revision && !isLive && seen === changes)) return;
-    const holds = isHeld(list) && seen === changes;
+    const isPaused = !!revision && !isLive && seen === changes;
+    if (isAsking || (isPaused && accessRevision === currentAccess)) return;
+    const holds = isPaused || (isHeld(list) && seen === changes);
     seen = changes;
     isAsking = true;
     try {
       if (!holds) await refresh();
+      // A list that stands still must go if the permission to read it has gone.
+      else if (accessRevision !== currentAccess) await read({ count_only: true });
+      accessRevision = currentAccess;
     } catch (error) {
       const readable = keys.prefixes.map((prefix) => h("a", { href: href("keys", null, { prefix }) }, prefix));
       revision = null;

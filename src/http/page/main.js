@@ -5,12 +5,13 @@
 
 import { accessView } from "./access.js";
 import { clusterView } from "./cluster.js";
-import { follow, json, logIn, token } from "./connection.js";
+import { endToken, follow, json, logIn, token } from "./connection.js";
 import { keepDraft, permit, resumeDraft } from "./dialog.js";
 import { clock, counted, h, patch, sentence, sum } from "./dom.js";
 import { groupView } from "./group.js";
 import { forget, remember } from "./history.js";
 import { keysView } from "./keys.js";
+import { announceLogout, onLogoutElsewhere } from "./logout.js";
 import { schemasView } from "./schemas.js";
 import { beginSignOn, finishSignOn } from "./sign-on.js";
 import { topicView } from "./topic.js";
@@ -40,7 +41,7 @@ function route() {
   const tabs = [...document.querySelectorAll("nav a")];
   const current = tabs.find((tab) => tab.hash === `#/${kind}`) ?? tabs[0];
   for (const tab of tabs) tab.ariaCurrent = tab === current ? "page" : null;
-  if (look) view.show({ ...look, partitions: [] });
+  if (look) view.show({ ...look, partitions: [], may: {} });
   connect();
 }
 
@@ -55,6 +56,7 @@ function connect({ type } = {}) {
 function hear(event, data, id) {
   if (event === "unread" && data.status >= 429 && data.status !== 500) reread = setTimeout(connect, REREAD_MS);
   if (event !== "cluster") return view.hear?.(event, data, id);
+  if (token.hasExpired(data.time_ms)) return askWho("Your login has expired.");
   if (look?.cluster !== data.cluster || look?.user !== data.user) forget();
   if (main.hidden) login.hidden = true;
   look = data;
@@ -64,7 +66,7 @@ function hear(event, data, id) {
   patch(source, `cluster ${look.cluster.slice(0, 8)}, as node ${look.node} sees it`);
   document.body.classList.toggle("read-only", !!look.read_only);
   patch(document.querySelector("footer"), look.read_only && sentence(`This page is read-only: ${look.read_only}.`));
-  user.hidden = !look.has_rights;
+  user.hidden = !look.has_rights && !token.get();
   user.disabled = !!look.user && !token.get();
   patch(user, user.disabled ? look.user : look.user ? `Log out ${look.user}` : "Log in");
   judge();
@@ -111,7 +113,10 @@ function lose(error) {
 function askWho(why) {
   token.forget();
   keepDraft(look?.user);
-  look = null;
+  hangUp?.();
+  clearTimeout(reread);
+  forget();
+  look = view = hangUp = place = null;
   closeDialog();
   for (const element of [main, healthBanner, source]) element.replaceChildren();
   main.hidden = user.hidden = true;
@@ -146,11 +151,26 @@ login.onsubmit = async (event) => {
   }
 };
 
+/** Clears the screen first, because the node may not respond. */
+async function logOut() {
+  const ended = token.get();
+  askWho("");
+  sessionStorage.clear();
+  login.reset();
+  try {
+    await endToken(ended);
+  } catch (error) {
+    if (!login.hidden) openLogin(`This browser has forgotten your token, but the cluster still accepts it: ${error.message}`);
+  }
+}
+
 user.onclick = () => {
   if (!look.user) return openLogin();
-  sessionStorage.clear();
-  location.reload();
+  announceLogout();
+  logOut();
 };
+onLogoutElsewhere(() => token.get() && logOut());
+addEventListener("login-ended", ({ detail }) => askWho(detail.message));
 
 document.onkeydown = (event) => {
   const field = main.querySelector("input");

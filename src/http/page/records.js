@@ -58,6 +58,12 @@ export function recordsCard(name, parameters) {
     timer ??= setTimeout(draw, read.isBusy ? REDRAW_BUSY_MS : REDRAW_MS);
   }
 
+  /** A list that is paused, or held while the user reads, hears nothing of a revoked permission from its stream. */
+  function forbid() {
+    begin({ failure: read.failure ?? "You do not have the permission to read this topic." });
+    arrange(list, []);
+  }
+
   function keepShown() {
     const order = query.first ? 1 : -1;
     read.records.sort((a, b) => order * (a.timestamp - b.timestamp || a.partition - b.partition || a.offset - b.offset));
@@ -99,7 +105,7 @@ export function recordsCard(name, parameters) {
 
   const fields = [["From", "from", "10m, date, offset"], ["Key", "key", "any"], ["Contains", "contains", "text"], ["Partition", "partition", "all"], ["Where", "where", 'customer.country = "NO" AND total > 200']];
   const columns = h("div.columns", ["Time, UTC", "Partition/offset", "Key", "Value"].map((title) => h("span", title)));
-  return { element: card("Records", [state, stop], controls("topics", name, parameters, fields), columns, list, foot), query, hear, checkTransactions };
+  return { element: card("Records", [state, stop], controls("topics", name, parameters, fields), columns, list, foot), query, hear, forbid, checkTransactions };
 }
 
 const schemaLink = (id) => (id ? h("a", { href: href("schemas", null, { id }) }, id) : "unknown");

@@ -2,6 +2,7 @@
 // session storage: `attempt` while the user is at the provider, and then `token` and `renewal`.
 
 import { parametersOf } from "./dom.js";
+import { noteLogin } from "./logout.js";
 
 const PROVIDER_MS = 5000;
 const PAGE = location.origin + location.pathname;
@@ -40,7 +41,10 @@ export async function finishSignOn() {
   const reasons = [];
   for (const kind of ["access_token", "id_token"].filter((kind) => tokens[kind])) {
     const answer = await fetch("sign-on", { method: "POST", headers: { authorization: `Bearer ${tokens[kind]}` } });
-    if (answer.ok) return keep({ issuer, kind }, tokens);
+    if (answer.ok) {
+      noteLogin();
+      return keep({ issuer, kind }, tokens);
+    }
     reasons.push(`${kind}: ${await answer.text()}.`);
   }
   throw new Error(`The cluster accepts no token from this login. ${reasons.join(" ")}`);

@@ -21,6 +21,7 @@ export function topicView(name, parameters) {
     settings.element.hidden = !topic;
     if (topic) settings.refresh();
     if (topic) records.checkTransactions();
+    if (look.may.read === false) records.forbid();
     records.hear();
   }
 

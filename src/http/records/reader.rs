@@ -382,7 +382,7 @@ mod tests {
         let wanted = Wanted::of(Query::of(&head.uri), &head, Format::Lines).unwrap();
         let mut reader = Reader::open(&stub.service, "t", wanted).await.unwrap();
         (reader.spans[0].end, reader.progressed) = (Offset(3), Instant::now() - STALL_MAX + left);
-        let origins = Origins::new(([127, 0, 0, 1], 0).into(), Vec::new(), &[]);
+        let origins = Origins::new(Vec::new(), &[]);
         let slot =
             Slot::take(&Http::new(Default::default(), Default::default(), origins).0, &stub.service, &head).unwrap();
         let write = |sink| async move { reader.run(&sink).await };

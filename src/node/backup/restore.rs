@@ -121,9 +121,6 @@ async fn choose(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Survi
             short.extend((is_before_floor || !later.is_empty()).then(|| log.name.clone()));
         }
     }
-    if choice.topic.is_none() && catalog.access().lacks_secret() {
-        surviving_data.absent.push(Absent { kind: AbsentKind::SigningKey, name: String::new() });
-    }
     short.extend(restoring.take_added(&mut surviving_data).await);
     surviving_data.absent.extend(short.iter().map(|name| Absent { kind: AbsentKind::Records, name: name.clone() }));
     surviving_data.head = head_of(floor, &list, choice, !later.is_empty(), &short);

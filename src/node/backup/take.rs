@@ -140,9 +140,15 @@ pub async fn take_with(
 async fn catalog(client: &Client) -> Result<(Arc<Catalog>, Base), RecoveryError> {
     let mut source =
         Source { asked_after: None, client, group: GroupId::CATALOG, name: "the catalog".to_owned(), at: None };
-    let base = source.base(LogPiece::Newest).await?;
+    let mut base = source.base(LogPiece::Newest).await?;
     let machine = Machine::restore(&base.state).map_err(|what| source.senseless(what))?;
-    Ok((machine.view().catalog().cloned().ok_or_else(|| source.senseless("it is not valid cluster metadata"))?, base))
+    let sent = machine.view().catalog().cloned().ok_or_else(|| source.senseless("it is not valid cluster metadata"))?;
+    // A node of the previous release sends the token signing key to administrators.
+    let catalog = sent.without_secret();
+    if catalog.access() != sent.access() {
+        base.state = Machine::Catalog(catalog.clone().into()).snapshot();
+    }
+    Ok((Arc::new(catalog), base))
 }
 
 async fn is_deleted(client: &Client, partition: &CatalogPartition) -> bool {

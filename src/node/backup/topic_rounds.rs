@@ -10,6 +10,7 @@ use balsa_common::ids::TimestampMs;
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::os::unix::fs::OpenOptionsExt;
 
 /// With more keys than this, they are divided among temporary files.
 const KEYS_IN_MEMORY: usize = 1 << 20;
@@ -69,7 +70,8 @@ impl LastUses {
     fn spill(&mut self) -> io::Result<()> {
         while self.files.len() < FILES {
             let path = std::env::temp_dir().join(format!("balsa-restore-{:032x}", rand::random::<u128>()));
-            self.files.push(BufWriter::new(File::create_new(&path)?));
+            self.files
+                .push(BufWriter::new(File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?));
             fs::remove_file(path)?;
         }
         for (id, rank) in self.ranks.drain() {

@@ -168,7 +168,10 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         issuer_token_files: Default::default(),
         tls: None,
         listeners: Vec::new(),
+        host_names: Vec::new(),
+        insecure_beyond_loopback: false,
         initial_administrator: None,
+        initial_administrator_password_file: None,
         warnings: Vec::new(),
     };
     assert_eq!(read_with(""), Ok(defaults.clone()));

@@ -59,14 +59,26 @@ impl Checker<'_> {
         raw: &Raw,
         tls: Option<&TlsOptions>,
     ) -> Result<Option<Arc<str>>, ConfigError> {
-        let Some(name) = &raw.initial_administrator else { return Ok(None) };
+        let password_file = raw.initial_administrator_password_file.as_ref();
+        let Some(name) = &raw.initial_administrator else {
+            let Some(file) = password_file else { return Ok(None) };
+            let key = "initial_administrator_password_file";
+            return Err(self.refuse(key, file, "has no effect by itself", "add initial_administrator"));
+        };
         let refuse = |problem: &str, way_out: &str| self.refuse("initial_administrator", name, problem, way_out);
         let Some(tls) = tls.filter(|tls| tls.nodes == TlsMode::Only) else {
             return Err(refuse("turns permissions on, which need TLS between nodes", "set tls_nodes = \"only\""));
         };
         let is_set = |mode: &Option<Spanned<String>>| mode.as_ref().is_some_and(|mode| mode.get_ref() != "off");
-        if tls.clients_ca.is_none() || !(is_set(&raw.tls) || raw.listeners.values().any(|it| is_set(&it.tls))) {
-            return Err(refuse("has no password, and logs in with a certificate", "set tls and tls_clients_ca"));
+        if !(is_set(&raw.tls) || raw.listeners.values().any(|it| is_set(&it.tls))) {
+            return Err(refuse("can log in only over TLS", "set tls"));
+        }
+        if tls.clients_ca.is_none() && password_file.is_none() {
+            let way_out = "set initial_administrator_password_file, or tls_clients_ca for a certificate";
+            return Err(refuse("has no way to log in", way_out));
+        }
+        if password_file.is_some() && name.get_ref().contains(':') {
+            return Err(refuse("cannot have a password", "choose a name without a colon"));
         }
         check_name(name.get_ref()).map(Some).map_err(|why| refuse("is not a valid user name", &why))
     }

@@ -90,7 +90,7 @@ struct ClusterWriter<'a> {
     cluster: ClusterId,
 }
 
-/// Creates the cluster. Its incarnations and ids are generated from `seed`, and so is a signing key if the backup has none.
+/// Creates the cluster. Its incarnations and ids are generated from `seed`, and so is its token signing key.
 ///
 /// # Errors
 /// If the surviving data is damaged, or a directory cannot be written. No node can be started then.
@@ -112,7 +112,7 @@ pub async fn found(
         }
     }
     let mut catalog = surviving_data.catalog.for_new_cluster(&registered(&genesis), &restart, keys_revision);
-    catalog.supply_secret(random.gen());
+    catalog.replace_secret(random.gen());
     if surviving_data.gives_up {
         catalog.inherit_archive(&surviving_data.catalog);
     } else if let Some(bucket) = &copier.archive {

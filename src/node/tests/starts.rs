@@ -180,17 +180,14 @@ async fn a_start_warns_of_a_reserve_below_four_files_of_the_journal() {
 
 #[tokio::test]
 async fn a_node_warns_that_rights_are_off_only_where_it_needs_them() {
-    for needs_access_control in [true, false] {
+    for needs_logins in [true, false] {
         let lines = StubNode::unfounded().await;
         let node = start(local(1), world(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
-        let mut node = Node { needs_access_control, ..node };
+        let mut node = Node { needs_logins, ..node };
         let options = ClientOptions { timeout: DEADLINE, ..ClientOptions::default() };
         let client = Client::connect(vec![node.clients.address().to_string()], options).unwrap();
         node.serve(async { drop(client.list_topics().await.unwrap()) }).await.unwrap();
-        assert_eq!(
-            lines.logged("access control is off: any client that reaches this node").len(),
-            usize::from(needs_access_control)
-        );
+        assert_eq!(lines.logged("clients without a login are refused").len(), usize::from(needs_logins));
     }
 }
 
@@ -282,14 +279,14 @@ async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_direct
 async fn a_node_looks_at_the_rights_once_it_has_tried_its_peers_and_knows_the_catalog_that_took_it_in() {
     for (nodes, joined, are_on, warnings) in [(1, 0, false, 1), (2, 0, false, 0), (1, 99, false, 0), (1, 0, true, 0)] {
         let stub = ServingNode::among(nodes).await;
-        stub.administer(Vec::from_iter(are_on.then_some(AccessChange::SwitchRest(true)))).await;
+        stub.administer(vec![AccessChange::SwitchKeys(are_on), AccessChange::SwitchRest(are_on)]).await;
         let node = start(local(1), world(), stub.log.clone(), pin!(pending())).await.unwrap().unwrap();
         let (service, peers, joined) = (stub.service.clone(), stub.router.peers().clone(), Revision(joined));
-        let mut node = Node { needs_access_control: true, service, peers, joined, ..node };
+        let mut node = Node { needs_logins: true, service, peers, joined, ..node };
         tokio::time::pause();
         assert!(tokio::time::timeout(Duration::from_millis(400), node.serve(pending())).await.is_err());
         tokio::time::resume();
-        assert_eq!(stub.logged("access control is off").len(), warnings, "{nodes}, {joined}, {are_on}");
+        assert_eq!(stub.logged("clients without a login are refused").len(), warnings, "{nodes}, {joined}, {are_on}");
     }
 }
 

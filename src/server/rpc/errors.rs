@@ -212,7 +212,9 @@ fn of_failure(failure: Failure) -> Row {
 
 fn of_access(fault: AccessFault) -> Row {
     let reason = match fault {
-        AccessFault::Full => return (Code::ResourceExhausted, Reason::LimitReached, 0, 0),
+        AccessFault::Full | AccessFault::TooManyLogouts => {
+            return (Code::ResourceExhausted, Reason::LimitReached, 0, 0)
+        }
         AccessFault::UserExists => Reason::UserExists,
         AccessFault::NoSuchUser => Reason::UnknownUser,
         AccessFault::RoleExists => Reason::RoleExists,

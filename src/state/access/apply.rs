@@ -40,6 +40,8 @@ pub enum AccessFault {
     TooManyIssuers = 14,
     #[error("another issuer has this URL; give that one all the audiences instead")]
     UrlInUse = 15,
+    #[error("too many logouts are remembered, so this token stays valid until it expires or its password changes")]
+    TooManyLogouts = 16,
 }
 
 impl AccessFault {
@@ -64,6 +66,7 @@ impl AccessFault {
             PrefixInUse,
             TooManyIssuers,
             UrlInUse,
+            TooManyLogouts,
         ]
         .into_iter()
         .find_map(|fault| (fault as u64 == number).then_some((fault, change as usize)))
@@ -91,7 +94,10 @@ impl Access {
         if next == *self {
             return Ok(None);
         }
-        (next.revision, next.secret) = (revision, *self.secret().unwrap_or(&command.secret));
+        next.revision = revision;
+        if !self.is_in_use() || next.is_secret_private != self.is_secret_private {
+            next.secret = command.secret;
+        }
         next.check().map_err(|fault| fault.to_rejection(last))?;
         Ok(Some(next))
     }
@@ -102,6 +108,7 @@ impl Access {
         let has_administrator =
             self.users.iter().any(|(name, user)| user.roles.contains(ROOT) && self.issuer_of(name).is_none());
         ensure(has_administrator || !self.is_on(), AccessFault::NoAdministrator)?;
+        self.check_logouts()?;
         ensure(self.encoded_len() <= ACCESS_BYTES_MAX, AccessFault::Full)
     }
 
@@ -109,6 +116,7 @@ impl Access {
         match change {
             AccessChange::AddUser(name) => {
                 let user = User { password_revision: revision, ..User::default() };
+                self.blocked_names.remove(&name);
                 ensure(self.users.insert(name, user).is_none(), AccessFault::UserExists)?;
             }
             AccessChange::RemoveUser(name) => {
@@ -159,6 +167,11 @@ impl Access {
             AccessChange::AddIssuer(issuer) => self.add_issuer(issuer, revision)?,
             AccessChange::ReplaceIssuer(issuer) => self.replace_issuer(issuer, revision)?,
             AccessChange::RemoveIssuer(name) => self.remove_issuer(&name)?,
+            AccessChange::BlockName(name) if self.users.contains_key(&name) => {}
+            AccessChange::BlockName(name) => _ = self.blocked_names.insert(name),
+            AccessChange::UnblockName(name) => ensure(self.blocked_names.remove(&name), AccessFault::NoSuchUser)?,
+            AccessChange::LogOut { user, token, now } => self.log_out(user, token, now)?,
+            AccessChange::ReplaceOldSecret => self.is_secret_private = true,
         }
         Ok(())
     }

@@ -11,8 +11,9 @@
 //! A snapshot contains the changes that rebuild the state from scratch.
 //! A permission on transactional ids or subjects needs level 4, in a command and in a snapshot, which then begins with 108.
 //! A permission for backups needs level 5, and so do issuers and a snapshot without the secret. See [`LEVEL_5_MARK`].
+//! Blocked names, logouts and the replacement of the secret need level 7.
 
-use super::{Access, LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
+use super::{Access, LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS, LEVEL_OF_REVOCATIONS};
 use crate::codec::{put_bytes, DecodeError, Reader};
 use crate::partition::LEVEL_OF_TRANSACTIONS;
 use crate::proposal::Proposal;
@@ -43,7 +44,7 @@ pub const LEVEL_6_MARK: u8 = 123;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessCommand {
-    /// Drawn by the service. The catalog keeps the first one.
+    /// Drawn by the service. The catalog keeps the first one, and the one that replaces an old secret.
     pub secret: [u8; 32],
     pub changes: Vec<AccessChange>,
 }
@@ -69,6 +70,10 @@ impl AccessCommand {
             AccessChange::AddIssuer(_) | AccessChange::ReplaceIssuer(_) | AccessChange::RemoveIssuer(_) => {
                 Some(LEVEL_OF_ISSUERS)
             }
+            AccessChange::BlockName(_)
+            | AccessChange::UnblockName(_)
+            | AccessChange::LogOut { .. }
+            | AccessChange::ReplaceOldSecret => Some(LEVEL_OF_REVOCATIONS),
             _ => None,
         });
         levels.max().unwrap_or(LEVEL_OF_ACCESS)
@@ -123,6 +128,7 @@ impl Access {
             changes.extend(user.roles.iter().cloned().map(|role| AccessChange::Assign { user: name.clone(), role }));
         }
         changes.extend(self.rights().cloned().map(AccessChange::Grant));
+        changes.extend(self.revocations());
         changes.extend([AccessChange::SwitchKeys(self.is_on_for_keys), AccessChange::SwitchRest(self.is_on_for_rest)]);
         AccessCommand { secret: self.secret, changes }
     }

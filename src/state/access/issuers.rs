@@ -2,9 +2,7 @@
 
 use super::apply::ensure;
 use super::{Access, AccessFault};
-use balsa_common::access::{
-    issuer_of, keeps_own_grants, GroupRole, Issuer, Kind, Right, Subject, ROOT, UNKNOWN_GROUPS,
-};
+use balsa_common::access::{issuer_of, GroupRole, Issuer, Kind, Right, Subject, ROOT, UNKNOWN_GROUPS};
 use balsa_common::ids::Revision;
 use balsa_common::level::Level;
 use balsa_common::limits::ISSUERS_MAX;
@@ -59,12 +57,6 @@ impl Access {
         let roles = issuer.into_iter().flat_map(|issuer| &issuer.roles).filter_map(|it| self.roles.get(&*it.role));
         let rights = roles.filter_map(|role| self.rights.get(&Subject::Role(role.clone()))).flatten();
         rights.filter(move |right| right.denies && right.permission.kind == kind)
-    }
-
-    /// Whether the [possible denials](Access::possible_denials) limit this grant.
-    pub(super) fn may_withhold(&self, user: &str, grant: &Right) -> bool {
-        grant.subject == Subject::AllUsers
-            || self.issuer_of(user).is_some_and(|issuer| !keeps_own_grants(issuer.options()))
     }
 
     /// An issuer from a snapshot keeps its revision.
@@ -169,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_to_all_gives_a_user_with_unknown_groups_nothing_that_a_role_of_its_issuer_is_denied() {
+    fn a_user_with_unknown_groups_gets_nothing_that_a_role_of_its_issuer_is_denied() {
         let (access, unknown) = (&mut Access::default(), &[UNKNOWN_GROUPS]);
         let issuers = [issuer("corp", &[("g", "r")]), issuer("k8s", &[])].map(AddIssuer);
         assert_eq!(
@@ -181,12 +173,12 @@ mod tests {
         assert!(reads(access, "corp:a", unknown));
         assert_eq!(fault(access, &[deny("Role:r", "t"), grant("User:corp:own")]), None);
         assert_eq!([&["g"][..], unknown, &[]].map(|groups| reads(access, "corp:a", groups)), [false, false, true]);
-        assert!(reads(access, "corp:own", unknown) && reads(access, "k8s:a", unknown));
+        assert!(!reads(access, "corp:own", unknown) && reads(access, "k8s:a", unknown));
     }
 
     #[test]
-    fn unknown_groups_withhold_a_users_own_grants_unless_its_issuer_keeps_them() {
-        for (keeps, expected) in [(None, true), (Some(true), true), (Some(false), false)] {
+    fn unknown_groups_withhold_a_users_own_grants_whatever_an_earlier_release_stored() {
+        for keeps in [None, Some(true), Some(false)] {
             let options = IssuerOptions { absent_groups_keep_own_grants: keeps, ..Default::default() };
             let (access, corp) =
                 (&mut Access::default(), AddIssuer(issuer("corp", &[("g", "r")]).with_options(options)));
@@ -194,7 +186,7 @@ mod tests {
             assert!(reads(access, "corp:a", &[UNKNOWN_GROUPS]));
             assert_eq!(fault(access, &[deny("Role:r", "t")]), None);
             let some = access.permits_some(&"corp:a".into(), &[UNKNOWN_GROUPS.into()], Operation::Read, Kind::Topic);
-            assert_eq!([reads(access, "corp:a", &[UNKNOWN_GROUPS]), some], [expected; 2]);
+            assert_eq!([reads(access, "corp:a", &[UNKNOWN_GROUPS]), some], [false; 2]);
             assert!(reads(access, "corp:a", &[]));
         }
     }

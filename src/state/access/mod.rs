@@ -7,6 +7,7 @@
 mod apply;
 mod format;
 mod issuers;
+mod revoked;
 #[cfg(test)]
 mod tests;
 
@@ -15,9 +16,12 @@ pub use format::{
     AccessCommand, KIND, KIND_WITH_ORDER, LEVEL_5_MARK, LEVEL_6_MARK, LEVEL_OF_ACCESS, LEVEL_OF_BACKUPS, LEVEL_OF_ORDER,
 };
 pub use issuers::{LEVEL_OF_ISSUERS, LEVEL_OF_ISSUER_OPTIONS};
+pub use revoked::LEVEL_OF_REVOCATIONS;
 
 use crate::catalog::validate_topic_name;
-use balsa_common::access::{Issuer, Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
+use balsa_common::access::{
+    Issuer, Kind, Mechanism, Names, Operation, Permission, Right, Subject, TokenId, Verifier, ROOT,
+};
 use balsa_common::ids::Revision;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +31,10 @@ use std::sync::Arc;
 pub struct Access {
     /// The catalog's, when this last changed. Zero: never.
     revision: Revision,
-    /// Signs tokens. It comes with the first change. Zeros in a backup that omits it.
+    /// Signs tokens. It comes with the first change. Zeros in a backup.
     secret: [u8; 32],
+    /// It was made at a feature level at which no backup contains it.
+    is_secret_private: bool,
     /// Invariant: while one of the two is on, some local user has the role `root`.
     is_on_for_keys: bool,
     is_on_for_rest: bool,
@@ -39,6 +45,10 @@ pub struct Access {
     rights: BTreeMap<Subject, BTreeSet<Right>>,
     /// Invariant: the roles of their groups exist.
     issuers: BTreeMap<Arc<str>, Issuer>,
+    /// Of removed users, whose certificates and providers' tokens still verify. Invariant: none is in `users`.
+    blocked_names: BTreeSet<Arc<str>>,
+    /// By user. Invariant: no set is empty.
+    logouts: BTreeMap<Arc<str>, BTreeSet<TokenId>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -124,6 +134,11 @@ impl Access {
         self.secret = secret;
     }
 
+    pub(crate) fn set_private_secret(&mut self, secret: [u8; 32]) {
+        self.secret = secret;
+        self.is_secret_private = true;
+    }
+
     /// Whether any rights are on.
     #[must_use]
     pub fn is_on(&self) -> bool {
@@ -184,7 +199,8 @@ impl Access {
         kind: Kind,
         only: Option<&'a Bytes>,
     ) -> (impl Iterator<Item = &'a Right> + Clone, bool) {
-        let (is_external, is_locked) = (self.issuer_of(user).is_some(), self.is_locked_out(user));
+        let is_external = self.issuer_of(user).is_some();
+        let is_locked = self.is_locked_out(user) || self.is_blocked(user);
         let is_root = !is_locked && self.roles_of(user, groups).any(|role| role == ROOT);
         let binds =
             move |right: &Right| !is_locked && (!is_root || is_external && matches!(right.subject, Subject::User(_)));
@@ -206,8 +222,7 @@ impl Access {
         let (rights, is_root) = self.deciding(user, groups, wanted.kind, only);
         let denies = |right: &Right| right.forbids(wanted.operation) && right.permission.names.overlaps(&wanted.names);
         let is_withheld = self.possible_denials(user, groups, wanted.kind).any(denies);
-        let counts =
-            |right: &&Right| right.allows(wanted.operation) && !(is_withheld && self.may_withhold(user, right));
+        let counts = |right: &&Right| right.allows(wanted.operation) && !is_withheld;
         !rights.clone().any(denies)
             && (is_root || wanted.names.is_covered_by(rights.filter(counts).map(|it| &it.permission.names)))
     }
@@ -216,13 +231,11 @@ impl Access {
     #[must_use]
     pub fn permits_some(&self, user: &Arc<str>, groups: &[String], operation: Operation, kind: Kind) -> bool {
         let (rights, is_root) = self.deciding(user, groups, kind, None);
-        let is_left = |names: &Names, may_withhold: bool| {
-            let denied = rights.clone().chain(self.possible_denials(user, groups, kind).filter(move |_| may_withhold));
-            !names.is_covered_by(denied.filter(|it| it.forbids(operation)).map(|it| &it.permission.names))
-        };
-        let mut allowing = rights.clone().filter(|right| right.allows(operation));
-        is_root && is_left(&Names::ALL, false)
-            || allowing.any(|it| is_left(&it.permission.names, self.may_withhold(user, it)))
+        let possible = self.possible_denials(user, groups, kind).filter(|_| !is_root);
+        let denied = rights.clone().chain(possible).filter(|right| right.forbids(operation));
+        let is_left = |names: &Names| !names.is_covered_by(denied.clone().map(|right| &right.permission.names));
+        let mut allowing = rights.filter(|right| right.allows(operation));
+        is_root && is_left(&Names::ALL) || allowing.any(|right| is_left(&right.permission.names))
     }
 
     /// The part that concerns one user, who may always see it.

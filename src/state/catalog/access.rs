@@ -22,7 +22,7 @@ impl Catalog {
         Ok(0)
     }
 
-    /// The catalog for a backup by a user who must not be able to sign tokens.
+    /// The catalog for a backup, whose readers must not be able to sign tokens.
     #[must_use]
     pub fn without_secret(&self) -> Catalog {
         let mut catalog = self.clone();
@@ -30,10 +30,10 @@ impl Catalog {
         catalog
     }
 
-    /// Gives a catalog from such a backup a new secret. Any other keeps its own, so that tokens stay valid.
-    pub fn supply_secret(&mut self, secret: [u8; 32]) {
-        if self.access.lacks_secret() {
-            Arc::make_mut(&mut self.access).set_secret(secret);
+    /// Gives a restored or recovered catalog its own secret: the old cluster may still run, and must not accept its tokens.
+    pub fn replace_secret(&mut self, secret: [u8; 32]) {
+        if self.access.is_in_use() {
+            Arc::make_mut(&mut self.access).set_private_secret(secret);
         }
     }
 
@@ -94,17 +94,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_catalog_without_its_secret_gets_a_new_one() {
+    fn a_restored_catalog_gets_a_new_secret_also_if_its_backup_has_one() {
         let mut story = Story::of(1);
         story.apply(&granting(Operation::Describe));
         let stripped = CatalogMachine::from(story.machine.catalog().without_secret()).snapshot();
         let whole = story.machine.snapshot();
         assert_eq!(stripped, [&[120, 100][..], &[0; 32], &whole[33..]].concat());
         assert!(CatalogMachine::restore(&[&[120][..], &whole].concat().into()).is_err());
-        for (snapshot, secret) in [(whole, [5; 32]), (stripped, [9; 32])] {
+        for snapshot in [whole, stripped] {
             let mut catalog = Catalog::clone(CatalogMachine::restore(&snapshot).unwrap().catalog());
-            catalog.supply_secret([9; 32]);
-            assert_eq!(catalog.access().secret(), Some(&secret));
+            catalog.replace_secret([9; 32]);
+            assert_eq!(catalog.access().secret(), Some(&[9; 32]));
         }
     }
 }

@@ -68,6 +68,10 @@ pub struct Journal {
     pub(super) next: Option<OpenFile>,
     /// A candidate for the next file: preallocated, but not yet listed in the identity.
     pub(super) spare: Option<Filled>,
+    /// A file that becomes the spare once it is overwritten with zeros. Invariant: there is no spare meanwhile.
+    pub(super) to_wipe: Option<Filled>,
+    /// Files of lower epochs may contain erased records.
+    pub(super) clean_epoch: u64,
     pub(super) job: Option<UpkeepJob>,
     /// The disk was too full to prepare a file. Retried when files are added or removed.
     pub(super) fill_refused: bool,
@@ -205,8 +209,15 @@ impl Journal {
     }
 
     async fn write_parts(&mut self, writes: Vec<GroupWrite>) -> Result<(), JournalError> {
+        let erases = writes.iter().any(|write| write.erases);
         for part in split(writes, self.options.group_commit_bytes_max) {
             self.write_live(part).await?;
+        }
+        if erases {
+            self.begin_erasure();
+        }
+        if self.must_leave_file() {
+            self.roll(0).await?;
         }
         self.advance_job()
     }
@@ -361,14 +372,14 @@ impl Journal {
             self.marks.write(self.boundary).await?;
             return Ok(IdleProgress::More);
         }
-        if self.has_room_further_on() {
+        if self.has_room_further_on() || self.must_leave_file() {
             self.roll(0).await?;
             return Ok(IdleProgress::More);
         }
         self.advance_job()?;
         Ok(match self.job {
             Some(_) => IdleProgress::Background,
-            None if self.has_room_further_on() => IdleProgress::More,
+            None if self.has_room_further_on() || self.must_leave_file() => IdleProgress::More,
             None => IdleProgress::Done,
         })
     }

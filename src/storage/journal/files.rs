@@ -212,9 +212,20 @@ pub(super) async fn fill_file(
     bytes: u64,
     step_bytes: u64,
 ) -> Result<Filled, JournalError> {
+    write_zeros(disk, dir, (slot, OpenMode::CreateNew), bytes, step_bytes).await
+}
+
+/// The same for a new or an existing file.
+pub(super) async fn write_zeros(
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    (slot, mode): (u64, OpenMode),
+    bytes: u64,
+    step_bytes: u64,
+) -> Result<Filled, JournalError> {
     let path = file_path(&dir, slot);
     let io = |action| JournalError::io(action, path.clone());
-    let handle = disk.open(&path, OpenMode::CreateNew, Lane::Fill).await.map_err(io("create"))?;
+    let handle = disk.open(&path, mode, Lane::Fill).await.map_err(io("create"))?;
     let mut position = 0;
     while position < bytes {
         let step = step_bytes.clamp(1, bytes - position);

@@ -116,6 +116,8 @@ pub struct GroupWrite {
     pub state: Option<StateFile>,
     /// The replica is gone for good. Nothing may be written to the group before a base of a later generation.
     pub removed: bool,
+    /// Entries that the journal no longer needs must leave its files soon. This is not stored: repeat it after a restart.
+    pub erases: bool,
 }
 
 impl GroupWrite {

@@ -3,15 +3,18 @@
 //! One job at a time runs on the disk's other threads, concurrently with the group commits. A busy journal polls the
 //! job without waiting; an idle one awaits it. If a group commit needs the next file before it is ready, one is created
 //! immediately: up to twice the size of the current file, or a small one if disk space is short.
+//!
+//! After an erasure the journal rolls early until it has left all files of that time, and overwrites them with zeros
+//! before it recycles them. That needs no more disk space than recycling does.
 
 use super::core::{Journal, OpenFile};
 use super::error::JournalError;
-use super::files::{begin_life, file_path, fill_file, Filled, IdentityFile};
+use super::files::{begin_life, file_path, fill_file, write_zeros, Filled, IdentityFile};
 use super::format::{sector_up, GROUP_COMMITS_START};
 use super::restating::{Checkpoint, Progress};
 use super::states::state_path;
 use super::JournalOptions;
-use crate::disk::{BoxFuture, Disk};
+use crate::disk::{BoxFuture, Disk, OpenMode};
 use futures::FutureExt;
 use std::io;
 use std::path::PathBuf;
@@ -69,6 +72,18 @@ impl Journal {
         let next = self.next.as_ref().map(|next| next.entry.bytes);
         let spare = self.spare.as_ref().map(|spare| spare.bytes).filter(|_| next.is_some());
         self.checkpoint.progress == Progress::Abandoned && next.max(spare) >= Some(wanted)
+    }
+
+    /// Marks all present files as containing erased records. The next one may have them from its earlier use.
+    pub(super) fn begin_erasure(&mut self) {
+        self.clean_epoch = self.epoch_next;
+        self.to_wipe = self.to_wipe.take().or(self.spare.take());
+    }
+
+    /// Whether the present file may contain erased records, and can be left without a wait.
+    pub(super) fn must_leave_file(&self) -> bool {
+        let is_settled = self.checkpoint.progress == Progress::Complete && self.older.is_empty() && self.job.is_none();
+        self.file.entry.epoch < self.clean_epoch && is_settled && self.next.is_some()
     }
 
     /// Bytes of a file that holds a checkpoint of what there is now, and as much again of live group commits that are
@@ -144,7 +159,8 @@ impl Journal {
                 if let Some(spare) = self.spare.take_if(|spare| spare.bytes >= wanted) {
                     return Ok(spare);
                 }
-                self.unneeded.extend(self.spare.take().map(|spare| file_path(&self.dir, spare.slot)));
+                let unused = self.spare.take().or(self.to_wipe.take());
+                self.unneeded.extend(unused.map(|file| file_path(&self.dir, file.slot)));
                 remove(&*self.disk, std::mem::take(&mut self.unneeded)).await?;
                 self.fill_small(small).await
             }
@@ -230,6 +246,12 @@ impl Journal {
         if !self.unneeded.is_empty() {
             return Some(self.remove_unneeded());
         }
+        let step_bytes = FILL_STEPS * self.options.step_bytes;
+        if let Some(Filled { slot, bytes, .. }) = self.to_wipe.take() {
+            let wiped = write_zeros(self.disk.clone(), self.dir.clone(), (slot, OpenMode::Existing), bytes, step_bytes);
+            let done = wiped.map(move |done| UpkeepDone::Filled(slot, done)).boxed();
+            return Some(UpkeepJob { replaces_identity: false, done });
+        }
         let bytes = self.prepared_file_bytes();
         let abandoned = self.checkpoint.progress == Progress::Abandoned;
         let recycles = !abandoned && self.older.iter().any(|file| file.entry.bytes >= bytes);
@@ -240,7 +262,6 @@ impl Journal {
         }
         self.unneeded.extend(self.spare.take().map(|spare| file_path(&self.dir, spare.slot)));
         let slot = self.take_slot();
-        let step_bytes = FILL_STEPS * self.options.step_bytes;
         let filled = fill_beside(self.disk.clone(), self.dir.clone(), slot, bytes, step_bytes, self.options);
         Some(UpkeepJob {
             replaces_identity: false,
@@ -283,8 +304,9 @@ impl Journal {
         let wanted = self.options.file_bytes.max(self.checkpoint_file_bytes());
         let kept = self.older.split_off(self.older.partition_point(|file| file.entry.epoch < first));
         for file in std::mem::replace(&mut self.older, kept) {
-            if self.spare.is_none() && file.entry.bytes >= wanted {
-                self.spare = Some(Filled { slot: file.entry.slot, bytes: file.entry.bytes, handle: file.handle });
+            if self.spare.is_none() && self.to_wipe.is_none() && file.entry.bytes >= wanted {
+                let place = if file.entry.epoch < self.clean_epoch { &mut self.to_wipe } else { &mut self.spare };
+                *place = Some(Filled { slot: file.entry.slot, bytes: file.entry.bytes, handle: file.handle });
             } else {
                 self.unneeded.push(file.entry.path(&self.dir));
             }

@@ -150,6 +150,31 @@ async fn a_deleted_value_leaves_the_segments_of_every_replica_of_an_idle_topic()
 }
 
 #[tokio::test]
+#[ignore = "slow: waits for the node's next erasure; run: cargo test --test nodes -- --ignored"]
+async fn an_erased_value_leaves_the_journal_of_a_quiet_node_also_after_a_crash() {
+    let mut cluster = Cluster::start("compaction-journal", 1).await;
+    run(&cluster, "topic create t --compact", "");
+    let journal = cluster.nodes[0].dir.join("journal");
+    let is_stored = || {
+        let mut files = fs::read_dir(&journal).unwrap().flatten();
+        files.any(|file| {
+            std::process::Command::new("grep").args(["-qs", "secret"]).arg(file.path()).status().unwrap().success()
+        })
+    };
+    for crashes in [false, true] {
+        append(&cluster, "t", "ann=secret");
+        assert!(is_stored());
+        append(&cluster, "t", "ann");
+        run(&cluster, "topic compact t", "");
+        if crashes {
+            cluster.nodes[0].kill();
+            cluster.nodes[0].start();
+        }
+        wait_for("the value to leave the journal", || (!is_stored()).then_some(()));
+    }
+}
+
+#[tokio::test]
 async fn an_erasure_that_the_minimum_lag_delays_finishes_by_itself() {
     let cluster = Cluster::start("compaction-late-erasure", 1).await;
     let is_stored = || stores(&cluster.nodes[0].dir, "secret");

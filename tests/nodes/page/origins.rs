@@ -61,7 +61,7 @@ async fn a_node_on_loopback_answers_plain_http_by_its_own_names_alone() {
         assert_eq!(status_of(address, &format!("GET /metrics HTTP/1.1\r\nhost: {host}\r\n")), 200, "{host}");
     }
     assert_eq!(status_of(address, "GET /readyz HTTP/1.0\r\n"), 200, "probes may name no host");
-    for host in ["rebound.example.org:7400", "localhost.example.org", "127.0.0.1.example.org", "0.0.0.0:7400"] {
+    for host in ["rebound.example.org:7400", "localhost.example.org", "127.0.0.1.example.org"] {
         // Such a page has the node's own origin, and may send any type.
         let headers = format!("host: {host}\r\norigin: http://{host}\r\ncontent-type: application/grpc\r\n");
         for (method, path) in PATHS.into_iter().flat_map(|path| [("GET", path), ("POST", path)]) {
@@ -75,37 +75,27 @@ async fn a_node_on_loopback_answers_plain_http_by_its_own_names_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_beyond_loopback_answers_by_any_name() {
-    let mut cluster = Cluster::laid_out_with("page-beyond", 1, "insecure_beyond_loopback = true");
-    let (address, config) = (cluster.nodes[0].client, &cluster.nodes[0].config);
-    let text = std::fs::read_to_string(config).expect("its configuration");
-    std::fs::write(config, text.replacen(&address.ip().to_string(), "0.0.0.0", 1)).expect("it can be written");
-    cluster.nodes[0].start();
-    cluster.wait_until_up().await;
-    let head = "GET /metrics HTTP/1.1\r\nhost: balsa.example.org\r\n";
-    assert_eq!(status_of(address, head), 200);
-    assert_eq!(status_of(address, &format!("{head}origin: http://other.example.org\r\n")), 403);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_page_with_a_known_name_changes_a_node_that_listens_on_all_addresses() {
-    let mut cluster =
-        Cluster::laid_out_with("page-rebinding", 1, &format!("origins = [{NAMED:?}]\ninsecure_beyond_loopback = true"));
+async fn a_node_that_listens_on_all_addresses_serves_only_addresses_and_configured_names() {
+    let settings = format!("origins = [{NAMED:?}]\nhost_names = ['service']\ninsecure_beyond_loopback = true");
+    let mut cluster = Cluster::laid_out_with("page-rebinding", 1, &settings);
     let (address, config) = (cluster.nodes[0].client, cluster.nodes[0].config.clone());
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(config, text.replacen(&address.to_string(), &format!("0.0.0.0:{}", address.port()), 1)).unwrap();
     cluster.nodes[0].start();
     cluster.wait_until_up().await;
     run(&cluster, "topic create t", "");
-    assert_eq!(status_of(address, "GET /healthz HTTP/1.1\r\nhost: rebound.example\r\n"), 200, "any name may read");
+    for path in ["/healthz", "/topics/t/records", "/v3/kv/range", "/subjects"] {
+        assert_eq!(status_of(address, &format!("GET {path} HTTP/1.1\r\nhost: rebound.example\r\n")), 403, "{path}");
+    }
     for (host, origin, status) in [
         ("rebound.example", Some("http://rebound.example"), 403),
         ("127.0.0.1.example", Some("http://127.0.0.1.example"), 403),
         ("localhost", Some("http://foreign.example"), 403),
         ("localhost", Some("null"), 403),
         ("10.0.0.7:7400", Some("http://10.0.0.7:7400"), 200),
-        ("behind-a-proxy", Some(NAMED), 200),
-        ("of-a-program.example", None, 200),
+        ("console.example.org", Some(NAMED), 200),
+        ("Service.:7400", None, 200),
+        ("service.example", None, 403),
     ] {
         for path in ["/topics/t/records", "/console/AlterTopic"] {
             let origin = origin.map(|origin| format!("origin: {origin}\r\n")).unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use super::{alone, append, done, files_below, found, found_and_start, numbers, replicas_agree, run};
 use crate::support::numbers::Numbers;
-use crate::support::secure::Secure;
+use crate::support::secure::{Certificates, Secure};
 use crate::support::{expect, free_ports, json_lines, noise, printed, said, wait_for, Cluster};
 use balsa::client::KeyRange;
 use balsa::group::machine::StateMachine;
@@ -256,7 +256,7 @@ async fn only_what_is_new_is_written_what_is_trimmed_is_thinned_out_and_damage_i
 }
 
 #[test]
-fn users_and_rights_come_back_and_only_an_administrators_backup_has_the_signing_key() {
+fn users_and_rights_come_back_but_no_token_is_valid_in_both_clusters() {
     let old = Secure::start("backup-rights", 1, "");
     let folder = old.cluster.scratch.0.join("backups").display().to_string();
     old.administer("topic create orders");
@@ -268,15 +268,17 @@ fn users_and_rights_come_back_and_only_an_administrators_backup_has_the_signing_
     fs::write(&token, printed(&old.balsa_as("billing", "user token"))).expect("a file");
     let read_by_token = format!("read orders --token-file {}", token.display());
     old.administer(&format!("backup {folder}"));
-    expect(&old.balsa_as("archive", &format!("backup {folder}-keyless --keep 1h")), 0, &[]);
+    expect(&old.balsa_as("archive", &format!("backup {folder}-other --keep 1h")), 0, &[]);
     expect(&old.balsa_as("archive", "role assign root archive"), 9, &[]);
 
-    let key = signing_key(&files_below(folder.as_ref())).expect("an administrator's backup has it");
-    for file in files_below(format!("{folder}-keyless").as_ref()) {
-        assert!(!fs::read(&file).expect("a file").windows(32).any(|bytes| bytes == key), "{}", file.display());
+    for folder in [folder.clone(), format!("{folder}-other")] {
+        assert_eq!(signing_key(&files_below(folder.as_ref())), Some([0; 32]));
     }
 
-    let mut new = Secure { cluster: Cluster::laid_out("backup-rights-new", 1), certificates: old.certificates };
+    let mut new = Secure {
+        cluster: Cluster::laid_out("backup-rights-new", 1),
+        certificates: Certificates::new("backup-rights-new"),
+    };
     expect(&found(&format!("restore {folder}"), &mut new.cluster), 2, &["access control is on"]);
     new.cluster.nodes[0].set_tls(&new.certificates.settings_of_both("only", "only"));
     expect(&found(&format!("restore {folder}"), &mut new.cluster), 0, &[]);
@@ -285,19 +287,12 @@ fn users_and_rights_come_back_and_only_an_administrators_backup_has_the_signing_
     assert_eq!(printed(&new.balsa_as("billing", "read orders")), "one\n");
     expect(&new.balsa_as("billing", "append orders two"), 9, &[]);
     expect(&new.balsa_as("", "read orders"), 9, &[]);
-    expect(&new.balsa_as("", &read_by_token), 0, &[]);
-
-    let mut new = Secure { cluster: Cluster::laid_out("backup-rights-keyless", 1), certificates: new.certificates };
-    new.cluster.nodes[0].set_tls(&new.certificates.settings_of_both("only", "only"));
-    let report = json_lines(&found(&format!("restore {folder}-keyless"), &mut new.cluster));
-    assert_eq!(report[0]["absent"][0]["kind"], "signing_key");
-    let new_key = signing_key(&files_below(&new.cluster.nodes[0].dir.join("groups/0"))).expect("it has one");
-    assert!(new_key != key && new_key != [0; 32]);
-    new.cluster.nodes[0].start();
-    new.wait_until_up();
+    let new_key = signing_key(&files_below(&new.cluster.nodes[0].dir.join("groups/0")));
+    assert!(new_key.is_some_and(|key| key != [0; 32]));
     expect(&new.balsa_as("", &read_by_token), 9, &[]);
     fs::write(&token, printed(&new.balsa_as("billing", "user token"))).expect("a file");
     assert_eq!(printed(&new.balsa_as("", &read_by_token)), "one\n");
+    expect(&old.balsa_as("", &read_by_token), 9, &[]);
 }
 
 /// From the segment with the cluster metadata, which is Raft group 0.

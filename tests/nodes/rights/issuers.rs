@@ -132,11 +132,6 @@ async fn an_external_user_has_its_own_name_in_permissions_quotas_and_the_audit_l
     expect(&with_token(&secure, &groupless, "read new"), super::changes::REFUSED, &["--absent-groups"]);
     secure.administer("grant corp:bob read topic new");
     expect(&with_token(&secure, &groupless, "read new"), super::changes::REFUSED, &["--absent-groups"]);
-    secure.administer("issuer alter corp --absent-groups own-grants");
-    secure.administer("issuer alter corp --role other=apps");
-    expect(&with_token(&secure, &groupless, "read new"), 0, &[]);
-    secure.administer("revoke corp:bob read topic new");
-    expect(&with_token(&secure, &groupless, "read new"), super::changes::REFUSED, &["--absent-groups"]);
     secure.administer("issuer alter corp --absent-groups none");
     expect(&with_token(&secure, &groupless, "read new"), 0, &[]);
     secure.administer("issuer alter corp --lock-out corp:bob");
@@ -314,5 +309,35 @@ async fn client_credentials_wait_for_the_provider_and_replace_a_refused_token_on
         let tokens = [None, Some("wrong"), Some(audience), Some("balsa")];
         provider.endpoint().tokens = tokens.map(|it| Some(provider.token(1, json!({"aud": it?})))).into();
         expect(&secure.balsa_as("", &format!("read orders --credentials {file}")), code, &[]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_providers_token_ends_with_a_logout_and_all_of_them_with_the_removal_of_their_user() {
+    let (secure, provider) = start("issuers-removal", 1).await;
+    let [first, second] = ["a", "b"].map(|id| provider.token(1, json!({"jti": id})));
+    assert_eq!(bearer(&secure, 0, &first).await.status("DELETE", "/token", None).await, 204);
+    assert_eq!([status(&secure, 0, &first).await, status(&secure, 0, &second).await], [401, 200]);
+
+    let mut stream = bearer(&secure, 0, &second).await.events(&format!("{RECORDS}?follow=true"), "first").await;
+    secure.administer("user remove corp:ann");
+    stream.until("401").await;
+    expect(&with_token(&secure, &second, "issuer check"), super::changes::REFUSED, &["removed"]);
+    assert_eq!(status(&secure, 0, &second).await, 401);
+    secure.administer("user add corp:ann");
+    assert_eq!([status(&secure, 0, &first).await, status(&secure, 0, &second).await], [401, 200]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_public_provider_needs_a_required_claim() {
+    let (secure, provider) = (Secure::start("issuers-public", 1, ""), Provider::start().await);
+    // The keys are our own provider's, so nothing else is contacted.
+    let add = format!("issuer add ci --url https://gitlab.com --keys-url {}/keys --audience balsa", provider.url);
+    expect(&secure.balsa_as(ADMINISTRATOR, &add), 2, &["--require"]);
+    secure.administer(&format!("{add} --require namespace_path=acme"));
+    expect(&secure.balsa_as(ADMINISTRATOR, "issuer alter ci --require namespace_path="), 2, &["--require"]);
+    for (namespace, expected) in [("acme", 200), ("other", 401)] {
+        let token = provider.token(1, json!({"iss": "https://gitlab.com", "namespace_path": namespace}));
+        assert_eq!(status(&secure, 0, &token).await, expected, "{namespace}");
     }
 }

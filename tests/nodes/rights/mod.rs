@@ -6,6 +6,7 @@
 pub mod caller;
 pub mod cases;
 mod changes;
+mod closed;
 mod issuers;
 mod keys_model;
 mod logins;

@@ -1,4 +1,4 @@
-//! A headless Chromium with one tab, driven by its DevTools protocol over two pipes.
+//! A headless Chromium, driven by its DevTools protocol over two pipes.
 
 use crate::support::{wait_for, Scratch};
 use serde_json::{json, Value};
@@ -34,13 +34,26 @@ impl Browser {
         let (answers, faults) = (BufReader::new(process.stdout.take().expect("a pipe")), Vec::new());
         let mut browser =
             Browser { process, answers, session: None, calls: 0, faults, _profile: profile, _alone: alone };
-        let tab = browser.call("Target.createTarget", json!({"url": "about:blank"}))["targetId"].take();
-        let attached = browser.call("Target.attachToTarget", json!({"targetId": tab, "flatten": true}));
-        browser.session = attached["sessionId"].as_str().map(String::from);
-        for domain in ["Runtime", "Log", "Performance"] {
-            browser.call(&format!("{domain}.enable"), json!({}));
-        }
+        browser.open_tab();
         browser
+    }
+
+    /// Further calls go to a new tab. Returns the previous one, for [`Browser::switch_to`].
+    pub fn open_tab(&mut self) -> Option<String> {
+        let previous = self.session.take();
+        // A tab in the background would close its stream.
+        let wanted = json!({"url": "about:blank", "newWindow": true});
+        let tab = self.call("Target.createTarget", wanted)["targetId"].take();
+        let attached = self.call("Target.attachToTarget", json!({"targetId": tab, "flatten": true}));
+        self.session = attached["sessionId"].as_str().map(String::from);
+        for domain in ["Runtime", "Log", "Performance"] {
+            self.call(&format!("{domain}.enable"), json!({}));
+        }
+        previous
+    }
+
+    pub fn switch_to(&mut self, tab: Option<String>) {
+        self.session = tab;
     }
 
     /// Null if the browser refuses, as between two documents.

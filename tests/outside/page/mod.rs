@@ -4,4 +4,5 @@ pub mod browser;
 mod console;
 mod heavy;
 mod in_browser;
+mod logins;
 mod simulation;

@@ -1,9 +1,10 @@
 //! Authorization. All permission checks are made here.
 //!
 //! `permit` refuses a request and audits the denial. `may` only returns a boolean, and is used to filter lists. While
-//! permissions are disabled, both allow everything, and `permit` records what it would have refused.
+//! permissions are disabled, both allow everything, and `permit` records what it would have refused. The exception is
+//! a client without a login at a closed listener: for it, they always count as enabled.
 
-use super::caller::Identity;
+use super::caller::{Identity, Unproven};
 use super::AccessControl;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_common::access::{Kind, Names, Operation, Permission, UNKNOWN_GROUPS};
@@ -28,6 +29,17 @@ impl AccessControl<'_> {
         check(access, user, self.service.caller.groups(), wanted)
     }
 
+    /// Refuses a client without a login at a closed listener.
+    fn require_login(self, access: &Access) -> Result<(), Cause> {
+        let why = match self.service.caller.missing_login(access) {
+            None => return Ok(()),
+            Some(Unproven::Anonymous) if !access.is_on() => Unproven::BeyondLoopback,
+            Some(why) => why,
+        };
+        self.audit_refusal(&"enter", &why);
+        Err(Cause::Unauthenticated(why))
+    }
+
     /// Judges a request that has to pass if `is_on` says so.
     pub(super) fn enforce(
         self,
@@ -35,6 +47,7 @@ impl AccessControl<'_> {
         wanted: impl FnOnce() -> Permission,
     ) -> Result<(), ServiceError> {
         let access = self.applied_access();
+        self.require_login(&access)?;
         if !access.is_in_use() {
             return Ok(());
         }
@@ -94,14 +107,12 @@ impl AccessControl<'_> {
         self.enforce(Access::is_on, || Permission::cluster(operation))
     }
 
-    /// The same for a backup. Returns whether it may contain the key that signs tokens, which would make its owner an
-    /// administrator.
-    pub(in crate::service) fn permit_backup(self) -> Result<bool, ServiceError> {
-        if self.has(&Permission::cluster(Operation::Alter)) {
-            return Ok(true);
+    /// The same for a backup.
+    pub(in crate::service) fn permit_backup(self) -> Result<(), ServiceError> {
+        match self.has(&Permission::cluster(Operation::Alter)) {
+            true => Ok(()),
+            false => self.permit_administration(Operation::Backup),
         }
-        self.permit_administration(Operation::Backup)?;
-        Ok(!self.applied_access().is_on())
     }
 
     /// The same for what a node asks before it has a place. Its key counts: that opens the nodes' port anyway.
@@ -140,6 +151,7 @@ impl AccessControl<'_> {
     /// `Unauthenticated`.
     pub fn admit(self, kind: Kind) -> Result<(), ServiceError> {
         let access = self.applied_access();
+        self.require_login(&access)?;
         match self.service.caller.user(&access) {
             Err(why)
                 if access.is_on_for(kind)
@@ -162,7 +174,7 @@ impl AccessControl<'_> {
     #[must_use]
     pub fn may_some(self, operation: Operation, kind: Kind) -> bool {
         let (access, caller) = (self.applied_access(), &self.service.caller);
-        !access.is_on_for(kind)
+        !self.rights_are_on(kind)
             || caller.user(&access).is_ok_and(|user| access.permits_some(user, caller.groups(), operation, kind))
     }
 
@@ -196,15 +208,18 @@ impl AccessControl<'_> {
         self.judge(&self.applied_access(), wanted).is_ok()
     }
 
+    /// Whether they are for this caller.
     #[must_use]
     pub fn rights_are_on(self, kind: Kind) -> bool {
-        self.applied_access().is_on_for(kind)
+        let access = self.applied_access();
+        access.is_on_for(kind) || self.service.caller.missing_login(&access).is_some()
     }
 
-    /// Whether a caller without a name can do nothing but log in.
+    /// Whether a caller without a name can do nothing but log in, at any listener.
     #[must_use]
     pub fn all_rights_are_on(self) -> bool {
-        self.rights_are_on(Kind::Keys) && self.rights_are_on(Kind::Cluster)
+        let access = self.applied_access();
+        access.is_on_for(Kind::Keys) && access.is_on_for(Kind::Cluster)
     }
 
     /// The caller's name, if it has proved one.

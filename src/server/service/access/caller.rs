@@ -2,6 +2,7 @@
 
 use super::external::Login;
 use crate::budget::Account;
+use balsa_common::access::TokenId;
 use balsa_common::dial::Channels;
 use balsa_common::ids::Revision;
 use balsa_state::access::Access;
@@ -13,6 +14,10 @@ pub(in crate::service) struct Caller {
     pub(super) identity: Identity,
     /// The provider's token that proved the identity, unless another node has verified it.
     pub(super) login: Option<Arc<Login>>,
+    /// The token that proved the identity, of Balsa or of a provider, unless another node has verified it.
+    pub(super) token: Option<TokenId>,
+    /// It came to a closed listener of this node.
+    pub(super) must_log_in: bool,
     pub(super) host: Arc<str>,
     pub(super) is_by_tls: bool,
     /// The named listener that it connected to, on whichever node.
@@ -63,10 +68,17 @@ pub enum Unproven {
     IgnoredCertificate,
     #[error("the client certificate has no valid user name; check its common name, and the node's tls_clients_names")]
     UnmatchedCertificate,
+    #[error("the user was removed, so its certificate is refused until `balsa user add` adds it again")]
+    RemovedCertificate,
+    #[error(
+        "authentication is required, because this node listens beyond loopback; to add the first user, see \
+         docs/security.md#the-first-administrator"
+    )]
+    BeyondLoopback,
 }
 
 impl Unproven {
-    /// In the order of their numbers.
+    /// Those that an identity can have, in the order of their numbers.
     const ALL: [Unproven; 9] = [
         Unproven::Anonymous,
         Unproven::WrongPassword,
@@ -89,6 +101,8 @@ impl Caller {
         Caller {
             identity: Identity::Nobody(Unproven::Anonymous),
             login: None,
+            token: None,
+            must_log_in: false,
             host: Arc::default(),
             is_by_tls: false,
             listener: None,
@@ -100,11 +114,19 @@ impl Caller {
     /// The user, if its proof still counts.
     pub(super) fn user(&self, access: &Access) -> Result<&Arc<str>, Unproven> {
         match &self.identity {
-            Identity::User(name, Credential::External(_)) => {
-                access.issuer_of(name).and(Some(name)).ok_or(Unproven::RefusedJwt)
+            Identity::User(name, _) if self.token.is_some_and(|token| access.is_logged_out(name, token)) => {
+                Err(Unproven::BadToken)
             }
+            Identity::User(name, Credential::External(_)) => access
+                .issuer_of(name)
+                .and(Some(name))
+                .filter(|name| !access.is_blocked(name))
+                .ok_or(Unproven::RefusedJwt),
             // No certificate may pass for an issuer's user.
             Identity::User(name, _) if access.issuer_of(name).is_some() => Err(Unproven::Anonymous),
+            Identity::User(name, Credential::Certificate) if access.is_blocked(name) => {
+                Err(Unproven::RemovedCertificate)
+            }
             Identity::User(name, Credential::Certificate) => Ok(name),
             Identity::User(name, Credential::Password(revision) | Credential::Token(revision)) => {
                 let counts = access.users().get(name).is_some_and(|user| user.password_revision == *revision);
@@ -112,6 +134,14 @@ impl Caller {
             }
             Identity::Nobody(why) => Err(*why),
             Identity::Node | Identity::KeyHolder => Err(Unproven::Anonymous),
+        }
+    }
+
+    /// Why it has no login, if its listener requires one.
+    pub(super) fn missing_login(&self, access: &Access) -> Option<Unproven> {
+        match self.identity {
+            Identity::User(..) | Identity::Nobody(_) if self.must_log_in => self.user(access).err(),
+            _ => None,
         }
     }
 

@@ -4,7 +4,8 @@
 //! node could restart after a crash with the old permissions, and keep them while it is partitioned.
 
 use super::caller::Identity;
-use super::implied::{check_password_holder, implied_by};
+use super::implied::{blocks_implied_by, check_password_holder, implied_by};
+use super::revoke::must_replace_secret;
 use super::AccessControl;
 use crate::hop::Hop;
 use crate::router::catalog_of;
@@ -14,7 +15,7 @@ use balsa_common::access::{AccessChange, Operation, Permission, Refusals};
 use balsa_common::ids::{NodeId, Revision};
 use balsa_common::limits::ACCESS_BYTES_MAX;
 use balsa_common::telemetry::listed;
-use balsa_state::access::{Access, AccessCommand, AccessFault};
+use balsa_state::access::{Access, AccessCommand, AccessFault, LEVEL_OF_REVOCATIONS};
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,9 +82,17 @@ impl AccessControl<'_> {
         let access = self.applied_access();
         changes.iter().try_for_each(|change| check_password_holder(change, &access)).map_err(Cause::Invalid)?;
         changes.extend(implied_by(&changes, &access));
+        if self.router.catalog().supports(LEVEL_OF_REVOCATIONS) {
+            changes.extend(blocks_implied_by(&changes));
+        }
         if !changes.is_empty() {
             self.audited(listed(&changes), self.agree_on_access(changes)).await?;
         }
+        Ok(self.await_nodes().await)
+    }
+
+    /// Waits some seconds until all nodes have the changes that this one has.
+    pub(super) async fn await_nodes(self) -> AccessChanged {
         let revision = self.access_revision();
         let nodes: Vec<NodeId> = self.router.catalog().nodes().map(|node| node.id).collect();
         let lagging = nodes.into_iter().map(|node| async move {
@@ -93,7 +102,7 @@ impl AccessControl<'_> {
             };
             (!holds).then_some(node)
         });
-        Ok(AccessChanged { revision, lagging: join_all(lagging).await.into_iter().flatten().collect() })
+        AccessChanged { revision, lagging: join_all(lagging).await.into_iter().flatten().collect() }
     }
 
     fn permit_changes(self, changes: &[AccessChange]) -> Result<(), ServiceError> {
@@ -124,14 +133,18 @@ impl AccessControl<'_> {
         Ok(())
     }
 
-    pub(super) async fn agree_on_access(self, changes: Vec<AccessChange>) -> Result<(), Cause> {
+    pub(super) async fn agree_on_access(self, mut changes: Vec<AccessChange>) -> Result<(), Cause> {
+        let last_requested = changes.len().saturating_sub(1);
+        changes.extend(must_replace_secret(&self.router.catalog()).then_some(AccessChange::ReplaceOldSecret));
         let command = AccessCommand { secret: self.service.new_secret(), changes };
         let proposal = command.change();
         at_most("the size of these changes in bytes", proposal.command.len(), ACCESS_BYTES_MAX)?;
         self.service.change_catalog("users and permissions", proposal).await.map_err(|cause| {
             let Cause::Rejected { rejection, .. } = cause else { return cause };
             let fault = AccessFault::from_rejection(rejection);
-            let named = fault.and_then(|(fault, number)| Some((fault, command.changes.get(number)?.to_string())));
+            let named = fault.and_then(|(fault, number)| {
+                Some((fault, command.changes.get(number.min(last_requested))?.to_string()))
+            });
             named.map_or(cause, |(fault, change)| Cause::Access { change, fault })
         })
     }

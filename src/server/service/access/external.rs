@@ -1,13 +1,14 @@
 //! Logins with the tokens of identity providers.
 //!
-//! A login ends when its token expires, or when a change to its issuer gives the token another meaning. Only the node that
-//! the client is connected to checks this, between requests and on open streams. So the clocks of other nodes do not matter,
+//! A login ends when its token expires or is revoked, or when a change to its issuer gives the token another meaning. Only
+//! the node that the client is connected to checks this, between requests and on open streams. So the clocks of other nodes do not matter,
 //! and an accepted request does not fail halfway with an error that clients take as final.
 
 use super::caller::{Credential, Identity, Unproven};
+use super::token::id_of;
 use super::AccessControl;
 use crate::service::{Cause, Service, ServiceError};
-use balsa_common::access::{Issuer, UNKNOWN_GROUPS};
+use balsa_common::access::{Issuer, TokenId, UNKNOWN_GROUPS};
 use balsa_common::ids::TimestampMs;
 use balsa_oidc::{Jwt, TokenError, Verified};
 use balsa_state::access::Access;
@@ -24,7 +25,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A verified token.
 pub(super) struct Login {
     pub token: Box<str>,
-    pub expires: TimestampMs,
+    pub id: TokenId,
     user: Arc<str>,
     /// Those that have roles, or [`UNKNOWN_GROUPS`].
     groups: Arc<[String]>,
@@ -38,6 +39,14 @@ impl fmt::Debug for Login {
     }
 }
 
+fn jwt_id(token: &str, expires: TimestampMs) -> TokenId {
+    id_of(token.rsplit_once('.').map_or(token, |(signed, _)| signed).as_bytes(), expires)
+}
+
+fn is_revoked(access: &Access, user: &str, token: TokenId) -> bool {
+    access.is_blocked(user) || access.is_logged_out(user, token)
+}
+
 impl Login {
     fn new(token: &str, verified: Verified, issuer: &Issuer) -> Login {
         let Verified { user, groups, expires } = verified;
@@ -45,7 +54,7 @@ impl Login {
             .into_iter()
             .filter(|group| group == UNKNOWN_GROUPS || issuer.roles_of(group).next().is_some())
             .collect();
-        Login { token: token.into(), expires, user, groups, confirmed: issuer.revision.into() }
+        Login { token: token.into(), id: jwt_id(token, expires), user, groups, confirmed: issuer.revision.into() }
     }
 
     fn identity(&self) -> Identity {
@@ -53,7 +62,8 @@ impl Login {
     }
 
     fn is_current(&self, access: &Access, now: TimestampMs) -> bool {
-        let Some(issuer) = access.issuer_of(&self.user).filter(|_| now < self.expires) else { return false };
+        let is_valid = now < self.id.expires && !is_revoked(access, &self.user, self.id);
+        let Some(issuer) = access.issuer_of(&self.user).filter(|_| is_valid) else { return false };
         if self.confirmed.load(Relaxed) != issuer.revision {
             let verified = Jwt::parse(&self.token).and_then(|jwt| jwt.verify(issuer, now));
             if !verified.is_ok_and(|verified| Login::new(&self.token, verified, issuer).identity() == self.identity()) {
@@ -121,7 +131,13 @@ impl AccessControl<'_> {
                 return Err(Cause::Overloaded(why.into()));
             }
         }
-        Ok(outcome.and_then(|(verified, issuer)| Ok((verified?, issuer))))
+        Ok(outcome.and_then(|(verified, issuer)| {
+            let verified = verified?;
+            match is_revoked(&self.applied_access(), &verified.user, jwt_id(token, verified.expires)) {
+                true => Err(TokenError::Revoked),
+                false => Ok((verified, issuer)),
+            }
+        }))
     }
 
     /// The service for a token's user. The caller has checked for TLS.
@@ -174,7 +190,7 @@ impl AccessControl<'_> {
     /// How long the caller's login lasts at most. `None` unless this node has verified a provider's token for it.
     #[must_use]
     pub fn login_lifetime(self) -> Option<Duration> {
-        let expires = self.service.caller.login.as_ref()?.expires;
+        let expires = self.service.caller.login.as_ref()?.id.expires;
         Some(Duration::from_millis(expires.0.saturating_sub(self.service.clock().now().0)))
     }
 

@@ -18,7 +18,7 @@ pub(super) fn implied_by(changes: &[AccessChange], access: &Access) -> Vec<Acces
         let (name, mechanism, is_replaced) = match change {
             AccessChange::SetVerifier(name, verifier) => (name, verifier.mechanism, true),
             AccessChange::RemoveVerifier(name, mechanism) => (name, *mechanism, false),
-            // A certificate may still prove the name, and would get what all users have.
+            // A certificate proves the name again once that is unblocked, and would get what all users have.
             AccessChange::RemoveUser(name) => {
                 let (subject, user) = (Subject::User(name.clone()), access.users().get(name));
                 let binds = |right: &&Right| match &right.subject {
@@ -41,6 +41,15 @@ pub(super) fn implied_by(changes: &[AccessChange], access: &Access) -> Vec<Acces
     }
     implied.dedup();
     implied
+}
+
+/// A removed user's certificate and provider's tokens still verify, so its name is blocked.
+pub(super) fn blocks_implied_by(changes: &[AccessChange]) -> Vec<AccessChange> {
+    let block = |change: &AccessChange| match change {
+        AccessChange::RemoveUser(name) => Some(AccessChange::BlockName(name.clone())),
+        _ => None,
+    };
+    changes.iter().filter_map(block).collect()
 }
 
 /// Refuses a first password that HTTP's basic authentication could not send.

@@ -81,12 +81,16 @@ impl AccessControl<'_> {
             return Err(Cause::Invalid(why.into()).into());
         }
         let mut options = issuer.options.as_ref().or(stored.map(Issuer::options)).cloned().unwrap_or_default();
-        let keeps_own_grants = match stored.filter(|_| !is_new) {
-            Some(stored) => stored.options().absent_groups_keep_own_grants,
-            None => Some(false),
-        };
-        options.absent_groups_keep_own_grants = options.absent_groups_keep_own_grants.or(keeps_own_grants);
+        options.absent_groups_keep_own_grants = Some(false); // for nodes of the previous release
         *issuer = issuer.clone().with_options(options);
+        if issuer.admits_anybody() {
+            return Err(Cause::Invalid(format!(
+                "anybody can get an account at {}; name yours with a required claim, as in --require \
+                 repository_owner=acme or --require hd=example.org. To accept all accounts, use --require 'sub=*'",
+                issuer.url
+            ))
+            .into());
+        }
         if is_new {
             *issuer = issuer.clone().with_revision(Revision::ZERO);
         }

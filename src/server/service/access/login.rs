@@ -70,12 +70,15 @@ impl AccessControl<'_> {
             _ => Identity::Nobody(arrival.why_unnamed()),
         };
         let (host, is_by_tls, channels) = (arrival.host().clone(), arrival.is_by_tls(), Some(arrival.channels()));
+        let listener = arrival.listener().map(|listener| listener.name.clone());
         let mut service = self.service.of(Caller {
             identity,
             login: None,
+            token: None,
+            must_log_in: self.closed_listeners().contains(&listener),
             host,
             is_by_tls,
-            listener: arrival.listener().map(|listener| listener.name.clone()),
+            listener,
             channels,
             account: arrival.account().clone(),
         });
@@ -109,7 +112,8 @@ impl AccessControl<'_> {
     }
 
     pub(super) fn with_login(self, identity: Identity, login: Option<Arc<Login>>) -> Service {
-        self.service.of(Caller { identity, login, ..Caller::clone(&self.service.caller) })
+        let token = login.as_ref().map(|login| login.id);
+        self.service.of(Caller { identity, login, token, ..Caller::clone(&self.service.caller) })
     }
 
     fn unproven(self, why: Unproven) -> Service {
@@ -138,7 +142,7 @@ impl AccessControl<'_> {
                 TokenError::Expired { .. } => self.unproven(Unproven::ExpiredJwt),
                 _ => self.unproven(Unproven::RefusedJwt),
             })),
-            false => Ok(self.with_identity(self.check_token(token).await)),
+            false => Ok(self.with_own_token(token).await),
         }
     }
 
@@ -150,15 +154,17 @@ impl AccessControl<'_> {
         }
     }
 
-    async fn check_token(self, text: &str) -> Identity {
-        let Some((token, signature)) = Token::from_text(text) else { return Identity::Nobody(Unproven::BadToken) };
+    async fn with_own_token(self, text: &str) -> Service {
+        let Some((token, signature)) = Token::from_text(text) else { return self.unproven(Unproven::BadToken) };
         let is_signed = self.applied_access().secret().is_some_and(|secret| token.signature(secret) == signature);
         if !is_signed || token.ends <= self.service.clock().now() {
-            return Identity::Nobody(Unproven::BadToken);
+            return self.unproven(Unproven::BadToken);
         }
         // Another node may have issued it for a password that has yet to arrive here.
         let _ = self.router.catalog_at(token.password_revision.0).await;
-        Identity::User(token.user, Credential::Token(token.password_revision))
+        let id = token.id();
+        let identity = Identity::User(token.user, Credential::Token(token.password_revision));
+        self.service.of(Caller { identity, login: None, token: Some(id), ..Caller::clone(&self.service.caller) })
     }
 
     /// One password is computed at a time, so guesses get one thread, which gives way to those that serve.
@@ -248,7 +254,7 @@ impl AccessControl<'_> {
         let (access, lasts_ms) = (self.applied_access(), lasts_ms.unwrap_or(TOKEN_MS));
         let user = self.service.caller.user(&access).map_err(Cause::Unauthenticated)?.clone();
         if let Some(login) = &self.service.caller.login {
-            return Ok((login.token.to_string(), login.expires));
+            return Ok((login.token.to_string(), login.id.expires));
         }
         let (Identity::User(_, Credential::Password(revision)), Some(secret)) =
             (&self.service.caller.identity, access.secret())

@@ -3,7 +3,8 @@
 //! A request enters through [`AccessControl::enter`] (`login`), which returns a service bound to its [`Caller`]. Each
 //! operation then checks every resource with `authorize` before it proposes or reads anything. Both steps use the local
 //! catalog, and never contact a majority. `changes` modifies users and permissions, `audit` writes the audit log, and
-//! `table` lists the permissions that each request needs. `external` and `issuer_keys` serve identity providers.
+//! `table` lists the permissions that each request needs. `external` and `issuer_keys` serve identity providers,
+//! and `revoke` ends tokens early.
 //!
 //! [`AccessControl`] owns the audit log and the password checks, and changes only the catalog. It calls no other
 //! capability.
@@ -19,6 +20,7 @@ mod initial;
 mod issuer_keys;
 mod keys;
 mod login;
+mod revoke;
 mod scram;
 pub mod table;
 #[cfg(test)]
@@ -38,7 +40,7 @@ use balsa_common::watch;
 use balsa_state::access::Access;
 use futures::future::BoxFuture;
 use slog::Logger;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// What all callers of a node share.
 pub(super) struct Guard {
@@ -46,6 +48,8 @@ pub(super) struct Guard {
     passwords: login::Passwords,
     logins: external::Logins,
     issuer_keys: issuer_keys::IssuerKeys,
+    /// The listeners that serve no client without a login, by name; `None` is the default one.
+    closed_listeners: OnceLock<Vec<Option<Arc<str>>>>,
     log: Logger,
     /// Wakes open streams. The catalog's own view would wake them at each change of a leader.
     revision: watch::Sender<Revision>,
@@ -54,8 +58,8 @@ pub(super) struct Guard {
 impl Guard {
     pub fn new(log: Logger) -> Guard {
         let revision = watch::Sender::new(Revision::ZERO);
-        let (passwords, logins, issuer_keys) = Default::default();
-        Guard { audit: audit::Audit::new(log.clone()), passwords, logins, issuer_keys, log, revision }
+        let (passwords, logins, issuer_keys, closed_listeners) = Default::default();
+        Guard { audit: audit::Audit::new(log.clone()), passwords, logins, issuer_keys, closed_listeners, log, revision }
     }
 }
 
@@ -85,7 +89,7 @@ impl Service {
     /// What protocols start from: one that forgot to let its caller enter would speak for nobody, not for the node.
     #[must_use]
     pub fn of_nobody(&self) -> Service {
-        self.of(Caller::nobody())
+        self.of(Caller { must_log_in: !self.access().closed_listeners().is_empty(), ..Caller::nobody() })
     }
 
     /// For what the node does in its own name, once the caller was judged.
@@ -94,7 +98,16 @@ impl Service {
     }
 }
 
-impl AccessControl<'_> {
+impl<'a> AccessControl<'a> {
+    /// Makes these listeners refuse clients without a login, even while permissions are off. Only the first call has an effect.
+    pub fn close_listeners(self, names: Vec<Option<Arc<str>>>) {
+        let _ = self.guard.closed_listeners.set(names);
+    }
+
+    fn closed_listeners(self) -> &'a [Option<Arc<str>>] {
+        self.guard.closed_listeners.get().map_or(&[], Vec::as_slice)
+    }
+
     /// Users and rights, as this node has applied them.
     fn applied_access(self) -> Arc<Access> {
         self.router.catalog().access().clone()
@@ -122,7 +135,12 @@ impl AccessControl<'_> {
                     }
                 }
             };
-            futures::join!(wake_streams, access.sum_up_refusals(), access.keep_keys_current());
+            futures::join!(
+                wake_streams,
+                access.sum_up_refusals(),
+                access.keep_keys_current(),
+                access.replace_old_secret()
+            );
         })
     }
 }

@@ -190,7 +190,7 @@ pub const TABLE: &[Row] = &[
             "AlterUserScramCredentials",
         ],
     ),
-    row(REST, "alter cluster, or backup cluster for all but the token signing key", &["/balsa.v1.Cluster/CopyLog"]),
+    row(REST, "backup cluster, or alter cluster", &["/balsa.v1.Cluster/CopyLog"]),
     row(REST, "describe cluster; to mark them as read, alter cluster", &["/balsa.v1.Cluster/ListAccounts"]),
     row(REST, "alter cluster, or a node's key", &["/balsa.v1.Nodes/Join"]),
     row(REST, "describe cluster; a user for the nodes alone", &["/balsa.v1.Cluster/Status"]),
@@ -328,7 +328,7 @@ impl AccessControl<'_> {
     /// `Unauthenticated`.
     pub fn admit_request(self, request: &str) -> Result<(), ServiceError> {
         let access = self.applied_access();
-        if !access.is_on() || self.service.caller.user(&access).is_ok() {
+        if !(access.is_on() || self.service.caller.must_log_in) || self.service.caller.user(&access).is_ok() {
             return Ok(());
         }
         row_of(request).map_or(REST, |row| row.gate).map_or(Ok(()), |kind| self.admit(kind))

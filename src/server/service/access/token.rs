@@ -5,6 +5,7 @@
 //! base64url( signature [32] | revision u64 | end u64 | name )
 //! ```
 
+use balsa_common::access::TokenId;
 use balsa_common::ids::{Revision, TimestampMs};
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 use std::sync::Arc;
@@ -22,7 +23,17 @@ pub(super) fn sign(secret: &[u8; 32], purpose: &str, bytes: &[u8]) -> blake3::Ha
     blake3::Hasher::new_keyed(secret).update(purpose.as_bytes()).update(&[0]).update(bytes).finalize()
 }
 
+/// Identifies a token by the part that is signed: some signatures can be changed and still verify.
+pub(super) fn id_of(signed: &[u8], expires: TimestampMs) -> TokenId {
+    let digest = *blake3::hash(signed).as_bytes().first_chunk().expect("a hash has 32 bytes");
+    TokenId { expires, digest: u64::from_le_bytes(digest) }
+}
+
 impl Token {
+    pub fn id(&self) -> TokenId {
+        id_of(&self.claims(), self.ends)
+    }
+
     fn claims(&self) -> Vec<u8> {
         [&self.password_revision.0.to_le_bytes(), &self.ends.0.to_le_bytes(), self.user.as_bytes()].concat()
     }

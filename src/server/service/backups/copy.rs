@@ -9,7 +9,6 @@
 use super::Backups;
 use crate::service::{Cause, ServiceError};
 use balsa_client::LogPiece;
-use balsa_common::access::Operation;
 use balsa_common::ids::{GroupId, LogIndex, TimestampMs};
 use balsa_group::driver::{CommandError, Frames};
 use balsa_group::machine::StateMachine;
@@ -49,10 +48,11 @@ impl Backups<'_> {
     /// # Errors
     /// If the replica is not here, lags or is damaged: another one may do. `Newest` needs a majority.
     pub async fn copy_log(self, group: GroupId, piece: LogPiece) -> Result<Bytes, ServiceError> {
-        let omits_secret = !self.service.access().permit_backup()? && group == GroupId::CATALOG;
+        self.service.access().permit_backup()?;
+        let omits_secret = group == GroupId::CATALOG;
         // The catalog's entries and older bases have the secret too, and no backup needs them.
         if omits_secret && !matches!(piece, LogPiece::Newest | LogPiece::State) {
-            self.service.access().permit_administration(Operation::Alter)?;
+            return Err(Cause::Invalid("only the newest snapshot of the cluster metadata can be copied".into()).into());
         }
         let catalog = self.router.catalog();
         if catalog.standing(group) == GroupStanding::Removed {

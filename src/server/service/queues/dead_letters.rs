@@ -60,7 +60,14 @@ impl WorkQueues<'_> {
     pub(super) fn check_dead_letter_authors(self, group: &str, source: &str) -> Result<(), Cause> {
         let settings = self.router.catalog().group_settings(group);
         let Some(destination) = settings.dead_letter_topic() else { return Ok(()) };
-        for author in settings.dead_letter_authors().flatten() {
+        for author in settings.dead_letter_authors() {
+            let Some(author) = author else {
+                if self.service.access().rights_are_on(Kind::Topic) {
+                    let why = "the dead letters were set up without a login; a user must set them again";
+                    return Err(Cause::Invalid(why.into()));
+                }
+                continue;
+            };
             for (operation, topic) in [(Operation::Read, source), (Operation::Write, destination)] {
                 let allowed = self.service.access().check_author(author, operation, Kind::Topic, topic);
                 allowed.map_err(|why| {
@@ -71,7 +78,7 @@ impl WorkQueues<'_> {
         Ok(())
     }
 
-    /// The groups whose dead letters are written without a check, although permissions are on.
+    /// The groups whose dead letters are held, because permissions are on and no user has set them up.
     pub(in crate::service) fn groups_without_author(self) -> Vec<Arc<str>> {
         let (catalog, is_on) = (self.router.catalog(), self.service.access().rights_are_on(Kind::Topic));
         let lacks_author =

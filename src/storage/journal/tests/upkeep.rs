@@ -301,3 +301,30 @@ fn the_next_file_is_prepared_beside_a_checkpoint_if_the_old_one_is_too_small_and
         assert_eq!(journal.identity.files, [journal.file.entry, next], "{first_kib}");
     }
 }
+
+#[test]
+fn an_erasure_removes_unneeded_entries_from_all_files_of_an_idle_or_busy_journal_and_keeps_the_others() {
+    const SECRET: &[u8] = b"very private";
+    let holds_secret = |disk: &SimDisk| {
+        let has = |path: &PathBuf| disk.content(path).unwrap().windows(SECRET.len()).any(|bytes| bytes == SECRET);
+        files(disk, "journal-0").iter().any(has)
+    };
+    // With enough entries, the secret is in the present file, in the next one and in the spare.
+    for (count, is_busy) in [(1, false), (40, false), (100, false), (100, true)] {
+        let (disk, mut journal) = with_groups(2);
+        commit(&mut journal, vec![append(2, 2, "kept")]);
+        for index in 2..2 + count {
+            commit(&mut journal, vec![append(1, index, SECRET.repeat(300))]);
+            commit(&mut journal, vec![GroupWrite::of_base(GroupId(1), base(index))]);
+            rest(&mut journal);
+        }
+        assert!(holds_secret(&disk));
+        commit(&mut journal, vec![GroupWrite { group: GroupId(1), erases: true, ..GroupWrite::default() }]);
+        match is_busy {
+            true => (2 + count..22 + count).for_each(|index| commit(&mut journal, vec![append(1, index, "x")])),
+            false => rest(&mut journal),
+        }
+        assert!(!holds_secret(&disk), "{count} entries, busy: {is_busy}");
+        assert_eq!(open(&disk.crash(0)).1.groups[&GroupId(2)].entries, [entry(2, "kept")]);
+    }
+}

@@ -114,7 +114,7 @@ kinds! {
         text: "the link between nodes {node} and {peer} was bad; their leaders return if it stays healthy",
     }
     PermissionsOff = "permissions_off", NOTE.local() => {
-        text: "permissions are off, but nodes listen beyond loopback: every client that can connect has full access; \
+        text: "permissions are off, but nodes listen beyond loopback: every client that they serve has full access; \
                see docs/security.md",
     }
     ListenerMissing = "listener_missing", WARNING => {
@@ -294,8 +294,8 @@ kinds! {
         text: "node {node} cannot write the dead letters of {log}: {detail}",
         advice: "The failed records wait, and many of them stop the queue. See docs/queues.md#dead-letters.",
     }
-    DeadLettersWithoutAuthor = "dead_letters_without_author", NOTE => {
-        text: "the dead letters of these share groups are written without a permission check: {detail}",
+    DeadLettersWithoutAuthor = "dead_letters_without_author", WARNING => {
+        text: "the dead letters of these share groups are held, because they were set up without a login: {detail}",
         advice: "Set them again with `balsa consumers alter GROUP --dead-letters TOPIC`. See docs/queues.md#permissions.",
     }
     SchemaIndexesDiffer = "schema_indexes_differ", NOTE => {

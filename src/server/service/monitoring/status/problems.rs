@@ -52,9 +52,9 @@ impl Monitoring<'_> {
             let stopped = Vec::from_iter(down.iter().copied().filter(is_stopped));
             problems.extend(catalog.partitions().filter_map(|it| lost_majority(it, &stopped)).take(NAMED_MAX));
         }
-        let unchecked = self.service.queues().groups_without_author();
-        if !unchecked.is_empty() {
-            let detail = balsa_common::telemetry::listed_up_to(NAMED_MAX, unchecked.iter());
+        let held = self.service.queues().groups_without_author();
+        if !held.is_empty() {
+            let detail = balsa_common::telemetry::listed_up_to(NAMED_MAX, held.iter());
             problems.push(Problem { detail, ..Problem::new(Kind::DeadLettersWithoutAuthor) });
         }
         if !catalog.supports(self.router.floor()) {

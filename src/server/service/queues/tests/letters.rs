@@ -45,18 +45,20 @@ async fn letters_wait_while_an_author_lacks_a_permission_or_is_removed() {
 }
 
 #[tokio::test]
-async fn a_setting_without_an_author_works_and_is_listed_while_permissions_are_on() {
+async fn a_setting_without_an_author_holds_its_letters_and_is_listed_while_permissions_are_on() {
     let leader = Leader::with_three_rejected(&[DEAD_LETTERS, COPIES]).await;
     let (dead, queues) = (leader.stub.topic("dead", 1, 1)[0], leader.stub.service.queues());
     assert!(queues.groups_without_author().is_empty());
     leader.stub.allow_ann(&PERMISSIONS);
-    leader.archive_failed().await;
-    assert_eq!(leader.letters(dead).await.len(), 3);
     for setting in [DEAD_LETTERS, COPIES] {
+        leader.archive_failed().await;
+        assert_eq!((leader.counts().failed, leader.stub.proposed(dead).len()), (3, 0));
         assert_eq!(queues.groups_without_author(), [Arc::<str>::from("g")]);
         leader.set_as("ann", setting).await;
     }
     assert!(queues.groups_without_author().is_empty());
+    leader.archive_failed().await;
+    assert_eq!(leader.letters(dead).await.len(), 3);
 }
 
 #[tokio::test]
