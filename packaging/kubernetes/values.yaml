@@ -19,8 +19,13 @@ tls:
   secret: ""
   # `also` accepts plaintext clients too.
   clients: only
-# Must be true as long as plaintext connections are accepted: every pod that reaches a node can then read and write.
+# Must be true as long as plaintext connections are accepted, or clients do not log in: every pod that reaches a node can then read
+# and write. Otherwise a new cluster starts with permissions on, and with the administrator `admin`.
 insecure: false
+# A secret with that administrator's first `password`. By default the chart generates one, in the secret RELEASE-admin.
+adminSecret: ""
+# For an existing cluster that served clients without a login: confirms that you have run `balsa rights on`.
+permissionsOn: false
 
 # Gives the nodes a token with which they can fetch the keys of service accounts. See docs/reference/identity-providers.md.
 serviceAccountToken: false
@@ -73,7 +78,7 @@ backup:
   keep: ""
   # As `balsa backup --no-verify`: jobs do not read the whole backup back, and so do not notice damage.
   noVerify: false
-  # With permissions on: a secret with `username` and `password` of a user who has `backup cluster`.
+  # With permissions on: a secret with `username` and `password` of a user who has `backup cluster`. By default, the chart's administrator.
   userSecret: ""
 
   # The rest applies to a restore too.
@@ -101,7 +106,7 @@ mirror:
   from: ""
   # A secret with client.properties and any keystores. It is mounted at /etc/balsa/source.
   secret: ""
-  # With permissions on: a secret with `username` and `password` of a user of this cluster.
+  # With permissions on: a secret with `username` and `password` of a user of this cluster. By default, the chart's administrator.
   userSecret: ""
   # More arguments, such as [--rate, 50MB].
   options: []

@@ -62,6 +62,10 @@ tls_nodes = "only"
 tls_certificate = "/etc/balsa/tls/tls.crt"
 tls_key = "/etc/balsa/tls/tls.key"
 tls_ca = "/etc/balsa/tls/ca.crt"
+{{- if include "balsa.adminSecret" . }}
+initial_administrator = "admin"
+initial_administrator_password_file = "/etc/balsa/admin/password"
+{{- end }}
 {{- end }}
 {{- with int .Values.levelMax }}
 level_max = {{ . }}

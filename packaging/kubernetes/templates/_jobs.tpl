@@ -47,14 +47,7 @@ spec:
         {{- if $values.tls.secret }}
         - {name: BALSA_TLS_CA, value: /etc/balsa/tls/ca.crt}
         {{- end }}
-        {{- with $backup.userSecret }}
-        - name: BALSA_USER
-          valueFrom:
-            secretKeyRef: {name: {{ quote . }}, key: username}
-        - name: BALSA_PASSWORD
-          valueFrom:
-            secretKeyRef: {name: {{ quote . }}, key: password}
-        {{- end }}
+        {{- include "balsa.login" (dict "root" .root "secret" $backup.userSecret) | nindent 8 }}
         {{- end }}
       terminationMessagePolicy: FallbackToLogsOnError
       resources: {{ default $values.resources $backup.resources | toJson }}

@@ -34,10 +34,7 @@ spec:
             {{- if .Values.tls.secret }}
             - {name: BALSA_TLS_CA, value: /etc/balsa/tls/ca.crt}
             {{- end }}
-            {{- with $mirror.userSecret }}
-            - {name: BALSA_USER, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: username}}}
-            - {name: BALSA_PASSWORD, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: password}}}
-            {{- end }}
+            {{- include "balsa.login" (dict "root" . "secret" $mirror.userSecret) | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ default dict $mirror.resources | toJson }}
           securityContext: {{- include "balsa.containerSecurity" . | nindent 12 }}

@@ -1,6 +1,8 @@
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
 {{- $zones := default dict .Values.zones }}
 {{- $pods := list .Chart.Version (omit .Values "replicas" "storage" "restartPods" "backup") | toJson | sha256sum }}
+{{- $admin := include "balsa.adminSecret" . }}
+{{- include "balsa.checkLogins" . }}
 {{- include "balsa.checkRestart" (dict "root" . "checksum" $pods) }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -10,6 +12,8 @@ metadata:
   annotations:
     checksum/pods: {{ quote $pods }}
     balsa/data-dir: {{ include "balsa.dataDir" . }}
+    balsa/logins: {{ ternary "required" "optional" (not .Values.insecure) }}
+    balsa/admin-secret: {{ quote $admin }}
 spec:
   replicas: {{ if include "balsa.isRestoring" . }}0{{ else }}{{ .Values.replicas }}{{ end }}
   serviceName: {{ .Release.Name }}-nodes
@@ -102,6 +106,9 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - name: POD_HOST
               value: $(POD_NAME).{{ include "balsa.domain" . }}
+            # Not in the configuration file, which the previous release must be able to read.
+            - name: BALSA_HOST_NAMES
+              value: {{ include "balsa.hostNames" . | quote }}
             # For `kubectl exec POD -- balsa ...`.
             - name: BALSA_SERVERS
               value: $(POD_HOST):7400
@@ -109,6 +116,7 @@ spec:
             - name: BALSA_TLS_CA
               value: /etc/balsa/tls/ca.crt
             {{- end }}
+            {{- include "balsa.login" (dict "root" .) | nindent 12 }}
           ports:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
@@ -138,6 +146,9 @@ spec:
             - {name: config, mountPath: /etc/balsa/config, readOnly: true}
             {{- if .Values.tls.secret }}
             - {name: tls, mountPath: /etc/balsa/tls, readOnly: true}
+            {{- end }}
+            {{- if $admin }}
+            - {name: admin, mountPath: /etc/balsa/admin, readOnly: true}
             {{- end }}
             {{- if $zones.enabled }}
             - {name: zone, mountPath: /etc/balsa/zone, readOnly: true}
@@ -170,6 +181,10 @@ spec:
         {{- end }}
         - name: config
           configMap: {name: {{ .Release.Name }}}
+        {{- with $admin }}
+        - name: admin
+          secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
+        {{- end }}
         {{- with .Values.tls.secret }}
         - name: tls
           secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
