@@ -13,6 +13,7 @@ mod error;
 pub mod identity;
 pub mod joining;
 pub mod marker;
+mod members;
 mod older_data;
 mod password_file;
 pub mod recovery;
@@ -26,10 +27,10 @@ mod warnings;
 mod world;
 
 pub use error::NodeError;
+pub use password_file::read_password;
 pub use world::{Sizes, World};
 
-use balsa_common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
-use balsa_common::level::{Level, Program};
+use balsa_common::ids::{GroupId, Incarnation, ReplicaId, Revision};
 use balsa_common::limits::{BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, NODES_MAX, SCRUB_ROUND_MS, SCRUB_SECOND_BYTES};
 use balsa_common::metrics::Metrics;
 use balsa_common::{telemetry, watch};
@@ -39,22 +40,22 @@ use balsa_group::replica::ReplicaOptions;
 use balsa_group::timing;
 use balsa_kafka::KafkaOptions;
 use balsa_listener::{Listener, ListenerOptions};
-use balsa_peers::{Events, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOptions};
+use balsa_peers::{Events, PeerIdentity, PeerServer, Peers, PeersOptions};
 use balsa_server::event_loops;
 use balsa_server::router::Router;
 use balsa_server::service::{ClientPorts, Service};
 use balsa_server::tls::{Tls, TlsMode};
-use balsa_state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
+use balsa_state::catalog::{Bootstrap, TopicDefaults};
 use balsa_state::Machine;
 use balsa_storage::disk::Disk;
 use balsa_storage::journal::{self, Journal, JournalHandle, JournalIdentity, Recovered};
 use balsa_storage::segments::SegmentsOptions;
-use bootstrap::{found, introduction, BootstrapError, BootstrapOptions};
+use bootstrap::{found, introduction, BootstrapError};
 use config::NodeConfig;
 use futures::future::BoxFuture;
 use identity::{DataDir, Genesis};
 use joining::{join, JoinError, JoinOptions};
-pub use password_file::read_password;
+use members::{bootstrap, bootstrap_options, founders, registration};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use recovery::{retired, Copier, CopySizes};
@@ -657,53 +658,6 @@ fn random_incarnation(random: &mut StdRng) -> Incarnation {
     let mut incarnation = Incarnation::default();
     random.fill_bytes(&mut incarnation.0);
     incarnation
-}
-
-fn bootstrap_options(config: &NodeConfig, level: Level) -> BootstrapOptions {
-    let me = &config.me;
-    BootstrapOptions {
-        founders: config.nodes.iter().map(|node| (node.id, node.peer.clone())).collect(),
-        client_address: me.client.clone(),
-        peer_address: me.peer.clone(),
-        level,
-        marker: config.marker.clone(),
-    }
-}
-
-/// The initial members. Addresses from the configuration take precedence, because a member may have moved since
-/// bootstrap.
-fn founders(genesis: &Genesis, config: &NodeConfig) -> BTreeMap<NodeId, PeerAddress> {
-    let configured = |id| config.nodes.iter().find(|node| node.id == id).map(|node| node.peer.clone());
-    let founders = genesis.founders.iter().map(|(id, founder)| {
-        let address = configured(*id).unwrap_or_else(|| founder.peer_address.clone());
-        let level = Level::FIRST; // until the catalog is known
-        (*id, PeerAddress { incarnation: Some(founder.incarnation), address, level })
-    });
-    founders.collect()
-}
-
-fn registration(config: &NodeConfig, id: NodeId, incarnation: Incarnation) -> NodeRegistration {
-    let me = &config.me;
-    NodeRegistration {
-        id,
-        incarnation,
-        client_address: me.client.as_str().into(),
-        peer_address: me.peer.as_str().into(),
-        version: VERSION.into(),
-    }
-}
-
-/// The command that creates the cluster at this feature level.
-fn bootstrap(genesis: &Genesis, level: Level) -> Bootstrap {
-    let program = Program { version: VERSION, written: level, known: level };
-    let founders = genesis.founders.iter().map(|(id, node)| NodeRegistration {
-        id: *id,
-        incarnation: node.incarnation,
-        client_address: node.client_address.as_str().into(),
-        peer_address: node.peer_address.as_str().into(),
-        version: program.to_string().into(),
-    });
-    Bootstrap { cluster_id: genesis.cluster_id, founders: founders.collect() }
 }
 
 #[cfg(test)]

@@ -6,12 +6,15 @@ mod starts;
 pub(super) mod stored;
 
 use super::*;
+use crate::bootstrap::BootstrapOptions;
 use balsa_common::clock::Clock;
-use balsa_common::ids::{GroupId, LogIndex};
+use balsa_common::ids::{GroupId, LogIndex, NodeId};
+use balsa_common::level::Level;
 use balsa_group::driver::DriverError;
 use balsa_group::effects::UnknownCommand;
 use balsa_group::host::HostError;
 use balsa_group::replica::ReplicaError;
+use balsa_state::catalog::NodeRegistration;
 use balsa_storage::disk::sim::SimDisk;
 use balsa_storage::journal::JournalError;
 use balsa_storage::journal::JournalOptions;

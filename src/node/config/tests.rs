@@ -458,7 +458,7 @@ fn listeners_and_administrators_that_could_not_work_are_refused() {
         (&format!("listeners.{} = {{listen = '127.0.0.1:1'}}", "x".repeat(502)), "513 bytes"),
         ("initial_administrator = 'ann'", "tls_nodes"),
         (&format!("{secure}\ntls_nodes = 'only'\ntls = 'only'"), "tls_clients_ca"),
-        (&format!("{secure}\ntls_nodes = 'only'\ntls_clients_ca = 'a'"), "set tls "),
+        (&format!("{secure}\ntls_nodes = 'only'\ntls_clients_ca = 'a'"), "only over TLS"),
     ] {
         let refusal = read_with(lines).unwrap_err();
         assert!(refusal.contains(names), "{lines}: {refusal}");
