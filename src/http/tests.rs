@@ -469,7 +469,7 @@ async fn another_site_may_link_to_a_node_and_ask_nothing_else_and_only_a_named_p
         ("OPTIONS /token", of("http://localhost:7401"), 403),
         ("GET /healthz", [("host", "console.example.org:1"), ("accept", "*/*")], 200),
         ("GET /healthz", [("host", "LOCALHOST"), ("accept", "*/*")], 200),
-        ("GET /healthz", [("host", "192.0.2.7:7400"), ("accept", "*/*")], 403),
+        ("GET /healthz", [("host", "192.0.2.7:7400"), ("accept", "*/*")], 200),
         ("GET /healthz", [("host", "other.invalid"), ("content-type", "application/grpc")], 403),
     ] {
         let answer = http.ask(Proof::Plain, line, &headers).await;
@@ -477,7 +477,7 @@ async fn another_site_may_link_to_a_node_and_ask_nothing_else_and_only_a_named_p
         assert_eq!((answer.status().as_u16(), allowed), (status, None), "{line} {headers:?}");
     }
     for (header, why) in
-        [(("origin", "null"), "requests from another origin"), (("host", "x.invalid"), "this node listens on loopback")]
+        [(("origin", "null"), "requests from another origin"), (("host", "x.invalid"), "without TLS, this node")]
     {
         assert!(whole(http.ask(Proof::Plain, "GET /healthz", &[header]).await).await.1.starts_with(why));
     }

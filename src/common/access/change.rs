@@ -171,7 +171,7 @@ impl TryFrom<wire::AccessChange> for AccessChange {
             Change::UnblockName(name) => AccessChange::UnblockName(check_name(&name)?),
             Change::Logout(Logout { user, expires_ms, digest, now_ms }) => {
                 let token = TokenId { expires: TimestampMs(expires_ms), digest };
-                AccessChange::LogOut { user: user.into(), token, now: TimestampMs(now_ms) }
+                AccessChange::LogOut { user: check_name(&user)?, token, now: TimestampMs(now_ms) }
             }
             Change::ReplaceOldSecret(_) => AccessChange::ReplaceOldSecret,
         })

@@ -6,6 +6,8 @@ use balsa_common::ids::{Digest, LogIndex, Term, TimestampMs};
 use balsa_common::results::CommandResult;
 use balsa_group::driver::stub::CopyRequest;
 use balsa_group::driver::{DriverRequest, Frames};
+use balsa_group::machine::StateMachine;
+use balsa_state::{catalog::Catalog, Machine};
 use balsa_storage::disk::sim::SimDisk;
 use balsa_storage::journal::base::Base;
 use balsa_storage::segments::{EntryKind, Frame, Item, Segments, SegmentsError, SegmentsOptions};
@@ -165,11 +167,12 @@ async fn a_missing_file_is_damage_that_names_its_entries() {
 async fn copied() -> (ServingNode, GroupId) {
     let node = ServingNode::among(1).await;
     let base = |index| Base { index: LogIndex(index), ..Base::default() };
+    let state = Machine::Catalog(Catalog::clone(&node.catalog()).into()).snapshot();
     node.driver().script = Some(Box::new(move |request| {
         let DriverRequest::Copy { wanted, .. } = request else { return Some(request) };
         match wanted {
             CopyRequest::Oldest(reply) => drop(reply.send(Ok(base(3)))),
-            CopyRequest::Agreed(reply) => drop(reply.send(base(8))),
+            CopyRequest::Agreed(reply) => drop(reply.send(Base { state: state.clone(), ..base(8) })),
             CopyRequest::Frames { from, end, bytes_max, reply } => drop(reply.send(match (from.0, end.0) {
                 (..4, _) => Ok(Frames::Trimmed),
                 (6, _) => Err(SegmentsError::Removed { file: "segment".into() }),
@@ -197,15 +200,17 @@ async fn only_the_end_of_a_log_needs_a_majority_and_only_that_of_the_catalog_is_
     let (node, partition) = copied().await;
     let calls = calls(&node);
     for (group, lines) in [(partition, 0), (CATALOG, 1)] {
-        let base = |oldest| {
-            calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, oldest, ..Default::default() }))
-        };
-        assert_eq!(Base::decode(answer(base(false)).await.piece).unwrap().index, LogIndex(8));
+        let base = || calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, ..Default::default() }));
+        assert_eq!(Base::decode(answer(base()).await.piece).unwrap().index, LogIndex(8));
         assert_eq!(node.logged("copy the cluster metadata for a backup").len(), lines);
         node.set_majority(group, false);
-        assert_eq!(refusal(base(false)).await.0, Reason::NoQuorum);
-        assert_eq!(Base::decode(answer(base(true)).await.piece).unwrap().index, LogIndex(3));
+        assert_eq!(refusal(base()).await.0, Reason::NoQuorum);
     }
+    let oldest = |group: GroupId| {
+        calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, oldest: true, ..Default::default() }))
+    };
+    assert_eq!(Base::decode(answer(oldest(partition)).await.piece).unwrap().index, LogIndex(3));
+    assert_eq!(refusal(oldest(CATALOG)).await.0, Reason::InvalidArgument, "it would have the signing key");
 }
 
 #[tokio::test]

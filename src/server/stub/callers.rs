@@ -7,7 +7,7 @@ use crate::service::{KeysAt, LocalKeys, Service};
 use balsa_common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
 use balsa_common::ids::{GroupId, TopicId};
 use balsa_common::tls::TlsMode;
-use balsa_state::access::AccessCommand;
+use balsa_state::access::{AccessCommand, LEVEL_OF_REVOCATIONS};
 use balsa_state::catalog::{CatalogCommand, TopicKind};
 use bytes::Bytes;
 
@@ -47,7 +47,10 @@ impl ServingNode {
 
     /// The cluster agrees on changes of rights, and this node has yet to hear of them.
     pub fn change_rights_elsewhere(&self, changes: impl Into<Vec<AccessChange>>) {
-        let command = AccessCommand { secret: [5; 32], changes: changes.into() };
+        // As a node's first change does. Otherwise this node would replace the key, which tests know.
+        let mut changes = changes.into();
+        changes.extend(self.node.catalog().supports(LEVEL_OF_REVOCATIONS).then_some(AccessChange::ReplaceOldSecret));
+        let command = AccessCommand { secret: [5; 32], changes };
         self.node.agree_elsewhere(GroupId::CATALOG, &command.change().command);
     }
 

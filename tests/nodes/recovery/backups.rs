@@ -2,7 +2,7 @@
 
 use super::{alone, append, done, files_below, found, found_and_start, numbers, replicas_agree, run};
 use crate::support::numbers::Numbers;
-use crate::support::secure::{Certificates, Secure};
+use crate::support::secure::Secure;
 use crate::support::{expect, free_ports, json_lines, noise, printed, said, wait_for, Cluster};
 use balsa::client::KeyRange;
 use balsa::group::machine::StateMachine;
@@ -275,10 +275,7 @@ fn users_and_rights_come_back_but_no_token_is_valid_in_both_clusters() {
         assert_eq!(signing_key(&files_below(folder.as_ref())), Some([0; 32]));
     }
 
-    let mut new = Secure {
-        cluster: Cluster::laid_out("backup-rights-new", 1),
-        certificates: Certificates::new("backup-rights-new"),
-    };
+    let mut new = Secure::around("backup-rights-new", Cluster::laid_out("backup-rights-new", 1));
     expect(&found(&format!("restore {folder}"), &mut new.cluster), 2, &["access control is on"]);
     new.cluster.nodes[0].set_tls(&new.certificates.settings_of_both("only", "only"));
     expect(&found(&format!("restore {folder}"), &mut new.cluster), 0, &[]);

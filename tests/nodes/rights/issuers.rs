@@ -158,7 +158,7 @@ async fn an_external_user_has_its_own_name_in_permissions_quotas_and_the_audit_l
     assert_eq!(ann.http(RECORDS, None).await.0, 403);
     assert!(secure.administer("rights").contains("group root of corp"), "it is listed among the administrators");
     secure.administer("user add corp:eve");
-    expect(&secure.balsa_as(ADMINISTRATOR, "user remove corp:eve"), 0, &["--lock-out eve"]);
+    secure.administer("user remove corp:eve");
     secure.administer("issuer alter corp --lock-out eve");
     expect(&with_token(&secure, &admin, "issuer remove corp"), 0, &["--lock-out eve"]);
     assert_eq!(ann.http(RECORDS, None).await.0, 401);
@@ -322,7 +322,8 @@ async fn a_providers_token_ends_with_a_logout_and_all_of_them_with_the_removal_o
     let mut stream = bearer(&secure, 0, &second).await.events(&format!("{RECORDS}?follow=true"), "first").await;
     secure.administer("user remove corp:ann");
     stream.until("401").await;
-    expect(&with_token(&secure, &second, "issuer check"), super::changes::REFUSED, &["removed"]);
+    let checked = secure.balsa_at(&secure.cluster.servers()[0], "", "issuer check", second.as_bytes());
+    expect(&checked, super::changes::REFUSED, &["removed"]);
     assert_eq!(status(&secure, 0, &second).await, 401);
     secure.administer("user add corp:ann");
     assert_eq!([status(&secure, 0, &first).await, status(&secure, 0, &second).await], [401, 200]);

@@ -98,8 +98,11 @@ fn removing_a_user_does_not_let_its_certificate_back_in() {
     expect(&read(), 0, &[]);
     for denial in ["role assign r gone", "grant --deny gone all topic *"] {
         secure.administer(denial);
-        expect(&secure.balsa(&["user", "remove", "gone"]), 0, &["may not"]);
-        expect(&read(), 9, &[]);
+        secure.administer("user remove gone");
+        expect(&read(), 9, &["removed"]);
+        // Its deny rules outlast the removal.
+        secure.administer("user forget gone");
+        expect(&read(), 9, &["may not"]);
         secure.add_user("gone", &[]);
         secure.balsa(&["revoke", "--deny", "gone", "read", "topic", "t"]);
     }

@@ -258,7 +258,8 @@ async fn the_permission_for_backups_reaches_neither_users_nor_the_entries_of_the
         LogPiece::Frames { from: LogIndex(2), end: LogIndex(9) },
         LogPiece::Snapshot { index: LogIndex(1), position: 0 },
     ] {
-        needs("alter cluster", ann.backups().copy_log(balsa_common::ids::GroupId::CATALOG, piece));
+        let refusal = outcome(ann.backups().copy_log(GroupId::CATALOG, piece).await);
+        assert!(refusal.starts_with("only the newest snapshot"), "{refusal}");
     }
 }
 
