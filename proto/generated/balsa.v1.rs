@@ -2875,7 +2875,7 @@ pub enum Reason {
     PermissionDenied = 25,
     /// a record for a compacted topic has no key
     KeyMissing = 26,
-    /// the topic is a mirror's copy, and has not been promoted
+    /// the topic is a copy that has not been promoted, or has moved away
     ReadOnly = 27,
     /// this and the next three are in the details of etcd's calls
     KeyNotFound = 28,

@@ -274,7 +274,7 @@ impl InitArgs {
 }
 
 /// As one word for a shell.
-fn quoted(path: &Path) -> String {
+pub(crate) fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     match text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-@:".contains(it)) {
         true => text,

@@ -2,6 +2,8 @@
 //!
 //! The configurations are written last, so no node can start from an incomplete directory.
 
+mod deployment;
+
 use super::copying::{copy_failed, with_bar};
 use super::exit::Failure;
 use super::local::{config_file, folder, make_certificates, node_dir, PORT_DEFAULT};
@@ -35,7 +37,7 @@ pub(super) struct NewClusterArgs {
     dir: PathBuf,
     /// One configuration file per new node [default: local nodes, for `balsa up`]
     ///
-    /// You can use the files of old nodes that are gone. DIR receives copies with the new node ids.
+    /// You can use the files of old nodes that are gone; `restore` then needs --old-nodes-gone. DIR receives copies with the new node ids.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["nodes", "port"])]
     config: Vec<PathBuf>,
     /// Number of local nodes [default: as in the old cluster]
@@ -69,6 +71,26 @@ impl NewClusterArgs {
             ))),
             None => Ok(()),
         }
+    }
+
+    /// The new nodes notice an old one that answers at such an address, but not one that only their clients can reach.
+    pub(super) fn refuse_old_addresses(&self, old: &Catalog) -> Result<(), Failure> {
+        let old = old.nodes().flat_map(|node| old.listeners_of(node.id).values().chain([&node.client_address]));
+        let old = BTreeSet::from_iter(old.map(|address| &**address));
+        for file in &self.config {
+            let config = read_config(file, None)?;
+            let mut own = config.listeners.iter().map(|listener| &listener.advertised).chain([&config.me.client]);
+            if let Some(address) = own.find(|address| old.contains(address.as_str())) {
+                let why = format!(
+                    "{} advertises {address}, as an old node did, so clients could write to the old cluster",
+                    file.display()
+                );
+                return Err(Failure::precondition(why)
+                    .advised("for a drill, omit --config or use other addresses")
+                    .advised("if the old nodes will never run again, add --old-nodes-gone"));
+            }
+        }
+        Ok(())
     }
 
     /// Writes the cluster. If that fails, the folder is left empty.
@@ -105,10 +127,16 @@ impl NewClusterArgs {
             bytes.filter(|_| surviving_data.large_states.is_empty()) // their new size is not known yet
         };
         let founded = with_bar(copier, "copied", total_bytes, founding).await.map_err(copy_failed)?;
+        if self.config.is_empty() && nodes[0].is_tls_only {
+            deployment::write_credentials(&self.dir, surviving_data.catalog.access(), &nodes)?;
+        }
+        for (file, node) in self.config.iter().zip(&nodes) {
+            deployment::write_config(&self.dir, file, node, &nodes)?;
+        }
         for Planned { node, settings } in planned {
             let file = config_file(&self.dir, node.id.0);
             let written =
-                balsa_storage::disk::replace_file(&*copier.disk, &file, renumbered(settings, &node, &nodes).into());
+                balsa_storage::disk::replace_file(&*copier.disk, &file, in_its_folder(settings, &node, &nodes).into());
             written.await.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
         }
         Ok((founded, nodes))
@@ -126,10 +154,6 @@ impl NewClusterArgs {
                 "specify at most {NODES_MAX} configuration files, with different addresses in each"
             )));
         }
-        configs
-            .iter()
-            .take(self.config.len())
-            .for_each(|(config, _)| warn_of_inherited_addresses(config, &surviving_data.catalog));
         let planned = (first..).zip(configs).map(|(id, (config, settings))| {
             let (dir, is_tls_only) = (node_dir(&self.dir, id).join("data"), is_tls_only(&config));
             let (client_address, peer_address) = (config.me.client, config.me.peer);
@@ -182,10 +206,14 @@ impl NewClusterArgs {
             eprintln!("start it with: balsa up --dir {dir}");
             if nodes[0].is_tls_only {
                 eprintln!(
-                    "access control is on: users log in as before, with --tls-ca {}",
+                    "access control is on, with a new CA: passwords work as before, with --tls-ca {}",
                     self.dir.join("ca.pem").display()
                 );
+                deployment::tell_credentials(&self.dir);
             }
+            return Ok(());
+        }
+        if deployment::tell_steps(&self.dir, &self.config, nodes) {
             return Ok(());
         }
         eprintln!("move each directory to its machine and start the node there; never start two copies of a node:");
@@ -249,19 +277,6 @@ fn is_tls_only(config: &NodeConfig) -> bool {
     config.tls.as_ref().is_some_and(|tls| tls.nodes == TlsMode::Only)
 }
 
-/// The new nodes notice an old one that answers there, but not one that only the clients can reach.
-fn warn_of_inherited_addresses(config: &NodeConfig, old: &Catalog) {
-    let old = old.nodes().flat_map(|node| old.listeners_of(node.id).values().chain([&node.client_address]));
-    let old = BTreeSet::from_iter(old.map(|address| &**address));
-    let own = config.listeners.iter().map(|listener| &listener.advertised).chain([&config.me.client]);
-    for address in own.filter(|address| old.contains(address.as_str())) {
-        eprintln!(
-            "balsa: warning: a new node advertises {address}, as an old one did, and may send clients to it\n  \
-             make sure that the old node never runs again; for a drill, omit --config"
-        );
-    }
-}
-
 /// A configuration that the user named. Its copy lies elsewhere, so the files in it get their whole paths.
 fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> {
     let config = read_config(file, None)?;
@@ -276,6 +291,12 @@ fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> 
     Ok((config, settings))
 }
 
+/// The configuration of a node that runs from the new cluster's directory.
+fn in_its_folder(mut settings: Table, node: &NewNode, all: &[NewNode]) -> String {
+    settings.insert("data_dir".into(), "data".into());
+    renumbered(settings, node, all)
+}
+
 /// The configuration of an initial member, with its new id.
 fn renumbered(mut settings: Table, node: &NewNode, all: &[NewNode]) -> String {
     let section = |node: &NewNode| {
@@ -288,7 +309,6 @@ fn renumbered(mut settings: Table, node: &NewNode, all: &[NewNode]) -> String {
     };
     settings.retain(|key, _| !["join", "advertise", "level_max"].contains(&key));
     settings.insert("node_id".into(), i64::from(node.id.0).into());
-    settings.insert("data_dir".into(), "data".into());
     settings.insert("nodes".into(), toml::Value::Array(all.iter().map(section).collect()));
     settings.to_string()
 }
@@ -310,7 +330,7 @@ mod tests {
             "node_id = 2\ndata_dir = '/old'\njoin = ['a']\nlevel_max = 3\ntick_ms = 5\nadvertise = { client = 'b' }";
         let new = "node_id = 8\ndata_dir = 'data'\ntick_ms = 5\n\
             nodes = [{ id = 7, client = 'client7', peer = 'peer7' }, { id = 8, client = 'client8', peer = 'peer8' }]";
-        let written = renumbered(old.parse().unwrap(), &node(8), &[node(7), node(8)]);
+        let written = in_its_folder(old.parse().unwrap(), &node(8), &[node(7), node(8)]);
         assert_eq!(written.parse::<Table>().unwrap(), new.parse::<Table>().unwrap());
     }
 

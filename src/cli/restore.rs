@@ -1,7 +1,8 @@
 //! `balsa restore`: creates a new cluster from a backup, or restores one topic into a running cluster.
 
-mod same_offsets;
+mod protection;
 mod schemas;
+mod target;
 pub(super) mod topic;
 
 use super::backup_location::{backup_folder, StoreArgs};
@@ -10,6 +11,7 @@ use super::exit::Failure;
 use super::new_cluster::NewClusterArgs;
 use super::{moment, Common};
 use balsa_common::clock::Clock;
+use balsa_mirror::inventory::{parse_accepted, SourceKind};
 use balsa_node::backup::{remnant_of, Choice};
 use balsa_node::recovery::Copier;
 use clap::Args;
@@ -31,7 +33,7 @@ transactions: a partition ends before its first commit after that backup.
 Examples:
   balsa restore /mnt/backups --dir new && balsa up --dir new
   balsa restore s3://my-bucket/balsa --topic orders --at 2h
-  balsa restore /mnt/backups --at '2026-12-21 14:00 UTC' --dir new --config node1.toml node2.toml node3.toml")]
+  balsa restore /mnt/backups --at '2026-12-21 14:00 UTC' --dir new --config node*.toml --old-nodes-gone")]
 pub(super) struct RestoreArgs {
     /// The backup directory, or s3://bucket/path
     #[arg(value_name = "BACKUPS", value_parser = backup_folder())]
@@ -51,6 +53,15 @@ pub(super) struct RestoreArgs {
     /// With --keep-offsets: restore committed offsets
     #[arg(long, requires = "keep_offsets", conflicts_with_all = NEW_CLUSTER)]
     with_groups: bool,
+    /// With --topic: do without acls, sessions or fences
+    ///
+    /// A refusal names the one that it needs. You can repeat this option.
+    #[arg(long, value_name = "AREA", requires = "old_name", conflicts_with_all = NEW_CLUSTER)]
+    #[arg(value_parser = |text: &str| parse_accepted(text, SourceKind::Backup))]
+    accept: Vec<String>,
+    /// The old nodes will never run again, so the new ones may take their addresses
+    #[arg(long, conflicts_with = "old_name")]
+    old_nodes_gone: bool,
     /// Restore to this time: '2026-12-21 14:00 UTC', 2h, @1797861600 [default: the newest backup]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
@@ -109,6 +120,7 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
             (name.as_str(), new.as_str()),
             &choice,
             offsets,
+            &args.accept,
         ))
         .await;
     }
@@ -117,6 +129,9 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     let archive = args.archive.map(|location| args.store.archive(&location)).transpose()?;
     let surviving_data = shown(&copier, "read", remnant_of(&copier, &args.folder, &choice)).await;
     let surviving_data = surviving_data.map_err(|error| advised(&choice, copy_failed(error)))?;
+    if !args.old_nodes_gone {
+        new.refuse_old_addresses(&surviving_data.catalog)?;
+    }
     let mut copier = Copier::new(copier.disk, copier.sizes); // the next bar starts at zero
     if archive.is_none() && surviving_data.catalog.opted_in().next().is_some() {
         eprintln!(

@@ -79,7 +79,7 @@ pub enum Reason {
     PermissionDenied,
     /// A record for a compacted topic has no key.
     KeyMissing,
-    /// The topic is a mirror's copy, and has not been promoted.
+    /// The topic is a copy that has not been promoted, or it has moved to another cluster.
     ReadOnly,
     /// There is no such key.
     KeyNotFound,

@@ -20,8 +20,12 @@ impl Client {
         topic: TargetTopic,
         settings: Vec<wire::set_target_request::Setting>,
     ) -> Result<TargetTopic, ClientError> {
+        self.change_mirror_target(wire::SetTargetRequest { topic: Some(topic), settings, is_renumbered: false }).await
+    }
+
+    pub async fn change_mirror_target(&self, request: wire::SetTargetRequest) -> Result<TargetTopic, ClientError> {
         let call = |channel, request| async move { mirrors(channel).set_target(request).await };
-        self.call(None, Repeat::Harmless, wire::SetTargetRequest { topic: Some(topic), settings }, call).await
+        self.call(None, Repeat::Harmless, request, call).await
     }
 
     /// Without a change, it only returns the partition's state.

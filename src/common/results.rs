@@ -101,7 +101,7 @@ pub enum Rejection {
 #[allow(missing_docs)] // the texts say it all
 #[repr(u8)]
 pub enum MirrorRejection {
-    #[error("the topic is mirrored, and read-only until `balsa mirror promote`")]
+    #[error("the topic is read-only: it is mirrored or being restored, or it has moved to another cluster; see docs/mirror.md")]
     ReadOnly = 1,
     #[error("it has been promoted, so a mirror can no longer change it")]
     Promoted = 2,

@@ -205,6 +205,12 @@ impl<S: StateMachine> Remains<S> {
         self.applied.at.index
     }
 
+    /// The state after those entries.
+    #[must_use]
+    pub fn applied_state(&self) -> &S {
+        self.applied.machine()
+    }
+
     /// What the applied entries amount to. The state is left out where readers' records make it.
     #[must_use]
     pub fn agreed(&self) -> Base {

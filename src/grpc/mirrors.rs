@@ -23,7 +23,7 @@ impl wire::mirrors_server::Mirrors for GrpcService {
     }
 
     async fn set_target(&self, request: Request<wire::SetTargetRequest>) -> Reply<wire::TargetTopic> {
-        let wire::SetTargetRequest { topic, settings } = request.into_inner();
+        let wire::SetTargetRequest { topic, settings, is_renumbered } = request.into_inner();
         let wire::TargetTopic { name, id, partitions, stage, replication, .. } = topic.unwrap_or_default();
         let stage = MirrorStage::ALL.into_iter().find(|known| *known as i32 == stage).unwrap_or(MirrorStage::Copying);
         let wanted = WantedTopic {
@@ -32,6 +32,7 @@ impl wire::mirrors_server::Mirrors for GrpcService {
             partitions,
             replication: (replication > 0).then_some(replication),
             stage,
+            is_renumbered,
             settings: settings.into_iter().map(|setting| (setting.name, setting.value)).collect(),
         };
         Ok(Response::new(topic_to_wire(&*self.service.mirrors().set_topic(wanted).await?, Some(stage))))
@@ -39,7 +40,7 @@ impl wire::mirrors_server::Mirrors for GrpcService {
 
     async fn copy(&self, request: Request<wire::CopyRequest>) -> Reply<wire::CopyState> {
         let (is_forwarded, asked) = (is_passed_on(&request), request.into_inner());
-        if asked.change.is_some() {
+        if !matches!(asked.change, None | Some(Change::ReadGuards(_) | Change::SetMoved(_))) {
             self.service.mirrors().permit(&asked.topic)?;
         }
         let target = self.service.mirrors().target(&asked.topic, topic_id(&asked.topic_id)?, asked.partition).await?;
@@ -47,7 +48,7 @@ impl wire::mirrors_server::Mirrors for GrpcService {
             let call = |channel, asked| async move { MirrorsClient::new(channel).copy(asked).await };
             return self.service.hop(leader).call(asked, call).await?;
         }
-        Ok(Response::new(state_to_wire(self.change_copy(&target, asked.change).await?)))
+        Ok(Response::new(self.change_copy(&target, asked.change).await?))
     }
 
     async fn copy_offsets(&self, request: Request<wire::CopyOffsetsRequest>) -> Reply<wire::CopyOffsetsResponse> {
@@ -112,9 +113,20 @@ impl wire::mirrors_server::Mirrors for GrpcService {
 }
 
 impl GrpcService {
-    async fn change_copy(&self, target: &Target, change: Option<Change>) -> Result<CopiedPartition, ServiceError> {
+    async fn change_copy(&self, target: &Target, change: Option<Change>) -> Result<wire::CopyState, ServiceError> {
         let mirrors = self.service.mirrors();
-        match change {
+        let with_guards = |guards| wire::CopyState { guards: Some(guards), ..wire::CopyState::default() };
+        let state = match change {
+            Some(Change::ReadGuards(_)) => {
+                let (guards, inherits_fences) = mirrors.read_guards(target).await?;
+                return Ok(wire::CopyState { inherits_fences, ..with_guards(guards.encode()) });
+            }
+            Some(Change::StoreGuards(guards)) => {
+                return mirrors.store_guards(target, &guards).await.map(|()| with_guards(Default::default()));
+            }
+            Some(Change::SetMoved(has_moved)) => {
+                return mirrors.set_moved(target, has_moved).await.map(|()| with_guards(Default::default()));
+            }
             None => mirrors.describe(target).await,
             Some(Change::Promote(_)) => mirrors.promote(target).await,
             Some(Change::Begin(begin)) => {
@@ -136,7 +148,8 @@ impl GrpcService {
                     });
                 mirrors.append(target, batches.collect(), Offset(append.source_start), report).await
             }
-        }
+        };
+        state.map(state_to_wire)
     }
 }
 
@@ -171,5 +184,6 @@ fn state_to_wire(CopiedPartition { start, tail, mirror, lag_ms }: CopiedPartitio
         missed_to: mirror.missed.end.0,
         missed_offsets: mirror.missed_offsets,
         problem: mirror.problem.to_string(),
+        ..wire::CopyState::default()
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::decisions::acls::{plan, requests, AclChanges, Rule, Rules};
 use crate::decisions::report::{Finding, Weight, ACLS, OFFSETS, SCHEMAS};
+use crate::inventory::is_accepted;
 use crate::supervisor::Mirror;
 use crate::Result;
 use balsa_common::access::{AccessChange, Kind, Names, Operation, Right, Subject, ROOT};
@@ -15,6 +16,9 @@ use balsa_pipe::output::counted;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The names of the findings of [`Mirror::find_exposure`].
+const OFF: &str = "off";
+const UNCOPIED: &str = "uncopied";
 /// Each may need a user and a role too.
 const CHANGES_AT_ONCE: usize = 150;
 const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,6 +28,8 @@ pub(crate) struct SourceAcls {
     pub rules: Rules,
     /// A deny rule cannot be copied.
     is_incomplete: bool,
+    /// Those that the source has removed, and the target has not.
+    removed_users: Vec<String>,
     pub findings: Vec<Finding>,
 }
 
@@ -36,15 +42,8 @@ fn rules_of(access: &AccessRules) -> Rules {
     rights.map(Rule::Right).chain(members).filter(|rule| rule.role().is_none_or(|role| &**role != ROOT)).collect()
 }
 
-fn from_kafka(response: DescribeAclsResponse, target: &AccessRules) -> SourceAcls {
+fn from_kafka(response: DescribeAclsResponse) -> SourceAcls {
     let mut acls = SourceAcls::default();
-    if !target.is_on_for_rest {
-        acls.findings.push(Weight::Remark.finding(
-            ACLS,
-            "off",
-            "permissions are off in the target, so the ACLs have no effect yet",
-        ));
-    }
     for resource in response.resources {
         for AclEntry { principal, host, operation, permission_type } in resource.acls {
             let (name, about) = (
@@ -91,11 +90,11 @@ fn from_kafka(response: DescribeAclsResponse, target: &AccessRules) -> SourceAcl
 
 fn from_balsa(source: &AccessRules, target: &AccessRules) -> SourceAcls {
     let mut acls = SourceAcls { rules: rules_of(source), ..SourceAcls::default() };
-    if source.is_on_for_rest && !target.is_on_for_rest {
-        let text = "permissions are on in the source, but off in the target";
-        acls.findings.push(Weight::Acceptable.finding(ACLS, "off", text));
-    }
-    let known = BTreeSet::from_iter(source.users.iter().map(|user| &user.name).chain([&target.caller]));
+    let is_active = |name: &&String| !target.removed_users.contains(name) && **name != target.caller;
+    acls.removed_users = source.removed_users.iter().filter(is_active).cloned().collect();
+    let known = BTreeSet::from_iter(
+        source.users.iter().map(|user| &user.name).chain(&source.removed_users).chain([&target.caller]),
+    );
     let ordinary = target.users.iter().filter(|user| user.roles.iter().all(|role| role != ROOT));
     let local = Vec::from_iter(ordinary.filter(|user| !known.contains(&user.name)));
     if !local.is_empty() {
@@ -114,6 +113,11 @@ fn from_balsa(source: &AccessRules, target: &AccessRules) -> SourceAcls {
     acls
 }
 
+/// Every mirror examines these itself, whatever its options are.
+pub(crate) fn is_exposure(name: &str) -> bool {
+    [OFF, UNCOPIED].contains(&name)
+}
+
 impl Mirror {
     pub(crate) async fn source_acls(&self, target: &AccessRules) -> Result<SourceAcls> {
         let own = match self.source.is_balsa() {
@@ -121,6 +125,15 @@ impl Mirror {
             false => None,
         };
         // Balsa is asked too. Its own call shows only part of the rules to a user who lacks the permission, and does not fail.
+        let response = self.describe_acls().await?;
+        if response.error_code != errors::NONE {
+            let why = response.error_message.unwrap_or_default();
+            return Err(Failure::failed(format!("cannot read the source's ACLs: {why}")));
+        }
+        Ok(own.map_or_else(|| from_kafka(response), |own| from_balsa(&own, target)))
+    }
+
+    async fn describe_acls(&self) -> Result<DescribeAclsResponse> {
         let filter = AclFilter {
             resource_type_filter: ANY,
             pattern_type_filter: ANY,
@@ -128,12 +141,63 @@ impl Mirror {
             permission_type: ANY,
             ..AclFilter::default()
         };
-        let response: DescribeAclsResponse = self.source.call_any((apis::DESCRIBE_ACLS, 1..=3), &filter).await?;
-        if response.error_code != errors::NONE {
-            let why = response.error_message.unwrap_or_default();
-            return Err(Failure::failed(format!("cannot read the source's ACLs: {why}")));
+        self.source.call_any((apis::DESCRIBE_ACLS, 1..=3), &filter).await
+    }
+
+    async fn has_protected_source(&self) -> Result<bool> {
+        if !self.source.is_balsa() {
+            let response = self.describe_acls().await?;
+            return Ok(response.error_code == errors::CLUSTER_AUTHORIZATION_FAILED || !response.resources.is_empty());
         }
-        Ok(own.map_or_else(|| from_kafka(response, target), |own| from_balsa(&own, target)))
+        match self.source.balsa(self.source.servers())?.describe_access().await.map_err(Failure::from) {
+            Err(failure) if failure.is_denied() => Ok(true),
+            described => Ok(described?.is_on_for_rest),
+        }
+    }
+
+    /// Says so if clients may read a copy who may not read the source.
+    pub(crate) async fn find_exposure(&self) -> Result<Option<Finding>> {
+        if !self.has_protected_source().await? {
+            return Ok(None);
+        }
+        let (name, text) = match self.target.describe_access().await?.is_on_for_rest {
+            false => {
+                (OFF, "the source has permissions, but they are off in the target, so anybody may read the copies")
+            }
+            true if !self.args.acls => (UNCOPIED, "the source has permissions, which are not copied without --acls"),
+            true => return Ok(None),
+        };
+        Ok(Some(Weight::Acceptable.finding(ACLS, name, text)))
+    }
+
+    /// Why no topic may be created: its first record would be exposed before anybody reads the report.
+    pub(crate) async fn why_exposed(&self) -> Result<Option<String>> {
+        if [OFF, UNCOPIED].iter().all(|name| is_accepted(&self.args.accept, ACLS, name)) {
+            return Ok(None);
+        }
+        let exposure = self.find_exposure().await?.filter(|it| !is_accepted(&self.args.accept, ACLS, &it.name));
+        Ok(exposure.map(|it| format!("{}; to copy it all the same, add --accept {ACLS}:{}", it.text, it.name)))
+    }
+
+    /// Once the target has topics of its own, it may need these users, so the operator decides.
+    async fn remove_users(&self, names: Vec<String>, present: &AccessRules, is_standby: bool) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
+        for name in names {
+            let is_user = present.users.iter().any(|user| user.name == name);
+            let change = if is_user { AccessChange::RemoveUser } else { AccessChange::BlockName };
+            let why = match is_standby {
+                false if is_user => "the target has topics of its own, so remove the user yourself".to_owned(),
+                false => continue,
+                true => match self.target.change_access(&[change(name.as_str().into())]).await.map_err(Failure::from) {
+                    Ok(_) => continue,
+                    Err(failure) if failure.is_transient() => return Err(failure),
+                    Err(failure) => failure.message().to_owned(),
+                },
+            };
+            let text = format!("the source has removed user {name}, who can still log in to the target: {why}");
+            findings.push(Weight::Acceptable.finding(ACLS, &name, text));
+        }
+        Ok(findings)
     }
 
     /// A source omits what the mirror may not describe. Balsa at least shows a user its own permissions.
@@ -165,22 +229,25 @@ impl Mirror {
     }
 
     pub(crate) async fn copy_acls(&self) -> Result<Vec<Finding>> {
+        let mut general = self.find_hidden().await;
+        general.extend(self.find_exposure().await?);
         if !self.args.acls {
-            return Ok(self.find_hidden().await);
+            return Ok(general);
         }
         let (noted, present) = (self.notes.load(NoteKind::Acl).await?, self.target.describe_access().await?);
-        let SourceAcls { mut rules, is_incomplete, mut findings } = self.source_acls(&present).await?;
-        findings.extend(self.find_hidden().await);
+        let SourceAcls { mut rules, is_incomplete, removed_users, mut findings } = self.source_acls(&present).await?;
+        findings.extend(general);
+        let promoted = self.notes.promoted().await?;
         // The mirror only reads the source, so its rules there would lock it out here.
         let (own, mut in_target) = (Subject::User(present.caller.as_str().into()), rules_of(&present));
         for side in [&mut rules, &mut in_target] {
             side.retain(|rule| !matches!(rule, Rule::Right(right) if right.subject == own));
         }
         let AclChanges { steps, withheld, local, notes: [before, after] } =
-            plan(&rules, is_incomplete, &noted, &in_target, &self.notes.promoted().await?);
+            plan(&rules, is_incomplete, &noted, &in_target, &promoted);
         self.notes.update(NoteKind::Acl, &noted, &before).await?;
-        let mut users = BTreeSet::from_iter(present.users.into_iter().map(|user| user.name));
-        let mut roles = BTreeSet::from_iter(present.roles);
+        let mut users = BTreeSet::from_iter(present.users.iter().map(|user| user.name.clone()));
+        let mut roles = BTreeSet::from_iter(present.roles.clone());
         for steps in requests(steps, CHANGES_AT_ONCE) {
             let mut changes = Vec::new();
             for (rule, is_added) in &steps {
@@ -202,6 +269,8 @@ impl Mirror {
             self.say(&format!("copied {} of ACLs: {listed}", counted(steps.len() as u64, "change")));
         }
         self.notes.update(NoteKind::Acl, &before, &after).await?;
+        let is_standby = promoted.topics.is_empty() && promoted.local.is_empty();
+        findings.extend(self.remove_users(removed_users, &present, is_standby).await?);
         findings.extend(withheld.iter().map(|(rule, is_added)| {
 let change = rule.change(*is_added);
 let text = format!("a change of ACLs affects promoted topics or the target's own, or needs one that does; check it, and make it yourself: {change}");

@@ -1,7 +1,8 @@
 //! The command line of `balsa mirror`.
 
-use crate::decisions::report::{ACLS, OFFSETS, SCHEMAS, TOPICS};
+use crate::inventory::{parse_accepted, SourceKind, ACLS, OFFSETS, SCHEMAS};
 use crate::notes::Notes;
+use crate::promote::Purpose;
 use crate::schemas::Schemas;
 use crate::source::{ClientSettings, Source};
 use crate::supervisor::Mirror;
@@ -67,11 +68,13 @@ Examples:
     },
     /// Finish the copy, and make the topics writable
     #[command(after_help = "\
-Stop the source's producers and consumers first: nothing keeps them from using
-it afterwards. A promotion cannot be undone. If it is interrupted, repeat it.
+Except in a drill, stop the source's producers and consumers first. Nothing
+keeps them from using Kafka afterwards. From Balsa, say --move or --drill.
+A promotion cannot be undone. If it is interrupted, repeat it.
 
 Examples:
   balsa mirror promote --from kafka1:9092 --topics 'orders|payments.*'
+  balsa mirror promote --from east1:7400 --topics '.*' --move
   balsa mirror promote --force --topics '.*'")]
     Promote {
         #[command(flatten)]
@@ -79,9 +82,27 @@ Examples:
         /// The source is gone: give up what is not copied
         #[arg(long)]
         force: bool,
+        /// The applications move here: a Balsa source then refuses appends
+        #[arg(long = "move", conflicts_with_all = ["force", "drill"])]
+        is_move: bool,
+        /// The source stays in use: copy what it has now, and leave it alone
+        #[arg(long, conflicts_with = "force")]
+        drill: bool,
         /// How long to wait for the source to be unused
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::duration)]
         wait: Duration,
+    },
+    /// Let topics that have moved away accept appends again
+    #[command(after_help = "\
+Run this against the source of `promote --move`, to go back to it. Records that
+the other cluster has taken since are not here.
+
+Example:
+  balsa mirror reopen --topics 'orders|payments.*'")]
+    Reopen {
+        /// The topics; it must match whole names
+        #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
+        topics: Pattern,
     },
     /// Compare the records of both sides, offset by offset
     #[command(after_help = "\
@@ -142,8 +163,8 @@ pub(crate) struct CopyArgs {
     exclude_groups: Option<Pattern>,
     /// Do without something that is missing
     ///
-    /// AREA is topics, offsets, schemas or acls. The report gives the names. You can repeat this option.
-    #[arg(long, value_name = "AREA[:NAME]", value_parser = accepted)]
+    /// AREA is topics, offsets, schemas, acls, sessions, fences or source. The report gives the names. You can repeat this option.
+    #[arg(long, value_name = "AREA[:NAME]", value_parser = |text: &str| parse_accepted(text, SourceKind::Balsa))]
     pub accept: Vec<String>,
     /// Copy all ACLs too
     #[arg(long)]
@@ -189,11 +210,6 @@ impl Pattern {
     }
 }
 
-fn accepted(text: &str) -> Result<String, &'static str> {
-    let is_known = [TOPICS, OFFSETS, SCHEMAS, ACLS].contains(&text.split_once(':').map_or(text, |(area, _)| area));
-    is_known.then(|| text.into()).ok_or("use topics, offsets, schemas or acls, or one item, as in offsets:billing")
-}
-
 fn rate(text: &str) -> Result<u64, String> {
     values::bytes(text.trim_end_matches("/s"))?.0.filter(|rate| *rate > 0).ok_or("use a size such as 50MB".into())
 }
@@ -210,7 +226,7 @@ impl CopyArgs {
         match area {
             OFFSETS => !name.is_empty() && !self.groups.whole.is_match(name),
             SCHEMAS => !has_registry && self.from_registry.is_none(),
-            area => area == ACLS && !self.acls,
+            area => area == ACLS && !self.acls && !crate::acls::is_exposure(name),
         }
     }
 
@@ -241,10 +257,13 @@ pub fn run(common: &Common, mut args: MirrorArgs) -> Running<'_> {
             Verb::Status { topics, check: true, .. } => status::check(common, &target, &topics).await,
             Verb::Status { topics, partitions, .. } => status::show(common, &target, &topics, partitions).await,
             Verb::Promote { copy, force: true, .. } => promote::force(common, &target, &copy.source).await,
-            Verb::Promote { copy, wait, .. } => {
+            Verb::Reopen { topics } => promote::reopen(common, &target, &topics).await,
+            Verb::Promote { copy, wait, is_move, drill, .. } => {
+                let purpose =
+                    [(is_move, Purpose::Move), (drill, Purpose::Drill)].into_iter().find(|it| it.0).map(|it| it.1);
                 let advised =
                     |failure: balsa_pipe::exit::Failure| failure.advised("if the source is gone for good, add --force");
-                copy.connect(target).await.map_err(advised)?.promote(common, wait).await
+                copy.connect(target).await.map_err(advised)?.promote(common, wait, purpose).await
             }
             Verb::Verify { source } => verify::run(common, &source.connect().await?, &target, &source.topics).await,
             Verb::Reset { topics, force } => status::reset(common, &target, &topics, force).await,

@@ -50,6 +50,8 @@ pub(crate) struct Copy {
     pub awaits_comparison: Cell<bool>,
     /// An append has succeeded, if only to report the lag and follow a trim.
     pub has_reported: Cell<bool>,
+    /// Where the copy ended when its guards were last read.
+    pub guarded_end: Cell<Option<u64>>,
     /// As last seen.
     pub source_start: Cell<u64>,
     /// The offset of an open transaction that the copy has reached, and since when.
@@ -74,6 +76,7 @@ impl Copy {
             goal: None.into(),
             awaits_comparison: false.into(),
             has_reported: false.into(),
+            guarded_end: Cell::default(),
             source_start: 0.into(),
             transaction: None.into(),
             written: (0, Instant::now()).into(),

@@ -8,7 +8,8 @@
 //! - `plan`, `settings`, `machines`: what is to be copied, and what cannot be.
 //! - `supervisor`: follows the source's topics, and checks each partition before it is copied.
 //! - `fetcher`, `batches`, `comparisons`: copy records.
-//! - `offsets`, `drills`, `queues`, `schemas`, `acls`: copy the rest, as `decisions` says.
+//! - `inventory`: all that belongs to a topic.
+//! - `offsets`, `own_offsets`, `queues`, `schemas`, `acls`, `guards`: copy the rest, as `decisions` says.
 //! - `report`: whether a promotion would be complete.
 //! - `run`, `promote`, `status`, `verify`: one command each.
 
@@ -20,12 +21,14 @@ mod batches;
 mod command;
 mod comparisons;
 mod decisions;
-mod drills;
 mod eviction;
 mod fetcher;
+pub mod guards;
+pub mod inventory;
 pub mod machines;
 mod notes;
 mod offsets;
+mod own_offsets;
 mod plan;
 mod promote;
 mod queues;

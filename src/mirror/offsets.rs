@@ -187,7 +187,8 @@ impl Mirror {
         });
         findings
             .extend(stream::iter(writes).buffered(PARTITIONS_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten());
-        findings.extend(self.find_own_offsets(&groups, reading).await?);
+        findings.extend(groups.iter().filter_map(|group| crate::own_offsets::finding(group, reading)));
+        self.notice_resets(reading).await?;
         Ok(findings)
     }
 

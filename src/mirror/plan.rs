@@ -57,7 +57,13 @@ impl Mirror {
         }));
         let plans =
             pairs.into_iter().map(|(target, source)| self.plan_topic(configs.get(&source.name), source, target));
-        let plans: Vec<_> = stream::iter(plans).buffered(TOPICS_AT_ONCE).try_collect().await?;
+        let mut plans: Vec<_> = stream::iter(plans).buffered(TOPICS_AT_ONCE).try_collect().await?;
+        let is_new = |plan: &TopicPlan| plan.target.is_none() && matches!(plan.action, Action::Copy);
+        if plans.iter().any(is_new) {
+            if let Some(why) = self.why_exposed().await? {
+                plans.iter_mut().filter(|plan| is_new(plan)).for_each(|plan| plan.action = Action::Refuse(why.clone()));
+            }
+        }
         self.plans.replace(plans.into());
         Ok(self.plans.borrow().clone())
     }

@@ -1,11 +1,12 @@
 //! `balsa mirror promote`: makes mirrored topics writable.
 //!
-//! The order is: copy everything, store the final committed offsets, promote each partition. Any
-//! step can be repeated.
+//! The order is: copy everything, stop the source of a move, copy what it took meanwhile, store the final committed offsets,
+//! promote each partition. Any step can be repeated.
 
 use crate::command::{Pattern, SourceArgs};
 use crate::decisions::offsets::Committed;
-use crate::decisions::report::Part;
+use crate::decisions::report::{Part, Weight};
+use crate::inventory::SOURCE;
 use crate::offsets::{Log, Logs, Reading};
 use crate::plan::{Action, TopicPlan};
 use crate::queues::repeated_jobs;
@@ -19,16 +20,13 @@ use crate::Result;
 use balsa_client::{Client, GroupPosition};
 use balsa_common::ids::Offset;
 use balsa_common::telemetry::listed_up_to;
-use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, TargetTopic};
+use balsa_common::wire::internal::{copy_request::Change, copy_state::Phase, target_topic::Stage, TargetTopic};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::counted;
 use balsa_pipe::Common;
 use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-
-const SESSIONS_STAY: &str =
-    "Producer sessions were not copied: `balsa append --session` repeats input that the source had.";
 use tokio::time::{sleep, timeout};
 
 /// How long the source's end offsets must stand still.
@@ -36,6 +34,28 @@ const QUIET: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(500);
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
 const UNFINISHED: &str = "the promotion is unfinished; repeat the command";
+const HOW_TO_REOPEN: &str =
+    "the source's topics may refuse appends; to go back to them, run `balsa mirror reopen` there";
+
+/// Why a source that is alive gets a successor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Move,
+    Drill,
+}
+
+/// Undoes what a move did to its source.
+pub(crate) async fn reopen(common: &Common, client: &Client, pattern: &Pattern) -> Result<()> {
+    let topics = Vec::from_iter(client.mirror_targets().await?.into_iter().filter(|it| pattern.matches(&it.name)));
+    if topics.is_empty() {
+        return Err(Failure::not_found(format!("no topic matches '{}'", pattern.text)));
+    }
+    for topic in topics {
+        crate::guards::change(client, &topic, 0, Change::SetMoved(false)).await?;
+        common.print(serde_json::json!({"topic": topic.name}), &format!("{} no longer counts as moved", topic.name))?;
+    }
+    Ok(())
+}
 
 pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -> Result<()> {
     let copies = status::require_mirrored(client, &args.topics).await?.into_iter().map(async |topic| {
@@ -60,7 +80,7 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
     eprintln!(
         "promoted {}. Records from END-OFFSET on are missing: at least LAG offsets, and any that the source took in the \
          last LAG-TIME.\nA transaction may be present in only some of its partitions.\nGroups and queues repeat the work after \
-         their last copied offsets.\n{SESSIONS_STAY}\nKeep all clients away \
+         their last copied offsets.\nSessions and idempotency keys are as the mirror last saw them, so a retry may repeat the newest records.\nKeep all clients away \
          from the source if it returns.",
         counted(promoted.len() as u64, "topic")
     );
@@ -133,15 +153,15 @@ async fn raise_offsets(client: &Client, copies: &[&Described], is_forced: bool) 
             }
         }
         if !own.is_empty() {
+            let raised = client.set_positions(name, &own).await;
             // It is refused if the group has members, which have their own positions.
-            let _ = client.set_positions(name, &own).await;
+            if raised.is_err() && client.consumer_group(name).await?.is_none_or(|it| it.members.is_empty()) {
+                raised.map_err(|error| {
+                    Failure::from(error).about(&format!("cannot repair the offsets of group {name:?}"))
+                })?;
+            }
         }
-        match target::commit(client, name, &copied, true).await {
-            Err(failure) if failure.is_transient() => return Err(failure),
-            Err(failure) => eprintln!("warning: {}", failure.message()),
-            Ok(_) => {}
-        }
-        Ok(())
+        target::commit(client, name, &copied, true).await.map(drop)
     });
     stream::iter(each).buffered(TOPICS_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
 }
@@ -162,7 +182,7 @@ async fn note_source_ends(source: &Source, pattern: &Pattern, copies: &mut [Desc
     Ok(())
 }
 
-/// Nothing fences the source, so a producer may have written during the promotion.
+/// Only a move from Balsa stops the source, so a producer may have written during the promotion.
 fn check_nothing_is_left(copies: &[Described], counts: impl Fn(Phase) -> bool) -> Result<()> {
     let mut left = Vec::new();
     for Described { topic, states } in copies {
@@ -182,29 +202,73 @@ fn is_unfinished(plan: &&TopicPlan) -> bool {
 }
 
 impl Mirror {
-    pub async fn promote(&self, common: &Common, wait: Duration) -> Result<()> {
+    pub async fn promote(&self, common: &Common, wait: Duration, purpose: Option<Purpose>) -> Result<()> {
+        if purpose.is_none() && self.source.is_balsa() {
+            return Err(Failure::usage("say what this promotion is for")
+                .advised("--move: the applications move here, and the source's topics refuse appends from then on")
+                .advised("--drill: the source stays in use, and is left alone"));
+        }
         let pattern = &self.args.source.topics;
         status::require_mirrored(&self.target, pattern).await?;
-        let plans = self.first_plan().await?;
-        if plans.iter().any(|plan| !matches!(plan.action, Action::Promoted)) {
+        let has_work = self.first_plan().await?.iter().any(|plan| !matches!(plan.action, Action::Promoted));
+        if has_work {
             self.say_what_is_left_out();
-            let copied = self.copy_until(self.copy_everything(wait)).await;
+        }
+        if purpose == Some(Purpose::Drill) {
+            return self.promote_for_drill(common, has_work).await;
+        }
+        if has_work {
+            let copied = self.copy_until(self.copy_and_stop_source(wait)).await;
             copied.map_err(|failure| failure.advised("nothing more was promoted"))?;
         }
         let topics =
             retried(async || self.finish_offsets().await).await.map_err(|failure| failure.advised(UNFINISHED))?;
-        let highest_id = self.schemas.as_ref().map_or(0, |schemas| schemas.highest_id.get());
-        let mut promoted = promote_all(&self.target, topics, Some(highest_id)).await?;
+        let mut promoted = promote_all(&self.target, topics, Some(self.highest_schema_id())).await?;
         let compared = retried(async || note_source_ends(&self.source, pattern, &mut promoted).await).await;
         status::print(common, &promoted, Layout::Topics)?;
         compared
             .and(check_nothing_is_left(&promoted, |_| true))
             .map_err(|it| it.advised("the topics are promoted all the same"))?;
         self.say(&format!(
-            "promoted {}; start the applications on this cluster\n{SESSIONS_STAY}",
+            "promoted {}; start the applications on this cluster",
             counted(promoted.len() as u64, "topic")
         ));
         Ok(())
+    }
+
+    fn highest_schema_id(&self) -> u64 {
+        self.schemas.as_ref().map_or(0, |schemas| schemas.highest_id.get())
+    }
+
+    async fn promote_for_drill(&self, common: &Common, has_work: bool) -> Result<()> {
+        if has_work {
+            retried(async || self.copy_the_rest(true).await).await?;
+            let copied = self.copy_until(self.copy_to_the_present()).await;
+            copied.map_err(|failure| failure.advised("nothing more was promoted"))?;
+        }
+        let topics = status::require_mirrored(&self.target, &self.args.source.topics).await?;
+        let promoted = promote_all(&self.target, topics, Some(self.highest_schema_id())).await?;
+        status::print(common, &promoted, Layout::Topics)?;
+        let topics = counted(promoted.len() as u64, "topic");
+        self.say(&format!("promoted {topics} for a drill; delete them and their groups before you mirror again"));
+        Ok(())
+    }
+
+    /// The source is stopped only when nothing else stands in the way.
+    async fn copy_and_stop_source(&self, wait: Duration) -> Result<()> {
+        self.copy_everything(wait).await?;
+        if !self.source.is_balsa() {
+            return Ok(());
+        }
+        let stopped = async {
+            if let Some(why) = retried(async || self.stop_source().await).await? {
+                let text = format!("the source cannot be stopped, and may still acknowledge appends: {why}");
+                self.found(Part::Source, vec![Weight::Acceptable.finding(SOURCE, "topics", text)]);
+                return self.require_complete();
+            }
+            self.copy_everything(wait).await
+        };
+        stopped.await.map_err(|failure| failure.advised(HOW_TO_REOPEN))
     }
 
     /// Fails if the source has records that topics lack because they were promoted earlier, as after a failback.
@@ -266,6 +330,7 @@ impl Mirror {
             self.set_topic(plan).await.err().filter(Failure::is_transient).map_or(Ok(()), Err)?;
         }
         self.copy_the_rest(true).await?;
+        self.copy_guards(true, true).await?;
         self.copy_offsets(reading, &self.logs(reading), false).await
     }
 

@@ -143,7 +143,7 @@ impl Mirror {
     fn unexamined(&self) -> impl Iterator<Item = Item> {
         let areas = [
             (SCHEMAS, "schemas are neither copied nor checked without --from-registry", self.schemas.is_some()),
-            (ACLS, "ACLs are neither copied nor checked without --acls", self.args.acls),
+            (ACLS, "ACLs are not copied without --acls", self.args.acls),
         ];
         let unexamined = areas.into_iter().filter(|(.., is_examined)| !is_examined);
         unexamined.map(|(area, text, _)| Item { area: area.into(), text: text.into(), ..Item::default() })

@@ -22,7 +22,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const NOT_COPIED: &str = "passwords, transactional ids, producer sessions, keys and fencing tokens are not copied";
+const NOT_COPIED: &str = "passwords, transactional ids, append times and etcd's keys are not copied";
 /// How long a command that should end waits without any progress.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -110,11 +110,13 @@ impl Mirror {
         if let Some(schemas) = &self.schemas {
             self.say(&format!("would copy {}", counted(schemas.check().await? as u64, "schema version")));
         }
+        let mut findings = Vec::from_iter(self.find_exposure().await?);
         if self.args.acls {
             let acls = self.source_acls(&self.target.describe_access().await?).await?;
             self.say(&format!("would copy {}", counted(acls.rules.len() as u64, "ACL")));
-            self.found(Part::Acls, acls.findings);
+            findings.extend(acls.findings);
         }
+        self.found(Part::Acls, findings);
         self.say_what_is_left_out();
         self.require_complete().and(partitions_of(&plans).map(drop))
     }
@@ -127,7 +129,6 @@ impl Mirror {
     pub async fn run(&self, once: bool) -> Result<()> {
         let plans = self.first_plan().await?;
         self.follows.set(!once);
-        self.leaves_baselines.set(once);
         let has_work = plans.iter().any(|plan| matches!(plan.action, Action::Copy | Action::Retry(_)));
         match self.check_promoted(&plans).await {
             Err(failure) if has_work && !once => self.warn(failure.message()),
@@ -179,7 +180,7 @@ impl Mirror {
         ended
     }
 
-    async fn copy_to_the_present(&self) -> Result<()> {
+    pub async fn copy_to_the_present(&self) -> Result<()> {
         let (partitions, goals) = retried(async || {
             let mut reading = self.read_groups(false).await?;
             reading.source.require_all()?;
@@ -192,7 +193,8 @@ impl Mirror {
         retried(async || {
             self.plan().await?;
             let reading = self.read_groups(false).await?;
-            self.copy_offsets(&reading, &self.logs(&reading), false).await
+            self.copy_offsets(&reading, &self.logs(&reading), false).await?;
+            self.copy_guards(true, true).await
         })
         .await?;
         self.store_report().await;
@@ -277,6 +279,8 @@ impl Mirror {
                 Err(failure) => self.warn(failure.message()),
                 Ok(()) => {}
             }
+            let is_thorough = round == 1 || round % THOROUGH_EVERY == 0;
+            self.copy_guards(is_thorough, false).await.unwrap_or_else(|failure| self.warn(failure.message()));
         }
     }
 

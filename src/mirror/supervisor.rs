@@ -52,9 +52,8 @@ pub(crate) struct Mirror {
     pub follows: Cell<bool>,
     /// Trims wait for checkpoints.
     pub holds_trims: Cell<bool>,
-    /// See `drills`.
-    pub leaves_baselines: Cell<bool>,
-    pub compared_groups_at: Cell<Option<Instant>>,
+    /// The target's locks start above this token.
+    pub highest_fence: tokio::sync::Mutex<u64>,
     /// The latest.
     pub plans: RefCell<Rc<[TopicPlan]>>,
     pub report: RefCell<Report>,
@@ -147,8 +146,7 @@ impl Mirror {
             notes,
             follows: Cell::default(),
             holds_trims: true.into(),
-            leaves_baselines: Cell::default(),
-            compared_groups_at: Cell::default(),
+            highest_fence: Default::default(),
             has_reported: Cell::default(),
             compared_bytes: Cell::default(),
             plans: RefCell::default(),

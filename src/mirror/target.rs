@@ -1,4 +1,4 @@
-//! Operations on all partitions of a mirrored topic. `balsa restore --keep-offsets` uses them too.
+//! Operations on all partitions of a mirrored topic. `balsa restore --topic` uses them too.
 
 use crate::decisions::offsets::{Committed, Offsets};
 use crate::Result;
@@ -38,13 +38,6 @@ pub async fn advance(client: &Client, topic: &mut TargetTopic, stage: Stage) -> 
     Ok(())
 }
 
-/// Makes all partitions writable, and returns their states.
-pub async fn promote(client: &Client, topic: &mut TargetTopic) -> Result<Vec<CopyState>> {
-    let states = promote_partitions(client, topic).await?;
-    advance(client, topic, Stage::Promoted).await?;
-    Ok(states)
-}
-
 /// Returns how many offsets stay because a consumer committed them in the target.
 pub async fn commit(client: &Client, group: &str, offsets: &[Offset], is_final: bool) -> Result<u64> {
     let mut own = 0;
@@ -61,8 +54,8 @@ pub async fn commit(client: &Client, group: &str, offsets: &[Offset], is_final: 
     Ok(own)
 }
 
-/// The first step of [`promote`]. Afterwards the copied records no longer change, but the copied offsets can.
-pub(crate) async fn promote_partitions(client: &Client, topic: &mut TargetTopic) -> Result<Vec<CopyState>> {
+/// Makes all partitions writable. Afterwards the copied records no longer change, but the copied offsets can.
+pub async fn promote_partitions(client: &Client, topic: &mut TargetTopic) -> Result<Vec<CopyState>> {
     advance(client, topic, Stage::Promoting).await?;
     change_all(client, topic, Some(Change::Promote(Promote {}))).await
 }

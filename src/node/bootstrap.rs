@@ -78,7 +78,7 @@ pub enum BootstrapError {
     /// The data directory and the configuration list different initial members.
     #[error(
         "{} belongs to cluster {cluster}, bootstrapped by nodes {}; this node's configuration lists {}; correct \
-         [[nodes]], or specify the right data directory",
+         [[nodes]], or specify the right data directory. After a restore, use the configuration file that it wrote",
         path.display(),
         list(theirs),
         list(ours)
@@ -90,7 +90,7 @@ pub enum BootstrapError {
         /// Those that the configuration names.
         ours: BTreeSet<NodeId>,
     },
-    #[error("{address} is the address of node {wanted}, but node {found} answers there; correct the address")]
+    #[error("{address} is the address of node {wanted}, but node {found} answers there; correct the address. After a restore, use the configuration file that it wrote")]
     WrongNode { address: String, wanted: NodeId, found: NodeId },
     /// This node was wiped after the cluster was bootstrapped.
     #[error(

@@ -39,7 +39,7 @@ pub(super) fn parse(text: &str) -> Result<Fence, String> {
 #[command(after_help = "\
 Run this after acquiring the lock and before reading, so that you see everything
 that previous holders appended. Then use `append --fence` with the same name.
-Partitions that are added later must be fenced too.
+The fence also holds in partitions that are added later.
 
 Example, inside of `balsa lock nightly -- ...`:
   balsa topic fence jobs nightly")]

@@ -21,6 +21,7 @@ pub mod output;
 pub mod place;
 mod progress;
 pub mod read;
+pub mod revisions;
 pub mod schema;
 pub mod servers;
 pub mod signals;

@@ -39,7 +39,9 @@ async fn a_restored_cluster_sends_no_client_to_the_cluster_that_it_came_from() {
     expect(&live.balsa(&["topic", "create", "t"]), 0, &[]);
     expect(&live.balsa(&["backup", &backup]), 0, &[]);
     advertise(node, &live.servers()[0]);
-    expect(&live.balsa(&["restore", &backup, "--dir", &restored, "--config", node.config.to_str().unwrap()]), 0, &[]);
+    let restore = ["restore", &backup, "--dir", &restored, "--config", node.config.to_str().unwrap()];
+    expect(&live.balsa(&restore), 4, &["--old-nodes-gone"]);
+    expect(&live.balsa(&[&restore[..], &["--old-nodes-gone"]].concat()), 0, &[]);
     node.config = format!("{restored}/node1001/node.toml").into();
     node.start();
 

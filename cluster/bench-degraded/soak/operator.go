@@ -15,7 +15,7 @@ import (
 	"bench-degraded/lab"
 )
 
-const mirrorOptions = "--from-config source.properties --topics events|results|jobs|table"
+const mirrorOptions = "--from-config source.properties --topics events|results|jobs|table --accept acls"
 
 func (s *soak) setUp() {
 	lab.Build(8)
@@ -95,7 +95,7 @@ func (s *soak) failOver() {
 		panic("the mirror has exited by itself")
 	}
 	if isPlanned {
-		s.standby.eventually("mirror promote %s", mirrorOptions)
+		s.standby.eventually("mirror promote --move %s", mirrorOptions)
 	} else {
 		s.standby.must("mirror run --once %s", mirrorOptions)
 	}

@@ -19,6 +19,10 @@ No pod can mount volumes in several zones. So a job restores a single node into 
 {{- end }}
 {{- end }}
 {{- $args := list "restore" $restore.from "--dir" "/var/lib/balsa/restored" "--config" (printf "/etc/balsa/config/%s-0.toml" .Release.Name) }}
+{{- /* No old pod of these names runs without its claim. External addresses may still lead to one. */}}
+{{- if not (or (.Values.external).host (has "--old-nodes-gone" (default list $restore.options))) }}
+{{- $args = append $args "--old-nodes-gone" }}
+{{- end }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -164,7 +164,7 @@ pub mod mirror_note {
         Report = 0,
         /// on a topic: a partition may have missed tombstones
         Unchecked = 1,
-        /// on a group with its own offsets: those that it had in the source then
+        /// on no group: `mirror reset` has deleted a copy
         Group = 2,
         /// on a share group: its copied settings
         Queue = 3,
@@ -326,6 +326,9 @@ pub struct SetTargetRequest {
     pub topic: ::core::option::Option<TargetTopic>,
     #[prost(message, repeated, tag = "2")]
     pub settings: ::prost::alloc::vec::Vec<set_target_request::Setting>,
+    /// The records have other offsets than in their source, so the promoted topic counts as local.
+    #[prost(bool, tag = "3")]
+    pub is_renumbered: bool,
 }
 /// Nested message and enum types in `SetTargetRequest`.
 pub mod set_target_request {
@@ -345,7 +348,7 @@ pub struct CopyRequest {
     pub topic_id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7")]
+    #[prost(oneof = "copy_request::Change", tags = "4, 5, 6, 7, 8, 9, 10")]
     pub change: ::core::option::Option<copy_request::Change>,
 }
 /// Nested message and enum types in `CopyRequest`.
@@ -394,6 +397,15 @@ pub mod copy_request {
         Stop(Stop),
         #[prost(message, tag = "7")]
         Promote(Promote),
+        /// The rest needs feature level 7. A node of 0.6.0 ignores it, and sets no `guards` in its response.
+        #[prost(bytes, tag = "8")]
+        StoreGuards(::prost::bytes::Bytes),
+        /// Asks any partition for its guards.
+        #[prost(bool, tag = "9")]
+        ReadGuards(bool),
+        /// Makes the partition's whole topic refuse appends, or accept them again.
+        #[prost(bool, tag = "10")]
+        SetMoved(bool),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -441,6 +453,12 @@ pub struct CopyState {
     pub missed_offsets: u64,
     #[prost(string, tag = "13")]
     pub problem: ::prost::alloc::string::String,
+    /// Fences, named sessions and idempotency keys, as in `Guards`. Empty after `store_guards` and `set_moved`.
+    #[prost(bytes = "bytes", optional, tag = "14")]
+    pub guards: ::core::option::Option<::prost::bytes::Bytes>,
+    /// With `read_guards`: the partition was added later.
+    #[prost(bool, tag = "15")]
+    pub inherits_fences: bool,
 }
 /// Nested message and enum types in `CopyState`.
 pub mod copy_state {

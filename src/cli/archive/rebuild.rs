@@ -8,6 +8,7 @@ use crate::restore::topic::{machine_warning, Destination, Offsets};
 use crate::Common;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
+use balsa_mirror::inventory::{parse_accepted, SourceKind};
 use balsa_node::backup::ArchivedTopic;
 use clap::Args;
 use serde_json::json;
@@ -36,6 +37,10 @@ pub(super) struct RebuildArgs {
     /// Skip lost and damaged objects, and take the longer of two histories
     #[arg(long, requires = "topic")]
     force: bool,
+    /// Do without acls, sessions or fences; a refusal names the one that it needs
+    #[arg(long, value_name = "AREA", requires = "topic")]
+    #[arg(value_parser = |text: &str| parse_accepted(text, SourceKind::Archive))]
+    accept: Vec<String>,
     #[command(flatten)]
     store: StoreArgs,
 }
@@ -56,7 +61,7 @@ pub(super) async fn run(common: &Common, args: RebuildArgs) -> Result<(), Failur
         _ => return Err(Failure::usage(format!("several topics match {name}, so give an id or --cluster; {listing}"))),
     };
     let new = args.new_name.as_deref().unwrap_or(&topic.manifest.name);
-    let destination = Destination::check(common, new, Offsets::Kept).await?;
+    let destination = Destination::check(common, new, Offsets::Kept, &args.accept).await?;
     eprintln!("rebuilding {name} as {new} from {}", bytes_text(topic.bytes));
     let source = topic.open(&bucket, args.force).await.map_err(copy_failed)?;
     let lost = source.partitions.iter().map(|it| &it.ending);
@@ -71,7 +76,8 @@ pub(super) async fn run(common: &Common, args: RebuildArgs) -> Result<(), Failur
     }
     let changed =
         || format!("{new} was begun from other objects than the archive has now; choose another name with --as");
-    destination.check_resumes(&source).map_err(|_| Failure::precondition(changed()))?;
+    let resumes = destination.check_resumes(&source).await;
+    resumes.map_err(|failure| if failure.is_precondition() { Failure::precondition(changed()) } else { failure })?;
     if topic.manifest.created_ms == 0 {
         doubts.push(
             "warning: without a manifest, the settings are unknown, and the topic may have had more partitions".into(),

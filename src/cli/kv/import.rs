@@ -3,7 +3,6 @@
 //! Each page from etcd is compared with the same range in Balsa, and only the difference is written, so a repeated import
 //! continues where it stopped. Keys with leases are written last, because nobody renews their leases during the import.
 
-use super::revisions;
 use super::source::{Source, SourceArgs};
 use crate::bar::Bar;
 use crate::exit::Failure;
@@ -139,7 +138,7 @@ impl Import<'_> {
         request.revision = page.header.map_or(0, |header| header.revision);
         self.summary.revision = request.revision;
         if !self.allows_lower_revisions {
-            revisions::raise_to(self.client, &request.key, request.revision).await?;
+            raise_revision(self.client, &request.key, request.revision).await?;
         }
         let (mut bar, total) = (Bar::counting("keys"), page.count as u64);
         loop {
@@ -265,4 +264,16 @@ fn explained(error: ClientError) -> Failure {
         _ => "the import is incomplete, and safe to repeat",
     };
     Failure::from(error).advised(advice)
+}
+
+/// Fails if Balsa's revision stays below `wanted`.
+async fn raise_revision(client: &Client, key: &Bytes, wanted: i64) -> Result<(), Failure> {
+    let current = balsa_pipe::revisions::raise_if_unused(client, key, wanted).await?;
+    if current >= wanted {
+        return Ok(());
+    }
+    let what = format!("Balsa's revision, {current}, is below etcd's, {wanted}, so fencing tokens would go back");
+    Err(Failure::precondition(what + "; nothing was imported")
+        .advised(balsa_pipe::revisions::HOW_TO_RAISE)
+        .advised("if no program compares tokens or revisions with earlier ones, add --allow-lower-revisions"))
 }

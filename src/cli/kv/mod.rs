@@ -3,7 +3,6 @@
 mod import;
 mod lease;
 mod quota;
-mod revisions;
 mod script;
 mod source;
 

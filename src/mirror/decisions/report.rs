@@ -1,15 +1,12 @@
 //! Turns what the parts of a mirror have found into the report on whether a promotion would be complete.
 
+use crate::inventory::is_accepted;
+pub(crate) use crate::inventory::{ACLS, OFFSETS, RECORDS, SCHEMAS, TOPICS};
 use balsa_common::wire::internal::mirror_report::Item;
 use balsa_pipe::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-pub(crate) const RECORDS: &str = "records";
-pub(crate) const TOPICS: &str = "topics";
-pub(crate) const OFFSETS: &str = "offsets";
-pub(crate) const SCHEMAS: &str = "schemas";
-pub(crate) const ACLS: &str = "acls";
 /// How long something that should pass may last before it is shown, and before it counts as missing.
 const SHOWN_AFTER: Duration = Duration::from_secs(5);
 pub(crate) const MISSING_AFTER: Duration = Duration::from_secs(60);
@@ -27,8 +24,10 @@ pub(crate) enum Part {
     Acls,
     /// What another mirror has found, and this one does not examine.
     Inherited,
-    /// Only a planned promotion examines these, so a report is complete without them.
+    /// A report is complete without the rest: not every source has them, or only a planned promotion examines them.
+    Guards,
     Queues,
+    Source,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +69,7 @@ impl Finding {
             text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace("\n ", ";").replace(char::is_control, " ")
         };
         let (option, mut text) = (format!("{}:{}", self.area, self.name), cut(&self.text));
-        let is_accepted = accepted.iter().any(|it| *it == self.area || *it == option);
+        let is_accepted = is_accepted(accepted, self.area, &self.name);
         let is_plain = self.name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
         match self.weight {
             Weight::Acceptable if is_accepted => text += " (accepted)",

@@ -18,6 +18,7 @@ pub(crate) use partitions::{Bound, SourcePartition};
 use crate::command::Pattern;
 use crate::Result;
 use balsa_client::{Client, ClientOptions, Tls};
+use balsa_common::wire::internal::TargetTopic;
 use balsa_kafka::messages::*;
 use balsa_kafka::{apis, errors};
 use balsa_pipe::exit::Failure;
@@ -52,6 +53,13 @@ pub(crate) struct SourceTopic {
     pub has_snapshots: bool,
     /// By number.
     pub partitions: Vec<SourcePartition>,
+}
+
+impl SourceTopic {
+    /// Names the topic in Balsa's own protocol.
+    pub fn as_target(&self) -> TargetTopic {
+        TargetTopic { name: self.name.clone(), id: self.id.to_vec().into(), ..TargetTopic::default() }
+    }
 }
 
 impl Source {

@@ -159,6 +159,7 @@ impl ArchivedTopic {
                 "The archive cannot tell what was written or trimmed after each partition's last upload. Transactions \
                    that were open then are left out, although they may have committed:",
             absent: Vec::new(),
+            access: Arc::default(),
             consumer_groups: Some(BTreeMap::new()),
             partitions,
         })
@@ -186,11 +187,14 @@ impl ArchivedTopic {
         let (Some(&last), ending) = (rows.last(), &mut partition.ending) else { return Ok(partition) };
         let log = retried(|| bucket.state_after(folder, &last)).await?;
         partition.view = log.machine().view().partition();
+        partition.guards = super::topic::guards_of(log.machine());
         let start = partition.view.as_ref().map_or(Offset::ZERO, |view| view.start);
         rows.retain(|row| row.to.offset > start || *row == last);
-        // Retention may have deleted the objects before the first, but one that is still there is damaged.
+        // Retention, if there is any, may have deleted the objects before the first. One that is still there is damaged.
         let follows_damage = listed.iter().any(|it| !it.is_page && it.last == rows[0].from.index);
-        let first = follows_damage.then_some(start..rows[0].from.offset);
+        let Manifest { created_ms, retention_ms, retention_bytes, .. } = self.manifest;
+        let keeps_all = created_ms > 0 && retention_ms.is_none() && retention_bytes.is_none();
+        let first = (follows_damage || keeps_all).then_some(start..rows[0].from.offset);
         let gaps = first.into_iter().chain(rows.windows(2).map(|pair| pair[0].to.offset..pair[1].from.offset));
         let gaps =
             Vec::from_iter(gaps.filter(|it| !it.is_empty()).map(|it| format!("{} to {}", it.start, it.end.0 - 1)));

@@ -8,10 +8,12 @@ use super::restore::{add_state, catalog_of, floor_among, log_of, of_one_cluster,
 use crate::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
 use balsa_common::ids::{LogIndex, Offset, ProducerId, TimestampMs};
 use balsa_group::machine::StateMachine;
+use balsa_state::access::Access;
 use balsa_state::catalog::{CatalogPartition, KeptSettings, Topic, TopicKind};
 use balsa_state::consumers::{ConsumerGroup, Phase};
 use balsa_state::loss::{Absent, Ending};
-use balsa_state::partition::{Abort, PartitionView};
+use balsa_state::partition::{Abort, Guards, PartitionView};
+use balsa_state::Machine;
 use balsa_storage::disk::Disk;
 use balsa_storage::segments::SegmentSource;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,12 +39,16 @@ pub struct BackedUpTopic {
     pub absent: Vec<Absent>,
     /// Those with a committed offset in the topic; `None` if the backup's committed offsets cannot be read.
     pub consumer_groups: Option<ConsumerGroups>,
+    /// Users and permissions at the time; an archive has none.
+    pub access: Arc<Access>,
     /// By number.
     pub partitions: Vec<BackedUpPartition>,
 }
 
 pub struct BackedUpPartition {
     pub ending: Ending,
+    /// As of its last record.
+    pub guards: Guards,
     pub(super) stored: StoredLog,
     /// In place of the files.
     pub(super) archived: Option<ArchivedLog>,
@@ -96,6 +102,7 @@ impl BackedUpTopic {
         let topic_names = data.catalog.topics().map(|topic| topic.name.to_string()).collect();
         let consumer_groups = consumer_groups(disk, &backup, &topic, &mut data).await.ok();
         check_store(disk, folder)?;
+        let access = data.catalog.access().clone();
         let SurvivingData { head, absent, .. } = data;
         Ok(BackedUpTopic {
             backup,
@@ -106,6 +113,7 @@ impl BackedUpTopic {
             head,
             absent,
             consumer_groups,
+            access,
             partitions,
         })
     }
@@ -145,8 +153,14 @@ impl BackedUpTopic {
 
 impl BackedUpPartition {
     pub(super) fn empty(ending: Ending) -> BackedUpPartition {
-        let (stored, archived, entries, view, interrupted, bytes) = Default::default();
-        BackedUpPartition { ending, stored, archived, entries, view, interrupted, bytes }
+        let (guards, stored, archived, entries, view, interrupted, bytes) = Default::default();
+        BackedUpPartition { ending, guards, stored, archived, entries, view, interrupted, bytes }
+    }
+
+    /// The cluster that a mirror or restore was still copying this partition from.
+    #[must_use]
+    pub fn unfinished_copy_of(&self) -> Option<&str> {
+        Some(&self.view.as_ref()?.mirror.as_ref().filter(|it| it.is_read_only())?.source.cluster)
     }
 
     /// The log start offset.
@@ -171,6 +185,7 @@ impl BackedUpPartition {
         let absent_queues = Vec::from_iter(BTreeSet::from_iter(queues.cloned()));
         Ok(BackedUpPartition {
             ending: Ending { tail, agreed: tail, time, lacking, is_cut: log.is_cut(), absent_queues, ..ending },
+            guards: guards_of(log.machine()),
             stored,
             archived: None,
             entries: (begins.index, log.at().index),
@@ -186,6 +201,13 @@ impl BackedUpPartition {
             let first = open.first.filter(|_| !committing.contains(&(producer, open.number)));
             self.interrupted.extend(first.map(|first| Abort { producer, first, marker: Offset(u64::MAX) }));
         }
+    }
+}
+
+pub(super) fn guards_of(machine: &Machine) -> Guards {
+    match machine {
+        Machine::Partition(partition) => partition.guards(),
+        _ => Guards::default(),
     }
 }
 

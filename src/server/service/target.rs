@@ -14,7 +14,7 @@ pub struct Target {
     pub(super) topic: Arc<Topic>,
     pub(super) partition: Arc<CatalogPartition>,
     pub(super) is_compacted: bool,
-    /// A mirror fills it. The partition itself refuses producers only once the copy has begun.
+    /// A mirror fills it, or it has moved away. The partition itself refuses producers only once a copy has begun.
     pub(super) is_copy: bool,
     pub(super) timestamp_limits: Option<Arc<TimestampLimits>>,
 }
@@ -110,7 +110,7 @@ impl Service {
             topic: found.clone(),
             partition: entry.clone(),
             is_compacted: catalog.cleanup(found.id).compacts,
-            is_copy: catalog.mirror_stage(found.id) == Some(MirrorStage::Copying),
+            is_copy: catalog.mirror_stage(found.id) == Some(MirrorStage::Copying) || catalog.has_moved(found.id),
             timestamp_limits: TimestampLimits::of(&catalog, found, self.clock()),
         })
     }

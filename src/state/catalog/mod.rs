@@ -107,7 +107,7 @@ pub use listeners::{is_listener_name, Listeners, SetListeners, LEVEL_OF_LISTENER
 pub use mirror_notes::{
     MirrorNotes, NoteKey, NoteKind, BOUND_OF_MIRROR_NOTES, LEVEL_OF_MIRROR_NOTES, NOTE_NAME_BYTES_MAX,
 };
-pub use mirrored::{MirrorStage, MIRROR_SETTING};
+pub use mirrored::{inherits_fences, MirrorStage, INITIAL_PARTITIONS_SETTING, MIRROR_SETTING, MOVED_SETTING};
 pub use names::{validate_topic_name, TopicNameError};
 pub use origins::{inherited_retention_ms, INHERITED_RETENTION};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_REVISIONS};

@@ -230,6 +230,7 @@ impl Command for PartitionCommand {
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
+            Some(&mirror::KIND_GUARDS) => Some(mirror::LEVEL_OF_GUARDS),
             Some(&archive::KIND) => Some(LEVEL_OF_ARCHIVES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
@@ -387,7 +388,7 @@ impl PartitionCommand {
             kind @ (KIND_CLAIM | KIND_APPEND_ONCE) => {
                 PartitionCommand::Idempotent(IdempotentCommand::decode(kind, &mut reader)?)
             }
-            kind @ (mirror::KIND_APPEND | mirror::KIND_CONTROL) => {
+            kind @ (mirror::KIND_APPEND | mirror::KIND_CONTROL | mirror::KIND_GUARDS) => {
                 PartitionCommand::Mirror(MirrorCommand::decode(kind, &mut reader)?)
             }
             archive::KIND => PartitionCommand::Archive(ArchiveCommand::decode(&mut reader)?),

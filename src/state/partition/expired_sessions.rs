@@ -14,10 +14,10 @@ const ITEM_LEN: usize = 4 * 8;
 pub(super) const LEN_MAX: usize = 4 + EXPIRED_SESSIONS_MAX * ITEM_LEN;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Expired {
-    records: u64,
-    tail: Offset,
-    input_digest: u64,
+pub(super) struct Expired {
+    pub records: u64,
+    pub tail: Offset,
+    pub input_digest: u64,
 }
 
 /// By the hash of their name. If two names had one hash, the second would be refused for the first one's digest.
@@ -32,16 +32,31 @@ fn hash(name: &str) -> u64 {
 impl ExpiredSessions {
     pub(super) fn add(&mut self, session: &Session) {
         let (Some(name), Some(input_digest)) = (&session.name, session.input_digest) else { return };
-        self.0.insert(hash(name), Expired { records: session.records, tail: session.tail, input_digest });
+        self.merge(hash(name), Expired { records: session.records, tail: session.tail, input_digest });
+    }
+
+    pub(super) fn entries(&self) -> Vec<(u64, Expired)> {
+        self.0.iter().map(|(name, expired)| (*name, *expired)).collect()
+    }
+
+    /// Of two with one name, the later one stays.
+    pub(super) fn merge(&mut self, name: u64, expired: Expired) {
+        let known = self.0.entry(name).or_insert(expired);
+        if known.tail <= expired.tail {
+            *known = expired;
+        }
         if self.0.len() > EXPIRED_SESSIONS_MAX {
             let oldest = self.0.iter().min_by_key(|(_, expired)| expired.tail).map(|(name, _)| *name);
             self.0.remove(&oldest.expect("it is not empty"));
         }
     }
 
-    /// Lets a new session continue the expired one of its name, if there is one.
+    /// Lets a session continue the expired one of its name, if that had come further.
     pub(super) fn resume(&mut self, session: &mut Session) {
         let Some(expired) = session.name.as_ref().and_then(|name| self.0.remove(&hash(name))) else { return };
+        if (session.tail, session.records) >= (expired.tail, expired.records) {
+            return;
+        }
         session.records = expired.records;
         session.tail = expired.tail;
         session.input_digest = Some(expired.input_digest);
@@ -74,7 +89,7 @@ impl ExpiredSessions {
             let tail = Offset(reader.u64("session tail")?);
             let input_digest = reader.u64("input digest")?;
             let follows = all.last_key_value().is_none_or(|(last, _)| *last < name);
-            ensure(follows && (1..=tail.0).contains(&records) && tail <= end, || {
+            ensure(follows && (1..=i64::MAX as u64).contains(&records) && tail <= end, || {
                 format!("expired session {name:x} is out of order, or has {records} records below offset {tail}")
             })?;
             all.insert(name, Expired { records, tail, input_digest });

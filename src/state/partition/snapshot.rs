@@ -217,7 +217,9 @@ impl PartitionMachine {
         ensure(session.tail <= self.tail, || {
             format!("producer id {producer} ends at {}, past the end offset {}", session.tail, self.tail)
         })?;
-        ensure(session.records <= session.tail.0, || {
+        // A renumbered copy lacks the session's trimmed and compacted records, and so may have fewer offsets.
+        let records_max = if session.name.is_some() { i64::MAX as u64 } else { session.tail.0 };
+        ensure(session.records <= records_max, || {
             format!(
                 "producer id {producer} claims {} records, more than fit below offset {}",
                 session.records, session.tail

@@ -332,7 +332,7 @@ impl PartitionMachine {
 
     /// Allocates a producer id: the entry's log index shifted left, plus the number of sessions that the same entry has
     /// already opened. Ids only increase, so none is reused.
-    fn next_producer(&mut self, index: LogIndex) -> Result<ProducerId, Rejection> {
+    pub(super) fn next_producer(&mut self, index: LogIndex) -> Result<ProducerId, Rejection> {
         let from_index = index.0.saturating_mul(1 << PRODUCER_BITS);
         let producer = from_index.max(self.last_producer.0 + 1);
         if producer > i64::MAX as u64 {
@@ -374,7 +374,7 @@ impl PartitionMachine {
         Ok(CommandResult::Done { value, extra })
     }
 
-    fn clear_expired(&mut self) {
+    pub(super) fn clear_expired(&mut self) {
         let expired: Vec<ProducerId> =
             self.sessions.iter().filter(|(_, session)| self.expired(session)).map(|(id, _)| *id).collect();
         for producer in expired {
@@ -383,7 +383,7 @@ impl PartitionMachine {
         }
     }
 
-    fn insert(&mut self, producer: ProducerId, session: Session) {
+    pub(super) fn insert(&mut self, producer: ProducerId, session: Session) {
         if let Some(name) = &session.name {
             self.names.insert(name.clone(), producer);
         }
@@ -548,7 +548,7 @@ impl StateMachine for PartitionMachine {
             }
             Ok(PartitionCommand::Mirror(decoded)) => {
                 batch_at = matches!(decoded, MirrorCommand::Append(_)).then_some(mirror::BATCH_AT);
-                self.apply_mirrored(decoded)
+                self.apply_mirrored(place.index, decoded)
             }
             Ok(PartitionCommand::Archive(decoded)) => self.change_archive(place, decoded),
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),

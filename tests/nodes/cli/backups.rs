@@ -43,7 +43,7 @@ async fn backups_are_counted_kept_and_founded_as_the_options_say() {
     let nodes = &of_kind("cluster").next().expect("the new cluster")["nodes"];
     let addresses: Vec<&Value> = nodes.as_array().expect("a list").iter().map(|node| &node["address"]).collect();
     assert_eq!(json!(addresses), json!([port, port + 10].map(|port| format!("127.0.0.1:{port}"))));
-    run(&format!("restore {dir}/backups --dir {dir}/twice --config {config} {config}"), 2);
+    run(&format!("restore {dir}/backups --dir {dir}/twice --config {config} {config} --old-nodes-gone"), 2);
 
     run(&format!("up --dir {dir}/two --faults kill"), 2);
 

@@ -48,3 +48,38 @@ fn the_cluster_refuses_strangers_from_its_first_request_and_each_listener_names_
     wait_for("a shared address to be listed for no node", || addresses(&other(2)).filter(|it| *it == distinct));
     wait_for("a note", || printed(&administrator("status")).contains("same address").then_some(()));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_drill_admits_the_administrator_and_a_real_restore_ends_in_the_same_layout() {
+    let (mut cluster, port) = (Cluster::laid_out("init-restore", 1), free_ports(2));
+    let root = cluster.scratch.0.display().to_string();
+    let balsa = |line: &str| balsa_with("", &Vec::from_iter(line.split(' ')), b"");
+    let administrator = |line: &str| balsa(&format!("{line} --credentials {root}/files/credentials.toml"));
+    let succeeds = |line: &str| wait_for(line, || Some(administrator(line)).filter(|it| it.status.success()));
+    expect(&balsa(&format!("init 127.0.0.1 --dir {root}/files --port {port} --data-dir {root}/data")), 0, &[]);
+    let config = format!("{root}/files/nodes/127.0.0.1/node.toml");
+    cluster.nodes[0].config = config.clone().into();
+    cluster.nodes[0].start();
+    succeeds("kv put /k v");
+    succeeds(&format!("backup {root}/backups"));
+    cluster.nodes[0].kill();
+
+    expect(&balsa(&format!("restore {root}/backups --dir {root}/drill --port {port}")), 0, &["BALSA_CREDENTIALS"]);
+    cluster.nodes[0].config = format!("{root}/drill/node1001/node.toml").into();
+    cluster.nodes[0].start();
+    let read = format!("kv get /k --credentials {root}/drill/credentials.toml");
+    wait_for("the drill's administrator", || balsa(&read).status.success().then_some(()));
+    cluster.nodes[0].kill();
+
+    let restore = format!("restore {root}/backups --dir {root}/new --config {config}");
+    expect(&balsa(&restore), 4, &["--old-nodes-gone"]);
+    expect(&balsa(&format!("{restore} --old-nodes-gone")), 0, &["installed.toml", "systemctl"]);
+    fs::rename(format!("{root}/data"), format!("{root}/old")).unwrap();
+    fs::rename(format!("{root}/new/node1001/data"), format!("{root}/data")).unwrap();
+    fs::copy(format!("{root}/new/node1001/installed.toml"), &config).unwrap();
+    expect(&balsa(&format!("config check {config}")), 0, &[]);
+    cluster.nodes[0].config = config.into();
+    cluster.nodes[0].start();
+    assert!(printed(&succeeds("kv get /k")).contains('v'));
+}

@@ -1,5 +1,6 @@
 //! `balsa mirror` between two clusters. `tests/kafka/mirror` has Kafka as the source.
 
+mod protection;
 mod restores;
 mod seeded;
 mod stops;
@@ -167,10 +168,14 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     append(source, 20..30);
     done(source, "consumers reset late t -p 0 --to 30");
     done(source, "consumers delete gone");
-    pair.mirror("promote", 0, &["early"]);
+    pair.mirror("promote", 2, &["--move", "--drill"]);
+    pair.mirror("promote --move", 4, &["--accept offsets:early"]);
+    pair.mirror("promote --move --accept offsets:early", 0, &["early"]);
     assert_eq!(committed(target, "gone", "t").await, None);
-    pair.mirror("promote", 0, &[]);
+    pair.mirror("promote --move", 0, &[]);
     let moved = records(source, "t");
+    expect(&run(source, "append t late"), 2, &["read-only"]);
+    done(source, "mirror reopen --topics t");
 
     append(source, 30..40);
     for line in ["topic trim t -p 0 --before 9", "topic alter t --retention 1d", "consumers reset late t -p 0 --to 10"]
@@ -182,7 +187,7 @@ async fn a_planned_move_keeps_offsets_settings_and_groups_and_shuts_out_a_frozen
     assert_eq!(records(target, "t"), moved);
     assert_eq!([committed(target, "late", "t").await, committed(target, "early", "t").await], [Some(30), Some(15)]);
     assert_eq!(target.client().describe_topic("t").await.unwrap().retention.age_ms, Some(9 * 86_400_000));
-    for verb in ["promote", "run --once"] {
+    for verb in ["promote --move", "run --once"] {
         pair.mirror(verb, 1, &["34 to 43"]);
     }
     append(target, 0..1);
@@ -216,7 +221,7 @@ async fn a_standby_continues_a_source_that_is_destroyed_under_load() {
     support::wait_until("the group's offset", async || committed(&pair.target, "g", "t").await.filter(|it| *it == 10))
         .await;
     pair.source.nodes[0].kill();
-    pair.mirror("promote", 5, &["--force"]);
+    pair.mirror("promote --move", 5, &["--force"]);
     let end = json_lines(&pair.mirror("promote --force", 0, &[]))[0]["end"].as_u64().unwrap();
     done(&pair.target, &format!("append t {end}"));
     assert_eq!(
@@ -267,7 +272,7 @@ async fn dead_letters_find_their_jobs_after_a_promotion() {
     pair.source.balsa(&["work", "t", "--as", "g", "--until-empty", "--", "sh", "-c", "exit 65"]);
     wait_for("the letter", || (records(&pair.source, "t-failed").len() == 1).then_some(()));
     pair.mirror("run --once", 0, &[]);
-    pair.mirror("promote", 0, &[]);
+    pair.mirror("promote --move", 0, &[]);
     done(&pair.target, "consumers requeue g");
     assert_eq!(done(&pair.target, "work t --as g --until-empty -- cat"), "job");
 }

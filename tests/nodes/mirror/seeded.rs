@@ -87,7 +87,7 @@ impl Story {
         self.release_results().await;
         done(&self.pair.target, "consumers reset processor t --to earliest");
         self.process().await;
-        self.pair.mirror("promote --acls", 4, &["--accept offsets:processor"]);
+        self.pair.mirror("promote --move --acls", 4, &["--accept offsets:processor"]);
         self.mirror = None;
         expect(&run(&self.pair.target, "mirror status --check"), 8, &[]);
         expect(&run(&self.pair.target, "status --check"), 8, &["processor"]);

@@ -34,7 +34,7 @@ async fn a_source_that_is_truncated_created_again_or_restored_stops_the_mirror()
     done(&pair.target, "topic delete table");
     expect(&run(&pair.target, "status --check"), 8, &["truncated"]);
     pair.mirror("verify", 7, &[]);
-    pair.mirror("promote", 4, &[]);
+    pair.mirror("promote --move", 4, &[]);
     expect(&run(&pair.target, "mirror reset --topics t"), 4, &["--force"]);
     done(&pair.target, "mirror reset --topics t --force");
     pair.catch_up();

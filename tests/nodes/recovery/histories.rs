@@ -244,7 +244,7 @@ async fn a_tool_whose_clock_is_ahead_removes_no_backup_and_ages_no_record() {
     assert_eq!(json_lines(&alone(&format!("backup list {folder} -o json"))).len(), 5);
 
     let (dir, node) = (new.scratch.0.join("new"), &mut new.nodes[0]);
-    ahead(format!("restore {folder} --dir {} --config {}", dir.display(), node.config.display()));
+    ahead(format!("restore {folder} --dir {} --old-nodes-gone --config {}", dir.display(), node.config.display()));
     node.config = files_below(&dir).into_iter().find(|file| file.ends_with("node.toml")).expect("its configuration");
     node.start();
     new.wait_until_serving().await;

@@ -43,6 +43,7 @@ fn numbers(cluster: &Cluster, topic: &str) -> Vec<u64> {
 fn found(line: &str, new: &mut Cluster) -> Output {
     let configs: Vec<String> = new.nodes.iter().map(|node| node.config.display().to_string()).collect();
     let dir = new.scratch.0.join("new");
+    let line = if line.starts_with("restore") { format!("{line} --old-nodes-gone") } else { line.to_owned() };
     let output = alone(&format!("{line} -o json --dir {} --config {}", dir.display(), configs.join(" ")));
     let told = output.status.success().then(|| json_lines(&output).pop().expect("the cluster"));
     for (node, told) in new.nodes.iter_mut().zip(told.iter().flat_map(|told| told["nodes"].as_array().expect("nodes")))

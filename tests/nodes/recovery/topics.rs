@@ -2,9 +2,11 @@
 
 use super::backups::between;
 use super::{append, done, files_below, numbers, run};
-use crate::support::{expect, json_lines, wait_for, wait_until, Cluster, BALSA};
+use crate::support::{expect, json_lines, wait_until, Cluster, BALSA};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::AppendConditions;
+use balsa::common::wire::internal::copy_request::{Begin, Change};
+use balsa::common::wire::internal::{target_topic::Stage, TargetTopic};
 use balsa::ids::ProducerId;
 use serde_json::{json, Value};
 use std::process::{Command, Stdio};
@@ -72,42 +74,24 @@ async fn a_topic_comes_from_the_newest_backup_that_has_it_and_needs_only_its_own
     restore(&cluster, &format!("orders --as first {earlier}"), 7, &["nothing was restored"]);
     let forced = restore(&cluster, &format!("orders --as first {earlier} --force"), 0, &[]);
     assert!(forced[1]["records"] == 27 && forced[2]["damage"].is_string(), "{forced:?}");
-
-    // Only the marker of the same restore permits appends to an existing topic.
-    done(&cluster, "topic create other");
-    done(&cluster, "topic create other.incomplete-000000000000");
-    restore(&cluster, "orders --as other", 4, &["did not create it"]);
-
-    // A leftover marker would make the complete topic count as incomplete.
-    done(&cluster, "topic delete other");
-    restore(&cluster, "orders --as other", 4, &["other.incomplete-000000000000"]);
-    done(&cluster, "topic delete other.incomplete-000000000000");
-    restore(&cluster, "orders --as other", 0, &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partly_restored_topic_is_never_called_complete() {
+async fn a_partly_restored_topic_is_read_only_and_never_called_complete() {
     let cluster = Cluster::start("topic-partial", 1).await;
     done(&cluster, "topic create orders");
-    let lines: String = (0..50).map(|number| format!("{number:050000}\n")).collect();
-    expect(&cluster.balsa_fed(&["append", "orders"], lines.as_bytes()), 0, &[]);
-    back_up(&cluster);
-    // The quota holds the restore after its first batch, beyond its timeout.
-    done(&cluster, "quota set --client-id slow --produce 1KiB");
-    let log = cluster.scratch.0.join("restore.log");
-    let mut command = Command::new(BALSA);
-    command.args(["restore", &folder(&cluster), "--topic", "orders", "--as", "copy", "--timeout", "5s"]);
-    command.env("BALSA_SERVERS", cluster.servers().join(",")).env("BALSA_CLIENT_ID", "slow");
-    let mut held = command.stderr(std::fs::File::create(&log).expect("a file")).spawn().expect("it starts");
-    wait_for("the restore to wait", || std::fs::read_to_string(&log).ok().filter(|text| text.contains("; waiting")));
+    append(&cluster, "orders", 0..10);
+    // As another restore leaves it, if it is interrupted.
+    let wanted = TargetTopic { name: "copy".into(), partitions: 1, ..TargetTopic::default() };
+    let copy = cluster.client().set_mirror_target(wanted, Vec::new()).await.expect("it is created");
+    let begin = Begin { source_cluster: "a backup".into(), source_topic: vec![1; 16].into(), source_start: 0 };
+    cluster.client().change_copy(&copy, 0, Some(Change::Begin(begin))).await.expect("it begins");
 
     back_up(&cluster);
+    expect(&run(&cluster, "append copy one"), 2, &["read-only"]);
+    restore(&cluster, "orders --as copy", 4, &["did not create it"]);
     restore(&cluster, "copy", 4, &["partly restored"]);
     restore(&cluster, "copy --force", 0, &["partly restored"]);
-    done(&cluster, "topic trim copy -p 0 --before 1");
-    done(&cluster, "quota delete --client-id slow");
-    assert_eq!(held.wait().expect("it ends").code(), Some(4));
-    assert!(done(&cluster, "topic list").contains("copy.incomplete-"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -178,13 +162,13 @@ async fn a_restore_appends_each_record_once_although_it_and_the_leader_are_kille
     let copied = reaches(1).await;
     // On a busy machine, the restore may outrun this test.
     if copied < 400 {
-        assert!(done(&cluster, "topic list").contains("copy.incomplete-"));
+        assert!(done(&cluster, "mirror status").contains("copy"));
         let leader = cluster.leader_of("copy", 0).await;
         let second = command.spawn().expect("it starts");
         reaches(400.min(copied + 50)).await;
         cluster.nodes[leader].kill();
         expect(&second.wait_with_output().expect("it ends"), 0, &["resuming"]);
-        assert!(!done(&cluster, "topic list").contains("incomplete"));
+        assert!(client.mirror_targets().await.expect("a list").iter().all(|it| it.stage() == Stage::Local));
     }
     assert_eq!(numbers(&cluster, "copy"), Vec::from_iter(0..400));
 }

@@ -8,15 +8,10 @@ use crate::Common;
 use balsa_common::moment::duration_text;
 use balsa_common::telemetry::listed;
 use balsa_node::backup::BackedUpTopic;
-use balsa_state::catalog::TopicSettingType;
-use balsa_state::catalog::{Cleanup, Tiering, MIRROR_SETTING};
+use balsa_state::catalog::{Cleanup, Tiering};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::ops::Range;
-
-/// The Kafka settings that `CompactionSettings` covers.
-const COMPACTION_SETTINGS: [&str; 5] =
-    [Cleanup::POLICY, Cleanup::DELETE_RETENTION, Cleanup::LAG_MIN, Cleanup::LAG_MAX, Cleanup::DIRTY_RATIO];
 
 impl Restore<'_> {
     pub(super) fn report(
@@ -82,14 +77,8 @@ impl Restore<'_> {
             notes
                 .push(format!("retention is off, to keep the records; to turn it on: balsa topic alter {new}{limits}"));
         }
-        let others = kept_settings.iter().map(|(name, value)| (&**name, &**value));
-        let others = others.filter(|(name, _)| matches!(TopicSettingType::of(name), Some(TopicSettingType::Kept(_))));
-        let others = others.chain(old.settings.has_log_time.then_some(("message.timestamp.type", "LogAppendTime")));
-        let others = others.filter(|(name, _)| !COMPACTION_SETTINGS.contains(name) && *name != MIRROR_SETTING);
-        let others = others.filter(|(name, _)| !(self.is_archived && Tiering::is_setting(name)));
-        let others = Vec::from_iter(others.map(|(name, value)| format!("{name}={value}")));
-        if !others.is_empty() {
-            notes.push(format!("these settings were not restored; add them with kafka-configs: {}", others.join(" ")));
+        if Tiering::of(kept_settings).is_enabled && !self.is_archived {
+            notes.push(format!("{new} is not archived, because this cluster has no archive"));
         }
         if self.target.replication < old.replication {
             let replicas = counted(self.target.replication.into(), "replica");

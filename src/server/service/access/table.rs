@@ -126,7 +126,7 @@ pub const TABLE: &[Row] = &[
     row(REST, "what the same gRPC call needs; describe-configs topic or group for settings; read topic to preview a reset", &["/console/{call}"]),
     row(REST, "read group and describe-configs group, and read its topics; with dead letters, read their topic and the group `GROUP.requeue`; write topic to append a job", &["/balsa.internal.DeadLetters/Requeue"]),
     row(REST, "read group, and read its topics", &["/balsa.internal.DeadLetters/Discard"]),
-    row(REST, "describe topic; for a change, write, delete and alter topic", &["/balsa.internal.Mirrors/Copy"]),
+    row(REST, "describe topic; for a change, write, delete and alter topic; read topic for its guards; alter-configs topic to stop it", &["/balsa.internal.Mirrors/Copy"]),
     row(REST, "write, delete and alter topic; also create or alter-configs topic", &["/balsa.internal.Mirrors/SetTarget"]),
     row(REST, "read group; write, delete and alter topic", &["/balsa.internal.Mirrors/CopyOffsets"]),
     row(REST, "write, delete and alter on a topic; alter-configs on a group or all subjects; alter on the cluster for ACLs", &["/balsa.internal.Mirrors/SetMirrorNotes"]),

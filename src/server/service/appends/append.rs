@@ -134,6 +134,9 @@ impl Appends<'_> {
         let AppendRequest { topic, partition, batch, conditions, input_digest } = request;
         let _held = self.service.memory().room_to_append(batch.len()).await?;
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
+        if let Some((name, _)) = &conditions.fence {
+            self.inherit_fence(&target, name).await?;
+        }
         let command = command(&target, batch, conditions, self.storable(input_digest));
         let command = command.map_err(|cause| self.service.error_at(&target, cause))?;
         self.acknowledged(&target, command).await
@@ -152,6 +155,7 @@ impl Appends<'_> {
     pub async fn raise_fence(self, target: &Target, raised: (String, u64)) -> Result<Acknowledgement, ServiceError> {
         self.service.access().permit_at(Operation::Write, target)?;
         let fence = fence(raised).map_err(|cause| self.service.error_at(target, cause))?;
+        self.inherit_fence(target, &fence.name).await?;
         self.acknowledged(target, PartitionCommand::RaiseFence(fence).encode()).await
     }
 

@@ -9,6 +9,7 @@
 //! catalog. It calls these capabilities: `access`, `clients`, `memory`, `topics`.
 
 mod append;
+mod fences;
 mod full_disk;
 mod idempotent;
 mod produce;
@@ -35,6 +36,7 @@ pub struct Appends<'a> {
 
 #[derive(Default)]
 pub(super) struct AppendsState {
+    inherited_fences: fences::InheritedFences,
     producer_ids: produce::ProducerIds,
     produced: produce::InFlight,
 }

@@ -286,6 +286,9 @@ impl AppendStream {
             self.standing = None; // the leader may change during the wait
         }
         let target = self.target(&topic, partition).await?;
+        if let Some((name, _)) = &conditions.fence {
+            unless_gone(&self.answers.to, self.service.appends().inherit_fence(&target, name)).await?;
+        }
         let held = self.reserve(target.group(), batch.len()).await?;
         let mut entries = Vec::new();
         let input_digest = self.service.appends().storable(input_digest);

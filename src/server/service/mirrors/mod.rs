@@ -1,8 +1,10 @@
-//! The target's side of a mirror: topics and committed offsets here, records in `partitions`, and their lag in `progress`.
+//! The target's side of a mirror: topics and committed offsets here, records in `partitions`, their lag in `progress`,
+//! and what protects them in `guards`.
 //!
 //! [`Mirrors`] owns the progress that leaders have not stored, and proposes to partitions and `:consumers`. It calls these
 //! capabilities: `access`, `appends`, `consumer_groups`, `queues`, `reads`, `topics`.
 
+mod guards;
 mod notes;
 mod partitions;
 mod progress;
@@ -42,6 +44,8 @@ pub struct WantedTopic {
     pub partitions: u32,
     pub replication: Option<u32>,
     pub stage: MirrorStage,
+    /// Once it is promoted, nothing may take its offsets for those of its source.
+    pub is_renumbered: bool,
     pub settings: Vec<(String, Option<String>)>,
 }
 
@@ -100,7 +104,7 @@ impl Mirrors<'_> {
     /// # Errors
     /// If it has reached a later stage or was created again, or as for other changes of topics.
     pub async fn set_topic(self, wanted: WantedTopic) -> Result<Arc<Topic>, ServiceError> {
-        let WantedTopic { name, id, partitions, replication, stage, settings } = wanted;
+        let WantedTopic { name, id, partitions, replication, stage, is_renumbered, settings } = wanted;
         self.permit(&name)?;
         let (catalog, topics) = (self.service.newest_catalog().await?, self.service.topics().for_mirror());
         let mut configure = ConfigureTopic { name: name.as_str().into(), ..ConfigureTopic::default() };
@@ -109,6 +113,9 @@ impl Mirrors<'_> {
         topics.add_settings(&mut configure, &settings, replicas).await?;
         match id.and_then(|id| catalog.mirror_stage(id)) {
             Some(reached) if reached > stage => return Err(refused(&name, MirrorRejection::Promoted)),
+            _ if is_renumbered && stage == MirrorStage::Promoted => {
+                drop(configure.kept.insert(MIRROR_SETTING.into(), None))
+            }
             // Writing it again could undo a concurrent promotion.
             Some(reached) if reached == stage => {}
             _ => drop(configure.kept.insert(MIRROR_SETTING.into(), Some(stage.name().into()))),

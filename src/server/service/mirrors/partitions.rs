@@ -131,7 +131,11 @@ impl Mirrors<'_> {
     }
 
     /// Proposes the commands in order, and waits until the local replica shows them all.
-    async fn commit(self, target: &Target, commands: Vec<MirrorCommand>) -> Result<CopiedPartition, ServiceError> {
+    pub(super) async fn commit(
+        self,
+        target: &Target,
+        commands: Vec<MirrorCommand>,
+    ) -> Result<CopiedPartition, ServiceError> {
         let group = target.group();
         let leadership = self.router.leadership(group).ok_or_else(|| self.no_leader(target))?;
         let to_append = |command: MirrorCommand| {

@@ -205,6 +205,9 @@ impl Topics<'_> {
             return Err(Cause::Invalid(what.into()).into());
         }
         self.check_not_mirrored(name)?;
+        if let Some(count) = partitions {
+            Box::pin(self.note_initial_partitions(name, count)).await?;
+        }
         let added = match partitions {
             Some(count) => Box::pin(self.service.consumer_groups().before_adding(name, count)).await?,
             None => None,

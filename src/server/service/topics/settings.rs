@@ -4,10 +4,12 @@ use super::Topics;
 use crate::service::{Cause, ServiceError};
 use balsa_client::NewTopic;
 use balsa_common::access::{Kind, Operation};
+use balsa_common::ids::Revision;
 use balsa_state::catalog::{
     check_in_sync_min, ConfigureTopic, SettingsChange, TopicSettingType, TopicSettings, INHERITED_RETENTION,
-    IN_SYNC_MIN, TOPIC_SETTINGS,
+    INITIAL_PARTITIONS_SETTING, IN_SYNC_MIN, TOPIC_SETTINGS,
 };
+use balsa_state::proposal::Proposal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -79,6 +81,31 @@ impl Topics<'_> {
         all.resolve_origins(inherited_ms);
         all.kept.retain(|_, value| value.is_some());
         (settings.with(all.change), ConfigureTopic { kept: all.kept, ..ConfigureTopic::default() })
+    }
+
+    /// Sets or removes a mark that clients can neither see nor set. The caller has checked the permission.
+    pub(in crate::service) async fn set_hidden(
+        self,
+        name: &str,
+        mark: &str,
+        value: Option<Arc<str>>,
+    ) -> Result<(), Cause> {
+        let configure =
+            ConfigureTopic { name: name.into(), kept: [(mark.into(), value)].into(), ..ConfigureTopic::default() };
+        let change = Proposal { command: configure.encode(), read: |revision, _, _| Some(Revision(revision)) };
+        self.service.change_catalog(&format!("topic {name:?}"), change).await
+    }
+
+    /// Notes a topic's number of partitions before the first ones are added, which inherit its fences.
+    pub(super) async fn note_initial_partitions(self, name: &str, wanted: u32) -> Result<(), Cause> {
+        let catalog = self.service.newest_catalog().await?;
+        let Some(topic) = catalog.topic(name).filter(|topic| topic.groups.len() < wanted as usize) else {
+            return Ok(());
+        };
+        if catalog.kept_settings(topic.id).is_some_and(|kept| kept.contains_key(INITIAL_PARTITIONS_SETTING)) {
+            return Ok(());
+        }
+        self.set_hidden(name, INITIAL_PARTITIONS_SETTING, Some(topic.groups.len().to_string().into())).await
     }
 
     /// Validates settings for a topic with this replication factor, and adds them to a change.

@@ -10,6 +10,7 @@
 //! A retry must reach the same partitions, although the topic may have grown. So a request first *claims* its key in
 //! partition 0, which remembers the partition count of the first attempt.
 
+use super::mirror::KeyEntry;
 use super::state::{peek, PartitionMachine};
 use crate::codec::{ensure, DecodeError, Reader};
 use crate::proposal::Proposal;
@@ -122,6 +123,18 @@ impl RecentKeys {
         self.added.push_back((key, now));
     }
 
+    fn entries(&self) -> Vec<KeyEntry> {
+        self.added.iter().map(|(key, _)| (*key, self.values[key].0, self.values[key].1)).collect()
+    }
+
+    fn merge(&mut self, entries: impl IntoIterator<Item = KeyEntry>, now: TimestampMs) {
+        for (key, number, count) in entries {
+            if !self.values.contains_key(&key) {
+                self.add(key, (number, count), now);
+            }
+        }
+    }
+
     fn expire(&mut self, now: TimestampMs) {
         while let Some(&(key, added)) = self.added.front() {
             if self.added.len() <= IDEMPOTENCY_KEYS_MAX && now.0 - added.0 <= IDEMPOTENCY_KEY_KEPT_MS {
@@ -165,6 +178,17 @@ impl IdempotencyKeys {
     pub fn expire(&mut self, now: TimestampMs) {
         self.claims.expire(now);
         self.appends.expire(now);
+    }
+
+    /// The claims and the appends, oldest first.
+    pub fn entries(&self) -> (Vec<KeyEntry>, Vec<KeyEntry>) {
+        (self.claims.entries(), self.appends.entries())
+    }
+
+    /// Adds those of another partition's keys that it lacks. They are kept as long as new ones.
+    pub fn merge(&mut self, claims: Vec<KeyEntry>, appends: impl Iterator<Item = KeyEntry>, now: TimestampMs) {
+        self.claims.merge(claims, now);
+        self.appends.merge(appends, now);
     }
 
     /// The fingerprint that this key was claimed with.

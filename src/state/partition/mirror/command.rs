@@ -6,9 +6,10 @@
 //! report   30 | 2 | end u64 | source end u64 | lag ms u64 | diverged u8 | problem
 //! trim     30 | 3 | offset u64
 //! promote  30 | 4 | revision u64 | timestamp type u8
+//! guards   38 | as in `guards`                                                                     from level 7 on
 //! ```
 
-use super::{LastBatch, MirrorSource, MIRROR_TEXT_BYTES_MAX};
+use super::{Guards, LastBatch, MirrorSource, MIRROR_TEXT_BYTES_MAX};
 use crate::codec::{put_numbers, put_text, DecodeError, Reader};
 use crate::partition::PartitionCommand;
 use balsa_batch as batch;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 pub(in crate::partition) const KIND_APPEND: u8 = 29;
 pub(in crate::partition) const KIND_CONTROL: u8 = 30;
+pub(in crate::partition) const KIND_GUARDS: u8 = 38;
 /// Where the batch starts in an encoded append.
 pub(in crate::partition) const BATCH_AT: u32 = 30;
 
@@ -35,6 +37,8 @@ pub enum MirrorCommand {
     Trim {
         offset: Offset,
     },
+    /// Takes the source's fences, and those of its sessions and idempotency keys whose records are copied.
+    Guard(Guards),
     /// Makes the partition writable for good. Later records get the timestamp type of the catalog `as_of`.
     Promote {
         as_of: Revision,
@@ -97,6 +101,10 @@ impl MirrorCommand {
                 into.put_slice(&[KIND_CONTROL, 3]);
                 into.put_u64_le(offset.0);
             }
+            MirrorCommand::Guard(guards) => {
+                into.put_u8(KIND_GUARDS);
+                into.put_slice(&guards.encode());
+            }
             MirrorCommand::Promote { as_of, has_log_time } => {
                 into.put_slice(&[KIND_CONTROL, 4]);
                 into.put_u64_le(as_of.0);
@@ -106,6 +114,9 @@ impl MirrorCommand {
     }
 
     pub(in crate::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<MirrorCommand, DecodeError> {
+        if kind == KIND_GUARDS {
+            return Guards::decode(&reader.rest()).map(MirrorCommand::Guard);
+        }
         if kind == KIND_APPEND {
             return Ok(MirrorCommand::Append(MirroredBatch {
                 expected_end: Offset(reader.u64("expected end")?),

@@ -4,19 +4,22 @@
 //! was frozen cannot append after the first local producer. A mirror keeps no other state than this.
 
 mod command;
+mod guards;
 mod snapshot;
 #[cfg(test)]
 pub(super) mod tests;
 
 pub use command::{MirrorCommand, MirrorReport, MirroredBatch};
-pub(super) use command::{BATCH_AT, KIND_APPEND, KIND_CONTROL};
+pub(super) use command::{BATCH_AT, KIND_APPEND, KIND_CONTROL, KIND_GUARDS};
+pub(super) use guards::KeyEntry;
+pub use guards::{Guards, LEVEL_OF_GUARDS};
 pub(super) use snapshot::LEN_MAX;
 
 use super::bound::Bound;
 use super::state::{PartitionMachine, PartitionView};
 use super::{PartitionCommand, TimestampTypes, TransactionCommand};
 use balsa_batch as batch;
-use balsa_common::ids::{Offset, Revision, TimestampMs};
+use balsa_common::ids::{LogIndex, Offset, Revision, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
 use std::ops::Range;
@@ -123,7 +126,11 @@ impl Mirror {
 }
 
 impl PartitionMachine {
-    pub(super) fn apply_mirrored(&mut self, command: MirrorCommand) -> Result<CommandResult, Rejection> {
+    pub(super) fn apply_mirrored(
+        &mut self,
+        index: LogIndex,
+        command: MirrorCommand,
+    ) -> Result<CommandResult, Rejection> {
         let now = self.timestamp;
         match command {
             MirrorCommand::Append(append) => {
@@ -137,6 +144,10 @@ impl PartitionMachine {
             MirrorCommand::Trim { offset } => {
                 let end = self.copying()?.end;
                 self.trim_to(offset.min(end))?;
+            }
+            MirrorCommand::Guard(guards) => {
+                self.copying()?;
+                self.merge_guards(index, guards)?;
             }
             MirrorCommand::Promote { as_of, has_log_time } => self.promote(as_of, has_log_time)?,
         }

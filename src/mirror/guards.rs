@@ -1,0 +1,161 @@
+//! Carries fences, named sessions and idempotency keys from Balsa to a copy. `balsa restore --topic` uses this too.
+
+use crate::decisions::report::{Finding, Part, Weight};
+use crate::inventory::{FENCES, SESSIONS};
+use crate::plan::{Action, TopicPlan};
+use crate::source::SourcePartition;
+use crate::supervisor::Mirror;
+use crate::target::{self, PARTITIONS_AT_ONCE};
+use crate::Result;
+use balsa_client::Client;
+use balsa_common::wire::internal::{copy_request::Change, CopyState, TargetTopic};
+use balsa_pipe::exit::Failure;
+use balsa_pipe::revisions::{raise_if_unused, HOW_TO_RAISE};
+use balsa_state::partition::Guards;
+use futures::{stream, StreamExt, TryStreamExt};
+use std::time::{Duration, Instant};
+
+/// How long a running mirror waits for the records that a busy session has just appended.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(20);
+
+/// Sends a change that nodes of the previous release ignore.
+pub(crate) async fn change(client: &Client, topic: &TargetTopic, number: u32, change: Change) -> Result<CopyState> {
+    let state = client.change_copy(topic, number, Some(change)).await?;
+    let too_old = || Failure::precondition("the cluster is below feature level 7");
+    state.guards.is_some().then_some(state).ok_or_else(too_old)
+}
+
+async fn read(source: &Client, topic: &TargetTopic, number: u32) -> Result<(Guards, bool)> {
+    let state = change(source, topic, number, Change::ReadGuards(true)).await?;
+    let guards =
+        Guards::decode(&state.guards.unwrap_or_default()).map_err(|error| Failure::failed(error.to_string()))?;
+    Ok((guards, state.inherits_fences))
+}
+
+/// # Errors
+/// If the cluster is below feature level 7, or as for an append.
+pub async fn store(target: &Client, topic: &TargetTopic, number: u32, guards: &Guards) -> Result<()> {
+    if !guards.is_empty() {
+        change(target, topic, number, Change::StoreGuards(guards.encode())).await?;
+    }
+    Ok(())
+}
+
+/// Makes the target's locks start above a fencing token. Otherwise that fence would refuse every new holder.
+///
+/// # Errors
+/// If the target's keys are in use, at a lower revision.
+pub async fn raise_locks_above(target: &Client, token: u64) -> Result<()> {
+    let wanted = i64::try_from(token).unwrap_or(i64::MAX);
+    let revision = raise_if_unused(target, &"balsa".into(), wanted).await?;
+    match revision >= wanted {
+        true => Ok(()),
+        false => Err(Failure::precondition(format!(
+            "locks in this cluster give tokens from {revision} on, so a fence at {token} would refuse their holders; {HOW_TO_RAISE}"
+        ))),
+    }
+}
+
+impl Mirror {
+    /// With `is_final`, it fails if a side is unavailable, and reads all partitions although they have no new records.
+    pub(crate) async fn copy_guards(&self, is_thorough: bool, is_final: bool) -> Result<()> {
+        if !self.source.is_balsa() {
+            return Ok(());
+        }
+        let (source, plans) = (self.source.balsa(self.source.servers())?, self.plans.borrow().clone());
+        let mut findings = Vec::new();
+        for plan in plans.iter().filter(|plan| matches!(plan.action, Action::Copy)) {
+            let name = &plan.source.name;
+            match self.copy_guards_of(&source, plan, is_thorough, is_final).await {
+                Ok(finding) => findings.extend(finding),
+                Err(failure) if is_final && failure.is_transient() => return Err(failure),
+                Err(failure) => {
+                    let text = format!(
+                        "the sessions, idempotency keys and fences of {name} are not copied: {}",
+                        failure.message()
+                    );
+                    findings.push(Weight::of(&failure).finding(SESSIONS, name, text));
+                }
+            }
+        }
+        // A round that skips idle partitions would forget what is wrong with them.
+        if is_thorough || !findings.is_empty() {
+            self.found(Part::Guards, findings);
+        }
+        Ok(())
+    }
+
+    async fn copy_guards_of(
+        &self,
+        source: &Client,
+        plan: &TopicPlan,
+        is_thorough: bool,
+        is_final: bool,
+    ) -> Result<Option<Finding>> {
+        let Some(copy) = &plan.target else { return Ok(None) };
+        let original = plan.source.as_target();
+        let is_due = |partition: &&SourcePartition| {
+            let active = self.active.borrow().get(&partition.key()).cloned();
+            let has_grown = |copy: std::rc::Rc<crate::fetcher::Copy>| {
+                copy.guarded_end.replace(Some(copy.state().end)) != Some(copy.state().end)
+            };
+            is_final || active.is_some_and(|copy| has_grown(copy) || is_thorough)
+        };
+        let due = Vec::from_iter(plan.source.partitions.iter().take(copy.partitions as usize).filter(is_due));
+        if due.is_empty() {
+            return Ok(None);
+        }
+        let (first, _) = read(source, &original, 0).await?;
+        let each = due.into_iter().map(async |partition| {
+            let (mut guards, inherits_fences) = read(source, &original, partition.number as u32).await?;
+            if inherits_fences {
+                guards.inherit_fences(&first);
+            }
+            let refusal = self.admit_fences(&mut guards).await?;
+            self.await_records_of(partition, &guards).await;
+            store(&self.target, copy, partition.number as u32, &guards).await.map(|()| refusal)
+        });
+        let refusals: Vec<_> = stream::iter(each).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
+        let text = |why| format!("the fences of {} are not copied: {why}", copy.name);
+        Ok(refusals.into_iter().flatten().next().map(|why| Weight::Acceptable.finding(FENCES, &copy.name, text(why))))
+    }
+
+    /// Takes the fences out if the target's locks cannot start above them, and returns why.
+    async fn admit_fences(&self, guards: &mut Guards) -> Result<Option<String>> {
+        // Two partitions must not both recreate the key store.
+        let mut admitted = self.highest_fence.lock().await;
+        let Some(highest) = guards.fences.values().copied().max().filter(|token| *token > *admitted) else {
+            return Ok(None);
+        };
+        match raise_locks_above(&self.target, highest).await {
+            Ok(()) => *admitted = highest,
+            Err(failure) if failure.is_transient() => return Err(failure),
+            Err(failure) => {
+                guards.fences.retain(|_, token| *token <= *admitted);
+                return Ok(Some(failure.message().into()));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn await_records_of(&self, partition: &SourcePartition, guards: &Guards) {
+        let (needed, began) = (guards.offsets().last().map_or(0, |offset| offset.0), Instant::now());
+        let is_behind = || self.active.borrow().get(&partition.key()).is_some_and(|copy| copy.state().end < needed);
+        while is_behind() && began.elapsed() < CATCH_UP_MAX {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Makes the source's topics refuse appends. Returns why not, if the source cannot.
+    pub(crate) async fn stop_source(&self) -> Result<Option<String>> {
+        let (source, plans) = (self.source.balsa(self.source.servers())?, self.plans.borrow().clone());
+        let moved = plans.iter().filter(|plan| matches!(plan.action, Action::Copy));
+        let each = moved
+            .map(async |plan| change(&source, &plan.source.as_target(), 0, Change::SetMoved(true)).await.map(drop));
+        match stream::iter(each).buffered(target::TOPICS_AT_ONCE).try_collect::<()>().await {
+            Err(failure) if failure.is_transient() => Err(failure),
+            outcome => Ok(outcome.err().map(|failure| failure.message().into())),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! A partition that was added to a topic takes each fence from the first partition, before it first uses that name.
+//!
+//! Copying them when the partition is added would leave it open meanwhile, and for good after a crash.
+
+use super::Appends;
+use crate::service::{Cause, ServiceError, Target};
+use balsa_common::access::Operation;
+use balsa_common::ids::GroupId;
+use balsa_common::results::Rejection;
+use balsa_state::catalog::inherits_fences;
+use balsa_state::partition::{Fence, PartitionCommand};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Beyond that, this node forgets them all, and asks the partitions again.
+const REMEMBERED_MAX: usize = 65_536;
+
+/// The names that added partitions are known to have.
+#[derive(Default)]
+pub(super) struct InheritedFences(Mutex<BTreeSet<(GroupId, String)>>);
+
+impl InheritedFences {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<(GroupId, String)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Appends<'_> {
+    /// Precedes every use of a fence.
+    pub(super) async fn inherit_fence(self, target: &Target, name: &str) -> Result<(), ServiceError> {
+        let catalog = self.router.catalog();
+        let inherits =
+            catalog.kept_settings(target.topic_id()).is_some_and(|it| inherits_fences(it, target.partition.number));
+        if !inherits || self.state.inherited_fences.lock().contains(&(target.group(), name.to_owned())) {
+            return Ok(());
+        }
+        Box::pin(self.take_fence_of_first(target, name)).await.map_err(|error| match error.cause {
+            // The client's own request was not proposed.
+            Cause::Unknown { .. } => Cause::Overloaded(format!("{target} cannot get the topic's fence yet")).into(),
+            _ => error,
+        })?;
+        let mut inherited = self.state.inherited_fences.lock();
+        if inherited.len() >= REMEMBERED_MAX {
+            inherited.clear();
+        }
+        inherited.insert((target.group(), name.to_owned()));
+        Ok(())
+    }
+
+    async fn take_fence_of_first(self, target: &Target, name: &str) -> Result<(), ServiceError> {
+        super::append::check_name("a fencing token's name", name)?;
+        if self.raise_to_at_least(target, name, 0).await? == 0 {
+            let first = self.service.target_for(Operation::Write, &target.topic.name, 0).await?;
+            let token = self.raise_to_at_least(&first, name, 0).await?;
+            self.raise_to_at_least(target, name, token).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the highest token that the partition has afterwards.
+    async fn raise_to_at_least(self, target: &Target, name: &str, token: u64) -> Result<u64, ServiceError> {
+        match self.acknowledged(target, PartitionCommand::RaiseFence(Fence { name: name.into(), token }).encode()).await
+        {
+            Ok(_) => Ok(token),
+            Err(ServiceError {
+                cause: Cause::Rejected { rejection: Rejection::Fenced { highest, .. }, .. }, ..
+            }) => Ok(highest),
+            // A client must not take the first partition's leader for that of its own.
+            Err(error) => Err(error.cause.into()),
+        }
+    }
+}
