@@ -579,7 +579,10 @@ fn config(id: u32, options: &Options) -> NodeConfig {
             advertised: format!("node{id}.example.org:7402"),
             tls: TlsMode::Off,
         }],
+        host_names: Vec::new(),
+        insecure_beyond_loopback: true,
         initial_administrator: None,
+        initial_administrator_password_file: None,
         warnings: Vec::new(),
         // Rights need it. Simulated nodes read no files for that.
         tls: options.rights.then(|| TlsOptions { nodes: TlsMode::Only, ..TlsOptions::default() }),

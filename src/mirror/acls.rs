@@ -92,6 +92,19 @@ fn from_balsa(source: &AccessRules, target: &AccessRules) -> SourceAcls {
     let mut acls = SourceAcls { rules: rules_of(source), ..SourceAcls::default() };
     let is_active = |name: &&String| !target.removed_users.contains(name) && **name != target.caller;
     acls.removed_users = source.removed_users.iter().filter(is_active).cloned().collect();
+    let is_back = |name: &&String| {
+        let subject = Subject::User(name.as_str().into()).to_string();
+        let is_named =
+            source.users.iter().any(|it| it.name == **name) || source.rights.iter().any(|it| it.subject == subject);
+        // A member of a role is added, which ends its removal.
+        let is_added = acls.rules.iter().any(|rule| matches!(rule, Rule::Member { user, .. } if **user == ***name));
+        is_named && !is_added && !source.removed_users.contains(name)
+    };
+    let refused = Vec::from_iter(target.removed_users.iter().filter(is_back).map(|name| {
+        let text = format!("the source has user {name}, whom the target has removed; run `balsa user forget` there");
+        Weight::Acceptable.finding(ACLS, name, text)
+    }));
+    acls.findings.extend(refused);
     let known = BTreeSet::from_iter(
         source.users.iter().map(|user| &user.name).chain(&source.removed_users).chain([&target.caller]),
     );
@@ -187,7 +200,7 @@ impl Mirror {
             let change = if is_user { AccessChange::RemoveUser } else { AccessChange::BlockName };
             let why = match is_standby {
                 false if is_user => "the target has topics of its own, so remove the user yourself".to_owned(),
-                false => continue,
+                false => "the target has topics of its own, so add and remove that user yourself".to_owned(),
                 true => match self.target.change_access(&[change(name.as_str().into())]).await.map_err(Failure::from) {
                     Ok(_) => continue,
                     Err(failure) if failure.is_transient() => return Err(failure),

@@ -12,6 +12,7 @@ use balsa_common::wire::internal::{copy_state::Phase, CopiedBatch, CopyState, Ta
 use balsa_kafka::errors::OFFSET_OUT_OF_RANGE;
 use balsa_kafka::messages::FetchedPartition;
 use balsa_pipe::exit::Failure;
+use balsa_state::partition::Guards;
 use futures::{stream, StreamExt};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -52,6 +53,8 @@ pub(crate) struct Copy {
     pub has_reported: Cell<bool>,
     /// Where the copy ended when its guards were last read.
     pub guarded_end: Cell<Option<u64>>,
+    /// The guards that the copy is known to have.
+    pub guards: RefCell<Guards>,
     /// As last seen.
     pub source_start: Cell<u64>,
     /// The offset of an open transaction that the copy has reached, and since when.
@@ -77,6 +80,7 @@ impl Copy {
             awaits_comparison: false.into(),
             has_reported: false.into(),
             guarded_end: Cell::default(),
+            guards: RefCell::default(),
             source_start: 0.into(),
             transaction: None.into(),
             written: (0, Instant::now()).into(),

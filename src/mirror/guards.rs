@@ -8,6 +8,7 @@ use crate::supervisor::Mirror;
 use crate::target::{self, PARTITIONS_AT_ONCE};
 use crate::Result;
 use balsa_client::Client;
+use balsa_common::ids::Offset;
 use balsa_common::wire::internal::{copy_request::Change, CopyState, TargetTopic};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::revisions::{raise_if_unused, HOW_TO_RAISE};
@@ -114,11 +115,30 @@ impl Mirror {
             }
             let refusal = self.admit_fences(&mut guards).await?;
             self.await_records_of(partition, &guards).await;
-            store(&self.target, copy, partition.number as u32, &guards).await.map(|()| refusal)
+            self.store_changes(copy, partition, guards, is_final).await.map(|()| refusal)
         });
         let refusals: Vec<_> = stream::iter(each).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
         let text = |why| format!("the fences of {} are not copied: {why}", copy.name);
         Ok(refusals.into_iter().flatten().next().map(|why| Weight::Acceptable.finding(FENCES, &copy.name, text(why))))
+    }
+
+    /// Each command stays in the copy's log, so only the last round sends everything.
+    async fn store_changes(
+        &self,
+        topic: &TargetTopic,
+        partition: &SourcePartition,
+        mut guards: Guards,
+        is_final: bool,
+    ) -> Result<()> {
+        let active = self.active.borrow().get(&partition.key()).cloned();
+        let Some(copy) = active.filter(|copy| !is_final && copy.topic.id == topic.id) else {
+            return store(&self.target, topic, partition.number as u32, &guards).await;
+        };
+        guards.cut_at(Offset(copy.state().end));
+        let changes = guards.without(&copy.guards.borrow());
+        store(&self.target, topic, partition.number as u32, &changes).await?;
+        copy.guards.replace(guards);
+        Ok(())
     }
 
     /// Takes the fences out if the target's locks cannot start above them, and returns why.

@@ -340,13 +340,10 @@ impl NodeConfig {
         closed.map(|(name, _)| name).collect()
     }
 
-    /// Whether a closed listener completes the TLS handshake with clients that it then refuses unless they log in.
+    /// Whether it has such a listener. Required certificates are no exception, because one may name no user.
     #[must_use]
     pub fn needs_logins(&self) -> bool {
-        let names_every_client = |tls: &TlsOptions| {
-            tls.clients_ca.is_some() && !tls.is_clients_certificate_optional && tls.clients_names.is_empty()
-        };
-        !self.closed_listeners().is_empty() && !self.tls.as_ref().is_some_and(names_every_client)
+        !self.closed_listeners().is_empty()
     }
 
     /// The addresses that the node's certificate is checked against.

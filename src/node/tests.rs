@@ -90,20 +90,18 @@ fn founders_are_dialled_where_the_file_says_or_else_where_they_were() {
 
 #[test]
 fn a_listener_beyond_loopback_is_closed_unless_the_network_is_trusted() {
-    for (lines, is_local, is_closed, needs_logins) in [
-        ("", false, true, true),
-        ("", true, false, false),
-        ("insecure_beyond_loopback = true", false, false, false),
-        ("tls_clients_ca = 'a'", false, true, false),
-        ("tls_clients_ca = 'a'\ntls_clients_names = ['CN=*.a']", false, true, true),
-        ("tls_clients_ca = 'a'\ntls_clients_certificate = 'optional'", false, true, true),
+    for (lines, is_local, is_closed) in [
+        ("", false, true),
+        ("", true, false),
+        ("insecure_beyond_loopback = true", false, false),
+        ("tls_clients_ca = 'a'", false, true),
     ] {
         let mut config = config(&format!("tls_certificate = 'c'\ntls_key = 'k'\ntls = 'only'\n{lines}"));
         if !is_local {
             config.listen.client.set_ip([0, 0, 0, 0].into());
         }
         assert_eq!(config.closed_listeners(), Vec::from_iter(is_closed.then_some(None)), "{lines}");
-        assert_eq!(config.needs_logins(), needs_logins, "{lines}");
+        assert_eq!(config.needs_logins(), is_closed, "{lines}");
     }
 }
 

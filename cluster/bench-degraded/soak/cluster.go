@@ -88,6 +88,7 @@ func newCluster(name, program string, nodes ...int) *cluster {
 		write(c.file("%d.toml", node), fmt.Sprintf(`node_id = %d
 			data_dir = 'data%[1]d'
 			segment_bytes = 4194304
+			insecure_beyond_loopback = true # so that the first user can be added
 			tls = 'only'
 			tls_nodes = 'only'
 			tls_ca = 'ca.pem'

@@ -113,7 +113,7 @@ func (s *soak) failOver() {
 func (s *soak) restore() {
 	say("restoring the last backup")
 	s.primary.must("backup verify %s", backups)
-	s.primary.must("restore %s --dir restored --config primary/1.toml primary/2.toml primary/3.toml", backups)
+	s.primary.must("restore %s --dir restored --old-nodes-gone --config primary/1.toml primary/2.toml primary/3.toml", backups)
 	restored := &cluster{"primary", []int{1, 2, 3}, map[int]*process{}, s.primary.binaries}
 	for _, node := range restored.nodes {
 		restored.startFrom(node, fmt.Sprintf("restored/node%d/node.toml", 1000+node))

@@ -1,6 +1,7 @@
 //! Compares a valid configuration with this machine: its files, their permissions, and its addresses. Nothing is written.
 
 use crate::start::{read_zone, volatile_refusal};
+use balsa_common::level::Level;
 use balsa_node::config::NodeConfig;
 use balsa_node::identity;
 use balsa_server::tls::{self, TlsMode};
@@ -23,16 +24,15 @@ pub(super) struct Findings {
 pub(super) async fn examine(disk: &dyn Disk, file: &Path, config: &NodeConfig) -> Findings {
     let mut findings = Findings { errors: Vec::new(), warnings: config.warnings.clone() };
     findings.check_data_dir(&config.data_dir);
-    if findings.errors.is_empty() && config.data_dir.exists() {
-        findings.check_data(disk, config).await;
-    }
+    let has_data = findings.errors.is_empty() && config.data_dir.exists();
+    let level = if has_data { findings.check_data(disk, config).await } else { None };
     findings.check_file_system(config);
     findings.check_certificates(config);
     findings.check_other_files(config);
     findings.check_owner(file, config);
     findings.check_addresses(config);
     if findings.errors.is_empty() && config.needs_logins() {
-        findings.check_logins(config).await;
+        findings.check_logins(config, level).await;
     }
     findings
 }
@@ -97,18 +97,19 @@ impl Findings {
         }
     }
 
-    async fn check_data(&mut self, disk: &dyn Disk, config: &NodeConfig) {
+    /// Returns the directory's feature level.
+    async fn check_data(&mut self, disk: &dyn Disk, config: &NodeConfig) -> Option<Level> {
         if let Some(file) = first_unwritable(&config.data_dir) {
             let file = file.display();
-            return self.errors.push(format!("this user cannot write to {file}; run chown -R on data_dir"));
+            self.errors.push(format!("this user cannot write to {file}; run chown -R on data_dir"));
+            return None;
         }
-        match identity::examine(disk, &config.data_dir, config.node_id).await {
-            Err(error) => self.errors.push(balsa_common::telemetry::chain(&error)),
-            Ok(level) if level > config.level_max => {
-                self.warnings.push(format!("level_max is ignored, because data_dir has feature level {level}"));
-            }
-            Ok(_) => {}
+        let examined = identity::examine(disk, &config.data_dir, config.node_id).await;
+        let level = examined.map_err(|error| self.errors.push(balsa_common::telemetry::chain(&error))).ok()?;
+        if level > config.level_max {
+            self.warnings.push(format!("level_max is ignored, because data_dir has feature level {level}"));
         }
+        Some(level)
     }
 
     fn check_certificates(&mut self, config: &NodeConfig) {

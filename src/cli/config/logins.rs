@@ -4,19 +4,22 @@
 
 use super::check::{has_files, Findings};
 use balsa_client::{Client, ClientError, ClientOptions, KeyRange, Reason};
+use balsa_common::level::Level;
 use balsa_common::telemetry::{chain, silent_logger};
 use balsa_node::config::NodeConfig;
 use balsa_server::tls::Tls;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Every node that has run at this level has refused such clients already.
+const LEVEL_OF_CLOSED_LISTENERS: Level = Level(7);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const CHOICES: &str =
     "turn permissions on (docs/security.md#switching-rights-on), or set insecure_beyond_loopback = true \
                        if the network is trusted";
 
 impl Findings {
-    pub(super) async fn check_logins(&mut self, config: &NodeConfig) {
+    pub(super) async fn check_logins(&mut self, config: &NodeConfig, level: Option<Level>) {
         const REFUSED: &str = "the node listens beyond loopback, so it refuses clients without a login";
         if !has_files(&config.data_dir) {
             if config.join.is_empty() && config.initial_administrator.is_none() {
@@ -29,7 +32,11 @@ impl Findings {
             Ok(true) => {}
             Ok(false) => self.errors.push(format!("{REFUSED}, but the cluster's permissions are off; {CHOICES}")),
             Err(_) if config.initial_administrator.is_some() => {}
-            Err(why) => self.warnings.push(format!("{REFUSED}, and no node says whether permissions are on: {why}")),
+            Err(why) => {
+                let may_have_been_open = level.is_some_and(|level| level < LEVEL_OF_CLOSED_LISTENERS);
+                let findings = if may_have_been_open { &mut self.errors } else { &mut self.warnings };
+                findings.push(format!("{REFUSED}, and no node says whether permissions are on: {why}"));
+            }
         }
     }
 }

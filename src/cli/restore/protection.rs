@@ -11,7 +11,9 @@ use balsa_state::catalog::inherits_fences;
 use balsa_state::partition::Guards;
 
 /// The rules by which clients could use the topic `new` who may not use `old`. `earlier` are those in the backup.
-fn widening_rules(old: &str, new: &str, earlier: &[Right], present: &[Right]) -> Vec<String> {
+///
+/// In another cluster, the present grants on the name `old` say nothing about who could use the original.
+fn widening_rules(old: &str, new: &str, earlier: &[Right], present: &[Right], is_elsewhere: bool) -> Vec<String> {
     let covers = |right: &Right, name: &str| {
         right.permission.kind == Kind::Topic && right.permission.names.overlaps(&Names::one(name))
     };
@@ -30,11 +32,19 @@ fn widening_rules(old: &str, new: &str, earlier: &[Right], present: &[Right]) ->
     // A grant that names the new topic is meant for it.
     let is_pattern = |it: &&Right| !matches!(it.permission.names, Names::One(_));
     let gained = present.iter().filter(is_pattern).filter(|it| !it.denies && covers(it, new));
-    let gained = gained.filter(|it| !has_same(present, it, old) && !has_same(earlier, it, old));
+    let gained = gained.filter(|it| (is_elsewhere || !has_same(present, it, old)) && !has_same(earlier, it, old));
     let mut rules = Vec::from_iter(lost.chain(gained).map(ToString::to_string));
     rules.sort();
     rules.dedup();
     rules
+}
+
+/// Without that permission, a user is shown only its own rules, and no error.
+async fn may_see_all_rules(client: &Client) -> Result<bool, Failure> {
+    match client.layout().await.map_err(Failure::from) {
+        Err(failure) if failure.is_denied() => Ok(false),
+        outcome => outcome.map(|_| true),
+    }
 }
 
 pub(super) async fn check_permissions(
@@ -47,14 +57,18 @@ pub(super) async fn check_permissions(
         return Ok(());
     }
     let (rules, old) = (client.describe_access().await?, &source.topic.name);
-    let why = if rules.is_on_for_rest {
+    let was_protected = source.access.is_on_for(Kind::Topic);
+    let why = if rules.is_on_for_rest && !may_see_all_rules(client).await? {
+        Some("that cannot be ruled out without the permission to describe the cluster".to_owned())
+    } else if rules.is_on_for_rest {
+        let is_elsewhere = was_protected && client.status(true).await?.cluster_id != source.backup.cluster;
         let present = Vec::from_iter(rules.rights.into_iter().flat_map(Right::try_from));
-        let earlier = Vec::from_iter(source.access.rights().filter(|_| source.access.is_on_for(Kind::Topic)).cloned());
-        let widening = widening_rules(old, new, &earlier, &present);
+        let earlier = Vec::from_iter(source.access.rights().filter(|_| was_protected).cloned());
+        let widening = widening_rules(old, new, &earlier, &present, is_elsewhere);
         (!widening.is_empty())
             .then(|| format!("these rules apply to only one of them: {}", listed_up_to(10, widening.iter())))
     } else {
-        source.access.is_on_for(Kind::Topic).then(|| "permissions are off in this cluster".to_owned())
+        was_protected.then(|| "permissions are off in this cluster".to_owned())
     };
     why.map_or(Ok(()), |why| {
         Err(Failure::precondition(format!("clients who may not use {old} could use {new}; {why}")).advised(&format!(
@@ -113,7 +127,18 @@ mod tests {
             (vec![], vec![rule(false, prefix("pay-"))], 1),
             (vec![], vec![rule(false, Names::one("pay-2")), rule(true, Names::one("other"))], 0),
         ] {
-            assert_eq!(widening_rules("pay", "pay-2", &earlier, &present).len(), count, "{earlier:?} {present:?}");
+            assert_eq!(
+                widening_rules("pay", "pay-2", &earlier, &present, false).len(),
+                count,
+                "{earlier:?} {present:?}"
+            );
         }
+    }
+
+    #[test]
+    fn in_another_cluster_only_the_backups_grants_show_who_could_read_the_original() {
+        let all = [rule(false, Names::ALL)];
+        assert_eq!(widening_rules("pay", "pay", &[], &all, true).len(), 1);
+        assert_eq!(widening_rules("pay", "pay", &all, &all, true).len(), 0);
     }
 }

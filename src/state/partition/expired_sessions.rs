@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 const ITEM_LEN: usize = 4 * 8;
 pub(super) const LEN_MAX: usize = 4 + EXPIRED_SESSIONS_MAX * ITEM_LEN;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Expired {
     pub records: u64,
     pub tail: Offset,

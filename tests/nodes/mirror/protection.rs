@@ -43,6 +43,8 @@ fn assert_guarded(cluster: &Cluster, topic: &str) {
 async fn a_drill_gets_sessions_keys_and_fences_and_leaves_its_source_in_use() {
     let pair = Pair::start("guards", 1).await;
     fill(&pair.source);
+    // As from a lock in a cluster that was a standby itself.
+    done(&pair.source, &format!("topic fence t failback={}", (2_u64 << 44) + 5));
     pair.mirror("run --once", 0, &[]);
     pair.mirror("promote --drill", 0, &[]);
     assert_guarded(&pair.target, "t");
@@ -120,6 +122,8 @@ async fn no_copy_is_made_that_a_denied_or_removed_user_could_read() {
     source.administer("user remove boss");
     standby.administer(&format!("{copy} --acls"));
     expect(&standby.balsa_as("boss", "read payroll"), 9, &[]);
+    source.add_user("boss", &[]);
+    expect(&standby.balsa_as(ADMINISTRATOR, &format!("{copy} --acls")), 4, &["user forget"]);
 
     let backups = source.cluster.scratch.0.join("backups").display().to_string();
     source.administer(&format!("backup {backups}"));

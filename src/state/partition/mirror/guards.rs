@@ -40,7 +40,7 @@ pub struct Guards {
     appends: Vec<KeyEntry>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct NamedSession {
     name: Arc<str>,
     records: u64,
@@ -60,6 +60,27 @@ impl Guards {
         let tails = self.sessions.iter().map(|it| it.tail).chain(self.expired.iter().map(|(_, it)| it.tail));
         let ranges = self.appends.iter().flat_map(|&(_, first, count)| [first, first + u64::from(count)]);
         tails.chain(ranges.map(Offset)).collect()
+    }
+
+    /// Leaves out the sessions and keys that a copy which ends at `end` has not reached.
+    pub fn cut_at(&mut self, end: Offset) {
+        self.sessions.retain(|it| it.tail <= end);
+        self.expired.retain(|(_, it)| it.tail <= end);
+        self.appends.retain(|&(_, first, count)| first + u64::from(count) <= end.0);
+    }
+
+    /// What a copy lacks that has `known`.
+    #[must_use]
+    pub fn without(&self, known: &Guards) -> Guards {
+        let mut fences = self.fences.clone();
+        fences.retain(|name, token| known.fences.get(name) != Some(token));
+        Guards {
+            fences,
+            sessions: difference(&self.sessions, &known.sessions),
+            expired: difference(&self.expired, &known.expired),
+            claims: difference(&self.claims, &known.claims),
+            appends: difference(&self.appends, &known.appends),
+        }
     }
 
     /// For a copy with other offsets, which ends at `end`. `new` maps each of [`Guards::offsets`] to the number of copied
@@ -139,6 +160,12 @@ impl Guards {
     }
 }
 
+/// Keeps the order, which says what is oldest.
+fn difference<T: Ord + Clone>(all: &[T], known: &[T]) -> Vec<T> {
+    let known = BTreeSet::from_iter(known);
+    all.iter().filter(|it| !known.contains(it)).cloned().collect()
+}
+
 fn decode_name(reader: &mut Reader<'_>) -> Result<Arc<str>, DecodeError> {
     let name = reader.text("name", NAME_BYTES_MAX)?;
     ensure(!name.is_empty(), || "a name is empty".into()).map(|()| name)
@@ -197,7 +224,8 @@ impl PartitionMachine {
         Guards { fences: fences.clone(), sessions: sessions.collect(), expired, claims, appends }
     }
 
-    pub(super) fn merge_guards(&mut self, index: LogIndex, guards: Guards) -> Result<(), Rejection> {
+    pub(super) fn merge_guards(&mut self, index: LogIndex, mut guards: Guards) -> Result<(), Rejection> {
+        guards.cut_at(self.tail);
         let added = guards.fences.keys().filter(|name| !self.fences.contains_key(*name)).count();
         if self.fences.len() + added > FENCES_MAX {
             return Err(Bound::Fences.reached(FENCES_MAX as u64));
@@ -206,18 +234,16 @@ impl PartitionMachine {
             let highest = self.fences.entry(name).or_default();
             *highest = token.max(*highest);
         }
-        let end = self.tail;
         self.clear_expired();
-        for copied in guards.sessions.into_iter().filter(|it| it.tail <= end) {
+        for copied in guards.sessions {
             self.merge_session(index, copied);
         }
-        for (name, expired) in guards.expired.into_iter().filter(|(_, it)| it.tail <= end) {
+        for (name, expired) in guards.expired {
             self.expired_sessions.merge(name, expired);
         }
         // A client may have opened such a name here, before it found the copy read-only.
         self.sessions.values_mut().for_each(|session| self.expired_sessions.resume(session));
-        let appends = guards.appends.into_iter().filter(|&(_, first, count)| first + u64::from(count) <= end.0);
-        self.idempotency_keys.merge(guards.claims, appends, self.timestamp);
+        self.idempotency_keys.merge(guards.claims, guards.appends.into_iter(), self.timestamp);
         Ok(())
     }
 

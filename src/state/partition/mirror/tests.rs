@@ -94,6 +94,17 @@ fn a_session_is_copied_only_with_its_records_and_guards_never_go_back() {
 }
 
 #[test]
+fn only_changed_guards_need_to_be_sent_again() {
+    let [old, new] = [3, 4].map(|records| source_of(records).partition.guards());
+    assert!(old.without(&old).is_empty());
+    assert_eq!(new.without(&old), new);
+    let mut taken = new.clone();
+    taken.cut_at(Offset(3));
+    let rest = new.without(&taken);
+    assert!(rest.fences.is_empty() && rest.offsets() == new.offsets());
+}
+
+#[test]
 fn guards_have_their_golden_bytes_and_need_level_7() {
     let (number, count) = (3_u64.to_le_bytes(), |count: u32| count.to_le_bytes());
     let fences = [&count(1)[..], &[1, 0, b'f'], &number].concat();
