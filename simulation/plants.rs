@@ -567,6 +567,13 @@ pub const PLANTS: &[Plant] = &[
         found_by: rule::MIRROR_EXACT,
     },
     Plant {
+        name: "session-copied-ahead-of-records",
+        what: "a copy takes a session whose last records it lacks",
+        incident: "no known incident: the session's next run would skip those records",
+        worlds: WHOLE,
+        found_by: rule::MIRROR_EXACT,
+    },
+    Plant {
         name: "upload-not-read-back",
         what: "an object is listed although the store returns other bytes",
         incident: "no known incident: stores can ignore checksums",

@@ -219,6 +219,7 @@ rules! {
              whole world only",
         MIRROR_EXACT = "mirror-exact" =>
             "a mirrored partition has exactly its source's records up to its promotion, and only local ones after it; \
+             they keep their append times and fences, and no session is ahead of them; \
              whole world only",
         ARCHIVE_COMPLETE = "archive-complete" =>
             "every replica of an archived partition returns each committed record from the log start on, by offset \

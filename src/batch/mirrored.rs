@@ -1,12 +1,61 @@
-//! Batches that a mirror copies from another log, at the offsets that they have there.
+//! Batches that an import copies from another log, at the offsets that they have there.
+//!
+//! A copied batch has no producer id, so clients ignore its producer epoch and base sequence. Those hold the *append time*
+//! that it had in the source, which thereby stays with it through compaction, archives and backups.
 
 use super::header::{BatchHeader, CRC_COUNTS_FROM, HEADER_LEN};
 use super::packed::{PackedError, CODECS, HAS_LOG_TIME};
-use super::sparse::{has_gaps, sealed, OpenBatch};
+use super::sparse::{has_gaps, header_of, sealed, OpenBatch};
 use super::validate::BatchError;
-use balsa_common::ids::Offset;
+use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
 use bytes::Bytes;
+
+/// The base sequence takes the low bits of an append time, and stays positive.
+const SEQUENCE_BITS: u32 = 31;
+/// The producer id of a [`time_note`]. No stored batch has it.
+const NOTE_ID: i64 = -2;
+
+impl BatchHeader {
+    pub(super) fn append_time(&self) -> Option<TimestampMs> {
+        let (high, low) = (u64::try_from(self.producer_epoch).ok()?, u64::try_from(self.base_sequence).ok()?);
+        (self.producer_id == -1).then_some(TimestampMs(high << SEQUENCE_BITS | low))
+    }
+
+    /// It also removes the producer.
+    pub(super) fn with_append_time(self, time: Option<TimestampMs>) -> BatchHeader {
+        let split = |time: TimestampMs| {
+            Some((i16::try_from(time.0 >> SEQUENCE_BITS).ok()?, (time.0 % (1 << SEQUENCE_BITS)) as i32))
+        };
+        let (producer_epoch, base_sequence) = time.and_then(split).unwrap_or((-1, -1));
+        BatchHeader { producer_id: -1, producer_epoch, base_sequence, ..self }
+    }
+}
+
+/// When the source took a copied batch. For any other batch the result means nothing: its producer chose those fields.
+#[must_use]
+pub fn append_time(batch: &[u8]) -> Option<TimestampMs> {
+    BatchHeader::decode(batch)?.append_time()
+}
+
+/// The batch as a copy with this append time.
+#[must_use]
+pub fn with_append_time(batch: &Bytes, time: Option<TimestampMs>) -> Bytes {
+    let dated = |header: BatchHeader| sealed(header.with_append_time(time), &batch[HEADER_LEN..]);
+    BatchHeader::decode(batch).map_or_else(|| batch.clone(), dated)
+}
+
+/// A batch without records, which tells a mirror the append time of the batches that follow it in a fetch response.
+#[must_use]
+pub fn time_note(time: TimestampMs) -> Bytes {
+    sealed(BatchHeader { producer_id: NOTE_ID, max_timestamp: time.0 as i64, ..header_of(Offset(0)..Offset(1)) }, &[])
+}
+
+/// `None` unless it is a [`time_note`].
+#[must_use]
+pub fn noted_time(header: &BatchHeader) -> Option<TimestampMs> {
+    (header.producer_id == NOTE_ID && header.records_count == 0).then(|| header.summary().max_timestamp)
+}
 
 /// Checks the checksum of a batch from another server.
 pub fn checked_header(batch: &[u8]) -> Result<BatchHeader, BatchError> {
@@ -18,7 +67,12 @@ pub fn checked_header(batch: &[u8]) -> Result<BatchHeader, BatchError> {
 /// The records from offset `from` on, in batches that a partition can store. `header` is from [`checked_header`].
 ///
 /// They have no producer id, which could collide with one of this cluster. The body is encoded again only if it must change.
-pub fn for_mirror(header: BatchHeader, batch: &Bytes, from: Offset) -> Result<Vec<Bytes>, PackedError> {
+pub fn for_mirror(
+    header: BatchHeader,
+    batch: &Bytes,
+    from: Offset,
+    append_time: Option<TimestampMs>,
+) -> Result<Vec<Bytes>, PackedError> {
     let summary = header.summary();
     let has_log_time = header.attributes & HAS_LOG_TIME != 0;
     let fits = batch.len() <= BATCH_BYTES_MAX && summary.count as usize <= BATCH_RECORDS_MAX;
@@ -26,11 +80,11 @@ pub fn for_mirror(header: BatchHeader, batch: &Bytes, from: Offset) -> Result<Ve
         return Ok(Vec::new());
     }
     if fits && summary.base_offset >= from && !has_log_time && !has_gaps(batch) {
-        let attributes = header.attributes & CODECS;
-        let plain = BatchHeader { attributes, producer_id: -1, producer_epoch: -1, base_sequence: -1, ..header };
-        return Ok(vec![if plain == header { batch.clone() } else { sealed(plain, &batch[HEADER_LEN..]) }]);
+        let plain = BatchHeader { attributes: header.attributes & CODECS, ..header.with_append_time(append_time) };
+        return Ok(vec![sealed(plain, &batch[HEADER_LEN..])]);
     }
     let mut open = OpenBatch::of(batch)?;
+    open.header = open.header.with_append_time(append_time);
     if has_log_time {
         open.header.base_timestamp = header.max_timestamp;
     }

@@ -114,7 +114,7 @@ impl OpenBatch {
                     ..header_of(base..taken[taken.len() - 1].offset.next())
                 };
                 header_bytes.clear();
-                header.encode(&mut header_bytes);
+                header.with_append_time(self.header.append_time()).encode(&mut header_bytes);
                 buffer[..HEADER_LEN].copy_from_slice(&header_bytes);
                 batches.push(with_checksum(buffer.split()));
                 run = rest;
@@ -171,7 +171,7 @@ pub fn empty_batch(offsets: Range<Offset>) -> Bytes {
     sealed(header_of(offsets), &[])
 }
 
-fn header_of(offsets: Range<Offset>) -> BatchHeader {
+pub(super) fn header_of(offsets: Range<Offset>) -> BatchHeader {
     BatchHeader {
         base_offset: offsets.start.0 as i64,
         batch_length: 0,

@@ -11,7 +11,7 @@ use super::exit::Failure;
 use super::new_cluster::NewClusterArgs;
 use super::{moment, Common};
 use balsa_common::clock::Clock;
-use balsa_mirror::inventory::{parse_accepted, SourceKind};
+use balsa_import::inventory::{parse_accepted, SourceKind};
 use balsa_node::backup::{remnant_of, Choice};
 use balsa_node::recovery::Copier;
 use clap::Args;

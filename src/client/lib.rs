@@ -350,15 +350,6 @@ impl Client {
         })
     }
 
-    /// A partition's log time, which no later record precedes. It opens the named session.
-    #[doc(hidden)]
-    pub async fn log_time(&self, topic: &str, partition: u32, session: &str) -> Result<u64, ClientError> {
-        let request = OpenSessionRequest { topic: topic.to_string(), partition, name: session.to_string() };
-        let call = |channel, request| async move { ProducersClient::new(channel).open_session(request).await };
-        let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
-        Ok(answer.log_time_ms)
-    }
-
     /// Forgets a session, so that its place in the partition is free at once. Late repetitions of its batches are
     /// refused.
     ///

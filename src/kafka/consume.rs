@@ -49,6 +49,7 @@ impl Handlers {
 
     pub(super) async fn fetch_here(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Reservation>) {
         let reads_committed = request.isolation_level == READ_COMMITTED;
+        let is_mirror = request.replica_id == MIRROR_REPLICA_ID;
         let reaches_all = !self.options.one_address && !header.caller.others.is_forwarded();
         let rack = Some(request.rack_id.as_str()).filter(|rack| reaches_all && !rack.is_empty());
         let mut bytes_min = request.min_bytes.max(0) as usize;
@@ -111,7 +112,7 @@ impl Handlers {
                         left_out().insert(target.group(), earlier.get(&target.group()).unwrap_or(&0) + 1);
                     }
                     rooms.extend(found.room.take());
-                    *response = fetched(response.partition_index, found, reads_committed);
+                    *response = fetched(response.partition_index, found, reads_committed, is_mirror);
                 }
                 Err(code) => {
                     if follower_term.is_some() {
@@ -171,7 +172,7 @@ impl Handlers {
             let Some((node, found)) = redirects.next().flatten() else { return true };
             header.leader_terms().insert(position.target.group(), found.term);
             let response = &mut responses[slot.topic].partitions[slot.partition];
-            *response = fetched(response.partition_index, found, position.reads_committed);
+            *response = fetched(response.partition_index, found, position.reads_committed, false);
             response.preferred_read_replica = number(node);
             false
         });
@@ -350,8 +351,15 @@ impl Handlers {
     }
 }
 
-fn fetched(partition_index: i32, found: Found, reads_committed: bool) -> FetchedPartition {
+fn fetched(partition_index: i32, found: Found, reads_committed: bool, is_mirror: bool) -> FetchedPartition {
     let Found { batches, start, tail, stable, aborts, .. } = found;
+    let (mut records, mut noted) = (Vec::with_capacity(batches.len()), None);
+    for read in batches {
+        if is_mirror && noted.replace(read.timestamp) != Some(read.timestamp) {
+            records.push(balsa_batch::time_note(read.timestamp));
+        }
+        records.push(read.batch);
+    }
     let aborted = aborts
         .iter()
         .map(|abort| AbortedTransaction { producer_id: abort.producer.0 as i64, first_offset: abort.first.0 as i64 });
@@ -362,7 +370,7 @@ fn fetched(partition_index: i32, found: Found, reads_committed: bool) -> Fetched
         last_stable_offset: stable.0 as i64,
         aborted_transactions: reads_committed.then(|| aborted.collect()),
         log_start_offset: start.0 as i64,
-        records: Batches(batches.into_iter().map(|batch| batch.batch).collect()),
+        records: Batches(records),
         ..FetchedPartition::default()
     }
 }

@@ -1,6 +1,5 @@
 //! The command line of `balsa mirror`.
 
-use crate::inventory::{parse_accepted, SourceKind, ACLS, OFFSETS, SCHEMAS};
 use crate::notes::Notes;
 use crate::promote::Purpose;
 use crate::schemas::Schemas;
@@ -8,6 +7,7 @@ use crate::source::{ClientSettings, Source};
 use crate::supervisor::Mirror;
 use crate::{promote, status, verify, Result};
 use balsa_client::{Client, ClientOptions};
+use balsa_import::inventory::{parse_accepted, SourceKind, ACLS, OFFSETS, SCHEMAS};
 use balsa_pipe::{values, Common, Running};
 use clap::{Args, Subcommand};
 use regex_lite::Regex;

@@ -5,11 +5,12 @@
 //! may have changed, and old brokers age a tombstone by its file.
 
 use crate::decisions::copies::{Item, Items};
-use crate::fetcher::{Copy, MISSED_DELETES};
+use crate::fetcher::Copy;
 use crate::supervisor::{Halt, Key, Mirror};
 use crate::verify;
 use crate::Result;
 use balsa_common::wire::internal::mirror_note::Kind;
+use balsa_import::plan::MISSED_DELETES;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,14 +1,16 @@
 //! Copies records. Each broker's partitions are divided among a few *lanes*. A lane fetches, appends what it got, and fetches
 //! again, so the lanes' responses are all that is in memory.
 
-use crate::batches::{convert, cut_at_refused, filler, split_large, Converted, LastBatch};
 use crate::source::{check, Bound, Connection, SourcePartition};
 use crate::supervisor::{Halt, Mirror};
 use crate::Result;
 use balsa_client::Client;
+use balsa_common::ids::TimestampMs;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, ENTRY_COMMANDS_MAX};
-use balsa_common::wire::internal::copy_request::{Append, Change};
+use balsa_common::wire::internal::copy_request::{Append, Begin, Change};
 use balsa_common::wire::internal::{copy_state::Phase, CopiedBatch, CopyState, TargetTopic};
+use balsa_import::batches::{cut_at_refused, split_large, Converted};
+use balsa_import::plan::{self, Seen, SourceLog, Step};
 use balsa_kafka::errors::OFFSET_OUT_OF_RANGE;
 use balsa_kafka::messages::FetchedPartition;
 use balsa_pipe::exit::Failure;
@@ -28,11 +30,6 @@ const APPENDS_AT_ONCE: usize = 64;
 const ROUND_MIN: Duration = Duration::from_millis(10);
 const IDLE_LANE_POLL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// It is stored in the partition, and recognized there.
-pub(crate) const MISSED_DELETES: &str =
-    "the copy has lagged by more than the source's delete.retention.ms, so it may have \
-    missed deletions; use `balsa mirror reset`, or --ignore-deletes";
 
 /// A broker's address, and a number.
 pub(crate) type Lane = (Option<Rc<str>>, u8);
@@ -55,6 +52,8 @@ pub(crate) struct Copy {
     pub guarded_end: Cell<Option<u64>>,
     /// The guards that the copy is known to have.
     pub guards: RefCell<Guards>,
+    /// Of the last batch that was copied.
+    append_time: Cell<Option<TimestampMs>>,
     /// As last seen.
     pub source_start: Cell<u64>,
     /// The offset of an open transaction that the copy has reached, and since when.
@@ -81,6 +80,7 @@ impl Copy {
             has_reported: false.into(),
             guarded_end: Cell::default(),
             guards: RefCell::default(),
+            append_time: Cell::default(),
             source_start: 0.into(),
             transaction: None.into(),
             written: (0, Instant::now()).into(),
@@ -116,8 +116,7 @@ impl Copy {
     }
 
     fn fetch_offset(&self) -> u64 {
-        let (state, _) = &*self.state.borrow();
-        state.end.saturating_sub((!self.is_verified.get() && state.last_timestamp >= 0).into())
+        plan::fetch_offset(&self.state.borrow().0, self.is_verified.get())
     }
 
     /// The lag once the copy ends at `end`. `seen` is the source's latest end offset.
@@ -156,6 +155,7 @@ impl Mirror {
             Some(open) => open,
             None => connection.insert(Connection::open(copies[0].source.leader()?, &self.source.settings).await?),
         };
+        connection.asks_append_times = self.source.is_balsa();
         let budget = self.args.rate.map_or(usize::MAX, |rate| rate as usize / 2).min(FETCHES_BYTES_MAX);
         let bytes_max = (budget / self.lanes.borrow().len()).clamp(*FETCH_BYTES.start(), *FETCH_BYTES.end());
         let (wanted, asked) = (Vec::from_iter(copies.iter().map(|it| (&it.source, it.fetch_offset()))), Instant::now());
@@ -181,6 +181,52 @@ impl Mirror {
         self.next_fetch.get()
     }
 
+    /// Takes the planned steps until there are batches to append, or the partition needs its next fetch.
+    pub async fn follow_plan(&self, copy: &Copy, mut seen: Seen<'_>) -> Result<Option<Converted>, Halt> {
+        let source = &copy.source;
+        let log = SourceLog {
+            origin: self.source.origin(source.topic_id),
+            epoch: source.leader.as_ref().map(|_| source.epoch),
+            compacts: copy.tombstones_ms.is_some(),
+            ignores_deletes: self.args.ignore_deletes,
+            append_time: copy.append_time.get(),
+        };
+        loop {
+            seen = match plan::partition(&log, &copy.state(), seen) {
+                Step::Begin => Box::pin(self.begin(copy)).await.map(|()| Seen::Leader)?,
+                Step::AskEpochEnd(epoch) => Seen::EpochEnd(Box::pin(self.source.epoch_end(source, epoch)).await?),
+                Step::Fetch => return Ok(None),
+                Step::Compare => {
+                    copy.awaits_comparison.set(true);
+                    return Ok(None);
+                }
+                Step::Append(converted) => {
+                    copy.is_verified.set(true);
+                    copy.append_time.set(converted.append_time.or(log.append_time));
+                    return Ok(Some(converted));
+                }
+                Step::Promoted => {
+                    self.promoted.borrow_mut().insert(source.key());
+                    return Err(Halt::Outdated);
+                }
+                Step::Outdated => return Err(Halt::Outdated),
+                Step::Retry(why) => return Err(Halt::Retry(Failure::unavailable(format!("{source}: {why}")))),
+                Step::Blocked(why) => return Err(Halt::Blocked(why)),
+                Step::Diverged(why) => return Err(Halt::Diverged(why)),
+            }
+        }
+    }
+
+    async fn begin(&self, copy: &Copy) -> Result<(), Halt> {
+        let begin = Begin {
+            source_cluster: self.source.cluster.clone(),
+            source_topic: copy.source.topic_id.to_vec().into(),
+            source_start: self.source.bound(&copy.source, Bound::Start).await?,
+        };
+        let state = copy.change(&self.target, Some(Change::Begin(begin))).await?;
+        (state.phase() != Phase::NotBegun).then_some(()).ok_or(Halt::Outdated)
+    }
+
     async fn take_response(
         &self,
         copy: &Copy,
@@ -191,21 +237,8 @@ impl Mirror {
             return Box::pin(self.skip_deleted(copy)).await;
         }
         check(fetched.error_code, || format!("read {}", copy.source.topic))?;
-        let state = copy.state();
-        let converted = convert(fetched, state.end).map_err(Halt::Blocked)?;
-        self.check_batches(copy, &converted)?;
-        if copy.fetch_offset() < state.end {
-            let Some(last) = converted.last_batch(&state, copy.tombstones_ms.is_some()) else { return Ok(()) };
-            if last == LastBatch::Other {
-                let what = format!("it has another record at offset {} now", state.end - 1);
-                return Err(Halt::Diverged(format!("the source was truncated or restored: {what}")));
-            }
-            if last == LastBatch::Compacted && !self.args.ignore_deletes {
-                copy.awaits_comparison.set(true);
-                return Ok(());
-            }
-        }
-        copy.is_verified.set(true);
+        let (state, seen) = (copy.state(), Seen::Fetched { response: fetched, is_verified: copy.is_verified.get() });
+        let Some(converted) = self.follow_plan(copy, seen).await? else { return Ok(()) };
         let [start, stable, source_end] =
             [fetched.log_start_offset, fetched.last_stable_offset, fetched.high_watermark].map(|it| it.max(0) as u64);
         let end = converted.batches.last().map_or(state.end, |last| last.end);
@@ -248,14 +281,6 @@ impl Mirror {
 
     fn may_miss_deletes(&self, copy: &Copy, state: &CopyState, converted: &Converted) -> bool {
         copy.tombstones_ms.is_some() && converted.has_gaps && state.end > state.start && !self.args.ignore_deletes
-    }
-
-    fn check_batches(&self, copy: &Copy, converted: &Converted) -> Result<(), Halt> {
-        // Only Kafka refuses a fetch with an old epoch.
-        if converted.batches.iter().any(|batch| (0..batch.epoch).contains(&copy.source.epoch)) {
-            return Err(Halt::Outdated);
-        }
-        Ok(())
     }
 
     async fn append(
@@ -326,23 +351,14 @@ impl Mirror {
 
     /// The source does not have the offset: its retention has passed it, or it was truncated.
     async fn skip_deleted(&self, copy: &Copy) -> Result<(), Halt> {
-        let (end, asked) = (copy.state().end, Instant::now());
+        let asked = Instant::now();
         let start = self.source.bound(&copy.source, Bound::Start).await?;
         let source_end = self.source.bound(&copy.source, Bound::End).await?;
         // These requests name the topic, which may be another one by now.
         if self.source.refreshed(&copy.source).await? != copy.source {
             return Err(Halt::Outdated);
         }
-        if source_end < end {
-            return Err(Halt::truncated(source_end, end));
-        }
-        if start < end {
-            return Err(
-                Failure::unavailable(format!("offset {end} of {} is out of range in the source", copy.source)).into()
-            );
-        }
-        copy.is_verified.set(true);
-        let skip = (start > end).then(|| CopiedBatch { skips: true, ..filler(start) });
-        self.append(copy, Vec::from_iter(skip), self.start_to_follow(copy, start), (source_end, asked)).await
+        let Some(skip) = self.follow_plan(copy, Seen::Bounds(start..source_end)).await? else { return Ok(()) };
+        self.append(copy, skip.batches, self.start_to_follow(copy, start), (source_end, asked)).await
     }
 }

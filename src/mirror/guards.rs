@@ -1,7 +1,6 @@
 //! Carries fences, named sessions and idempotency keys from Balsa to a copy. `balsa restore --topic` uses this too.
 
 use crate::decisions::report::{Finding, Part, Weight};
-use crate::inventory::{FENCES, SESSIONS};
 use crate::plan::{Action, TopicPlan};
 use crate::source::SourcePartition;
 use crate::supervisor::Mirror;
@@ -10,6 +9,7 @@ use crate::Result;
 use balsa_client::Client;
 use balsa_common::ids::Offset;
 use balsa_common::wire::internal::{copy_request::Change, CopyState, TargetTopic};
+use balsa_import::inventory::{FENCES, SESSIONS};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::revisions::{raise_if_unused, HOW_TO_RAISE};
 use balsa_state::partition::Guards;

@@ -5,10 +5,9 @@
 //!
 //! - `command`: the command line.
 //! - `source`: a Kafka client for what a mirror needs, and its `client.properties`.
-//! - `plan`, `settings`, `machines`: what is to be copied, and what cannot be.
+//! - `plan`, `settings`, `machines`: what is to be copied, and what cannot be. `balsa_import` decides.
 //! - `supervisor`: follows the source's topics, and checks each partition before it is copied.
-//! - `fetcher`, `batches`, `comparisons`: copy records.
-//! - `inventory`: all that belongs to a topic.
+//! - `fetcher`, `comparisons`: copy records.
 //! - `offsets`, `own_offsets`, `queues`, `schemas`, `acls`, `guards`: copy the rest, as `decisions` says.
 //! - `report`: whether a promotion would be complete.
 //! - `run`, `promote`, `status`, `verify`: one command each.
@@ -17,14 +16,12 @@
 extern crate balsa_pipe;
 
 mod acls;
-mod batches;
 mod command;
 mod comparisons;
 mod decisions;
 mod eviction;
 mod fetcher;
 pub mod guards;
-pub mod inventory;
 pub mod machines;
 mod notes;
 mod offsets;

@@ -1,17 +1,16 @@
-//! Finds the logs of state machines. A machine depends on its topic's id and log times, and a copy has others.
+//! Finds the logs of state machines. A machine depends on its topic's id, and a copy has another.
 
-use crate::batches::convert;
 use crate::decisions::report::{Finding, Weight, TOPICS};
 use crate::plan::Action;
 use crate::source::{check, Bound, Connection, SourcePartition};
 use crate::supervisor::Mirror;
 use crate::Result;
 use balsa_batch::{self as batch, Record};
+use balsa_import::batches::convert;
 use balsa_pipe::exit::Failure;
 
-pub const NOT_MOVABLE: &str =
-    "a state machine cannot continue from a copy of its log, which has another id and other log \
-    times; move it with a backup of the whole cluster";
+pub const NOT_MOVABLE: &str = "a state machine cannot continue from a copy of its log, which has another id; \
+    move it with a backup of the whole cluster";
 const SAMPLE_BYTES: usize = 1 << 20;
 
 /// A machine's log begins with such a record, and is trimmed only to one.
@@ -48,7 +47,7 @@ impl Mirror {
         let fetched =
             fetched.ok_or_else(|| Failure::unavailable(format!("the source throttles reads of {partition}")))?;
         check(fetched.error_code, || format!("read {partition}"))?;
-        let batches = convert(&fetched, start).unwrap_or_default().batches;
+        let batches = convert(&fetched, start, None).unwrap_or_default().batches;
         let plain = batches.iter().flat_map(|it| batch::unpack(&it.batch)).flatten();
         Ok(plain.filter_map(|plain| batch::records(&plain).map(|record| is_of_machine(&record)).max()).max())
     }

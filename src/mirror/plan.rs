@@ -1,21 +1,19 @@
-//! Compares the topics of both sides, and decides what happens to each. It changes nothing.
+//! Reads the topics of both sides, and has each one planned. It changes nothing.
 
 use crate::settings::CopiedSettings;
-use crate::source::{check, other_cluster, SourceTopic, NO_ID};
+use crate::source::{check, wrong_cluster, SourceTopic};
 use crate::supervisor::Mirror;
-use crate::target::{self, TOPICS_AT_ONCE};
+use crate::target::TOPICS_AT_ONCE;
 use crate::Result;
-use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, CopyState, TargetTopic};
+use balsa_common::wire::internal::{target_topic::Stage, CopyState, TargetTopic};
+pub(crate) use balsa_import::plan::Action;
+use balsa_import::plan::{self, NO_ID};
 use balsa_kafka::messages::DescribedConfigs;
 use balsa_pipe::exit::Failure;
-use balsa_state::catalog::{validate_topic_name, REPLICATION_DEFAULT};
+use balsa_state::catalog::REPLICATION_DEFAULT;
 use futures::{stream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-
-pub(crate) const CREATED_AGAIN: &str = "the topic was deleted and created again in the source";
-const FEWER_PARTITIONS: &str = "the topic has fewer partitions in the source than before; was it restored?";
-const DELETED: &str = "the source no longer has this topic, or hides it from this user";
 
 pub(crate) struct TopicPlan {
     /// Without partitions if the source lacks it.
@@ -23,22 +21,6 @@ pub(crate) struct TopicPlan {
     pub target: Option<TargetTopic>,
     pub settings: CopiedSettings,
     pub action: Action,
-}
-
-pub(crate) enum Action {
-    Copy,
-
-    Promoted,
-    /// It is not a copy of this source, and is left alone.
-    Refuse(String),
-    /// It is a copy, and cannot continue.
-    Stop(String),
-    /// One of the sides cannot tell now.
-    Retry(String),
-}
-
-pub(crate) fn is_other_topic(state: &CopyState, id: [u8; 16]) -> bool {
-    state.phase() != Phase::NotBegun && id != NO_ID && state.source_topic != NO_ID[..] && state.source_topic != id[..]
 }
 
 impl Mirror {
@@ -88,36 +70,16 @@ impl Mirror {
     }
 
     async fn action(&self, source: &SourceTopic, target: Option<&TargetTopic>) -> Result<Action> {
-        let Some(target) = target else {
-            return Ok(
-                validate_topic_name(&source.name).map_or_else(|why| Action::Refuse(why.to_string()), |()| Action::Copy)
-            );
-        };
-        if target.id == source.id[..] && self.target.status(true).await?.cluster_id == self.source.cluster {
+        if target.is_some_and(|it| it.id == source.id[..])
+            && self.target.status(true).await?.cluster_id == self.source.cluster
+        {
             return Err(Failure::precondition("--from and --servers name the same cluster"));
         }
-        Ok(match target.stage() {
-            Stage::Promoted => Action::Promoted,
-            // Even an empty one may be in use, as when the sides are mixed up.
-            Stage::Local => {
-                Action::Refuse("the target has its own topic of this name; delete it, or leave it out".into())
-            }
-            Stage::Copying | Stage::Promoting => {
-                let state = self.first_state(target).await?;
-                let is_foreign = !state.source_cluster.is_empty() && state.source_cluster != self.source.cluster;
-                match source.partitions.is_empty() {
-                    _ if state.source_cluster == target::BACKUP => {
-                        Action::Refuse("it is being restored from a backup".into())
-                    }
-                    _ if is_foreign => return Err(other_cluster(&state.source_cluster, &self.source.cluster)),
-                    true => Action::Stop(DELETED.into()),
-                    false if is_other_topic(&state, source.id) => Action::Stop(CREATED_AGAIN.into()),
-                    false if source.partitions.len() < target.partitions as usize => {
-                        Action::Stop(FEWER_PARTITIONS.into())
-                    }
-                    false => Action::Copy,
-                }
-            }
-        })
+        let state = match target.filter(|it| plan::is_unfinished(it)) {
+            Some(copy) => self.first_state(copy).await?,
+            None => CopyState::default(),
+        };
+        plan::topic(&source.name, self.source.origin(source.id), source.partitions.len(), target, &state)
+            .map_err(wrong_cluster)
     }
 }

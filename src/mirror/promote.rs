@@ -6,7 +6,6 @@
 use crate::command::{Pattern, SourceArgs};
 use crate::decisions::offsets::Committed;
 use crate::decisions::report::{Part, Weight};
-use crate::inventory::SOURCE;
 use crate::offsets::{Log, Logs, Reading};
 use crate::plan::{Action, TopicPlan};
 use crate::queues::repeated_jobs;
@@ -21,6 +20,8 @@ use balsa_client::{Client, GroupPosition};
 use balsa_common::ids::Offset;
 use balsa_common::telemetry::listed_up_to;
 use balsa_common::wire::internal::{copy_request::Change, copy_state::Phase, target_topic::Stage, TargetTopic};
+use balsa_import::inventory::SOURCE;
+use balsa_import::plan::BACKUP;
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::counted;
 use balsa_pipe::Common;
@@ -61,7 +62,7 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
     let copies = status::require_mirrored(client, &args.topics).await?.into_iter().map(async |topic| {
         // An unsafe recovery can undo the promotion that ended a restore.
         let is_restore = topic.stage() != Stage::Promoted
-            && client.change_copy(&topic, 0, None).await.is_ok_and(|it| it.source_cluster == target::BACKUP);
+            && client.change_copy(&topic, 0, None).await.is_ok_and(|it| it.source_cluster == BACKUP);
         if is_restore {
             eprintln!("{} is left out: it comes from a backup", topic.name);
         }

@@ -22,7 +22,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const NOT_COPIED: &str = "passwords, transactional ids, append times and etcd's keys are not copied";
+const NOT_COPIED: &str = "passwords, transactional ids and etcd's keys are not copied";
 /// How long a command that should end waits without any progress.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);

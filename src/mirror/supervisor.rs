@@ -6,17 +6,18 @@ use crate::command::CopyArgs;
 use crate::decisions::copies::Items;
 use crate::decisions::offsets::Checkpoints;
 use crate::decisions::report::{Finding, Report, Weight, TOPICS};
-use crate::fetcher::{Copy, Lane, MISSED_DELETES};
+use crate::fetcher::{Copy, Lane};
 use crate::notes::Notes;
-use crate::plan::{is_other_topic, Action, TopicPlan, CREATED_AGAIN};
+use crate::plan::{Action, TopicPlan};
 use crate::schemas::Schemas;
-use crate::source::{other_cluster, Bound, Source, SourcePartition};
+use crate::source::{Source, SourcePartition};
 use crate::target::{self, PARTITIONS_AT_ONCE, TOPICS_AT_ONCE};
 use crate::Result;
 use balsa_client::{Client, ClientError};
-use balsa_common::wire::internal::copy_request::{Begin, Change, Stop};
+use balsa_common::wire::internal::copy_request::{Change, Stop};
 use balsa_common::wire::internal::set_target_request::Setting;
 use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, CopyState, TargetTopic};
+use balsa_import::plan::{Seen, MISSED_DELETES};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::{self, counted};
 use balsa_state::partition::MIRROR_TEXT_BYTES_MAX;
@@ -113,12 +114,6 @@ impl From<Failure> for Halt {
 impl From<ClientError> for Halt {
     fn from(error: ClientError) -> Halt {
         Failure::from(error).into()
-    }
-}
-
-impl Halt {
-    pub fn truncated(at: u64, end: u64) -> Halt {
-        Halt::Diverged(format!("the source was truncated to offset {at}, but the copy ends at {end}"))
     }
 }
 
@@ -381,45 +376,12 @@ impl Mirror {
 
     /// Loads a partition's state, and checks it against the source's leader.
     async fn open(&self, copy: &Copy) -> Result<(), Halt> {
-        let (source, cluster) = (&copy.source, &self.source.cluster);
-        let mut state = promptly(&copy.topic, copy.change(&self.target, None)).await?;
-        if state.phase() == Phase::NotBegun {
-            let (source_topic, source_start) =
-                (source.topic_id.to_vec().into(), self.source.bound(source, Bound::Start).await?);
-            let begin = Begin { source_cluster: cluster.clone(), source_topic, source_start };
-            state = copy.change(&self.target, Some(Change::Begin(begin))).await?;
+        let state = promptly(&copy.topic, copy.change(&self.target, None)).await?;
+        let has_missed_deletes = self.missed_deletes.borrow().contains(&(copy.topic.id.clone(), copy.source.number));
+        if has_missed_deletes && state.phase() == Phase::Copying {
+            return Err(Halt::Blocked(MISSED_DELETES.into()));
         }
-        match state.phase() {
-            Phase::Diverged => return Err(Halt::Blocked(state.problem)),
-            Phase::Promoted => {
-                self.promoted.borrow_mut().insert(source.key());
-                return Err(Halt::Outdated);
-            }
-            Phase::NotBegun => return Err(Halt::Outdated),
-            _ if state.problem == MISSED_DELETES && !self.args.ignore_deletes => {
-                return Err(Halt::Blocked(state.problem))
-            }
-            _ if self.missed_deletes.borrow().contains(&(copy.topic.id.clone(), source.number)) => {
-                return Err(Halt::Blocked(MISSED_DELETES.into()))
-            }
-            _ if state.source_cluster != *cluster => return Err(other_cluster(&state.source_cluster, cluster).into()),
-            _ if is_other_topic(&state, source.topic_id) => return Err(Halt::Blocked(CREATED_AGAIN.into())),
-            Phase::Copying => source.leader()?,
-        };
-        // Stale metadata looks the same, so this is not final.
-        if (0..state.last_epoch).contains(&source.epoch) {
-            let why = format!(
-                "the source's leader epoch went back from {} to {}; was it restored?",
-                state.last_epoch, source.epoch
-            );
-            return Err(Halt::Blocked(why));
-        }
-        if state.last_epoch >= 0 {
-            if let Some(end) = self.source.epoch_end(source, state.last_epoch).await?.filter(|end| *end < state.end) {
-                return Err(Halt::truncated(end, state.end));
-            }
-        }
-        Ok(())
+        self.follow_plan(copy, Seen::Leader).await.map(drop)
     }
 
     /// Takes a partition from its fetcher.
@@ -444,20 +406,12 @@ impl Mirror {
         }
     }
 
-    /// The state of a partition that has begun, if there is one. It names the topic's source.
+    /// As [`target::first_state`], but usually without a request.
     pub async fn first_state(&self, topic: &TargetTopic) -> Result<CopyState> {
         let next = self.active.borrow().range((Rc::from(topic.name.as_str()), 0)..).next().map(|(_, it)| it.clone());
         if let Some(copy) = next.filter(|copy| copy.topic.id == topic.id) {
             return Ok(copy.state());
         }
-        let first = promptly(topic, async { Ok(self.target.change_copy(topic, 0, None).await?) }).await?;
-        if first.phase() != Phase::NotBegun {
-            return Ok(first);
-        }
-        Ok(target::states(&self.target, topic)
-            .await?
-            .into_iter()
-            .find(|it| it.phase() != Phase::NotBegun)
-            .unwrap_or(first))
+        promptly(topic, target::first_state(&self.target, topic)).await
     }
 }

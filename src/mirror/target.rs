@@ -5,14 +5,14 @@ use crate::Result;
 use balsa_client::Client;
 use balsa_common::wire::internal::copy_offsets_request::Offset;
 use balsa_common::wire::internal::copy_request::{Change, Promote};
-use balsa_common::wire::internal::{target_topic::Stage, CopyOffsetsRequest, CopyState, TargetTopic};
+use balsa_common::wire::internal::{
+    copy_state::Phase, target_topic::Stage, CopyOffsetsRequest, CopyState, TargetTopic,
+};
 use balsa_state::consumers::NO_OFFSET;
 use futures::{stream, StreamExt};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The source cluster of a topic that is being restored.
-pub const BACKUP: &str = "a backup";
 pub(crate) const PARTITIONS_AT_ONCE: usize = 32;
 pub(crate) const TOPICS_AT_ONCE: usize = 16;
 /// With the longest metadata, they still fit into one command.
@@ -28,6 +28,15 @@ async fn change_all(client: &Client, topic: &TargetTopic, change: Option<Change>
 /// By partition number.
 pub async fn states(client: &Client, topic: &TargetTopic) -> Result<Vec<CopyState>> {
     change_all(client, topic, None).await
+}
+
+/// The state of a partition that has begun, if there is one. It names the topic's source.
+pub async fn first_state(client: &Client, topic: &TargetTopic) -> Result<CopyState> {
+    let first = client.change_copy(topic, 0, None).await?;
+    if first.phase() != Phase::NotBegun {
+        return Ok(first);
+    }
+    Ok(states(client, topic).await?.into_iter().find(|it| it.phase() != Phase::NotBegun).unwrap_or(first))
 }
 
 /// Moves a topic to a stage, unless it has reached that already.

@@ -3,11 +3,9 @@
 //! Each side compacts by itself, so in a compacted topic one may lack records. The last value of each key must then be the
 //! same. Later records only rule keys out, because they may have caused the removal of that value.
 
-use crate::batches::convert;
 use crate::command::Pattern;
 use crate::decisions::report::MISSING_AFTER;
 use crate::fetcher::Copy;
-use crate::plan::{is_other_topic, CREATED_AGAIN};
 use crate::run::retried;
 use crate::settings::CopiedSettings;
 use crate::source::{check, Bound, Connection, Source, SourcePartition};
@@ -17,6 +15,8 @@ use balsa_batch::{self as batch, Record};
 use balsa_client::{Client, ReadFrom, Subscription, SubscriptionOptions};
 use balsa_common::ids::Offset;
 use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, TargetTopic};
+use balsa_import::batches::convert;
+use balsa_import::plan::CREATED_AGAIN;
 use balsa_pipe::bar::Bar;
 use balsa_pipe::exit::Failure;
 use balsa_pipe::output::{counted, Table};
@@ -113,7 +113,7 @@ impl<'a> Verifier<'a> {
         let state = self.target.change_copy(topic, number, None).await?;
         let (start, source_end) =
             (source.bound(partition, Bound::Start).await?, source.bound(partition, Bound::End).await?);
-        if is_other_topic(&state, partition.topic_id) {
+        if self.source.origin(partition.topic_id).is_other_topic(&state) {
             return Ok(Outcome::different(CREATED_AGAIN.into()));
         }
         if source_end < state.end || (source_end > state.end && state.phase() == Phase::Promoted) {
@@ -196,7 +196,7 @@ impl Sides<'_> {
                 mirror.compared_bytes.set(mirror.compared_bytes.get() + bytes);
                 tokio::time::sleep_until(mirror.charge(bytes, std::time::Instant::now()).into()).await;
             }
-            let batches = convert(&fetched, from).map_err(Failure::failed)?.batches;
+            let batches = convert(&fetched, from, None).map_err(Failure::failed)?.batches;
             self.next = Some(batches.last().map_or(from, |last| last.end))
                 .filter(|it| (*it as i64) < fetched.last_stable_offset);
             for one in batches.iter().filter(|one| !one.batch.is_empty()) {

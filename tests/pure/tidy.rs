@@ -90,11 +90,6 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
     ("src/common/telemetry/queue.rs", &["std::thread"], "the simulator has a logger of its own"),
     ("src/common/watch.rs", &["sync::watch"], "takes its place in the simulation: it wakes by a random number"),
     ("src/client/lib.rs", &["rand::random"], "the default of an option that the simulator sets"),
-    (
-        "src/node/backup/topic_rounds.rs",
-        &["HashMap", "rand::random"],
-        "it sorts what it takes from the map, and only names temporary files at random",
-    ),
     ("src/storage/disk/deletion.rs", &["std::thread"], "it paces the real disk"),
     ("simulation/sweep.rs", &["std::time::Instant", "std::thread"], "runs are begun, bounded and counted by real time"),
     ("simulation/campaign.rs", &["std::time::Instant", "std::thread"], "a bug is hunted for so many real minutes"),

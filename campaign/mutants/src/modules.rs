@@ -72,6 +72,7 @@ pub const MODULES: [Module; 31] = [
     Module { name: "storage/other", paths: &["src/storage/"], unit_tests: "storage::", suites: &[Unit, Processes] },
     Module { name: "batch", paths: &["src/batch/"], unit_tests: "batch::", suites: &[Unit, Batch, Processes] },
     Module { name: "s3", paths: &["src/s3/"], unit_tests: "s3::", suites: &[Unit] },
+    Module { name: "import", paths: &["src/import/"], unit_tests: "import::", suites: &[Unit, Simulator] },
     Module { name: "mirror", paths: &["src/mirror/"], unit_tests: "mirror::", suites: &[Unit] },
     Module { name: "oidc", paths: &["src/oidc/"], unit_tests: "oidc::", suites: &[Unit] },
     outer("etcd", &["src/etcd/"], "etcd::"),

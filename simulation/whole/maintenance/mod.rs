@@ -13,7 +13,7 @@
 //! | `crowded` | consumers need more memory than a node has, and some stop reading |
 //! | `degraded` | a disk is slow, or a link is bad, for a minute |
 //! | `deleted` | topics are created and deleted |
-//! | `mirrored` | two mirrors copy a topic, which is then promoted |
+//! | `mirrored` | two mirrors copy a topic, whose source is then destroyed |
 //! | `snapshots`, `key_replicas` | the keys' snapshot files are written, sent and damaged |
 //! | `verified` | a replica's files are damaged, and the replicas are verified |
 //! | `zones` | six nodes in three zones lose a zone; clients have racks and quotas |

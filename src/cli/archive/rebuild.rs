@@ -8,7 +8,7 @@ use crate::restore::topic::{machine_warning, Destination, Offsets};
 use crate::Common;
 use balsa_common::clock::utc_text;
 use balsa_common::ids::TimestampMs;
-use balsa_mirror::inventory::{parse_accepted, SourceKind};
+use balsa_import::inventory::{parse_accepted, SourceKind};
 use balsa_node::backup::ArchivedTopic;
 use clap::Args;
 use serde_json::json;

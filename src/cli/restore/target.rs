@@ -7,12 +7,13 @@ use super::topic::Offsets;
 use crate::exit::Failure;
 use balsa_batch::{self as batch, BatchBuilder};
 use balsa_client::Client;
-use balsa_common::ids::{Offset, Term};
+use balsa_common::ids::{Offset, Term, TimestampMs};
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, ENTRY_COMMANDS_MAX};
 use balsa_common::wire::internal::copy_request::{Append, Begin, Change};
 use balsa_common::wire::internal::set_target_request::Setting;
-use balsa_common::wire::internal::{copy_offsets_request, copy_state::Phase, target_topic::Stage};
+use balsa_common::wire::internal::{copy_offsets_request, target_topic::Stage};
 use balsa_common::wire::internal::{CopiedBatch, SetTargetRequest, TargetTopic};
+use balsa_import::plan::{self, Action, Origin, BACKUP};
 use balsa_mirror::target;
 use balsa_node::backup::BackedUpTopic;
 use balsa_state::catalog::{check_in_sync_min, Tiering, TopicSettingType, IN_SYNC_MIN};
@@ -20,21 +21,25 @@ use balsa_state::consumers::{AT_LOG_START, NO_OFFSET};
 use bytes::{Bytes, BytesMut};
 
 /// Two restores with the same identity write the same records at the same offsets.
-fn identity(source: &BackedUpTopic, offsets: Offsets) -> Bytes {
+fn identity(source: &BackedUpTopic, offsets: Offsets) -> [u8; 16] {
     let digest = blake3::keyed_hash(source.fingerprint().as_bytes(), &[u8::from(offsets == Offsets::Renumbered)]);
-    Bytes::copy_from_slice(&digest.as_bytes()[..16])
+    *digest.as_bytes().first_chunk().expect("a digest has 32 bytes")
 }
 
-/// Whether an unfinished copy was begun by the same restore, or not at all.
-pub(super) async fn is_begun_by(
+/// Fails unless an unfinished copy was begun by the same restore, or not at all.
+pub(super) async fn check_resumes(
     client: &Client,
     topic: &TargetTopic,
     source: &BackedUpTopic,
     offsets: Offsets,
-) -> Result<bool, Failure> {
-    let (states, identity) = (target::states(client, topic).await?, identity(source, offsets));
-    let mut begun = states.iter().filter(|state| state.phase() != Phase::NotBegun);
-    Ok(states.len() == source.partitions.len() && begun.all(|state| state.source_topic == identity))
+) -> Result<(), Failure> {
+    let origin = Origin { cluster: BACKUP, topic_id: identity(source, offsets) };
+    let state = target::first_state(client, topic).await?;
+    match plan::topic(&topic.name, origin, source.partitions.len(), Some(topic), &state) {
+        Ok(Action::Refuse(why)) | Err(why) => Err(Failure::precondition(format!("topic {}: {why}", topic.name))
+            .advised("choose another name with --as, or resume it with the options that began it")),
+        Ok(_) => Ok(()),
+    }
 }
 
 fn setting(name: &str, value: impl ToString) -> Setting {
@@ -137,8 +142,8 @@ impl<'a> Writer<'a> {
         let stored = &source.partitions[number as usize];
         let log = if offsets == Offsets::Renumbered { 0..0 } else { stored.start().0..stored.ending.tail.0 };
         let begin = Begin {
-            source_cluster: target::BACKUP.into(),
-            source_topic: identity(source, offsets),
+            source_cluster: BACKUP.into(),
+            source_topic: identity(source, offsets).to_vec().into(),
             source_start: log.start,
         };
         let change = (topic.stage() == Stage::Copying).then_some(Change::Begin(begin));
@@ -146,15 +151,16 @@ impl<'a> Writer<'a> {
         Ok(Writer { client, topic, number, end, log, pending: Vec::new(), pending_bytes: 0 })
     }
 
-    /// Adds consecutive records that end before `end`.
-    pub async fn push(&mut self, records: BatchBuilder, end: u64) -> Result<(), Failure> {
+    /// Adds consecutive records that end before `end`, and were appended at the same time.
+    pub async fn push(&mut self, records: BatchBuilder, end: u64, time: TimestampMs) -> Result<(), Failure> {
         if records.is_empty() {
             return Ok(());
         }
         if self.pending.len() + 1 == ENTRY_COMMANDS_MAX || self.pending_bytes + records.bytes() > BATCH_BYTES_DEFAULT {
             self.flush(false).await?;
         }
-        let (first, mut batch) = (Offset(end - records.len() as u64), BytesMut::from(records.build()));
+        let first = Offset(end - records.len() as u64);
+        let mut batch = BytesMut::from(batch::with_append_time(&records.build(), Some(time)));
         batch::stamp(&mut batch, first, Term::ZERO);
         self.add(batch.freeze(), end);
         Ok(())

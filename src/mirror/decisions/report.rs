@@ -1,8 +1,8 @@
 //! Turns what the parts of a mirror have found into the report on whether a promotion would be complete.
 
-use crate::inventory::is_accepted;
-pub(crate) use crate::inventory::{ACLS, OFFSETS, RECORDS, SCHEMAS, TOPICS};
 use balsa_common::wire::internal::mirror_report::Item;
+use balsa_import::inventory::is_accepted;
+pub(crate) use balsa_import::inventory::{ACLS, OFFSETS, RECORDS, SCHEMAS, TOPICS};
 use balsa_pipe::exit::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -28,6 +28,8 @@ const SCRAM_ITERATIONS: RangeInclusive<u32> = 4_096..=1_000_000;
 pub(crate) type Call = (i16, RangeInclusive<i16>);
 
 pub(crate) struct Connection {
+    /// Only for Balsa. Kafka would take such a fetch for a broker's.
+    pub asks_append_times: bool,
     stream: Stream,
     address: String,
     client_id: String,
@@ -41,6 +43,7 @@ impl Connection {
         let failed =
             |error| Failure::unavailable(format!("cannot connect to the source at {address}: {}", chain(&error)));
         let mut connection = Connection {
+            asks_append_times: false,
             stream: stream.map_err(|error: io::Error| failed(error))?,
             address: address.into(),
             client_id: settings.get("client.id").unwrap_or("balsa-mirror").into(),

@@ -19,6 +19,7 @@ use crate::command::Pattern;
 use crate::Result;
 use balsa_client::{Client, ClientOptions, Tls};
 use balsa_common::wire::internal::TargetTopic;
+use balsa_import::plan::{other_cluster, Origin, NO_ID};
 use balsa_kafka::messages::*;
 use balsa_kafka::{apis, errors};
 use balsa_pipe::exit::Failure;
@@ -30,8 +31,6 @@ const METADATA: connection::Call = (apis::METADATA, 7..=12);
 const DESCRIBE_CONFIGS: connection::Call = (apis::DESCRIBE_CONFIGS, 1..=4);
 const TOPIC_RESOURCE: i8 = 2;
 const CONFIGS_AT_ONCE: usize = 200;
-/// The topic id of a source that has none.
-pub(crate) const NO_ID: [u8; 16] = [0; 16];
 
 pub(crate) struct Source {
     pub settings: ClientSettings,
@@ -83,6 +82,10 @@ impl Source {
         self.cluster.len() == 32 && uuid::Uuid::try_parse(&self.cluster).is_ok()
     }
 
+    pub fn origin(&self, topic_id: [u8; 16]) -> Origin<'_> {
+        Origin { cluster: &self.cluster, topic_id }
+    }
+
     pub fn servers(&self) -> Vec<String> {
         self.servers.borrow().clone()
     }
@@ -111,7 +114,7 @@ impl Source {
         }
         let cluster = metadata.cluster_id.as_deref().unwrap_or_default();
         if !self.cluster.is_empty() && cluster != self.cluster {
-            return Err(other_cluster(&self.cluster, cluster));
+            return Err(wrong_cluster(other_cluster(&self.cluster, cluster)));
         }
         let (mut servers, mut known) = (self.servers.borrow_mut(), self.settings.servers.clone());
         known.extend(metadata.brokers.iter().map(|it| address(&it.host, it.port)));
@@ -209,8 +212,7 @@ fn address(host: &str, port: i32) -> String {
     }
 }
 
-pub(crate) fn other_cluster(copied: &str, found: &str) -> Failure {
-    let why = format!("the copy is of cluster {copied}, but the source is cluster {found}: it was restored or created again, or --from is wrong");
+pub(crate) fn wrong_cluster(why: String) -> Failure {
     Failure::precondition(why)
         .advised("keep the copy with `balsa mirror promote --force`, or discard it with `balsa mirror reset`")
 }

@@ -1,7 +1,8 @@
 //! Requests to the leaders of the source's partitions.
 
-use super::{check, Connection, Source, NO_ID};
+use super::{check, Connection, Source};
 use crate::Result;
+use balsa_import::plan::NO_ID;
 use balsa_kafka::apis;
 use balsa_kafka::messages::*;
 use balsa_pipe::exit::Failure;
@@ -118,6 +119,7 @@ impl Connection {
         };
         let topics = wanted.chunk_by(|one, next| one.0.topic == next.0.topic);
         let request = FetchRequest {
+            replica_id: if self.asks_append_times { MIRROR_REPLICA_ID } else { -1 },
             max_wait_ms: FETCH_WAIT_MS,
             min_bytes: 1,
             max_bytes: bytes_max as i32,

@@ -35,7 +35,6 @@ mod take;
 mod topic;
 mod topic_reader;
 #[cfg(not(madsim))]
-mod topic_rounds;
 mod window;
 
 pub use archived_topic::ArchivedTopic;
@@ -50,7 +49,6 @@ pub use take::{take, take_with};
 pub use topic::{BackedUpPartition, BackedUpTopic};
 pub use topic_reader::PartitionReader;
 #[cfg(not(madsim))]
-pub use topic_rounds::{round_starts, Rank};
 pub use window::window_start;
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub struct PartitionReader<'a> {
     from: Offset,
     /// The rest of the current batch.
     records: VecDeque<Records>,
-    log_time: TimestampMs,
+    append_time: TimestampMs,
 }
 
 /// Finds entries by index. A backup has no index files, so going back reads a file from its start.
@@ -68,7 +68,7 @@ impl<'a> PartitionReader<'a> {
             batches: VecDeque::new(),
             from: Offset::ZERO,
             records: VecDeque::new(),
-            log_time: TimestampMs::ZERO,
+            append_time: TimestampMs::ZERO,
         }
     }
 
@@ -83,7 +83,7 @@ impl<'a> PartitionReader<'a> {
             while let Some(records) = self.records.front_mut() {
                 if let Some(mut record) = records.find(|record| record.offset >= self.from) {
                     if view.timestamp_types.as_ref().map_or(self.has_log_time, |it| it.has_log_time(record.offset)) {
-                        record.timestamp = self.log_time;
+                        record.timestamp = self.append_time;
                     }
                     return Ok(Some(record));
                 }
@@ -91,7 +91,8 @@ impl<'a> PartitionReader<'a> {
             }
             if let Some(read) = self.batches.pop_front() {
                 let plain = batch::unpack(&read.batch).map_err(|error| self.entries.damaged(&error.to_string()))?;
-                (self.records, self.log_time) = (plain.iter().map(batch::records).collect(), read.timestamp);
+                (self.records, self.append_time) =
+                    (plain.iter().map(batch::records).collect(), view.append_time(&read));
                 continue;
             }
             let Some(batches) = self.step(view).await? else { return Ok(None) };
@@ -102,8 +103,8 @@ impl<'a> PartitionReader<'a> {
 
     /// When the last record that was returned was appended.
     #[must_use]
-    pub fn log_time(&self) -> TimestampMs {
-        self.log_time
+    pub fn append_time(&self) -> TimestampMs {
+        self.append_time
     }
 
     /// The batches of the next piece, or after the last piece those of the next entries.

@@ -52,34 +52,54 @@ fn the_cluster_refuses_strangers_from_its_first_request_and_each_listener_names_
 #[test]
 #[cfg(target_os = "linux")]
 fn a_drill_admits_the_administrator_and_a_real_restore_ends_in_the_same_layout() {
-    let (mut cluster, port) = (Cluster::laid_out("init-restore", 1), free_ports(2));
+    let (mut cluster, port) = (Cluster::laid_out("init-restore", 3), free_ports(2));
     let root = cluster.scratch.0.display().to_string();
     let balsa = |line: &str| balsa_with("", &Vec::from_iter(line.split(' ')), b"");
     let administrator = |line: &str| balsa(&format!("{line} --credentials {root}/files/credentials.toml"));
     let succeeds = |line: &str| wait_for(line, || Some(administrator(line)).filter(|it| it.status.success()));
-    expect(&balsa(&format!("init 127.0.0.1 --dir {root}/files --port {port} --data-dir {root}/data")), 0, &[]);
-    let config = format!("{root}/files/nodes/127.0.0.1/node.toml");
-    cluster.nodes[0].config = config.clone().into();
-    cluster.nodes[0].start();
+    let init = format!("init 127.0.0.1 127.0.0.2 127.0.0.3 --dir {root}/files --port {port} --data-dir {root}/data");
+    expect(&balsa(&init), 0, &[]);
+    let configs = [1, 2, 3].map(|node| format!("{root}/files/nodes/127.0.0.{node}/node.toml"));
+    for (node, config) in cluster.nodes.iter_mut().zip(&configs) {
+        // The hosts share one file system here.
+        let text = fs::read_to_string(config).unwrap();
+        fs::write(config, text.replace(&format!("{root}/data"), &format!("{root}/data{}", node.id))).unwrap();
+        node.config = config.into();
+        node.start();
+    }
     succeeds("kv put /k v");
     succeeds(&format!("backup {root}/backups"));
-    cluster.nodes[0].kill();
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
 
-    expect(&balsa(&format!("restore {root}/backups --dir {root}/drill --port {port}")), 0, &["BALSA_CREDENTIALS"]);
+    let drill = format!("restore {root}/backups --dir {root}/drill --nodes 1 --port {port}");
+    expect(&balsa(&drill), 0, &["BALSA_CREDENTIALS"]);
     cluster.nodes[0].config = format!("{root}/drill/node1001/node.toml").into();
     cluster.nodes[0].start();
     let read = format!("kv get /k --credentials {root}/drill/credentials.toml");
     wait_for("the drill's administrator", || balsa(&read).status.success().then_some(()));
     cluster.nodes[0].kill();
 
-    let restore = format!("restore {root}/backups --dir {root}/new --config {config}");
+    let restore = format!("restore {root}/backups --dir {root}/new --config {}", configs.join(" "));
     expect(&balsa(&restore), 4, &["--old-nodes-gone"]);
     expect(&balsa(&format!("{restore} --old-nodes-gone")), 0, &["installed.toml", "systemctl"]);
-    fs::rename(format!("{root}/data"), format!("{root}/old")).unwrap();
-    fs::rename(format!("{root}/new/node1001/data"), format!("{root}/data")).unwrap();
-    fs::copy(format!("{root}/new/node1001/installed.toml"), &config).unwrap();
-    expect(&balsa(&format!("config check {config}")), 0, &[]);
-    cluster.nodes[0].config = config.into();
-    cluster.nodes[0].start();
-    assert!(printed(&succeeds("kv get /k")).contains('v'));
+    for (node, config) in cluster.nodes.iter_mut().zip(&configs) {
+        let (data, new) = (format!("{root}/data{}", node.id), format!("{root}/new/node100{}", node.id));
+        fs::rename(&data, format!("{data}.old")).unwrap();
+        fs::rename(format!("{new}/data"), &data).unwrap();
+        fs::copy(format!("{new}/installed.toml"), config).unwrap();
+        expect(&balsa(&format!("config check {config}")), 0, &[]);
+        node.config = config.into();
+        node.start();
+    }
+    succeeds("kv put /later w");
+
+    cluster.nodes[2].kill();
+    fs::remove_dir_all(format!("{root}/data3")).unwrap();
+    succeeds("node replace 1003");
+    cluster.nodes[2].start();
+    // Only with the replacement is there a majority without this node.
+    succeeds("node can-stop 1001");
+    cluster.nodes[0].kill();
+    succeeds("kv put /last x");
+    assert_eq!(["/k", "/later"].map(|key| printed(&succeeds(&format!("kv get {key}"))).trim().to_owned()), ["v", "w"]);
 }

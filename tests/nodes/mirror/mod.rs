@@ -1,5 +1,6 @@
 //! `balsa mirror` between two clusters. `tests/kafka/mirror` has Kafka as the source.
 
+mod append_times;
 mod protection;
 mod restores;
 mod seeded;
@@ -72,9 +73,11 @@ impl Pair {
     }
 }
 
-fn records(cluster: &Cluster, topic: &str) -> Vec<[Value; 5]> {
+fn records(cluster: &Cluster, topic: &str) -> Vec<[Value; 6]> {
     let read = json_lines(&run(cluster, &format!("read {topic} -p 0 -o json")));
-    read.iter().map(|it| ["offset", "key", "value", "headers", "create_time"].map(|name| it[name].clone())).collect()
+    read.iter()
+        .map(|it| ["offset", "key", "value", "headers", "create_time", "timestamp"].map(|name| it[name].clone()))
+        .collect()
 }
 
 fn append(cluster: &Cluster, numbers: std::ops::Range<u64>) {

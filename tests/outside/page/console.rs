@@ -311,7 +311,7 @@ async fn each_action_and_view_reports_a_killed_node_and_works_once_it_is_back() 
         node.start();
         browser.shows(&[shown]);
     }
-    assert_eq!(printed(&cluster.balsa(&["read", "t"])), "a\na\n");
+    assert_eq!(printed(&cluster.balsa(&["read", "t"])), "a\n", "a job that is sent back is not appended again");
     browser.had_no_fault();
 }
 

@@ -9,7 +9,7 @@ use toml::{Table, Value};
 const LAYERS: &[&[&str]] = &[
     &["cli"],
     &["mirror"],
-    &["node", "pipe", "simulation"],
+    &["import", "node", "pipe", "simulation"],
     &["listener"],
     &["grpc", "etcd", "kafka", "http"],
     &["registry"],

@@ -349,6 +349,7 @@ impl Reads<'_> {
                 // Later batches are stable too, but would contradict the offsets in the response.
                 batches.retain(|read| !position.reads_committed || read.base_offset < found.stable);
                 room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum());
+                self.set_append_times(target, &mut batches);
                 let types = self.timestamp_types(target);
                 let timed = |read: ReadBatch| {
                     if types.has_log_time(read.base_offset.max(position.offset)) {

@@ -7,6 +7,7 @@
 //! [`Reads`] owns no state, and proposes nothing. It calls these capabilities: `access`, `memory`, `nodes`, `quotas`,
 //! `topics`, `verification`.
 
+mod append_times;
 mod bookmarks;
 mod consume;
 mod epochs;

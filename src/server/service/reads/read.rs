@@ -337,7 +337,7 @@ impl Reads<'_> {
         Ok(TailPoint { start: view.start, tail: view.tail, chain: view.chain, applied: view.applied })
     }
 
-    /// The first offset whose log time is at or after `time`; the tail if nothing is that young.
+    /// The first offset whose append time is at or after `time`; the tail if nothing is that young.
     ///
     /// # Errors
     /// If no majority answers, or the segment can't be read.
@@ -350,16 +350,12 @@ impl Reads<'_> {
         found.await.map_err(|cause| self.service.error_at(target, cause))
     }
 
-    pub(super) async fn located(self, target: &Target, time: TimestampMs) -> Result<Offset, Cause> {
-        self.located_by(target, || self.router.offset_for_time(target.group(), time)).await
-    }
-
     /// Where to look, from `from` on, for the first record whose producer gave it this time or a later one.
     pub(super) async fn made_at(self, target: &Target, time: TimestampMs, from: Offset) -> Result<Offset, Cause> {
         self.located_by(target, || self.router.offset_for_made(target.group(), time, from)).await
     }
 
-    async fn located_by<F>(self, target: &Target, locate: impl Fn() -> F) -> Result<Offset, Cause>
+    pub(super) async fn located_by<F>(self, target: &Target, locate: impl Fn() -> F) -> Result<Offset, Cause>
     where
         F: Future<Output = Result<Result<Offset, SegmentsError>, CommandError>>,
     {
@@ -445,6 +441,7 @@ impl Cursor {
             if let ReadOutcome::Batches(batches) = &mut outcome {
                 let last = batches.last().map(|last| (last.end(), last.hash));
                 batches.retain(|read| is_committed(read, &aborts));
+                self.service.reads().set_append_times(&self.target, batches);
                 if let Some((end, _)) = last.filter(|_| batches.is_empty()) {
                     (outcome, self.skipped) = (ReadOutcome::Gap { end }, last);
                 }

@@ -22,6 +22,7 @@ use balsa_batch as batch;
 use balsa_common::ids::{LogIndex, Offset, Revision, TimestampMs};
 use balsa_common::level::Level;
 use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
+use balsa_storage::segments::ReadBatch;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -208,5 +209,15 @@ impl PartitionView {
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.mirror.as_ref().is_some_and(|mirror| mirror.is_read_only())
+    }
+
+    /// The time that readers get for a batch: its log time, or the source's if it was copied.
+    ///
+    /// It never exceeds the log time, so a source whose clock was ahead does not make later records count as older.
+    #[must_use]
+    pub fn append_time(&self, read: &ReadBatch) -> TimestampMs {
+        // The log may be ahead of this view.
+        let is_copied = self.mirror.as_ref().is_some_and(|it| it.is_read_only() || read.base_offset < it.end);
+        batch::append_time(&read.batch).filter(|_| is_copied).map_or(read.timestamp, |time| time.min(read.timestamp))
     }
 }

@@ -2,10 +2,12 @@
 //!
 //! Markers, aborted batches and empty ones are dropped. If the response ends with those, one *filler* takes their place. The
 //! target's end is therefore always the offset of the next fetch.
+//!
+//! Each batch gets its append time. Kafka has none, so there the highest timestamp so far stands in for it. A lookup by time
+//! then finds the same batch as in Kafka.
 
-use crate::Result;
 use balsa_batch::{self as batch, BatchHeader, PackedError};
-use balsa_common::ids::Offset;
+use balsa_common::ids::{Offset, TimestampMs};
 use balsa_common::wire::internal::{CopiedBatch, CopyState};
 use balsa_kafka::messages::FetchedPartition;
 use bytes::{Buf, Bytes};
@@ -17,12 +19,14 @@ const LENGTH: Range<usize> = 8..12;
 const MAGIC_AT: usize = 16;
 
 #[derive(Default)]
-pub(crate) struct Converted {
+pub struct Converted {
     pub batches: Vec<CopiedBatch>,
     /// Of the first batch in the response, with its offsets.
     first: Option<(BatchHeader, Range<u64>)>,
     /// Compaction has removed some of these offsets from the source.
     pub has_gaps: bool,
+    /// Of the last batch.
+    pub append_time: Option<TimestampMs>,
 }
 
 /// What the source has where the copy ends.
@@ -38,15 +42,23 @@ pub(crate) fn filler(end: u64) -> CopiedBatch {
     CopiedBatch { batch: Bytes::new(), end, epoch: -1, timestamp: -1, skips: false }
 }
 
-/// Takes the records from offset `from` on. Fails only if the very next batch cannot be copied.
-pub(crate) fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted, String> {
+/// Takes the records from offset `from` on. `append_time` is that of the batch before.
+///
+/// # Errors
+/// Only if the very next batch cannot be copied.
+pub fn convert(fetched: &FetchedPartition, from: u64, append_time: Option<TimestampMs>) -> Result<Converted, String> {
     let mut aborts = Vec::from_iter(fetched.aborted_transactions.iter().flatten());
     aborts.sort_by_key(|abort| Reverse(abort.first_offset));
-    let (mut converted, mut aborting) = (Converted::default(), BTreeSet::new());
+    let (mut converted, mut aborting, mut noted) =
+        (Converted { append_time, ..Converted::default() }, BTreeSet::new(), None);
     let mut rest = fetched.records.0.first().cloned().unwrap_or_default();
     while let Some(stored) = take_batch(&mut rest) {
         let next = converted.batches.last().map_or(from, |last| last.end);
         let added = checked(&stored).and_then(|(header, offsets)| {
+            if let Some(time) = batch::noted_time(&header) {
+                noted = Some(time);
+                return Ok(());
+            }
             while let Some(abort) = aborts.pop_if(|abort| abort.first_offset < offsets.end as i64) {
                 aborting.insert(abort.producer_id);
             }
@@ -58,10 +70,13 @@ pub(crate) fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted
             if offsets.end <= next || header.base_offset >= fetched.last_stable_offset {
                 return Ok(());
             }
-            let parts = match is_aborted || batch::is_marker(&stored) {
-                true => Vec::new(),
-                false => batch::for_mirror(header, &stored, Offset(next)).map_err(|error| error.to_string())?,
-            };
+            let mut parts = Vec::new();
+            if !is_aborted && !batch::is_marker(&stored) {
+                let highest = u64::try_from(header.max_timestamp).ok().map(TimestampMs).max(converted.append_time);
+                converted.append_time = noted.or(highest.filter(|time| time.0 > 0));
+                parts = batch::for_mirror(header, &stored, Offset(next), converted.append_time)
+                    .map_err(|error| error.to_string())?;
+            }
             converted.has_gaps |= offsets.start > next || batch::has_gaps(&stored);
             converted.add(parts, &header, offsets.end);
             Ok(())
@@ -77,16 +92,18 @@ pub(crate) fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted
 
 /// Decompresses the first batch that hides a record that is too large, so that this record has its own. Returns whether
 /// there is one. Only a refusal by the target is worth this search.
-pub(crate) fn split_large(batches: &mut Vec<CopiedBatch>) -> bool {
+pub fn split_large(batches: &mut Vec<CopiedBatch>) -> bool {
     let is_large =
         |it: &CopiedBatch| matches!(batch::admit_mirrored(it.batch.clone()), Err(PackedError::RecordTooLong { .. }));
     let Some(at) = batches.iter().position(is_large) else { return false };
-    batch::unpack(&batches[at].batch).map(|parts| replace(batches, at, parts)).is_ok()
+    let time = batch::append_time(&batches[at].batch);
+    let dated = |parts: Vec<Bytes>| parts.iter().map(|part| batch::with_append_time(part, time)).collect();
+    batch::unpack(&batches[at].batch).map(|parts| replace(batches, at, dated(parts))).is_ok()
 }
 
 /// Finds the first batch that no partition accepts, if there is one. Either it repairs that, or it drops everything from the
 /// offending record on and returns why.
-pub(crate) fn cut_at_refused(batches: &mut Vec<CopiedBatch>, clears_timestamps: bool) -> Option<Option<String>> {
+pub fn cut_at_refused(batches: &mut Vec<CopiedBatch>, clears_timestamps: bool) -> Option<Option<String>> {
     let refusal = |it: &CopiedBatch| batch::admit_mirrored(it.batch.clone()).err().filter(|_| !it.batch.is_empty());
     let (at, error) = batches.iter().enumerate().find_map(|(at, it)| Some((at, refusal(it)?)))?;
     let (offset, why) = match batch::without_old_timestamps(&batches[at].batch) {
@@ -128,6 +145,10 @@ fn checked(stored: &[u8]) -> Result<(BatchHeader, Range<u64>), String> {
 }
 
 impl Converted {
+    pub(crate) fn only(batch: Option<CopiedBatch>) -> Converted {
+        Converted { batches: Vec::from_iter(batch), ..Converted::default() }
+    }
+
     fn add(&mut self, parts: Vec<Bytes>, header: &BatchHeader, end: u64) {
         self.batches.pop_if(|last| last.batch.is_empty());
         for batch in parts {
@@ -142,7 +163,7 @@ impl Converted {
     /// For a fetch of the last copied offset: whether the source still has the same batch there. `None` if it sent nothing.
     ///
     /// Leader epochs alone cannot tell: a broker that is restored from a copy of its disk uses them again.
-    pub fn last_batch(&self, state: &CopyState, compacts: bool) -> Option<LastBatch> {
+    pub(crate) fn last_batch(&self, state: &CopyState, compacts: bool) -> Option<LastBatch> {
         let (header, offsets) = self.first.as_ref()?;
         Some(match header.max_timestamp {
             _ if header.records_count == 0 || offsets.start >= state.end => LastBatch::Compacted,
@@ -155,4 +176,4 @@ impl Converted {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
