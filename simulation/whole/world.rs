@@ -251,7 +251,12 @@ async fn switch_rights_on(shared: &Arc<Shared>, desk: &NodeHandle) -> bool {
     (1..=shared.options.machines()).for_each(|node| certify(client_address(node).ip(), Proof::Node));
     certify(DESK_ADDRESS, Proof::Client(administrator::ADMINISTRATOR.to_owned()));
     certify(sleeper::ADDRESS, Proof::Client(administrator::WORKER.to_owned()));
-    desk.spawn(administrator::switch_on(shared.clone())).await.unwrap_or(false)
+    let shared = shared.clone();
+    let switching = async move {
+        administrator::switch_on(shared.clone()).await
+            && (!shared.options.workers || queues::operator::set_up_group(&shared.stage).await.is_some())
+    };
+    desk.spawn(switching).await.unwrap_or(false)
 }
 
 async fn until_enough(stage: Stage) {

@@ -25,6 +25,11 @@ pub async fn configure(options: &Options, stage: &Stage, client: &balsa::client:
     let request = wire::CreateTopicRequest { name, replication, batch_bytes_max: 16 << 10, ..Default::default() };
     let log = create_topic(stage, client, request).await?.pop();
     stage.lock().queues.dead_letters = log;
+    set_up_group(stage).await
+}
+
+/// Dead letters that were set up without a login are held once rights are on, so this is repeated then.
+pub async fn set_up_group(stage: &Stage) -> Option<()> {
     let set = |name: &str, value: &str| wire::GroupSetting { name: name.into(), value: Some(value.into()) };
     let changes = vec![
         set("share.auto.offset.reset", "earliest"),
