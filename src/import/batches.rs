@@ -3,8 +3,8 @@
 //! Markers, aborted batches and empty ones are dropped. If the response ends with those, one *filler* takes their place. The
 //! target's end is therefore always the offset of the next fetch.
 //!
-//! Each batch gets its append time. Kafka has none, so there the highest timestamp so far stands in for it. A lookup by time
-//! then finds the same batch as in Kafka.
+//! Each batch gets its append time. Kafka has none, so there its highest timestamp stands in. The target keeps those from
+//! falling, so that a lookup by time finds the same batch as in Kafka.
 
 use balsa_batch::{self as batch, BatchHeader, PackedError};
 use balsa_common::ids::{Offset, TimestampMs};
@@ -25,8 +25,6 @@ pub struct Converted {
     first: Option<(BatchHeader, Range<u64>)>,
     /// Compaction has removed some of these offsets from the source.
     pub has_gaps: bool,
-    /// Of the last batch.
-    pub append_time: Option<TimestampMs>,
 }
 
 /// What the source has where the copy ends.
@@ -42,15 +40,14 @@ pub(crate) fn filler(end: u64) -> CopiedBatch {
     CopiedBatch { batch: Bytes::new(), end, epoch: -1, timestamp: -1, skips: false }
 }
 
-/// Takes the records from offset `from` on. `append_time` is that of the batch before.
+/// Takes the records from offset `from` on.
 ///
 /// # Errors
 /// Only if the very next batch cannot be copied.
-pub fn convert(fetched: &FetchedPartition, from: u64, append_time: Option<TimestampMs>) -> Result<Converted, String> {
+pub fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted, String> {
     let mut aborts = Vec::from_iter(fetched.aborted_transactions.iter().flatten());
     aborts.sort_by_key(|abort| Reverse(abort.first_offset));
-    let (mut converted, mut aborting, mut noted) =
-        (Converted { append_time, ..Converted::default() }, BTreeSet::new(), None);
+    let (mut converted, mut aborting, mut noted) = (Converted::default(), BTreeSet::new(), None);
     let mut rest = fetched.records.0.first().cloned().unwrap_or_default();
     while let Some(stored) = take_batch(&mut rest) {
         let next = converted.batches.last().map_or(from, |last| last.end);
@@ -72,9 +69,8 @@ pub fn convert(fetched: &FetchedPartition, from: u64, append_time: Option<Timest
             }
             let mut parts = Vec::new();
             if !is_aborted && !batch::is_marker(&stored) {
-                let highest = u64::try_from(header.max_timestamp).ok().map(TimestampMs).max(converted.append_time);
-                converted.append_time = noted.or(highest.filter(|time| time.0 > 0));
-                parts = batch::for_mirror(header, &stored, Offset(next), converted.append_time)
+                let own = u64::try_from(header.max_timestamp).ok().filter(|time| *time > 0).map(TimestampMs);
+                parts = batch::for_mirror(header, &stored, Offset(next), noted.or(own))
                     .map_err(|error| error.to_string())?;
             }
             converted.has_gaps |= offsets.start > next || batch::has_gaps(&stored);

@@ -1,7 +1,6 @@
 //! Compares a source with its copy, and says what to do next.
 
 use crate::batches::{convert, filler, Converted, LastBatch};
-use balsa_common::ids::TimestampMs;
 use balsa_common::wire::internal::{copy_state::Phase, target_topic::Stage, CopiedBatch, CopyState, TargetTopic};
 use balsa_kafka::messages::FetchedPartition;
 use balsa_state::catalog::validate_topic_name;
@@ -46,8 +45,6 @@ pub struct SourceLog<'a> {
     pub compacts: bool,
     /// The operator accepts that deleted keys remain in the copy.
     pub ignores_deletes: bool,
-    /// The append time of the last batch that this import has copied.
-    pub append_time: Option<TimestampMs>,
 }
 
 /// What the source has said last.
@@ -205,9 +202,7 @@ fn open(source: &SourceLog<'_>, state: &CopyState) -> Step {
 }
 
 fn take(source: &SourceLog<'_>, state: &CopyState, response: &FetchedPartition, is_verified: bool) -> Step {
-    let append_time =
-        source.append_time.or(u64::try_from(state.last_timestamp).ok().filter(|_| state.end > 0).map(TimestampMs));
-    let converted = match convert(response, state.end, append_time) {
+    let converted = match convert(response, state.end) {
         Ok(converted) => converted,
         Err(why) => return Step::Blocked(why),
     };

@@ -5,7 +5,6 @@ use crate::source::{check, Bound, Connection, SourcePartition};
 use crate::supervisor::{Halt, Mirror};
 use crate::Result;
 use balsa_client::Client;
-use balsa_common::ids::TimestampMs;
 use balsa_common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, ENTRY_COMMANDS_MAX};
 use balsa_common::wire::internal::copy_request::{Append, Begin, Change};
 use balsa_common::wire::internal::{copy_state::Phase, CopiedBatch, CopyState, TargetTopic};
@@ -52,8 +51,6 @@ pub(crate) struct Copy {
     pub guarded_end: Cell<Option<u64>>,
     /// The guards that the copy is known to have.
     pub guards: RefCell<Guards>,
-    /// Of the last batch that was copied.
-    append_time: Cell<Option<TimestampMs>>,
     /// As last seen.
     pub source_start: Cell<u64>,
     /// The offset of an open transaction that the copy has reached, and since when.
@@ -80,7 +77,6 @@ impl Copy {
             has_reported: false.into(),
             guarded_end: Cell::default(),
             guards: RefCell::default(),
-            append_time: Cell::default(),
             source_start: 0.into(),
             transaction: None.into(),
             written: (0, Instant::now()).into(),
@@ -189,7 +185,6 @@ impl Mirror {
             epoch: source.leader.as_ref().map(|_| source.epoch),
             compacts: copy.tombstones_ms.is_some(),
             ignores_deletes: self.args.ignore_deletes,
-            append_time: copy.append_time.get(),
         };
         loop {
             seen = match plan::partition(&log, &copy.state(), seen) {
@@ -202,7 +197,6 @@ impl Mirror {
                 }
                 Step::Append(converted) => {
                     copy.is_verified.set(true);
-                    copy.append_time.set(converted.append_time.or(log.append_time));
                     return Ok(Some(converted));
                 }
                 Step::Promoted => {

@@ -47,7 +47,7 @@ impl Mirror {
         let fetched =
             fetched.ok_or_else(|| Failure::unavailable(format!("the source throttles reads of {partition}")))?;
         check(fetched.error_code, || format!("read {partition}"))?;
-        let batches = convert(&fetched, start, None).unwrap_or_default().batches;
+        let batches = convert(&fetched, start).unwrap_or_default().batches;
         let plain = batches.iter().flat_map(|it| batch::unpack(&it.batch)).flatten();
         Ok(plain.filter_map(|plain| batch::records(&plain).map(|record| is_of_machine(&record)).max()).max())
     }

@@ -196,7 +196,7 @@ impl Sides<'_> {
                 mirror.compared_bytes.set(mirror.compared_bytes.get() + bytes);
                 tokio::time::sleep_until(mirror.charge(bytes, std::time::Instant::now()).into()).await;
             }
-            let batches = convert(&fetched, from, None).map_err(Failure::failed)?.batches;
+            let batches = convert(&fetched, from).map_err(Failure::failed)?.batches;
             self.next = Some(batches.last().map_or(from, |last| last.end))
                 .filter(|it| (*it as i64) < fetched.last_stable_offset);
             for one in batches.iter().filter(|one| !one.batch.is_empty()) {

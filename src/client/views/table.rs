@@ -83,7 +83,9 @@ impl<F: Fold> Table<F> {
             }
         }
         let before = self.touched.get(&key).map(|touched| &touched.now);
-        let is_newer = |other: &Stored| (other.entry.timestamp, other.entry.partition) > (timestamp, partition);
+        let is_newer = |Stored { entry, .. }: &Stored| {
+            entry.partition != partition && (entry.timestamp, entry.partition) > (timestamp, partition)
+        };
         if self.fold.newest_wins() && before.is_some_and(is_newer) {
             return Ok(());
         }

@@ -82,7 +82,7 @@ fn exactly_the_committed_records_are_copied_wherever_fetches_begin_and_end() {
             let overlapping = aborts.iter().filter(|(marker, _)| *marker >= next).map(|(_, abort)| abort.clone());
             let mut fetched = response(bytes.take(rng.gen_range(0..900)).collect());
             fetched.aborted_transactions = Some(overlapping.collect());
-            for one in convert(&fetched, next, None).unwrap().batches {
+            for one in convert(&fetched, next).unwrap().batches {
                 assert!(std::mem::replace(&mut next, one.end) < one.end, "seed {seed}");
                 if !one.batch.is_empty() {
                     assert_eq!(batch::peek(&one.batch).unwrap().producer_id, -1);
@@ -99,8 +99,8 @@ fn the_copy_stops_at_a_damaged_batch_instead_of_giving_it_a_new_checksum() {
     let mut bytes =
         [plain(0..2, 1), batch::in_transaction(&plain(2..4, 1), (ProducerId(1), 0), 0), plain(4..6, 1)].concat();
     bytes[plain(0..2, 1).len() + 70] ^= 1;
-    assert_eq!(convert(&response(bytes.clone()), 0, None).unwrap().batches.last().unwrap().end, 2);
-    assert!(convert(&response(bytes), 2, None).is_err());
+    assert_eq!(convert(&response(bytes.clone()), 0).unwrap().batches.last().unwrap().end, 2);
+    assert!(convert(&response(bytes), 2).is_err());
 }
 
 #[test]
@@ -114,26 +114,25 @@ fn another_batch_at_the_end_of_the_copy_is_noticed() {
         (3..6, 99, true, LastBatch::Compacted),
         (6..9, 500, true, LastBatch::Compacted),
     ] {
-        let converted = convert(&response(plain(offsets.clone(), time).into()), 6, None).unwrap();
+        let converted = convert(&response(plain(offsets.clone(), time).into()), 6).unwrap();
         assert_eq!(converted.last_batch(&state, compacts), Some(expected), "{offsets:?} at {time}");
     }
 }
 
-fn times(records: &[Bytes], before: Option<u64>) -> Vec<Option<u64>> {
-    let converted = convert(&response(records.concat()), 0, before.map(TimestampMs)).unwrap();
+fn times(records: &[Bytes]) -> Vec<Option<u64>> {
+    let converted = convert(&response(records.concat()), 0).unwrap();
     converted.batches.iter().map(|it| batch::append_time(&it.batch).map(|time| time.0)).collect()
 }
 
 #[test]
-fn a_batch_has_the_append_time_that_balsa_notes_or_else_the_highest_timestamp_so_far() {
+fn a_batch_has_the_append_time_that_balsa_notes_or_else_its_highest_timestamp() {
     let [one, two, three] = [(0, 900), (3, 300), (6, 1_200)].map(|(first, time)| plain(first..first + 1, time));
     let [early, late] = [1_800_000_000_000, 1_800_000_000_007];
     let note = |time| batch::time_note(TimestampMs(time));
     let noted = [note(early), one.clone(), two.clone(), note(late), three.clone()];
-    assert_eq!(times(&noted, Some(late + 1)), [early, early, late].map(Some));
-    assert_eq!(times(&[one.clone(), two, three], None), [900, 900, 1_200].map(Some));
-    assert_eq!(times(&[one], Some(1_000)), [Some(1_000)]);
-    assert_eq!(times(&[plain(0..1, 0)], None), [None], "it has no timestamp");
+    assert_eq!(times(&noted), [early, early, late].map(Some));
+    assert_eq!(times(&[one, two, three]), [900, 300, 1_200].map(Some));
+    assert_eq!(times(&[plain(0..1, 0)]), [None], "it has no timestamp");
 }
 
 #[test]

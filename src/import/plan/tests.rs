@@ -1,9 +1,10 @@
+//! The plan for each thing that a source can say.
+
 use super::*;
 use crate::batches::tests::{plain, response};
 
 const ORIGIN: Origin<'_> = Origin { cluster: "east", topic_id: [1; 16] };
-const LOG: SourceLog<'_> =
-    SourceLog { origin: ORIGIN, epoch: Some(3), compacts: false, ignores_deletes: false, append_time: None };
+const LOG: SourceLog<'_> = SourceLog { origin: ORIGIN, epoch: Some(3), compacts: false, ignores_deletes: false };
 
 /// Its last batch is `plain(3..6, 100)`.
 fn copy_of(origin: Origin<'_>) -> CopyState {

@@ -34,7 +34,6 @@ mod restore;
 mod take;
 mod topic;
 mod topic_reader;
-#[cfg(not(madsim))]
 mod window;
 
 pub use archived_topic::ArchivedTopic;
@@ -48,7 +47,6 @@ pub use restore::{remnant_of, Choice};
 pub use take::{take, take_with};
 pub use topic::{BackedUpPartition, BackedUpTopic};
 pub use topic_reader::PartitionReader;
-#[cfg(not(madsim))]
 pub use window::window_start;
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 
 use super::*;
 use balsa::client::AppendConditions;
-use balsa::ids::TimestampMs;
+use balsa::common::wire::internal::copy_request::{Append, Begin, Change};
+use balsa::common::wire::internal::CopiedBatch;
+use balsa::ids::{Offset, Term, TimestampMs};
 
 /// The records' own timestamps are absent or misleading. Markers and aborted records lie between them.
 async fn fill(cluster: &Cluster) {
@@ -59,6 +61,39 @@ async fn a_time_selects_the_same_records_in_a_mirror_in_a_restored_topic_and_in_
     let _ = [&pair.source, &pair.target].map(reset);
     let positions = [committed(&pair.source, "g", "t").await, committed(&pair.target, "g", "t").await];
     let first = records(&pair.source, "t").iter().find(|it| it[5] == last).unwrap()[0].as_u64().unwrap();
-    // An aborted record and its marker precede it.
-    assert!(positions.iter().all(|it| (first - 2..=first).contains(&it.unwrap())), "{positions:?}");
+    // A replaced record, an aborted one and its marker precede it.
+    assert!(positions.iter().all(|it| (first - 3..=first).contains(&it.unwrap())), "{positions:?}");
+}
+
+/// As from Kafka, whose timestamps stand in, or after a mirror of 0.6.0, which sent no times.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_append_times_of_a_copy_never_fall() {
+    let cluster = Cluster::start("falling-times", 1).await;
+    let (client, stage) = (cluster.client(), Stage::Copying.into());
+    let topic = TargetTopic { name: "t".into(), partitions: 1, stage, ..TargetTopic::default() };
+    let topic = client.set_mirror_target(topic, Vec::new()).await.unwrap();
+    let begin = Begin { source_cluster: "east".into(), source_topic: vec![1; 16].into(), source_start: 0 };
+    client.change_copy(&topic, 0, Some(Change::Begin(begin))).await.unwrap();
+    let mut end = 0;
+    for times in [&[Some(1_000), Some(500)][..], &[Some(600), Some(2_000)], &[None, Some(3_000)], &[Some(4_000)]] {
+        let (expected_end, mut batches) = (end, Vec::new());
+        for time in times {
+            let mut builder = BatchBuilder::new();
+            builder.push(RecordRef { value: Some(b"v"), ..RecordRef::default() }).unwrap();
+            let mut batch =
+                bytes::BytesMut::from(balsa::batch::with_append_time(&builder.build(), time.map(TimestampMs)));
+            balsa::batch::stamp(&mut batch, Offset(end), Term::ZERO);
+            end += 1;
+            batches.push(CopiedBatch { batch: batch.freeze(), end, ..CopiedBatch::default() });
+        }
+        // A gap and its marker follow.
+        end += 1_000;
+        batches.push(CopiedBatch { end, ..CopiedBatch::default() });
+        let append = Append { expected_end, batches, ..Append::default() };
+        assert_eq!(client.change_copy(&topic, 0, Some(Change::Append(append))).await.unwrap().end, end);
+    }
+    let times = Vec::from_iter(records(&cluster, "t").iter().map(|it| it[5].as_u64().unwrap()));
+    assert_eq!(times[..4], [1_000, 1_000, 1_000, 2_000]);
+    assert!(times.len() == 7 && times.is_sorted() && times[4] > 4_000, "{times:?}");
+    assert_eq!(client.offset_for_time("t", 0, TimestampMs(1_001)).await.unwrap(), Offset(1_003));
 }

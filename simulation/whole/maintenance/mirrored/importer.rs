@@ -61,7 +61,7 @@ impl Importer {
         let address = *self.nodes.get(usize::try_from(partition.leader_id - 1).ok()?)?;
         let (topic_id, epoch) = (source.topic_id, partition.leader_epoch);
         let mut leader = Leader { connection: Connection::to(address, WAIT_MAX).await?, topic_id, epoch };
-        let log = SourceLog { origin, epoch: Some(epoch), compacts: false, ignores_deletes: false, append_time: None };
+        let log = SourceLog { origin, epoch: Some(epoch), compacts: false, ignores_deletes: false };
         let (mut step, mut is_verified) = (plan::partition(&log, &state, Seen::Leader), false);
         loop {
             step = match step {

@@ -10,6 +10,7 @@ use crate::service::{Cause, ServiceError, Target};
 use balsa_batch::{self as batch, PackedError};
 use balsa_common::access::{Kind, Operation};
 use balsa_common::ids::{Offset, ProducerId, TimestampMs, TopicId};
+use balsa_common::level::Level;
 use balsa_common::limits::ENTRY_COMMANDS_MAX;
 use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
 use balsa_group::driver::{Append, CommandError, Waiter};
@@ -19,6 +20,8 @@ use balsa_state::partition::{
 };
 use bytes::Bytes;
 use tokio::sync::oneshot;
+
+const LEVEL_OF_APPEND_TIMES: Level = Level(7);
 
 pub struct CopiedBatch {
     /// If it is empty, a marker is appended just before `end`. Consumers that read up to the end offset would stall at a gap.
@@ -94,12 +97,13 @@ impl Mirrors<'_> {
         self.permit(&target.topic.name)?;
         at_most("the number of batches", batches.len(), ENTRY_COMMANDS_MAX)?;
         at_most("the problem in bytes", report.problem.len(), MIRROR_TEXT_BYTES_MAX)?;
+        let earliest = self.earliest_append_time(target, report.end, &batches).await?;
         let _room = self.service.memory().room_to_append(batches.iter().map(|it| it.batch.len()).sum()).await?;
         let (expected_end, view) = (report.end, self.view(target)?);
         report.end = batches.last().map_or(expected_end, |last| last.end);
         let appends = match batches.iter().any(|it| batch::is_packed(&it.batch)) {
-            true => self.service.compute_large(move || to_commands(expected_end, batches)).await??,
-            false => to_commands(expected_end, batches)?,
+            true => self.service.compute_large(move || to_commands(expected_end, earliest, batches)).await??,
+            false => to_commands(expected_end, earliest, batches)?,
         };
         // The trim comes first too, because it may be the way out of a full disk.
         let trim = |is_needed: bool| is_needed.then_some(MirrorCommand::Trim { offset: source_start });
@@ -114,6 +118,26 @@ impl Mirrors<'_> {
             self.remember(target.group(), &report);
         }
         self.local_state(target)
+    }
+
+    /// The lowest append time for batches that follow `end`. `None` if they get their log time instead.
+    async fn earliest_append_time(
+        self,
+        target: &Target,
+        end: Offset,
+        batches: &[CopiedBatch],
+    ) -> Result<Option<TimestampMs>, ServiceError> {
+        // A node of the previous release would drop the times when it compacts.
+        let is_kept = self.router.catalog().supports(LEVEL_OF_APPEND_TIMES);
+        if !is_kept || batches.iter().all(|it| batch::append_time(&it.batch).is_none()) {
+            return Ok(None);
+        }
+        if self.view(target)?.tail < end {
+            self.describe(target).await?;
+        }
+        let view = self.view(target)?;
+        let last = self.service.reads().last_append_time(target, view.start..end.min(view.tail)).await;
+        Ok(Some(last.map_err(|cause| self.service.error_at(target, cause))?.unwrap_or_default()))
     }
 
     /// # Errors
@@ -186,13 +210,22 @@ fn was_overtaken(result: CommandResult) -> bool {
 }
 
 /// Validates the batches. The topic's limits do not apply: the source may have had others when it took them.
-fn to_commands(mut expected_end: Offset, batches: Vec<CopiedBatch>) -> Result<Vec<MirrorCommand>, Cause> {
+///
+/// It raises append times that are below `earliest` or fall. After a batch without one, all get their log time.
+fn to_commands(
+    mut expected_end: Offset,
+    mut earliest: Option<TimestampMs>,
+    batches: Vec<CopiedBatch>,
+) -> Result<Vec<MirrorCommand>, Cause> {
     let to_command = |CopiedBatch { batch, end, last, skips }| {
         let (offsets, batch) = if batch.is_empty() {
             let marker = batch::marker((ProducerId(0), 0), true, TimestampMs(last.timestamp.max(0) as u64));
             (end.0.checked_sub(1).map(|offset| Offset(offset)..end), Ok::<_, PackedError>(marker))
         } else {
-            (batch::offsets_of(&batch), batch::admit_mirrored(batch))
+            let own = batch::append_time(&batch);
+            earliest = earliest.zip(own).map(|(earliest, own)| earliest.max(own));
+            let dated = |batch| if own == earliest { batch } else { batch::with_append_time(&batch, earliest) };
+            (batch::offsets_of(&batch), batch::admit_mirrored(batch).map(dated))
         };
         let batch = batch?;
         let offsets = offsets.filter(|offsets| offsets.start >= expected_end && offsets.end == end);

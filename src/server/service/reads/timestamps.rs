@@ -78,7 +78,7 @@ impl Reads<'_> {
             (self.router.leadership(target.group()).map(|it| it.term), READ_RESPONSE_BYTES_MAX);
         loop {
             let next = match has_log_time {
-                true => self.located(target, time).await?,
+                true => self.logged_at(target, time).await?,
                 false => self.made_at(target, time, run.start).await?,
             };
             run.start = run.start.max(next);
