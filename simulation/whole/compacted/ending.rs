@@ -116,7 +116,9 @@ fn unerased(stage: &Stage, disk: &SimDisk, group: GroupId, replica: ReplicaId) -
     let journal = journal::newest_dir(&names)?;
     files.iter().filter(|path| path.starts_with(&dir) || path.starts_with(journal)).find_map(|path| {
         let content = disk.content(path)?;
-        let offset = batches::values_in(&content).find_map(|timestamp| removed.get(&timestamp))?;
+        // The journal also has the dead-letter topic, whose copies stay.
+        let may_stay = |offset: u64| path.starts_with(journal) && stage.lock().queues.has_letter(TOPIC, 0, offset);
+        let offset = batches::values_in(&content).filter_map(|it| removed.get(&it)).find(|it| !may_stay(**it))?;
         Some(format!("{} still contains the value at offset {offset}", path.display()))
     })
 }

@@ -78,6 +78,10 @@ impl Model {
         Some(holder)
     }
 
+    pub fn has_letter(&self, topic: &str, partition: u32, offset: u64) -> bool {
+        self.letters.contains_key(&format!("{topic}/{partition}/{offset}"))
+    }
+
     /// True once for each time that the event was committed.
     pub fn claim(&mut self, raft_group: u64, offset: u64, holder: Holder, event: Event) -> bool {
         let events = self.partitions.entry(raft_group).or_default().events.entry(offset).or_default();
