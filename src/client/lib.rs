@@ -27,6 +27,7 @@ pub mod connections;
 mod consumers;
 mod discovery;
 mod error;
+mod fences;
 #[cfg(not(madsim))]
 mod greeting;
 #[cfg(not(madsim))]
@@ -109,8 +110,8 @@ use balsa_common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use balsa_common::tls::Connector;
 use balsa_common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
 use balsa_common::wire::{
-    AppendRequest, CloseSessionRequest, Fence, OffsetForTimeRequest, OpenSessionRequest, RaiseFenceRequest,
-    StatusRequest, StatusResponse, TransferLeaderRequest, TrimRequest,
+    AppendRequest, CloseSessionRequest, Fence, OffsetForTimeRequest, OpenSessionRequest, StatusRequest, StatusResponse,
+    TransferLeaderRequest, TrimRequest,
 };
 use bytes::Bytes;
 use channel::Channel;
@@ -311,17 +312,6 @@ impl Client {
         };
         let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
         Ok(Offset(answer.start))
-    }
-
-    /// Raises a fence of a partition: appends under lower tokens are refused from here on.
-    ///
-    /// # Errors
-    /// Whatever the server refuses: above all, a higher token was seen.
-    pub async fn raise_fence(&self, topic: &str, partition: u32, name: &str, token: u64) -> Result<(), ClientError> {
-        let fence = Some(Fence { name: name.to_string(), token });
-        let request = RaiseFenceRequest { topic: topic.to_string(), partition, fence };
-        let call = |channel, request| async move { log_client(channel).raise_fence(request).await };
-        self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }
 
     /// Opens a producer session in one partition. Reopening a name raises its epoch, which fences off the previous

@@ -52,7 +52,10 @@ const CLIENT_TOLD_CHARS: usize = 100;
 pub struct Header {
     pub api: &'static Api,
     pub version: i16,
+    /// The client id, without its fence.
     pub client: String,
+    /// The whole client id, if it has a fence.
+    pub(super) fenced_id: Option<String>,
     correlation: i32,
     pub(super) caller: Arc<Caller>,
     pub(super) age: Age,
@@ -289,7 +292,11 @@ impl Header {
             let client = client.unwrap_or_default().chars().take(CLIENT_TOLD_CHARS).collect();
             return Ok(Err(NotServed { key, version, correlation, client }));
         };
-        let client = client?;
+        let id = client?;
+        let (client, fenced_id) = match super::client_id::split(&id) {
+            Some((name, _)) => (name.to_owned(), Some(id)),
+            None => (id, None),
+        };
         let mut tagged = Reader::new(fields.rest(), version, api.is_flexible(version));
         tagged.skip_tagged()?;
         *request = tagged.rest();
@@ -302,6 +309,7 @@ impl Header {
             api,
             version,
             client,
+            fenced_id,
             correlation,
             caller: caller.clone(),
             age: caller.delays.arrived(key, version),
@@ -317,7 +325,8 @@ impl Header {
 
     /// For another request of this kind and version, and its answer.
     pub fn asked(&self) -> Asked<'_> {
-        Asked { api: self.api, version: self.version, correlation: self.correlation, client: &self.client }
+        let client = self.fenced_id.as_ref().unwrap_or(&self.client);
+        Asked { api: self.api, version: self.version, correlation: self.correlation, client }
     }
 
     pub(crate) fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
@@ -415,6 +424,7 @@ impl Handlers {
                     api,
                     version: 0,
                     client: String::new(),
+                    fenced_id: None,
                     correlation,
                     caller: client.clone(),
                     age: Age::Unknown,

@@ -228,7 +228,8 @@ fn code_of_rejection(rejection: &Rejection) -> i16 {
         Rejection::SequenceGap { .. } => OUT_OF_ORDER_SEQUENCE_NUMBER,
         Rejection::SequenceOld { .. } => DUPLICATE_SEQUENCE_NUMBER,
         Rejection::LimitReached { .. } => NOT_ENOUGH_REPLICAS,
-        Rejection::Mirror(_) => POLICY_VIOLATION,
+        // After an error about its epoch, a producer would raise that, and send the batch again.
+        Rejection::Mirror(_) | Rejection::Fenced { .. } => POLICY_VIOLATION,
         Rejection::Conflict { .. } => INVALID_REQUEST,
         Rejection::Transaction(rejection) => match rejection {
             TransactionRejection::Fenced => PRODUCER_FENCED,

@@ -6,6 +6,7 @@
 
 pub mod acls;
 pub mod apis;
+mod client_id;
 pub mod client_side;
 mod cluster;
 pub mod codec;

@@ -5,7 +5,7 @@ use super::connection::Header;
 use super::errors::{self, code_of, code_of_produced};
 use super::messages::*;
 use super::patience::{self, TOO_LATE};
-use super::{one_address, Handlers};
+use super::{client_id, one_address, Handlers};
 use balsa_batch::{is_transactional, peek, BatchError, BatchProducer, PackedError};
 use balsa_common::access::Operation;
 use balsa_common::results::TransactionRejection;
@@ -132,9 +132,10 @@ impl Handlers {
         batch: Bytes,
     ) -> Result<PendingPartition, ServiceError> {
         let target = self.target_of(Operation::Write, topic, index).await?;
+        let fence = header.fenced_id.as_deref().map_or(Ok(None), client_id::fence_of).map_err(Cause::Invalid)?;
         let writer = transactional_id.and_then(|id| TransactionalWriter::of(header, id, &batch));
         let (service, outcome) =
-            (self.service.clone(), self.service.appends().produce_as(transactional_id, &target, batch).await?);
+            (self.service.clone(), self.service.appends().produce_as(transactional_id, fence, &target, batch).await?);
         if acks == NO_ACKS {
             service.appends().record_unacknowledged(&target);
         }

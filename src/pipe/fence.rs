@@ -4,11 +4,14 @@ use super::exit::Failure;
 use super::output::counted;
 use balsa_client::Client;
 use clap::Args;
+use futures::{stream, StreamExt};
 
 /// Where a command under `balsa lock` finds its token.
 pub const TOKEN_ENV: &str = "BALSA_LOCK_TOKEN";
 /// Where it finds the name of the lock that this token belongs to.
 pub const NAME_ENV: &str = "BALSA_LOCK_NAME";
+
+const PARTITIONS_AT_ONCE: usize = 64;
 
 /// A fence's name with a token.
 pub(super) type Fence = (String, u64);
@@ -39,7 +42,7 @@ pub(super) fn parse(text: &str) -> Result<Fence, String> {
 #[command(after_help = "\
 Run this after acquiring the lock and before reading, so that you see everything
 that previous holders appended. Then use `append --fence` with the same name.
-The fence also holds in partitions that are added later.
+It waits for open transactions, and also holds in partitions added later.
 
 Example, inside of `balsa lock nightly -- ...`:
   balsa topic fence jobs nightly")]
@@ -54,9 +57,10 @@ pub struct FenceArgs {
 pub async fn raise(client: &Client, args: &FenceArgs) -> Result<(), Failure> {
     let partitions = client.describe_topic(&args.topic).await?.partitions;
     let (name, token) = &args.fence;
-    for partition in &partitions {
-        client.raise_fence(&args.topic, partition.partition, name, *token).await?;
-    }
+    // A partition that waits for a transaction must not leave the others open.
+    let raised = partitions.iter().map(|it| client.raise_fence(&args.topic, it.partition, name, *token));
+    let raised: Vec<_> = stream::iter(raised).buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
+    raised.into_iter().collect::<Result<(), _>>()?;
     let partitions = counted(partitions.len() as u64, "partition");
     eprintln!(
         "fenced {partitions} of {}: appends under {name} with a token below {token} are now rejected",

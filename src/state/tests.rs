@@ -59,7 +59,7 @@ fn all_of<const N: usize>(ranges: [RangeInclusive<u8>; N]) -> Vec<u8> {
 #[test]
 fn a_full_disk_knows_every_kind_of_command() {
     // Appends of each protocol and sessions; new topics and partitions; puts and leases.
-    let adding = [1, 2, 7, 10, 19, 27, 28, 29, 32, 34, 67, 68, 77, 78, 86, 109, 114, 129, 132, 137];
+    let adding = [1, 2, 7, 10, 19, 27, 28, 29, 32, 34, 39, 67, 68, 77, 78, 86, 109, 114, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
     // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases; ends of transactions.
     let vital = [

@@ -34,7 +34,18 @@ pub fn whole_answer(
     headers: &str,
     body: &str,
 ) -> Option<(u16, String, String)> {
-    let mut stream = TcpStream::connect(address).expect("the node listens");
+    answer_on(TcpStream::connect(address).expect("the node listens"), method, path, headers, body)
+}
+
+/// The same on a connection, for a node that may be down.
+pub fn answer_on(
+    mut stream: TcpStream,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> Option<(u16, String, String)> {
+    let address = stream.peer_addr().ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     write!(stream, "{method} {path} HTTP/1.1\r\nhost: {address}\r\n{headers}\r\n{body}").ok()?;
     let mut answer = String::new();

@@ -21,14 +21,16 @@ use axum::Json;
 use balsa_batch::BatchError;
 use balsa_client::partition_of_key;
 use balsa_common::access::Operation;
+use balsa_common::ids::Offset;
 use balsa_common::limits::REQUEST_BYTES_MAX;
+use balsa_common::results::Rejection;
 use balsa_registry::RegistryError;
 use balsa_server::arrival::Arrival;
 use balsa_server::rpc::errors::http_status;
 use balsa_server::service::table::judged;
-use balsa_server::service::{Cause, PlainRecord, PreparedBatch, Service, ServiceError, Traffic};
+use balsa_server::service::{Cause, Conditions, PlainRecord, PreparedBatch, Service, ServiceError, Traffic};
 use balsa_state::catalog::QuotaKind;
-use balsa_state::partition::{Claim, IdempotencyKey};
+use balsa_state::partition::{Claim, Fence, IdempotencyKey};
 use encode::Encoder;
 use futures::future::join_all;
 use input::{Encoders, Input};
@@ -40,7 +42,7 @@ use std::sync::Arc;
 use tonic::Status;
 
 const PARAMETERS: &str =
-    "key, partition, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
+    "key, partition, expected_offset, fence, format, headers, encode_null, schema, schema_version, message, key_schema, key_schema_version and key_message";
 /// A larger body is parsed off the network threads.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
@@ -66,6 +68,8 @@ struct Routing {
     partitions: u32,
     /// For records without a key.
     turn: u64,
+    /// An expected offset is that of one partition, which the request must determine.
+    expects_offset: bool,
 }
 
 #[derive(Default)]
@@ -80,6 +84,8 @@ struct Failure {
     status: StatusCode,
     message: String,
     may_have_happened: bool,
+    /// The condition that does not hold.
+    rejection: Option<Rejection>,
 }
 
 pub(super) async fn answer(State(shared): State<Arc<Shared>>, Path(topic): Path<String>, request: Request) -> Response {
@@ -93,6 +99,10 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     let first = service.target_for(Operation::Write, &topic, 0).await?;
     let mut query = Query::of(&head.uri);
     let (input, partition) = (Input::of(&mut query, head)?, query.parsed::<u32>("partition", "a number")?);
+    let conditions = Conditions {
+        expected_offset: query.parsed("expected_offset", "a number")?.map(Offset),
+        fence: query.text("fence").map(|text| Fence::parse(&text)).transpose().map_err(Failure::invalid)?,
+    };
     let encoders = [Encoder::of(&service, &mut query, "key_").await?, Encoder::of(&service, &mut query, "").await?];
     query.finish(PARAMETERS)?;
     let (key, is_compressed, format) =
@@ -110,6 +120,7 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
         partition,
         partitions: first.topic_partitions(),
         turn: key.map_or_else(any, IdempotencyKey::to_number),
+        expects_offset: conditions.expected_offset.is_some(),
     };
     // Before the claim, so that a refused request does not use up its key.
     let mut plan = routing.plan(&service, &topic, &records).await?;
@@ -123,7 +134,7 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     // A partition may remember a key for longer than its claim lasts, and must not take new records for a retry.
     let key = key.map(|key| IdempotencyKey::of([&key.0[..], &fingerprint.to_le_bytes()]));
     drop((records, body)); // the batches reserve from the same budget
-    append_all(&service, topic, plan, key).await
+    append_all(&service, topic, plan, key, &conditions).await
 }
 
 async fn parse(
@@ -198,6 +209,10 @@ impl Routing {
             plan.places.push(Place { partition, offset: share.len() as u64 });
             share.push(record.clone());
         }
+        let is_chosen = self.partition.is_some() || self.partitions == 1 || records.iter().all(|it| it.key.is_some());
+        if self.expects_offset && (shares.len() > 1 || !is_chosen) {
+            return Err(Failure::invalid("expected_offset applies to one partition; add the parameter partition"));
+        }
         for (partition, records) in shares {
             plan.batches.push(service.appends().prepare(topic, partition, records).await?);
         }
@@ -210,8 +225,9 @@ async fn append_all(
     topic: String,
     Plan { mut places, batches }: Plan,
     key: Option<IdempotencyKey>,
+    conditions: &Conditions,
 ) -> Result<Appended, Failure> {
-    let appends = batches.into_iter().map(|batch| service.appends().append_prepared(batch, key));
+    let appends = batches.into_iter().map(|batch| service.appends().append_prepared(batch, key, conditions.clone()));
     let (mut receipts, mut errors) = (BTreeMap::new(), Vec::new());
     for outcome in join_all(appends).await {
         match outcome {
@@ -229,6 +245,7 @@ async fn append_all(
                 receipts.len()
             ),
             may_have_happened: true,
+            rejection: None,
         }),
         None => {
             places.iter_mut().for_each(|place| place.offset += receipts[&place.partition].offset.0);
@@ -239,7 +256,7 @@ async fn append_all(
 
 impl Failure {
     fn new(status: StatusCode, message: impl Into<String>) -> Failure {
-        Failure { status, message: message.into(), may_have_happened: false }
+        Failure { status, message: message.into(), may_have_happened: false, rejection: None }
     }
 
     fn invalid(message: impl Into<String>) -> Failure {
@@ -267,6 +284,10 @@ impl From<ServiceError> for Failure {
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!("{error}; see `balsa topic alter --batch-bytes-max`"),
             ),
+            Cause::Rejected {
+                rejection: it @ (Rejection::WrongExpectedOffset { .. } | Rejection::Fenced { .. }),
+                ..
+            } => Failure { rejection: Some(it), ..Failure::new(StatusCode::PRECONDITION_FAILED, error.to_string()) },
             _ => Failure { may_have_happened: error.may_have_happened(), ..Status::from(error).into() },
         }
     }
@@ -276,8 +297,13 @@ impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let outcome = if self.may_have_happened { "may_have_happened" } else { "did_not_happen" };
         let header = matches!(self.status.as_u16(), 429 | 503).then_some([(RETRY_AFTER, "1")]);
-        let body =
+        let mut body =
             json!({"error": format!("{:.1000}", self.message), "status": self.status.as_u16(), "outcome": outcome});
+        match self.rejection {
+            Some(Rejection::WrongExpectedOffset { tail, .. }) => body["end_offset"] = json!(tail.0),
+            Some(Rejection::Fenced { highest, .. }) => body["highest_token"] = json!(highest),
+            _ => {}
+        }
         (self.status, header, Json(body)).into_response()
     }
 }

@@ -52,8 +52,8 @@ mod verify;
 pub use crate::budget::Reservation;
 pub use access::{table, AccessChanged, AccessControl, Scram, Unproven};
 pub use appends::{
-    Acknowledgement, AppendRequest, Appends, BatchRange, ClientGone, NumberedAppend, NumberedOutcome, OpenedSession,
-    PlainRecord, PreparedBatch, SessionPosition,
+    Acknowledgement, AppendRequest, Appends, BatchRange, ClientGone, Conditions, NumberedAppend, NumberedOutcome,
+    OpenedSession, PlainRecord, PreparedBatch, SessionPosition,
 };
 pub use backups::Backups;
 #[cfg(not(madsim))]

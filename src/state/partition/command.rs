@@ -24,6 +24,7 @@
 //! close trimmed 33
 //! append input  34 | input digest u64 | the fields of an append                                from level 7 on
 //! query input   35 | producer u64
+//! conditional   39, see `conditional`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -34,6 +35,7 @@
 
 use super::archive::{self, ArchiveCommand, LEVEL_OF_ARCHIVES};
 use super::compaction::CompactionCommand;
+use super::conditional::{self, ConditionalCommand, LEVEL_OF_CONDITIONS};
 use super::idempotency::{IdempotentCommand, KIND_APPEND_ONCE, KIND_CLAIM, LEVEL_OF_IDEMPOTENCY};
 use super::mirror::{self, MirrorCommand, LEVEL_OF_MIRRORS};
 use super::queues::{self, QueueCommand, LEVEL_OF_QUEUES, LEVEL_OF_REQUEUES, LEVEL_OF_TALLIES};
@@ -198,6 +200,7 @@ pub enum PartitionCommand {
         has_log_time: bool,
     },
     Compaction(CompactionCommand),
+    Conditional(ConditionalCommand),
     Transaction(TransactionCommand),
     Queue(QueueCommand),
     Idempotent(IdempotentCommand),
@@ -231,6 +234,7 @@ impl Command for PartitionCommand {
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
             Some(&mirror::KIND_GUARDS) => Some(mirror::LEVEL_OF_GUARDS),
+            Some(&conditional::KIND) => Some(LEVEL_OF_CONDITIONS),
             Some(&archive::KIND) => Some(LEVEL_OF_ARCHIVES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
             Some(&queues::KIND_OF_TALLIES) => Some(LEVEL_OF_TALLIES),
@@ -249,12 +253,13 @@ impl Command for PartitionCommand {
 
     /// A compaction pass checks the disk space itself, because it may be the way out of a full disk.
     fn adds_data(command: &Bytes) -> bool {
-        matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
-            || matches!(
-                command.first(),
-                Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND | KIND_OPEN_UNNAMED | KIND_APPEND_INPUT))
-            )
-            || command.first().copied().is_some_and(TransactionCommand::adds_data)
+        matches!(
+            command.first(),
+            Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON | conditional::KIND))
+        ) || matches!(
+            command.first(),
+            Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND | KIND_OPEN_UNNAMED | KIND_APPEND_INPUT))
+        ) || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
     fn is_vital(command: &Bytes) -> bool {
@@ -283,6 +288,7 @@ impl PartitionCommand {
             }
             PartitionCommand::Transaction(command) => command.encode(&mut into),
             PartitionCommand::Idempotent(command) => command.encode(&mut into),
+            PartitionCommand::Conditional(command) => command.encode(&mut into),
             PartitionCommand::Mirror(command) => command.encode(&mut into),
             PartitionCommand::Archive(command) => command.encode(&mut into),
             PartitionCommand::Queue(command) => return command.encode(),
@@ -391,6 +397,7 @@ impl PartitionCommand {
             kind @ (mirror::KIND_APPEND | mirror::KIND_CONTROL | mirror::KIND_GUARDS) => {
                 PartitionCommand::Mirror(MirrorCommand::decode(kind, &mut reader)?)
             }
+            conditional::KIND => PartitionCommand::Conditional(ConditionalCommand::decode(&mut reader)?),
             archive::KIND => PartitionCommand::Archive(ArchiveCommand::decode(&mut reader)?),
             kind @ (queues::KIND | queues::KIND_OF_TALLIES | queues::KIND_OF_REQUEUES) => {
                 PartitionCommand::Queue(QueueCommand::decode(kind, &mut reader)?)
@@ -433,6 +440,11 @@ impl AppendCommand {
     }
 
     fn encode_fields(&self, into: &mut BytesMut) {
+        self.encode_conditions(into);
+        batch::put_unstamped(&self.batch, into);
+    }
+
+    pub(super) fn encode_conditions(&self, into: &mut BytesMut) {
         let expected = if self.expected_offset.is_some() { FLAG_EXPECTED_OFFSET } else { 0 };
         let fenced = if self.fence.is_some() { FLAG_FENCE } else { 0 };
         into.put_u8(expected | fenced);
@@ -442,10 +454,9 @@ impl AppendCommand {
         if let Some(fence) = &self.fence {
             fence.encode(into);
         }
-        batch::put_unstamped(&self.batch, into);
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<AppendCommand, DecodeError> {
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<AppendCommand, DecodeError> {
         let flags = flags(reader, FLAG_EXPECTED_OFFSET | FLAG_FENCE)?;
         let expected = flags & FLAG_EXPECTED_OFFSET != 0;
         let expected_offset = expected.then(|| reader.u64("expected offset").map(Offset)).transpose()?;
@@ -456,6 +467,20 @@ impl AppendCommand {
 }
 
 impl Fence {
+    /// Reads `NAME=TOKEN` or `NAME:TOKEN`.
+    ///
+    /// # Errors
+    /// What is wrong with the text.
+    pub fn parse(text: &str) -> Result<Fence, String> {
+        let (name, token) = text.rsplit_once(['=', ':']).unwrap_or_default();
+        match (name.trim(), token.trim().parse()) {
+            (name, Ok(token)) if (1..=NAME_BYTES_MAX).contains(&name.len()) => Ok(Fence { name: name.into(), token }),
+            _ => Err(format!(
+                "a fence is a name of at most {NAME_BYTES_MAX} bytes and a fencing token, as in nightly:42, not {text:.200}"
+            )),
+        }
+    }
+
     fn encode(&self, into: &mut BytesMut) {
         into.put_u64_le(self.token);
         put_text(into, &self.name);

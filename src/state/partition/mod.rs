@@ -10,6 +10,7 @@
 //! - `expired_sessions`: how far named sessions got before they expired.
 //! - `producers`: deduplicates the retries of Kafka's idempotent producers, which open no session.
 //! - `idempotency`: the same by a key, for HTTP requests.
+//! - `conditional`: an expected offset or a fence for those two.
 //! - [`state`]: applies commands.
 //! - `bound`: the limits at which it rejects one.
 //! - `compaction`: which entries hold the compacted records.
@@ -26,6 +27,7 @@ mod archive;
 mod bound;
 pub mod command;
 mod compaction;
+mod conditional;
 mod expired_sessions;
 mod idempotency;
 pub(crate) mod jumps;
@@ -53,6 +55,7 @@ pub use command::{
 pub use compaction::{
     Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION, LEVEL_OF_PAUSED_PASSES,
 };
+pub use conditional::{ConditionalCommand, LEVEL_OF_CONDITIONS};
 pub use idempotency::{Claim, IdempotencyKey, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
 pub use jumps::Jumps;
 pub use mirror::{

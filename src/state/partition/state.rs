@@ -189,10 +189,7 @@ impl PartitionMachine {
                 SequenceCheck::Refused(rejection) => return Err(rejection),
             }
         }
-        if let Some(fence) = &append.fence {
-            self.check_fence(fence)?;
-        }
-        self.check_tail(append)?;
+        self.check_conditions(append)?;
         let offset = self.extend(count)?;
 
         // All checks have passed; nothing below can fail.
@@ -254,7 +251,10 @@ impl PartitionMachine {
         }
     }
 
-    fn check_tail(&self, append: &AppendCommand) -> Result<(), Rejection> {
+    pub(super) fn check_conditions(&self, append: &AppendCommand) -> Result<(), Rejection> {
+        if let Some(fence) = &append.fence {
+            self.check_fence(fence)?;
+        }
         match append.expected_offset.filter(|expected| *expected != self.tail) {
             Some(expected) => Err(Rejection::WrongExpectedOffset { expected, tail: self.tail }),
             None => Ok(()),
@@ -277,7 +277,7 @@ impl PartitionMachine {
         }
     }
 
-    fn raise(&mut self, fence: &Fence) {
+    pub(super) fn raise(&mut self, fence: &Fence) {
         match self.fences.get_mut(&fence.name) {
             Some(token) => *token = fence.token,
             None => drop(self.fences.insert(fence.name.clone(), fence.token)),
@@ -546,6 +546,7 @@ impl StateMachine for PartitionMachine {
                 batch_at = matches!(decoded, IdempotentCommand::Append(..)).then_some(idempotency::BATCH_AT);
                 self.apply_idempotent(decoded)
             }
+            Ok(PartitionCommand::Conditional(decoded)) => return self.apply_conditional(place, &decoded),
             Ok(PartitionCommand::Mirror(decoded)) => {
                 batch_at = matches!(decoded, MirrorCommand::Append(_)).then_some(mirror::BATCH_AT);
                 self.apply_mirrored(place.index, decoded)

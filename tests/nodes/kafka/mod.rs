@@ -2,6 +2,7 @@
 
 pub mod connections;
 mod defaults;
+mod fences;
 mod groups;
 mod layouts;
 mod offsets;

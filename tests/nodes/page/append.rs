@@ -210,3 +210,91 @@ async fn the_node_and_the_command_line_find_the_same_decoded_records() {
     assert_eq!(http::get(node, "/topics/t/records?where=total=").0, 400);
     expect(&cluster.balsa(&["read", "t", "--where", "total="]), 2, &[]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_condition_is_checked_once_and_a_retry_gets_its_first_offset() {
+    let cluster = Cluster::start("http-conditions", 3).await;
+    let [one, other] = [0, 1].map(|at| cluster.nodes[at].client);
+    run(&cluster, "topic create t --partitions 2", "");
+    let key = |key: &str| format!("idempotency-key: {key}\r\n");
+    let first = "partition=1&expected_offset=0&fence=nightly:5";
+    assert_eq!(post(one, first, &key("a"), "first").0, 200);
+    for headers in [key("b"), String::new()] {
+        let (status, refusal) = post(other, first, &headers, "second");
+        assert_eq!((status, &refusal["end_offset"], &refusal["outcome"]), (412, &json!(1), &json!("did_not_happen")));
+    }
+    assert_eq!(post(other, "partition=1&expected_offset=1&fence=nightly=6", &key("b"), "second").0, 200);
+    let (status, retry) = post(other, first, &key("a"), "first");
+    assert_eq!((status, &retry["repeated"], &retry["records"][0]["offset"]), (200, &json!(true), &json!(0)));
+
+    run(&cluster, "topic fence t nightly=7", "");
+    run(&cluster, "topic alter t --partitions 3", "");
+    for (partition, headers) in [(0, key("c")), (1, String::new()), (2, key("d"))] {
+        let query = format!("partition={partition}&fence=nightly:6");
+        let (status, refusal) = post(one, &query, &headers, "stale");
+        assert_eq!((status, &refusal["highest_token"]), (412, &json!(7)), "{query}: {refusal}");
+    }
+    let many = String::from_iter((0..9).map(|key| format!(r#"{{"key":{key},"value":1}}"#)));
+    for (query, body) in [
+        ("expected_offset=0", "1"),
+        ("expected_offset=0&format=records", &many),
+        ("fence=nightly", "1"),
+        ("expected_offset=-1", "1"),
+    ] {
+        assert_eq!(post(one, query, "", body).0, 400, "{query}");
+    }
+    assert_eq!(printed(&cluster.balsa(&["read", "t"])), "first\nsecond\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn counters_equal_their_acknowledged_increments_through_kills() {
+    const WRITERS: usize = 16;
+    const COUNTERS: usize = 4;
+    let mut cluster = Cluster::start("http-counters", 3).await;
+    run(&cluster, &format!("topic create t --partitions {COUNTERS}"), "");
+    let nodes = Vec::from_iter(cluster.nodes.iter().map(|node| node.client));
+    let (acknowledged, goal) = ([const { AtomicUsize::new(0) }; COUNTERS], AtomicUsize::new(usize::MAX));
+    let total = || acknowledged.iter().map(|count| count.load(Ordering::SeqCst)).sum::<usize>();
+    // The record at offset N has the value N + 1. Every second response is thrown away, as if it were lost.
+    let write = |writer: usize| {
+        let (counter, mut value) = (writer % COUNTERS, 0);
+        for attempt in (0..).take_while(|_| total() < goal.load(Ordering::SeqCst)) {
+            let (path, body) =
+                (format!("/topics/t/records?partition={counter}&expected_offset={value}"), (value + 1).to_string());
+            let headers = format!(
+                "idempotency-key: {writer}-{attempt}\r\nconnection: close\r\ncontent-length: {}\r\n",
+                body.len()
+            );
+            let mut turn = writer + attempt;
+            let mut send = || {
+                wait_for("a verdict", || {
+                    turn += 1;
+                    http::answer_on(TcpStream::connect(nodes[turn % 3]).ok()?, "POST", &path, &headers, &body)
+                        .filter(|it| matches!(it.0, 200 | 412))
+                })
+            };
+            let _lost = (attempt % 2 == 0).then(&mut send);
+            let (status, _, answer) = send();
+            acknowledged[counter].fetch_add(usize::from(status == 200), Ordering::SeqCst);
+            value = serde_json::from_str::<Value>(&answer).unwrap()["end_offset"].as_u64().unwrap_or(value + 1);
+        }
+    };
+    std::thread::scope(|scope| {
+        for writer in 0..WRITERS {
+            scope.spawn(move || write(writer));
+        }
+        for node in &mut cluster.nodes {
+            let before = total();
+            wait_for("increments", || (total() > before + 10).then_some(()));
+            node.kill();
+            let before = total();
+            wait_for("increments without a node", || (total() > before + 10).then_some(()));
+            node.start();
+        }
+        goal.store(total() + 10, Ordering::SeqCst);
+    });
+    for (counter, count) in acknowledged.iter().enumerate() {
+        let expected = String::from_iter((1..=count.load(Ordering::SeqCst)).map(|value| format!("{value}\n")));
+        assert_eq!(printed(&cluster.balsa(&["read", "t", "-p", &counter.to_string()])), expected);
+    }
+}

@@ -128,6 +128,12 @@ async fn three_clients_read_every_record_through_many_elections() {
     play("elections").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Go, Maven and Python; run: cargo test --test outside -- --ignored"]
+async fn three_producers_report_that_their_fence_was_raised() {
+    play("fences").await;
+}
+
 /// Only `cargo campaign --only tables` runs these.
 mod soak {
     use super::{play, play_variant, play_with};

@@ -1,3 +1,5 @@
+//! Fences and expected offsets on the appends of Kafka's producers and of HTTP.
+//!
 //! A partition that was added to a topic takes each fence from the first partition, before it first uses that name.
 //!
 //! Copying them when the partition is added would leave it open meanwhile, and for good after a crash.
@@ -5,10 +7,11 @@
 use super::Appends;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_common::access::Operation;
-use balsa_common::ids::GroupId;
+use balsa_common::ids::{GroupId, Offset};
 use balsa_common::results::Rejection;
 use balsa_state::catalog::inherits_fences;
-use balsa_state::partition::{Fence, PartitionCommand};
+use balsa_state::partition::{ConditionalCommand, Fence, PartitionCommand, LEVEL_OF_CONDITIONS};
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -25,7 +28,36 @@ impl InheritedFences {
     }
 }
 
+/// What must hold at an append's place in the log.
+#[derive(Clone, Default)]
+pub struct Conditions {
+    pub expected_offset: Option<Offset>,
+    pub fence: Option<Fence>,
+}
+
 impl Appends<'_> {
+    /// Puts the conditions, if there are any, on an encoded append that has no place for them.
+    pub(super) async fn on_conditions(
+        self,
+        target: &Target,
+        Conditions { expected_offset, fence }: Conditions,
+        append: Bytes,
+    ) -> Result<Bytes, ServiceError> {
+        if expected_offset.is_none() && fence.is_none() {
+            return Ok(append);
+        }
+        if !self.router.catalog().supports(LEVEL_OF_CONDITIONS) {
+            let why = format!(
+                "a fence or an expected offset needs feature level {LEVEL_OF_CONDITIONS} here; finish the upgrade"
+            );
+            return Err(Cause::Invalid(why).into());
+        }
+        if let Some(fence) = &fence {
+            self.inherit_fence(target, &fence.name).await?;
+        }
+        Ok(PartitionCommand::Conditional(ConditionalCommand { expected_offset, fence, append }).encode())
+    }
+
     /// Precedes every use of a fence.
     pub(super) async fn inherit_fence(self, target: &Target, name: &str) -> Result<(), ServiceError> {
         let catalog = self.router.catalog();

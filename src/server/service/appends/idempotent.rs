@@ -1,7 +1,7 @@
 //! Appends that a key deduplicates, and requests whose records go to several partitions.
 
 use super::records::batch_of;
-use super::{Appends, PlainRecord};
+use super::{Appends, Conditions, PlainRecord};
 use crate::service::{Acknowledgement, ServiceError, Target};
 use balsa_common::access::Operation;
 use balsa_state::partition::{AppendCommand, Claim, IdempotencyKey, IdempotentCommand, PartitionCommand};
@@ -53,16 +53,23 @@ impl Appends<'_> {
         self,
         PreparedBatch { target, batch }: PreparedBatch,
         key: Option<IdempotencyKey>,
+        conditions: Conditions,
     ) -> Result<Acknowledgement, ServiceError> {
         let began = Instant::now();
         self.count_append(&batch);
         let appending = async {
             let _held = self.service.memory().room_to_append(batch.len()).await?;
-            let command = match key {
-                Some(key) => PartitionCommand::Idempotent(IdempotentCommand::Append(key, batch)),
-                None => PartitionCommand::Append(AppendCommand { expected_offset: None, fence: None, batch }),
+            let command = if let Some(key) = key {
+                let append = PartitionCommand::Idempotent(IdempotentCommand::Append(key, batch));
+                self.on_conditions(&target, conditions, append.encode()).await?
+            } else {
+                let Conditions { expected_offset, fence } = conditions;
+                if let Some(fence) = &fence {
+                    self.inherit_fence(&target, &fence.name).await?;
+                }
+                PartitionCommand::Append(AppendCommand { expected_offset, fence, batch }).encode()
             };
-            self.acknowledged(&target, command.encode()).await
+            self.acknowledged(&target, command).await
         };
         let outcome = appending.await;
         self.count_outcome(&outcome, 1);

@@ -18,6 +18,7 @@ mod sessions;
 mod stream;
 
 pub use append::{Acknowledgement, AppendRequest};
+pub use fences::Conditions;
 pub use idempotent::PreparedBatch;
 pub use records::{PlainRecord, SessionPosition};
 pub use sessions::OpenedSession;

@@ -5,7 +5,7 @@
 //! would be resent out of order. Only the leader accepts batches. Forwarding would be just as safe, but the producer
 //! would never learn the leader.
 
-use super::Appends;
+use super::{Appends, Conditions};
 use crate::budget::{resource, Budget};
 use crate::router::RouteError;
 use crate::service::{Acknowledgement, Cause, ServiceError, Target};
@@ -17,7 +17,7 @@ use balsa_common::limits::SMALL_BYTES_MAX;
 use balsa_group::driver::{Append, CommandError, Waiter};
 use balsa_state::catalog::command::PRODUCERS_GIVEN_MAX;
 use balsa_state::catalog::{CatalogCommand, DECOMPRESSED_BYTES_MAX};
-use balsa_state::partition::{PartitionCommand, TransactionCommand};
+use balsa_state::partition::{Fence, PartitionCommand, TransactionCommand};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -68,16 +68,17 @@ impl Appends<'_> {
         target: &Target,
         batch: Bytes,
     ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
-        self.produce_as(None, target, batch).await
+        self.produce_as(None, None, target, batch).await
     }
 
-    /// The same for a request that may name a transactional id, as a transactional batch requires.
+    /// The same for a request that may name a transactional id, as a transactional batch requires, and a fence.
     ///
     /// # Errors
     /// As [`Appends::produce`].
     pub async fn produce_as(
         self,
         transactional_id: Option<&str>,
+        fence: Option<Fence>,
         target: &Target,
         batch: Bytes,
     ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
@@ -89,7 +90,7 @@ impl Appends<'_> {
         let began = Instant::now();
         self.count_append(&batch);
         let is_first = batch::peek(&batch).is_some_and(|it| it.producer_id >= 0 && it.base_sequence == 0);
-        let handed_over = self.submit_produced(target, batch).await;
+        let handed_over = self.submit_produced(target, batch, fence).await;
         let outcome = handed_over.map_err(|cause| self.service.error_at(target, cause));
         let outcome = outcome.inspect_err(|error| self.service.metrics().appends.failed(error.failure(), 1))?;
         let (service, target) = (self.service.clone(), target.clone());
@@ -110,6 +111,7 @@ impl Appends<'_> {
         self,
         target: &Target,
         batch: Bytes,
+        fence: Option<Fence>,
     ) -> Result<oneshot::Receiver<balsa_group::driver::CommitResult>, Cause> {
         let batch = self.admit_packed(target, batch).await?;
         if !self.router.leader(target.group()).is_here() {
@@ -125,7 +127,8 @@ impl Appends<'_> {
             true => PartitionCommand::Transaction(TransactionCommand::Produce { batch }),
             false => PartitionCommand::ProduceOn { batch },
         };
-        let command = command.encode();
+        let conditions = Conditions { expected_offset: None, fence };
+        let command = self.on_conditions(target, conditions, command.encode()).await.map_err(|error| error.cause)?;
         let room = match turn {
             Some(turn) => turn,
             None => self.state.produced.of(target.group()).take(self.service.account(), command.len()).await?,

@@ -49,6 +49,9 @@ func token(context.Context) (oauth.Auth, error) {
 
 func connect(servers []string, options ...kgo.Opt) (*kgo.Client, error) {
 	options = append(options, kgo.SeedBrokers(servers...))
+	if id := os.Getenv("CLIENT_ID"); id != "" {
+		options = append(options, kgo.ClientID(id))
+	}
 	if os.Getenv("CA") == "" {
 		return kgo.NewClient(options...)
 	}

@@ -25,7 +25,7 @@ def produce(servers, topic, codecs, count):
     numbers = iter(range(10**9))
     for codec in codecs.split(","):
         settings = {"bootstrap.servers": servers, "compression.type": codec, "enable.idempotence": True}
-        producer = Producer(settings | LOGIN | {"linger.ms": 2})
+        producer = Producer(settings | LOGIN | {"linger.ms": 2, "client.id": os.environ.get("CLIENT_ID", "rdkafka")})
         for _ in range(int(count)):
             number = str(next(numbers))
             producer.produce(topic, key=number, value=number, on_delivery=told)

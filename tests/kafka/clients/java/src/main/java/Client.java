@@ -20,6 +20,9 @@ public class Client {
     public static void main(String[] arguments) throws Exception {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", arguments[0]);
+        if (System.getenv("CLIENT_ID") != null) {
+            settings.put("client.id", System.getenv("CLIENT_ID"));
+        }
         if (System.getenv("CA") != null) {
             settings.put("security.protocol", "SASL_SSL");
             settings.put("ssl.truststore.type", "PEM");
