@@ -10,9 +10,11 @@ use super::by_hand::ask;
 use super::fields::sent;
 use super::{stubs, Client, Shared};
 use balsa::common::access::{
-    AccessChange, Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ITERATIONS_ALLOWED, ROOT,
+    AccessChange, Kind, Mechanism, Names, Operation, Permission, Right, Subject, TokenId, Verifier, ITERATIONS_ALLOWED,
+    ROOT,
 };
 use balsa::common::wire;
+use balsa::ids::TimestampMs;
 use balsa::state::access::Access;
 use bytes::Bytes;
 use madsim::time::{sleep, timeout};
@@ -88,6 +90,7 @@ pub async fn run(mut client: Client) {
         }
         let changes = revocation(&mut client, user, &subject);
         revoke(&mut client, guest, &changes).await;
+        change(&client.shared, node, &shut_out_bystander(guest)).await;
     }
 }
 
@@ -159,6 +162,14 @@ fn grant(user: &Arc<str>, subject: &Subject) -> Vec<AccessChange> {
     }
     changes.extend(rights(subject, of_guests(), false).map(AccessChange::Grant));
     changes
+}
+
+/// No client has this name, so these changes must affect none.
+fn shut_out_bystander(round: u64) -> [AccessChange; 2] {
+    let (user, now) = (Arc::<str>::from("bystander"), TimestampMs(round));
+    let token = TokenId { expires: now.plus(2), digest: round };
+    let blocking = if round % 2 == 1 { AccessChange::BlockName } else { AccessChange::UnblockName };
+    [blocking(user.clone()), AccessChange::LogOut { user, token, now }]
 }
 
 /// One of the ways to take all of a guest's rights.

@@ -16,6 +16,7 @@ const OWN_PACKAGE: &str = "balsa.v1";
 /// What no client sends, by prefix, and why.
 const LEFT_OUT: &[(&str, &str)] = &[
     ("call.etcd.authdisable", "the rule of rights takes it that they stay on"),
+    ("field.balsa.v1.AccessChange.replace_old_secret", "the nodes send it by themselves"),
     ("field.balsa.v1.Issuer.", NO_PROVIDER),
     ("field.balsa.v1.AccessChange.add_issuer", NO_PROVIDER),
     ("field.balsa.v1.AccessChange.replace_issuer", NO_PROVIDER),
