@@ -30,7 +30,7 @@ const fn settings(name: &'static str, paths: &'static [&'static str], unit_tests
 }
 
 /// A file belongs to the first that has it.
-pub const MODULES: [Module; 31] = [
+pub const MODULES: [Module; 32] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
