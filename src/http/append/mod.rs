@@ -107,6 +107,10 @@ async fn append(shared: &Shared, topic: String, head: &Parts, body: &mut Body) -
     query.finish(PARAMETERS)?;
     let (key, is_compressed, format) =
         (idempotency_key(&service, head)?, gzip::is_used(&head.headers)?, input.format());
+    if conditions.expected_offset.is_some() && key.is_none() {
+        let why = "expected_offset needs an Idempotency-Key, or the retry of a successful append would be refused";
+        return Err(Failure::invalid(why));
+    }
 
     let body = receive(&service, Traffic::Records, body, REQUEST_BYTES_MAX).await?;
     let body = Arc::new(if is_compressed { gzip::decompress(&service, body).await? } else { body });

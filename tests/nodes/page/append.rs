@@ -219,10 +219,9 @@ async fn a_condition_is_checked_once_and_a_retry_gets_its_first_offset() {
     let key = |key: &str| format!("idempotency-key: {key}\r\n");
     let first = "partition=1&expected_offset=0&fence=nightly:5";
     assert_eq!(post(one, first, &key("a"), "first").0, 200);
-    for headers in [key("b"), String::new()] {
-        let (status, refusal) = post(other, first, &headers, "second");
-        assert_eq!((status, &refusal["end_offset"], &refusal["outcome"]), (412, &json!(1), &json!("did_not_happen")));
-    }
+    let (status, refusal) = post(other, first, &key("b"), "second");
+    assert_eq!((status, &refusal["end_offset"], &refusal["outcome"]), (412, &json!(1), &json!("did_not_happen")));
+    assert_eq!(post(other, "partition=1&expected_offset=1", "", "without a key").0, 400);
     assert_eq!(post(other, "partition=1&expected_offset=1&fence=nightly=6", &key("b"), "second").0, 200);
     let (status, retry) = post(other, first, &key("a"), "first");
     assert_eq!((status, &retry["repeated"], &retry["records"][0]["offset"]), (200, &json!(true), &json!(0)));
@@ -241,7 +240,7 @@ async fn a_condition_is_checked_once_and_a_retry_gets_its_first_offset() {
         ("fence=nightly", "1"),
         ("expected_offset=-1", "1"),
     ] {
-        assert_eq!(post(one, query, "", body).0, 400, "{query}");
+        assert_eq!(post(one, query, &key("e"), body).0, 400, "{query}");
     }
     assert_eq!(printed(&cluster.balsa(&["read", "t"])), "first\nsecond\n");
 }
