@@ -455,6 +455,9 @@ pub struct CopiedBatch {
     /// The source has deleted everything below `end`.
     #[prost(bool, tag = "5")]
     pub skips: bool,
+    /// What its append changed of the source's `Guards`. They are stored with it, from feature level 7 on.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub guards: ::prost::bytes::Bytes,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -36,9 +36,7 @@ pub use builder::{BatchBuilder, RecordRef};
 pub use chain::{chain_next, digest};
 pub use header::{peek, put_unstamped, split, stamp, unstamp, BatchHeader, BatchProducer, BatchSummary, HEADER_LEN};
 #[doc(hidden)]
-pub use mirrored::{
-    append_time, checked_header, for_mirror, noted_time, time_note, with_append_time, without_old_timestamps,
-};
+pub use mirrored::{append_time, checked_header, for_mirror, note, noted, with_append_time, without_old_timestamps};
 #[doc(hidden)]
 pub use packed::{admit_mirrored, admit_packed, unpack_within};
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};

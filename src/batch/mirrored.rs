@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 /// The base sequence takes the low bits of an append time, and stays positive.
 const SEQUENCE_BITS: u32 = 31;
-/// The producer id of a [`time_note`]. No stored batch has it.
+/// The producer id of a [`note`]. No stored batch has it.
 const NOTE_ID: i64 = -2;
 
 impl BatchHeader {
@@ -45,16 +45,19 @@ pub fn with_append_time(batch: &Bytes, time: Option<TimestampMs>) -> Bytes {
     BatchHeader::decode(batch).map_or_else(|| batch.clone(), dated)
 }
 
-/// A batch without records, which tells a mirror the append time of the batches that follow it in a fetch response.
+/// A batch without records. In a fetch response, it tells a mirror the append time of the batches that follow it, and the
+/// encoded guards of the next one.
 #[must_use]
-pub fn time_note(time: TimestampMs) -> Bytes {
-    sealed(BatchHeader { producer_id: NOTE_ID, max_timestamp: time.0 as i64, ..header_of(Offset(0)..Offset(1)) }, &[])
+pub fn note(time: TimestampMs, guards: &[u8]) -> Bytes {
+    let header = BatchHeader { producer_id: NOTE_ID, max_timestamp: time.0 as i64, ..header_of(Offset(0)..Offset(1)) };
+    sealed(header, guards)
 }
 
-/// `None` unless it is a [`time_note`].
+/// `None` unless it is a [`note`].
 #[must_use]
-pub fn noted_time(header: &BatchHeader) -> Option<TimestampMs> {
-    (header.producer_id == NOTE_ID && header.records_count == 0).then(|| header.summary().max_timestamp)
+pub fn noted(header: &BatchHeader, batch: &Bytes) -> Option<(TimestampMs, Bytes)> {
+    let is_note = header.producer_id == NOTE_ID && header.records_count == 0;
+    is_note.then(|| (header.summary().max_timestamp, batch.slice(HEADER_LEN..)))
 }
 
 /// Checks the checksum of a batch from another server.

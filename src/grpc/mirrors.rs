@@ -142,10 +142,15 @@ impl GrpcService {
             Some(Change::Append(append)) => {
                 let (end, source_end) = (Offset(append.expected_end), Offset(append.source_end));
                 let report = MirrorReport { end, source_end, lag_ms: append.lag_ms, ..MirrorReport::default() };
-                let batches =
-                    append.batches.into_iter().map(|wire::CopiedBatch { batch, end, epoch, timestamp, skips }| {
-                        CopiedBatch { batch, end: Offset(end), last: LastBatch { epoch, timestamp }, skips }
-                    });
+                let batches = append.batches.into_iter().map(
+                    |wire::CopiedBatch { batch, end, epoch, timestamp, skips, guards }| CopiedBatch {
+                        batch,
+                        end: Offset(end),
+                        last: LastBatch { epoch, timestamp },
+                        skips,
+                        guards,
+                    },
+                );
                 mirrors.append(target, batches.collect(), Offset(append.source_start), report).await
             }
         };

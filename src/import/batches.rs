@@ -5,6 +5,8 @@
 //!
 //! Each batch gets its append time. Kafka has none, so there its highest timestamp stands in. The target keeps those from
 //! falling, so that a lookup by time finds the same batch as in Kafka.
+//!
+//! A batch from Balsa also has the session, idempotency key and fence that its append changed.
 
 use balsa_batch::{self as batch, BatchHeader, PackedError};
 use balsa_common::ids::{Offset, TimestampMs};
@@ -37,7 +39,7 @@ pub(crate) enum LastBatch {
 }
 
 pub(crate) fn filler(end: u64) -> CopiedBatch {
-    CopiedBatch { batch: Bytes::new(), end, epoch: -1, timestamp: -1, skips: false }
+    CopiedBatch { batch: Bytes::new(), end, epoch: -1, timestamp: -1, ..CopiedBatch::default() }
 }
 
 /// Takes the records from offset `from` on.
@@ -49,13 +51,16 @@ pub fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted, Strin
     aborts.sort_by_key(|abort| Reverse(abort.first_offset));
     let (mut converted, mut aborting, mut noted) = (Converted::default(), BTreeSet::new(), None);
     let mut rest = fetched.records.0.first().cloned().unwrap_or_default();
+    let mut next_guards = Bytes::new();
     while let Some(stored) = take_batch(&mut rest) {
         let next = converted.batches.last().map_or(from, |last| last.end);
         let added = checked(&stored).and_then(|(header, offsets)| {
-            if let Some(time) = batch::noted_time(&header) {
+            if let Some((time, guards)) = batch::noted(&header, &stored) {
                 noted = Some(time);
+                next_guards = guards;
                 return Ok(());
             }
+            let guards = std::mem::take(&mut next_guards);
             while let Some(abort) = aborts.pop_if(|abort| abort.first_offset < offsets.end as i64) {
                 aborting.insert(abort.producer_id);
             }
@@ -74,7 +79,7 @@ pub fn convert(fetched: &FetchedPartition, from: u64) -> Result<Converted, Strin
                     .map_err(|error| error.to_string())?;
             }
             converted.has_gaps |= offsets.start > next || batch::has_gaps(&stored);
-            converted.add(parts, &header, offsets.end);
+            converted.add(parts, &header, offsets.end, guards);
             Ok(())
         });
         match added {
@@ -120,7 +125,7 @@ fn replace(batches: &mut Vec<CopiedBatch>, at: usize, parts: Vec<Bytes>) {
     let whole = batches[at].clone();
     let parts = parts.into_iter().map(|batch| match batch::offsets_of(&batch).map(|offsets| offsets.end.0) {
         Some(end) if end < whole.end => CopiedBatch { batch, epoch: whole.epoch, ..filler(end) },
-        _ => CopiedBatch { batch, ..whole },
+        _ => CopiedBatch { batch, ..whole.clone() },
     });
     batches.splice(at..=at, parts);
 }
@@ -145,15 +150,15 @@ impl Converted {
         Converted { batches: Vec::from_iter(batch), ..Converted::default() }
     }
 
-    fn add(&mut self, parts: Vec<Bytes>, header: &BatchHeader, end: u64) {
-        self.batches.pop_if(|last| last.batch.is_empty());
+    fn add(&mut self, parts: Vec<Bytes>, header: &BatchHeader, end: u64, guards: Bytes) {
+        self.batches.pop_if(|last| last.batch.is_empty() && last.guards.is_empty());
         for batch in parts {
             let end = batch::offsets_of(&batch).map_or(end, |offsets| offsets.end.0);
             self.batches.push(CopiedBatch { batch, epoch: header.leader_epoch, ..filler(end) });
         }
         let last = self.batches.pop_if(|last| last.end == end).unwrap_or_else(|| filler(end));
         let timestamp = if header.records_count > 0 { header.max_timestamp } else { -1 };
-        self.batches.push(CopiedBatch { epoch: header.leader_epoch, timestamp, ..last });
+        self.batches.push(CopiedBatch { epoch: header.leader_epoch, timestamp, guards, ..last });
     }
 
     /// For a fetch of the last copied offset: whether the source still has the same batch there. `None` if it sent nothing.

@@ -104,6 +104,10 @@ impl Handlers {
         for ((Position { target, follower_term, .. }, slot), outcome) in positions.iter().zip(slots).zip(outcomes) {
             let FetchedTopic { topic, partitions } = &mut responses[slot.topic];
             let response = &mut partitions[slot.partition];
+            let outcome = match outcome {
+                Ok(found) if is_mirror => Box::pin(self.with_notes(target, found)).await,
+                outcome => outcome,
+            };
             let outcome = outcome.map_err(|error| topic.code_of(&error, code_of_read(&error)));
             match self.check_epoch(target, slot.epoch).and(outcome) {
                 Ok(mut found) => {
@@ -112,7 +116,7 @@ impl Handlers {
                         left_out().insert(target.group(), earlier.get(&target.group()).unwrap_or(&0) + 1);
                     }
                     rooms.extend(found.room.take());
-                    *response = fetched(response.partition_index, found, reads_committed, is_mirror);
+                    *response = fetched(response.partition_index, found, reads_committed);
                 }
                 Err(code) => {
                     if follower_term.is_some() {
@@ -172,7 +176,7 @@ impl Handlers {
             let Some((node, found)) = redirects.next().flatten() else { return true };
             header.leader_terms().insert(position.target.group(), found.term);
             let response = &mut responses[slot.topic].partitions[slot.partition];
-            *response = fetched(response.partition_index, found, position.reads_committed, false);
+            *response = fetched(response.partition_index, found, position.reads_committed);
             response.preferred_read_replica = number(node);
             false
         });
@@ -270,6 +274,19 @@ impl Handlers {
         }
     }
 
+    /// Tells a mirror what Kafka's batches have no place for.
+    async fn with_notes(&self, target: &Target, mut found: Found) -> Result<Found, ServiceError> {
+        let guards = self.service.mirrors().guards_of(target, &found.batches).await?;
+        let mut noted = None;
+        for (read, guards) in std::mem::take(&mut found.batches).into_iter().zip(guards) {
+            if noted.replace(read.timestamp) != Some(read.timestamp) || !guards.is_empty() {
+                found.batches.push(read.with_batch(balsa_batch::note(read.timestamp, &guards)));
+            }
+            found.batches.push(read);
+        }
+        Ok(found)
+    }
+
     async fn last_stable_offset(&self, target: &Target) -> Result<Offset, ServiceError> {
         let point = self.service.reads().agreed_tail(target).await?;
         self.service.reads().stable_offset(target, point).await
@@ -351,15 +368,9 @@ impl Handlers {
     }
 }
 
-fn fetched(partition_index: i32, found: Found, reads_committed: bool, is_mirror: bool) -> FetchedPartition {
+fn fetched(partition_index: i32, found: Found, reads_committed: bool) -> FetchedPartition {
     let Found { batches, start, tail, stable, aborts, .. } = found;
-    let (mut records, mut noted) = (Vec::with_capacity(batches.len()), None);
-    for read in batches {
-        if is_mirror && noted.replace(read.timestamp) != Some(read.timestamp) {
-            records.push(balsa_batch::time_note(read.timestamp));
-        }
-        records.push(read.batch);
-    }
+    let records = batches.into_iter().map(|read| read.batch).collect();
     let aborted = aborts
         .iter()
         .map(|abort| AbortedTransaction { producer_id: abort.producer.0 as i64, first_offset: abort.first.0 as i64 });

@@ -232,7 +232,7 @@ impl Mirror {
         }
         check(fetched.error_code, || format!("read {}", copy.source.topic))?;
         let (state, seen) = (copy.state(), Seen::Fetched { response: fetched, is_verified: copy.is_verified.get() });
-        let Some(converted) = self.follow_plan(copy, seen).await? else { return Ok(()) };
+        let Some(mut converted) = self.follow_plan(copy, seen).await? else { return Ok(()) };
         let [start, stable, source_end] =
             [fetched.log_start_offset, fetched.last_stable_offset, fetched.high_watermark].map(|it| it.max(0) as u64);
         let end = converted.batches.last().map_or(state.end, |last| last.end);
@@ -262,6 +262,7 @@ impl Mirror {
         if self.may_miss_deletes(copy, &state, &converted) {
             Box::pin(self.note_gaps(&copy.source.key(), end, stable)).await?;
         }
+        Box::pin(self.admit_fences_of(&mut converted.batches)).await?;
         Box::pin(self.append(copy, converted.batches, start, (source_end, when.start))).await
     }
 

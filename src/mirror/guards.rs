@@ -1,4 +1,7 @@
 //! Carries fences, named sessions and idempotency keys from Balsa to a copy. `balsa restore --topic` uses this too.
+//!
+//! Each batch brings those that its append changed. The rounds here add the rest: fences that were only raised, and the
+//! sessions and keys of records that are trimmed or compacted.
 
 use crate::decisions::report::{Finding, Part, Weight};
 use crate::plan::{Action, TopicPlan};
@@ -8,17 +11,24 @@ use crate::target::{self, PARTITIONS_AT_ONCE};
 use crate::Result;
 use balsa_client::Client;
 use balsa_common::ids::Offset;
-use balsa_common::wire::internal::{copy_request::Change, CopyState, TargetTopic};
+use balsa_common::wire::internal::{copy_request::Change, CopiedBatch, CopyState, TargetTopic};
 use balsa_import::inventory::{FENCES, SESSIONS};
 use balsa_pipe::exit::Failure;
 use balsa_pipe::revisions::{raise_if_unused, HOW_TO_RAISE};
 use balsa_state::partition::Guards;
+use bytes::Bytes;
 use futures::{stream, StreamExt, TryStreamExt};
 use std::time::{Duration, Instant};
 
-/// How long a running mirror waits for the records that a busy session has just appended.
-const CATCH_UP_MAX: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(20);
+/// How far the target's locks start above the source's fencing tokens.
+#[derive(Default)]
+pub(crate) struct AdmittedFences {
+    highest: u64,
+    /// Why the locks could not be raised, and when. Otherwise each fenced batch would ask again.
+    refusal: Option<(String, Instant)>,
+}
+
+const REFUSAL_KEPT: Duration = Duration::from_secs(5);
 
 /// Sends a change that nodes of the previous release ignore.
 pub(crate) async fn change(client: &Client, topic: &TargetTopic, number: u32, change: Change) -> Result<CopyState> {
@@ -29,9 +39,11 @@ pub(crate) async fn change(client: &Client, topic: &TargetTopic, number: u32, ch
 
 async fn read(source: &Client, topic: &TargetTopic, number: u32) -> Result<(Guards, bool)> {
     let state = change(source, topic, number, Change::ReadGuards(true)).await?;
-    let guards =
-        Guards::decode(&state.guards.unwrap_or_default()).map_err(|error| Failure::failed(error.to_string()))?;
-    Ok((guards, state.inherits_fences))
+    Ok((decode(&state.guards.unwrap_or_default())?, state.inherits_fences))
+}
+
+fn decode(guards: &Bytes) -> Result<Guards> {
+    Guards::decode(guards).map_err(|error| Failure::failed(error.to_string()))
 }
 
 /// # Errors
@@ -114,7 +126,6 @@ impl Mirror {
                 guards.inherit_fences(&first);
             }
             let refusal = self.admit_fences(&mut guards).await?;
-            self.await_records_of(partition, &guards).await;
             self.store_changes(copy, partition, guards, is_final).await.map(|()| refusal)
         });
         let refusals: Vec<_> = stream::iter(each).buffer_unordered(PARTITIONS_AT_ONCE).try_collect().await?;
@@ -144,27 +155,30 @@ impl Mirror {
     /// Takes the fences out if the target's locks cannot start above them, and returns why.
     async fn admit_fences(&self, guards: &mut Guards) -> Result<Option<String>> {
         // Two partitions must not both recreate the key store.
-        let mut admitted = self.highest_fence.lock().await;
-        let Some(highest) = guards.fences.values().copied().max().filter(|token| *token > *admitted) else {
+        let mut admitted = self.fences.lock().await;
+        let Some(highest) = guards.fences.values().copied().max().filter(|token| *token > admitted.highest) else {
             return Ok(None);
         };
-        match raise_locks_above(&self.target, highest).await {
-            Ok(()) => *admitted = highest,
-            Err(failure) if failure.is_transient() => return Err(failure),
-            Err(failure) => {
-                guards.fences.retain(|_, token| *token <= *admitted);
-                return Ok(Some(failure.message().into()));
+        if admitted.refusal.as_ref().is_none_or(|(_, at)| at.elapsed() > REFUSAL_KEPT) {
+            match raise_locks_above(&self.target, highest).await {
+                Ok(()) => *admitted = AdmittedFences { highest, refusal: None },
+                Err(failure) if failure.is_transient() => return Err(failure),
+                Err(failure) => admitted.refusal = Some((failure.message().into(), Instant::now())),
             }
         }
-        Ok(None)
+        guards.fences.retain(|_, token| *token <= admitted.highest);
+        Ok(admitted.refusal.clone().map(|(why, _)| why))
     }
 
-    async fn await_records_of(&self, partition: &SourcePartition, guards: &Guards) {
-        let (needed, began) = (guards.offsets().last().map_or(0, |offset| offset.0), Instant::now());
-        let is_behind = || self.active.borrow().get(&partition.key()).is_some_and(|copy| copy.state().end < needed);
-        while is_behind() && began.elapsed() < CATCH_UP_MAX {
-            tokio::time::sleep(POLL).await;
+    /// The same for the guards that come with batches. The next round reports a fence that is left out.
+    pub(crate) async fn admit_fences_of(&self, batches: &mut [CopiedBatch]) -> Result<()> {
+        for batch in batches.iter_mut().filter(|batch| !batch.guards.is_empty()) {
+            let mut guards = decode(&batch.guards)?;
+            if self.admit_fences(&mut guards).await?.is_some() {
+                batch.guards = guards.encode();
+            }
         }
+        Ok(())
     }
 
     /// Makes the source's topics refuse appends. Returns why not, if the source cannot.

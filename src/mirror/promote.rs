@@ -81,8 +81,7 @@ pub(crate) async fn force(common: &Common, client: &Client, args: &SourceArgs) -
     eprintln!(
         "promoted {}. Records from END-OFFSET on are missing: at least LAG offsets, and any that the source took in the \
          last LAG-TIME.\nA transaction may be present in only some of its partitions.\nGroups and queues repeat the work after \
-         their last copied offsets.\nSessions and idempotency keys are as the mirror last saw them, so a retry may repeat the newest records.\nKeep all clients away \
-         from the source if it returns.",
+         their last copied offsets.\nKeep all clients away from the source if it returns.",
         counted(promoted.len() as u64, "topic")
     );
     Ok(())

@@ -7,6 +7,7 @@ use crate::decisions::copies::Items;
 use crate::decisions::offsets::Checkpoints;
 use crate::decisions::report::{Finding, Report, Weight, TOPICS};
 use crate::fetcher::{Copy, Lane};
+use crate::guards::AdmittedFences;
 use crate::notes::Notes;
 use crate::plan::{Action, TopicPlan};
 use crate::schemas::Schemas;
@@ -53,8 +54,7 @@ pub(crate) struct Mirror {
     pub follows: Cell<bool>,
     /// Trims wait for checkpoints.
     pub holds_trims: Cell<bool>,
-    /// The target's locks start above this token.
-    pub highest_fence: tokio::sync::Mutex<u64>,
+    pub fences: tokio::sync::Mutex<AdmittedFences>,
     /// The latest.
     pub plans: RefCell<Rc<[TopicPlan]>>,
     pub report: RefCell<Report>,
@@ -141,7 +141,7 @@ impl Mirror {
             notes,
             follows: Cell::default(),
             holds_trims: true.into(),
-            highest_fence: Default::default(),
+            fences: Default::default(),
             has_reported: Cell::default(),
             compared_bytes: Cell::default(),
             plans: RefCell::default(),

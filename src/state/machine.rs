@@ -58,6 +58,14 @@ impl Machine {
         machine.snapshot()
     }
 
+    #[must_use]
+    pub fn partition(&self) -> Option<&PartitionMachine> {
+        match self {
+            Machine::Partition(partition) => Some(partition),
+            _ => None,
+        }
+    }
+
     /// The snapshot in the catalog's first base.
     #[must_use]
     pub fn initial_catalog() -> Bytes {

@@ -168,7 +168,7 @@ impl<'a> Writer<'a> {
 
     fn add(&mut self, batch: Bytes, end: u64) {
         self.pending_bytes += batch.len();
-        self.pending.push(CopiedBatch { batch, end, epoch: -1, timestamp: -1, skips: false });
+        self.pending.push(CopiedBatch { batch, end, epoch: -1, timestamp: -1, ..CopiedBatch::default() });
     }
 
     /// After the last record, it also moves the end past any markers and aborted records.

@@ -36,7 +36,11 @@ pub enum CopyRequest {
     /// The reply is the replica's [`Remains`].
     Remains(Reply<Box<dyn Any + Send>>),
     Terms(Reply<Vec<(LogIndex, Term)>>),
+    /// It is called with the applied state.
+    State(LookAtState),
 }
+
+type LookAtState = Box<dyn FnOnce(&dyn Any) + Send>;
 
 pub enum Frames {
     /// At least one frame, encoded as in a segment.
@@ -85,6 +89,7 @@ pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest, 
             let _ = reply.send((remains.applied(), remains.rest));
         }
         CopyRequest::Remains(reply) => drop(reply.send(Box::new(hosted.replica.remains()))),
+        CopyRequest::State(look) => look(hosted.replica.machine()),
         CopyRequest::Terms(reply) => drop(reply.send(hosted.segments.term_runs())),
     }
 }
@@ -150,6 +155,18 @@ impl<S: StateMachine> DriverHandle<S> {
     pub async fn remains(&self, group: GroupId) -> Result<Remains<S>, CommandError> {
         let remains = self.copy(group, CopyRequest::Remains).await?.downcast::<Remains<S>>();
         remains.map(|remains| *remains).map_err(|_| CommandError::NotHosted(group))
+    }
+
+    /// Takes what a view lacks from the applied state. `look` runs in the event loop, so it must be quick.
+    pub async fn look_at_state<T: Send + 'static>(
+        &self,
+        group: GroupId,
+        look: impl FnOnce(&S) -> Option<T> + Send + 'static,
+    ) -> Result<T, CommandError> {
+        let request = |reply: Reply<Option<T>>| {
+            CopyRequest::State(Box::new(move |state| drop(reply.send(state.downcast_ref().and_then(look)))))
+        };
+        self.copy(group, request).await?.ok_or(CommandError::NotHosted(group))
     }
 
     /// The first index and the term of each run of kept entries; the first run begins right before them.

@@ -164,7 +164,14 @@ impl Partitions {
             let summary =
                 batch::peek(&batch).ok_or_else(|| Status::data_loss("another node sent an invalid record batch"))?;
             let (base_offset, count) = (summary.base_offset, summary.count);
-            Ok(ReadBatch { batch, base_offset, count, timestamp: TimestampMs(timestamp_ms), hash })
+            Ok(ReadBatch {
+                batch,
+                base_offset,
+                count,
+                timestamp: TimestampMs(timestamp_ms),
+                hash,
+                command: Default::default(),
+            })
         });
         let batches: Vec<ReadBatch> = batches.collect::<Result<_, Status>>()?;
         Ok(Found { batches, next: Offset(answer.next_offset), tail: Offset(answer.tail) })

@@ -128,7 +128,7 @@ fn times(records: &[Bytes]) -> Vec<Option<u64>> {
 fn a_batch_has_the_append_time_that_balsa_notes_or_else_its_highest_timestamp() {
     let [one, two, three] = [(0, 900), (3, 300), (6, 1_200)].map(|(first, time)| plain(first..first + 1, time));
     let [early, late] = [1_800_000_000_000, 1_800_000_000_007];
-    let note = |time| batch::time_note(TimestampMs(time));
+    let note = |time| batch::note(TimestampMs(time), &[]);
     let noted = [note(early), one.clone(), two.clone(), note(late), three.clone()];
     assert_eq!(times(&noted), [early, early, late].map(Some));
     assert_eq!(times(&[one, two, three]), [900, 300, 1_200].map(Some));

@@ -75,7 +75,7 @@ macro_rules! or_default {
 
 use {messages, or_default};
 
-/// The `replica_id` with which a mirror asks Balsa for append times: see [`balsa_batch::time_note`].
+/// The `replica_id` with which a mirror asks Balsa for append times and guards: see [`balsa_batch::note`].
 pub const MIRROR_REPLICA_ID: i32 = -100;
 
 /// A nullable structure follows a byte that is negative for null.

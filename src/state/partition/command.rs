@@ -18,7 +18,7 @@
 //! transactions  18 to 21, see `transactions`
 //! queues        22, 26 and 37, see `queues`
 //! idempotency   27 and 28, see `idempotency`
-//! mirrors       29 and 30, see `mirror`
+//! mirrors       29, 30, 38 and 40, see `mirror`
 //! archive       31, see `archive`
 //! open unnamed  32                                                                             from level 6 on
 //! close trimmed 33
@@ -233,7 +233,7 @@ impl Command for PartitionCommand {
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(&(KIND_CLAIM | KIND_APPEND_ONCE)) => Some(LEVEL_OF_IDEMPOTENCY),
             Some(&(mirror::KIND_APPEND | mirror::KIND_CONTROL)) => Some(LEVEL_OF_MIRRORS),
-            Some(&mirror::KIND_GUARDS) => Some(mirror::LEVEL_OF_GUARDS),
+            Some(&(mirror::KIND_GUARDS | mirror::KIND_GUARDED_APPEND)) => Some(mirror::LEVEL_OF_GUARDS),
             Some(&conditional::KIND) => Some(LEVEL_OF_CONDITIONS),
             Some(&archive::KIND) => Some(LEVEL_OF_ARCHIVES),
             Some(&queues::KIND) => Some(LEVEL_OF_QUEUES),
@@ -258,7 +258,14 @@ impl Command for PartitionCommand {
             Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON | conditional::KIND))
         ) || matches!(
             command.first(),
-            Some(&(KIND_CLAIM | KIND_APPEND_ONCE | mirror::KIND_APPEND | KIND_OPEN_UNNAMED | KIND_APPEND_INPUT))
+            Some(
+                &(KIND_CLAIM
+                    | KIND_APPEND_ONCE
+                    | mirror::KIND_APPEND
+                    | mirror::KIND_GUARDED_APPEND
+                    | KIND_OPEN_UNNAMED
+                    | KIND_APPEND_INPUT)
+            )
         ) || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
@@ -394,7 +401,7 @@ impl PartitionCommand {
             kind @ (KIND_CLAIM | KIND_APPEND_ONCE) => {
                 PartitionCommand::Idempotent(IdempotentCommand::decode(kind, &mut reader)?)
             }
-            kind @ (mirror::KIND_APPEND | mirror::KIND_CONTROL | mirror::KIND_GUARDS) => {
+            kind @ (mirror::KIND_APPEND | mirror::KIND_CONTROL | mirror::KIND_GUARDS | mirror::KIND_GUARDED_APPEND) => {
                 PartitionCommand::Mirror(MirrorCommand::decode(kind, &mut reader)?)
             }
             conditional::KIND => PartitionCommand::Conditional(ConditionalCommand::decode(&mut reader)?),

@@ -59,8 +59,8 @@ pub use conditional::{ConditionalCommand, LEVEL_OF_CONDITIONS};
 pub use idempotency::{Claim, IdempotencyKey, IdempotentCommand, LEVEL_OF_IDEMPOTENCY};
 pub use jumps::Jumps;
 pub use mirror::{
-    Guards, LastBatch, Mirror, MirrorCommand, MirrorPhase, MirrorReport, MirrorSource, MirroredBatch, LEVEL_OF_GUARDS,
-    LEVEL_OF_MIRRORS, MIRROR_TEXT_BYTES_MAX,
+    Guards, LastBatch, Mirror, MirrorCommand, MirrorPhase, MirrorReport, MirrorSource, MirroredBatch, SessionNames,
+    LEVEL_OF_GUARDS, LEVEL_OF_MIRRORS, MIRROR_TEXT_BYTES_MAX,
 };
 pub use queues::{
     Ack, AckType, Acquire, Delivery, Holder, Lock, Offered, Queue, QueueChange, QueueCommand, QueueCounts, Queues,

@@ -16,7 +16,7 @@ use super::compaction::Compaction;
 use super::expired_sessions::ExpiredSessions;
 use super::idempotency::{self, IdempotencyKeys, IdempotentCommand};
 use super::jumps::{Jump, Jumps};
-use super::mirror::{self, Mirror, MirrorCommand};
+use super::mirror::Mirror;
 use super::producers::{Producer, Producers};
 use super::queues::Queues;
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
@@ -548,7 +548,7 @@ impl StateMachine for PartitionMachine {
             }
             Ok(PartitionCommand::Conditional(decoded)) => return self.apply_conditional(place, &decoded),
             Ok(PartitionCommand::Mirror(decoded)) => {
-                batch_at = matches!(decoded, MirrorCommand::Append(_)).then_some(mirror::BATCH_AT);
+                batch_at = decoded.batch().map(|batch| (command.len() - batch.len()) as u32);
                 self.apply_mirrored(place.index, decoded)
             }
             Ok(PartitionCommand::Archive(decoded)) => self.change_archive(place, decoded),

@@ -26,6 +26,8 @@ const CHAIN_AT: usize = FIXED_LEN - 32;
 const ITEM_LEN: usize = CommandResult::ENCODED_LEN + 4;
 /// The header's checksum counts from here: behind mark and checksum.
 const HEADER_CRC_COUNTS_FROM: usize = 8;
+/// Bytes of an entry's data before its first command.
+const ENTRY_HEADER_LEN: usize = 16;
 /// Stands for "no batch" in an item.
 const NO_BATCH: u32 = u32::MAX;
 
@@ -243,11 +245,14 @@ impl FrameView {
         out: &mut Vec<ReadBatch>,
     ) -> bool {
         let data_at = self.data_at as usize;
+        let mut commands = command_ranges(self.data());
         for (offset, count, at) in self.appended() {
             if offset.plus(u64::from(count)) <= from {
                 continue;
             }
             let Some(range) = at.and_then(|at| batch_range(self.data(), at)) else { continue };
+            let command = commands.find(|command| command.end == range.end && command.start <= range.start);
+            let command_at = command.map_or(range.start, |command| command.start);
             if !out.is_empty() && *bytes + range.len() > bytes_max {
                 return false;
             }
@@ -258,6 +263,7 @@ impl FrameView {
                 count,
                 timestamp: self.timestamp,
                 hash: self.chain().short(),
+                command: self.bytes.slice(data_at + command_at..data_at + range.start),
             });
         }
         out.is_empty() || *bytes < bytes_max
@@ -320,6 +326,16 @@ fn decode_item(mut bytes: &[u8]) -> Option<Item> {
     let result = CommandResult::decode(&mut bytes)?;
     let batch_at = bytes.get_u32_le();
     Some(Item { result, batch_at: (batch_at != NO_BATCH).then_some(batch_at) })
+}
+
+/// Where the commands are in an entry's data. `balsa_group::entry` draws it.
+fn command_ranges(data: &[u8]) -> impl Iterator<Item = std::ops::Range<usize>> + '_ {
+    let mut end = ENTRY_HEADER_LEN;
+    std::iter::from_fn(move || {
+        let start = end + 4;
+        end = start + data.get(end..start)?.get_u32_le() as usize;
+        Some(start..end)
+    })
 }
 
 /// The range in `data` of the batch that starts at `at`, according to its length field; `None` if it does not fit.

@@ -132,6 +132,8 @@ pub struct ReadBatch {
     pub timestamp: TimestampMs,
     /// The [short form](Digest::short) of the chain after its entry.
     pub hash: u64,
+    /// The command that appended it, up to the batch. Empty for compacted records.
+    pub command: Bytes,
 }
 
 impl ReadBatch {
@@ -140,7 +142,7 @@ impl ReadBatch {
     pub fn of(batch: Bytes, timestamp: TimestampMs, hash: u64) -> Option<ReadBatch> {
         let offsets = balsa_batch::offsets_of(&batch)?;
         let count = (offsets.end.0 - offsets.start.0) as u32;
-        Some(ReadBatch { batch, base_offset: offsets.start, count, timestamp, hash })
+        Some(ReadBatch { batch, base_offset: offsets.start, count, timestamp, hash, command: Bytes::new() })
     }
 
     /// A batch that was built from this one's records.

@@ -56,6 +56,23 @@ async fn a_drill_gets_sessions_keys_and_fences_and_leaves_its_source_in_use() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_promotion_has_the_session_key_and_fence_of_its_last_record() {
+    let pair = Pair::start("forced-guards", 1).await;
+    done(&pair.source, "topic create t --partitions 2");
+    let mirror = pair.spawn();
+    import(&pair.source, "t", 100);
+    post(&pair.source, "t");
+    for partition in [1, 0] {
+        done(&pair.source, &format!("append t held --fence nightly=7 -p {partition}"));
+    }
+    let count = || printed(&run(&pair.target, "read t")).lines().count();
+    wait_for("the records", || (count() == 103).then_some(()));
+    drop(mirror);
+    pair.mirror("promote --force", 0, &[]);
+    assert_guarded(&pair.target, "t");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fences_that_would_refuse_the_targets_lock_holders_are_missing_until_that_is_accepted() {
     let pair = Pair::start("low-locks", 1).await;
     fill(&pair.source);

@@ -136,7 +136,7 @@ impl Model {
                 let mut stamped = BytesMut::from(&sent[..]);
                 batch::stamp(&mut stamped, self.tail, term);
                 let (batch, base_offset) = (stamped.freeze(), self.tail);
-                batches.push(ReadBatch { batch, base_offset, count, timestamp, hash: 0 });
+                batches.push(ReadBatch { batch, base_offset, count, timestamp, hash: 0, command: Bytes::new() });
                 self.tail = self.tail.plus(u64::from(count));
                 Item { result: CommandResult::Appended { offset: base_offset, count }, batch_at: Some(at) }
             }

@@ -76,7 +76,7 @@ async fn operate(cluster: &mut Cluster, importer: &Importer) -> Judged {
     let append = Change::Append(Append { expected_end: state.end, batches, ..Append::default() });
     let _ = client.change_copy(&topic, 0, Some(append)).await;
     crash_one(cluster).await;
-    check_guards(cluster, importer.guarded_end.get(), state.end).await?;
+    check_guards(cluster, importer.guarded_end.get(), &state).await?;
     cluster.until(rule::LIVENESS, "a promoted topic takes a record", async || append_own(&client, TOKEN).await).await?;
     cluster.stage.hit("maintenance.mirror-promoted");
     check_records(cluster, &state, &times.into_inner()).await
@@ -141,11 +141,14 @@ async fn advance(cluster: &Cluster, stage: Stage, change: Option<Change>) -> Jud
     cluster.until(rule::LIVENESS, "a mirrored topic reaches its next stage", attempt).await
 }
 
-async fn check_guards(cluster: &Cluster, guarded_end: u64, end: u64) -> Judged {
+async fn check_guards(cluster: &Cluster, guarded_end: u64, copied: &CopyState) -> Judged {
     let open = async || said(cluster.client.open_session(COPY, 0, SESSION).await);
     let records = cluster.until(rule::LIVENESS, "a copied session is opened", open).await?.records;
-    if !(guarded_end..=end).contains(&records) {
-        let what = format!("the session has {records} records; the copy had stored {guarded_end}, and ends at {end}");
+    let end = copied.end;
+    // Records that the source had trimmed came without their session.
+    let least = if copied.missed_to < end { end } else { guarded_end };
+    if !(least..=end).contains(&records) {
+        let what = format!("the session has {records} records; the copy had stored {least}, and ends at {end}");
         return Err((rule::MIRROR_EXACT, what));
     }
     match append_own(&cluster.client, TOKEN - 1).await {

@@ -43,6 +43,7 @@ impl StubRecords {
             batch::stamp(&mut batch, offset, term);
             let hash = crc32c::crc32c(&batch).into();
             self.batches.push(ReadBatch {
+                command: Bytes::new(),
                 batch: batch.into(),
                 base_offset: offset,
                 count,

@@ -4,8 +4,8 @@ use super::Mirrors;
 use crate::service::{Cause, ServiceError, Target};
 use balsa_common::access::Operation;
 use balsa_state::catalog::{inherits_fences, Catalog, MOVED_SETTING};
-use balsa_state::partition::{Guards, MirrorCommand, LEVEL_OF_GUARDS};
-use balsa_state::Machine;
+use balsa_state::partition::{Guards, MirrorCommand, PartitionMachine, LEVEL_OF_GUARDS};
+use balsa_storage::segments::ReadBatch;
 use bytes::Bytes;
 
 fn check_level(catalog: &Catalog) -> Result<(), Cause> {
@@ -24,13 +24,28 @@ impl Mirrors<'_> {
         let catalog = self.service.newest_catalog().await?;
         check_level(&catalog)?;
         self.describe(target).await?;
-        let remains = self.router.driver().remains(target.group()).await;
-        let remains = remains.map_err(|source| Cause::Command { what: target.to_string(), source })?;
-        let Machine::Partition(machine) = remains.applied_state() else {
-            return Err(Cause::Invalid(format!("{target} has no records")).into());
-        };
+        let guards = self.look_at(target, PartitionMachine::guards).await?;
         let kept = catalog.kept_settings(target.topic_id());
-        Ok((machine.guards(), kept.is_some_and(|kept| inherits_fences(kept, target.partition.number))))
+        Ok((guards, kept.is_some_and(|kept| inherits_fences(kept, target.partition.number))))
+    }
+
+    /// The encoded guards that each of these batches has changed, or no bytes.
+    ///
+    /// # Errors
+    /// If the caller may not read the topic, or the local replica is gone.
+    pub async fn guards_of(self, target: &Target, batches: &[ReadBatch]) -> Result<Vec<Bytes>, ServiceError> {
+        self.service.access().permit_at(Operation::Read, target)?;
+        if batches.is_empty() {
+            return Ok(Vec::new());
+        }
+        let sessions = self.look_at(target, PartitionMachine::session_names).await?;
+        let all = batches.iter().map(|read| Guards::of_append(read, &sessions));
+        Ok(all.map(|guards| if guards.is_empty() { Bytes::new() } else { guards.encode() }).collect())
+    }
+
+    async fn look_at<T: Send + 'static>(self, target: &Target, look: fn(&PartitionMachine) -> T) -> Result<T, Cause> {
+        let found = self.router.driver().look_at_state(target.group(), move |state| state.partition().map(look)).await;
+        found.map_err(|source| Cause::Command { what: target.to_string(), source })
     }
 
     /// # Errors

@@ -16,7 +16,8 @@ use balsa_common::results::{CommandResult, MirrorRejection, Rejection};
 use balsa_group::driver::{Append, CommandError, Waiter};
 use balsa_state::catalog::MirrorStage;
 use balsa_state::partition::{
-    LastBatch, Mirror, MirrorCommand, MirrorReport, MirrorSource, MirroredBatch, PartitionView, MIRROR_TEXT_BYTES_MAX,
+    Guards, LastBatch, Mirror, MirrorCommand, MirrorReport, MirrorSource, MirroredBatch, PartitionView,
+    LEVEL_OF_GUARDS, MIRROR_TEXT_BYTES_MAX,
 };
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -29,6 +30,8 @@ pub struct CopiedBatch {
     pub end: Offset,
     pub last: LastBatch,
     pub skips: bool,
+    /// Encoded; empty if it has none.
+    pub guards: Bytes,
 }
 
 pub struct CopiedPartition {
@@ -90,13 +93,16 @@ impl Mirrors<'_> {
     pub async fn append(
         self,
         target: &Target,
-        batches: Vec<CopiedBatch>,
+        mut batches: Vec<CopiedBatch>,
         source_start: Offset,
         mut report: MirrorReport,
     ) -> Result<CopiedPartition, ServiceError> {
         self.permit(&target.topic.name)?;
         at_most("the number of batches", batches.len(), ENTRY_COMMANDS_MAX)?;
         at_most("the problem in bytes", report.problem.len(), MIRROR_TEXT_BYTES_MAX)?;
+        if !self.router.catalog().supports(LEVEL_OF_GUARDS) {
+            batches.iter_mut().for_each(|it| it.guards.clear());
+        }
         let earliest = self.earliest_append_time(target, report.end, &batches).await?;
         let _room = self.service.memory().room_to_append(batches.iter().map(|it| it.batch.len()).sum()).await?;
         let (expected_end, view) = (report.end, self.view(target)?);
@@ -217,7 +223,7 @@ fn to_commands(
     mut earliest: Option<TimestampMs>,
     batches: Vec<CopiedBatch>,
 ) -> Result<Vec<MirrorCommand>, Cause> {
-    let to_command = |CopiedBatch { batch, end, last, skips }| {
+    let to_command = |CopiedBatch { batch, end, last, skips, guards }| {
         let (offsets, batch) = if batch.is_empty() {
             let marker = batch::marker((ProducerId(0), 0), true, TimestampMs(last.timestamp.max(0) as u64));
             (end.0.checked_sub(1).map(|offset| Offset(offset)..end), Ok::<_, PackedError>(marker))
@@ -231,7 +237,12 @@ fn to_commands(
         let offsets = offsets.filter(|offsets| offsets.start >= expected_end && offsets.end == end);
         let offset = offsets.ok_or_else(|| Cause::Invalid("the offsets of the batches do not ascend".into()))?.start;
         let expected_end = std::mem::replace(&mut expected_end, end);
-        Ok(MirrorCommand::Append(MirroredBatch { expected_end, offset, last, skips, batch }))
+        let append = MirroredBatch { expected_end, offset, last, skips, batch };
+        if guards.is_empty() {
+            return Ok(MirrorCommand::Append(append));
+        }
+        let guards = Guards::decode(&guards).map_err(|error| Cause::Invalid(error.to_string()))?;
+        Ok(MirrorCommand::GuardedAppend(guards, append))
     };
     batches.into_iter().map(to_command).collect()
 }

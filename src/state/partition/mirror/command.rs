@@ -7,6 +7,7 @@
 //! trim     30 | 3 | offset u64
 //! promote  30 | 4 | revision u64 | timestamp type u8
 //! guards   38 | as in `guards`                                                                     from level 7 on
+//! guarded  40 | guards | the fields of an append
 //! ```
 
 use super::{Guards, LastBatch, MirrorSource, MIRROR_TEXT_BYTES_MAX};
@@ -20,10 +21,9 @@ use std::sync::Arc;
 pub(in crate::partition) const KIND_APPEND: u8 = 29;
 pub(in crate::partition) const KIND_CONTROL: u8 = 30;
 pub(in crate::partition) const KIND_GUARDS: u8 = 38;
-/// Where the batch starts in an encoded append.
-pub(in crate::partition) const BATCH_AT: u32 = 30;
+pub(in crate::partition) const KIND_GUARDED_APPEND: u8 = 40;
 
-/// All but `Append` result in `Done { value: end offset, extra: 0 }`.
+/// All but the appends result in `Done { value: end offset, extra: 0 }`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MirrorCommand {
     /// Makes an empty partition a read-only copy of a source whose log starts at `start`.
@@ -32,6 +32,8 @@ pub enum MirrorCommand {
         start: Offset,
     },
     Append(MirroredBatch),
+    /// One command, so that no crash leaves records without the session or key that they were appended with.
+    GuardedAppend(Guards, MirroredBatch),
     Report(MirrorReport),
     /// Follows the source's start offset, up to the end offset.
     Trim {
@@ -71,7 +73,33 @@ pub struct MirrorReport {
     pub problem: Arc<str>,
 }
 
+impl MirroredBatch {
+    fn encode(&self, into: &mut BytesMut) {
+        put_numbers(into, [self.expected_end.0, self.offset.0]);
+        self.last.encode(into);
+        into.put_u8(self.skips.into());
+        batch::put_unstamped(&self.batch, into);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<MirroredBatch, DecodeError> {
+        Ok(MirroredBatch {
+            expected_end: Offset(reader.u64("expected end")?),
+            offset: Offset(reader.u64("offset")?),
+            last: LastBatch::decode(reader)?,
+            skips: reader.flag("skips")?,
+            batch: reader.rest(),
+        })
+    }
+}
+
 impl MirrorCommand {
+    pub(in crate::partition) fn batch(&self) -> Option<&Bytes> {
+        match self {
+            MirrorCommand::Append(append) | MirrorCommand::GuardedAppend(_, append) => Some(&append.batch),
+            _ => None,
+        }
+    }
+
     #[must_use]
     pub fn encoded(self) -> Bytes {
         PartitionCommand::Mirror(self).encode()
@@ -81,10 +109,12 @@ impl MirrorCommand {
         match self {
             MirrorCommand::Append(append) => {
                 into.put_u8(KIND_APPEND);
-                put_numbers(into, [append.expected_end.0, append.offset.0]);
-                append.last.encode(into);
-                into.put_u8(append.skips.into());
-                batch::put_unstamped(&append.batch, into);
+                append.encode(into);
+            }
+            MirrorCommand::GuardedAppend(guards, append) => {
+                into.put_u8(KIND_GUARDED_APPEND);
+                into.put_slice(&guards.encode());
+                append.encode(into);
             }
             MirrorCommand::Begin { source, start } => {
                 into.put_slice(&[KIND_CONTROL, 1]);
@@ -118,13 +148,10 @@ impl MirrorCommand {
             return Guards::decode(&reader.rest()).map(MirrorCommand::Guard);
         }
         if kind == KIND_APPEND {
-            return Ok(MirrorCommand::Append(MirroredBatch {
-                expected_end: Offset(reader.u64("expected end")?),
-                offset: Offset(reader.u64("offset")?),
-                last: LastBatch::decode(reader)?,
-                skips: reader.flag("skips")?,
-                batch: reader.rest(),
-            }));
+            return MirroredBatch::decode(reader).map(MirrorCommand::Append);
+        }
+        if kind == KIND_GUARDED_APPEND {
+            return Ok(MirrorCommand::GuardedAppend(Guards::read(reader)?, MirroredBatch::decode(reader)?));
         }
         Ok(match reader.u8("kind")? {
             1 => MirrorCommand::Begin { source: MirrorSource::decode(reader)?, start: Offset(reader.u64("start")?) },

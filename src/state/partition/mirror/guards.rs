@@ -14,12 +14,14 @@
 use crate::codec::{ensure, put_numbers, put_text, DecodeError, Reader};
 use crate::partition::bound::Bound;
 use crate::partition::expired_sessions::Expired;
-use crate::partition::session::Session;
-use crate::partition::{IdempotencyKey, PartitionMachine};
-use balsa_common::ids::{LogIndex, Offset};
+use crate::partition::session::{Session, SEQUENCE_MODULUS};
+use crate::partition::state::peek;
+use crate::partition::{IdempotencyKey, IdempotentCommand, MirrorCommand, PartitionCommand, PartitionMachine};
+use balsa_common::ids::{LogIndex, Offset, ProducerId};
 use balsa_common::level::Level;
 use balsa_common::limits::{EXPIRED_SESSIONS_MAX, FENCES_MAX, IDEMPOTENCY_KEYS_MAX, NAME_BYTES_MAX, SESSIONS_MAX};
 use balsa_common::results::Rejection;
+use balsa_storage::segments::ReadBatch;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +50,45 @@ struct NamedSession {
     input_digest: Option<u64>,
 }
 
+/// The name of each named session, and its number of records.
+pub struct SessionNames(BTreeMap<ProducerId, (Arc<str>, u64)>);
+
 impl Guards {
+    /// What the append of this batch has changed. A copy stores that with the batch, and so is exact wherever it ends.
+    #[must_use]
+    pub fn of_append(read: &ReadBatch, sessions: &SessionNames) -> Guards {
+        let mut guards = Guards::default();
+        guards.add_append(&read.command, read, sessions);
+        guards
+    }
+
+    fn add_append(&mut self, command: &Bytes, read: &ReadBatch, sessions: &SessionNames) {
+        let fence = match PartitionCommand::decode(command) {
+            Ok(PartitionCommand::Append(append)) => {
+                self.sessions.extend(sessions.after(read, None));
+                append.fence
+            }
+            Ok(PartitionCommand::AppendInput { input_digest, append }) => {
+                self.sessions.extend(sessions.after(read, Some(input_digest)));
+                append.fence
+            }
+            Ok(PartitionCommand::Idempotent(IdempotentCommand::Append(key, _))) => {
+                self.appends.push((key, read.base_offset.0, read.count));
+                None
+            }
+            Ok(PartitionCommand::Conditional(conditional)) => {
+                self.add_append(&conditional.append, read, sessions);
+                conditional.fence
+            }
+            Ok(PartitionCommand::Mirror(MirrorCommand::GuardedAppend(guards, _))) => {
+                *self = guards;
+                None
+            }
+            _ => None,
+        };
+        self.fences.extend(fence.map(|fence| (fence.name, fence.token)));
+    }
+
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Guards::default()
@@ -137,26 +177,44 @@ impl Guards {
     /// # Errors
     /// If the bytes are not valid guards.
     pub fn decode(bytes: &Bytes) -> Result<Guards, DecodeError> {
-        let (mut reader, mut guards) = (Reader::new(bytes), Guards::default());
+        let mut reader = Reader::new(bytes);
+        let guards = Guards::read(&mut reader)?;
+        reader.finish().map(|()| guards)
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Guards, DecodeError> {
+        let mut guards = Guards::default();
         for _ in 0..reader.count("fences", FENCES_MAX, 8)? {
-            guards.fences.insert(decode_name(&mut reader)?, reader.u64("token")?);
+            guards.fences.insert(decode_name(reader)?, reader.u64("token")?);
         }
         for _ in 0..reader.count("sessions", SESSIONS_MAX, 25)? {
-            let name = decode_name(&mut reader)?;
-            let (records, tail) = decode_progress(&mut reader)?;
+            let name = decode_name(reader)?;
+            let (records, tail) = decode_progress(reader)?;
             let input_digest = reader.flag("has digest")?.then_some(reader.u64("input digest")?);
             guards.sessions.push(NamedSession { name, records, tail, input_digest });
         }
         for _ in 0..reader.count("expired sessions", EXPIRED_SESSIONS_MAX, 32)? {
             let name = reader.u64("hash of a session name")?;
-            let (records, tail) = decode_progress(&mut reader)?;
+            let (records, tail) = decode_progress(reader)?;
             guards.expired.push((name, Expired { records, tail, input_digest: reader.u64("input digest")? }));
         }
-        guards.claims = decode_keys(&mut reader)?;
-        guards.appends = decode_keys(&mut reader)?;
+        guards.claims = decode_keys(reader)?;
+        guards.appends = decode_keys(reader)?;
         let is_in_range = guards.appends.iter().all(|(_, first, _)| i64::try_from(*first).is_ok());
         ensure(is_in_range, || "an idempotency key's offset is out of range".into())?;
-        reader.finish().map(|()| guards)
+        Ok(guards)
+    }
+}
+
+impl SessionNames {
+    /// The session of this batch, as it was just after the append.
+    fn after(&self, read: &ReadBatch, input_digest: Option<u64>) -> Option<NamedSession> {
+        let (count, producer) = peek(&read.batch)?;
+        let producer = producer?;
+        let (name, records_now) = self.0.get(&producer.id)?;
+        let next_sequence = u64::from(producer.base_sequence) + u64::from(count);
+        let records_since = records_now.checked_sub(next_sequence)? % SEQUENCE_MODULUS;
+        Some(NamedSession { name: name.clone(), records: records_now - records_since, tail: read.end(), input_digest })
     }
 }
 
@@ -224,12 +282,21 @@ impl PartitionMachine {
         Guards { fences: fences.clone(), sessions: sessions.collect(), expired, claims, appends }
     }
 
-    pub(super) fn merge_guards(&mut self, index: LogIndex, mut guards: Guards) -> Result<(), Rejection> {
-        guards.cut_at(self.tail);
+    #[must_use]
+    pub fn session_names(&self) -> SessionNames {
+        SessionNames(self.names.iter().map(|(name, id)| (*id, (name.clone(), self.sessions[id].records))).collect())
+    }
+
+    pub(super) fn check_room_for(&self, guards: &Guards) -> Result<(), Rejection> {
         let added = guards.fences.keys().filter(|name| !self.fences.contains_key(*name)).count();
-        if self.fences.len() + added > FENCES_MAX {
-            return Err(Bound::Fences.reached(FENCES_MAX as u64));
+        match self.fences.len() + added > FENCES_MAX {
+            true => Err(Bound::Fences.reached(FENCES_MAX as u64)),
+            false => Ok(()),
         }
+    }
+
+    pub(super) fn merge_guards(&mut self, index: LogIndex, mut guards: Guards) {
+        guards.cut_at(self.tail);
         for (name, token) in guards.fences {
             let highest = self.fences.entry(name).or_default();
             *highest = token.max(*highest);
@@ -244,7 +311,6 @@ impl PartitionMachine {
         // A client may have opened such a name here, before it found the copy read-only.
         self.sessions.values_mut().for_each(|session| self.expired_sessions.resume(session));
         self.idempotency_keys.merge(guards.claims, guards.appends.into_iter(), self.timestamp);
-        Ok(())
     }
 
     fn merge_session(&mut self, index: LogIndex, copied: NamedSession) {

@@ -10,9 +10,9 @@ mod snapshot;
 pub(super) mod tests;
 
 pub use command::{MirrorCommand, MirrorReport, MirroredBatch};
-pub(super) use command::{BATCH_AT, KIND_APPEND, KIND_CONTROL, KIND_GUARDS};
+pub(super) use command::{KIND_APPEND, KIND_CONTROL, KIND_GUARDED_APPEND, KIND_GUARDS};
 pub(super) use guards::KeyEntry;
-pub use guards::{Guards, LEVEL_OF_GUARDS};
+pub use guards::{Guards, SessionNames, LEVEL_OF_GUARDS};
 pub(super) use snapshot::LEN_MAX;
 
 use super::bound::Bound;
@@ -134,10 +134,11 @@ impl PartitionMachine {
     ) -> Result<CommandResult, Rejection> {
         let now = self.timestamp;
         match command {
-            MirrorCommand::Append(append) => {
-                let mirror = self.copying()?;
-                let result = mirror.append(&append)?;
-                self.tail = mirror.end;
+            MirrorCommand::Append(append) => return self.append_copied(&append),
+            MirrorCommand::GuardedAppend(guards, append) => {
+                self.check_room_for(&guards)?;
+                let result = self.append_copied(&append)?;
+                self.merge_guards(index, guards);
                 return Ok(result);
             }
             MirrorCommand::Begin { source, start } => self.begin_mirror(source, start)?,
@@ -148,11 +149,19 @@ impl PartitionMachine {
             }
             MirrorCommand::Guard(guards) => {
                 self.copying()?;
-                self.merge_guards(index, guards)?;
+                self.check_room_for(&guards)?;
+                self.merge_guards(index, guards);
             }
             MirrorCommand::Promote { as_of, has_log_time } => self.promote(as_of, has_log_time)?,
         }
         Ok(CommandResult::Done { value: self.tail.0, extra: 0 })
+    }
+
+    fn append_copied(&mut self, append: &MirroredBatch) -> Result<CommandResult, Rejection> {
+        let mirror = self.copying()?;
+        let result = mirror.append(append)?;
+        self.tail = mirror.end;
+        Ok(result)
     }
 
     fn copying(&mut self) -> Result<&mut Mirror, Rejection> {
