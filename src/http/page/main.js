@@ -48,7 +48,7 @@ function route() {
 /** A hidden tab closes its stream. A search resumes afterwards, and a plain list skips to the newest records. */
 function connect({ type } = {}) {
   place = hangUp?.() ?? place;
-  if (type !== "visibilitychange" || !view?.query?.where) place = undefined;
+  if (type !== "visibilitychange" || !(view?.query?.where || view?.query?.key)) place = undefined;
   clearTimeout(reread);
   hangUp = document.hidden || !view ? null : follow(new URLSearchParams(view.query), hear, lose, place);
 }

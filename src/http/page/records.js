@@ -1,6 +1,6 @@
 // A topic's records: the search form, the live list, and one record in detail.
 
-import { call } from "./connection.js";
+import { call, json } from "./connection.js";
 import { card, counted, h, href, moment, number, parametersOf, patch, remark, sum } from "./dom.js";
 import { arrange, brief, controls, copyButton, copyValueButton, entry, fromBase64, fromText, isHeld, whole } from "./entries.js";
 import { poll } from "./loaded.js";
@@ -15,18 +15,23 @@ const REDRAW_BUSY_MS = 1000;
 /** Text as a literal of a filter. */
 export const literal = (text) => `"${text.replace(/["\\]/g, "\\$&")}"`;
 
-/** A search scans all records from `from`. Otherwise the list shows the first records after `from`, or the newest ones. */
-function queryOf(topic, { from, until, key, contains, where: filter, partition, paused, as }) {
-  const terms = [key && `key = ${literal(key)}`, contains && literal(contains)].filter(Boolean);
+/**
+ * A search covers all records from `from`. Otherwise the list shows the first records after `from`, or the newest ones.
+ * Only the parameter `key` uses an index, and only a filter sees a key that has a schema.
+ */
+function queryOf(topic, { from, until, key, contains, where: filter, partition, paused, as }, isIndexed) {
+  const terms = [key && !isIndexed && `key = ${literal(key)}`, contains && literal(contains)].filter(Boolean);
   const where = terms.length && filter?.trim() ? [`(${filter})`, ...terms].join(" AND ") : terms.join(" AND ") || filter?.trim();
-  const follow = !paused && !until && (!!where || !from);
-  const pick = where ? {} : from ? { first: RECORDS_MAX } : { last: RECORDS_MAX, skip: true };
-  const query = { topic, from, until, where, partition, ...pick, follow, decode: !as, stale: true };
+  const isSearch = !!(where || key);
+  const follow = !paused && !until && (isSearch || !from);
+  const pick = isSearch ? {} : from ? { first: RECORDS_MAX } : { last: RECORDS_MAX, skip: true };
+  const query = { topic, from, until, where, key: isIndexed ? key : null, partition, ...pick, follow, decode: !as, stale: true };
   return Object.fromEntries(Object.entries(query).filter(([, value]) => value != null && value !== ""));
 }
 
 export function recordsCard(name, parameters) {
-  const query = queryOf(name, parameters);
+  const query = queryOf(name, parameters, false);
+  const isSearch = !!query.where;
   const [list, state, foot] = [h("div.entries"), h("span.dim"), h("div")];
   let read, timer, heldBack;
   // A list that has ended stays incomplete after the transaction commits.
@@ -40,6 +45,19 @@ export function recordsCard(name, parameters) {
   };
   const begin = (known) => (read = { records: [], found: 0, skipped: 0, ...known });
   begin();
+  let isChecking = !!parameters.key;
+  if (isChecking) checkIndex();
+
+  /** Holds a search by key back until it is known whether the topic has an index. A scan works without the answer. */
+  async function checkIndex() {
+    query.records = false;
+    const { indexed } = await json(`topics/${encodeURIComponent(name)}`).catch(() => ({}));
+    delete query.records;
+    delete query.where;
+    Object.assign(query, queryOf(name, parameters, indexed));
+    isChecking = false;
+    if (list.isConnected) dispatchEvent(new Event("reconnect"));
+  }
 
   /** Without an event it only draws again: a list that was held may be free by now. */
   function hear(event, data, id) {
@@ -53,7 +71,7 @@ export function recordsCard(name, parameters) {
     if (event === "unread") read.failure = data.error;
     read.id = id ?? read.id;
     read.hasEnded ||= event === "end";
-    if (query.where && id && read.found >= MATCHES_MAX) stop.onclick();
+    if (isSearch && id && read.found >= MATCHES_MAX) stop.onclick();
     if (read.records.length > 10 * RECORDS_MAX) keepShown();
     timer ??= setTimeout(draw, read.isBusy ? REDRAW_BUSY_MS : REDRAW_MS);
   }
@@ -79,17 +97,17 @@ export function recordsCard(name, parameters) {
     const order = query.first ? "oldest first" : "newest first";
     const live = holds ? "paused while you read" : query.follow && !read.failure && "live";
     patch(state, [order, live, read.skipped > 0 && `${number(read.skipped)} skipped: too fast to show`].filter(Boolean).join(" · "));
-    stop.hidden = !query.where || query.records === false || read.hasEnded || !!read.failure;
+    stop.hidden = !isSearch || query.records === false || read.hasEnded || !!read.failure;
     patch(foot, read.failure ? h("p.remark.grave", read.failure) : remark(summary()), heldBack > 0 && h("p.remark.warn", `An open transaction hides the newest ${counted(heldBack, "offset")} of this topic.`));
   }
 
   function summary() {
-    if (!read.start) return query.records === false ? "Stopped." : "Reading…";
+    if (!read.start) return query.records === false && !isChecking ? "Stopped." : "Reading…";
     const offsets = (id) => sum(id.split("~")[0].split(",").map(Number));
     const passed = offsets(read.id) - offsets(read.start);
     const found = `${number(read.found)} found${read.found > RECORDS_MAX ? `, showing the newest ${RECORDS_MAX}` : ""}`;
     const stopped = query.records === false && [" Stopped.", h("a", { href: href("topics", name, { ...parameters, from: read.id }) }, "Search the rest")];
-    if (query.where) return [`Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "offset")}: ${found}.`, ...(read.warnings ?? []).map((text) => ` Note: ${text}.`), stopped, read.found > RECORDS_MAX && older()];
+    if (isSearch) return [`Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "offset")}: ${found}.`, ...(read.warnings ?? []).map((text) => ` Note: ${text}.`), stopped, read.found > RECORDS_MAX && older()];
     const { as, partition } = parameters;
     const turn = (text, place) => h("a", { href: href("topics", name, { as, partition, paused: "1", ...place }) }, text);
     if (!read.hasEnded) return read.records.length || read.total ? null : "No records yet.";
